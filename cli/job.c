@@ -1,6 +1,7 @@
 /*  job - nexus job list, show, watch */
 #include "actors/protocol/gpu_range.h"
 #include "actors/protocol/preparation.h"
+#include "actors/protocol/resize.h"
 #include "cli/aggregators.h"
 #include "cli/client/kept.h"
 #include "cli/client/printable.h"
@@ -184,26 +185,36 @@ static void print_shards (const job_detail_t *detail)
 }
 
 /*  Prints the runs before the present or last one of each rank: on which worker, and why they
-    ended. */
+    ended. Those that only followed the restart of another rank are counted. */
 static void print_runs (const job_detail_t *detail)
 {
     table_t *table = table_new ("");
-    size_t count = 0;
+    size_t count = 0, followers = 0;
     table_headers (table, ">rank");
     table_record_headers (table, &task_run_record);
-    for (size_t i = 0; i < detail->tasks.count; i++)
-        for (size_t j = 0; j < detail->tasks.items[i].runs.count; j++) {
-            const task_run_t *run = &detail->tasks.items[i].runs.items[j];
-            if (!run->ending || !*run->ending || run->attempt == detail->tasks.items[i].attempt)
+    for (size_t i = 0; i < detail->tasks.count + detail->retired.count; i++) {
+        const bool is_retired = i >= detail->tasks.count;
+        const task_t *task =
+            is_retired ? &detail->retired.items[i - detail->tasks.count] : &detail->tasks.items[i];
+        for (size_t j = 0; j < task->runs.count; j++) {
+            const task_run_t *run = &task->runs.items[j];
+            if (!run->ending || !*run->ending || (run->attempt == task->attempt && !is_retired))
                 continue;
-            table_cell (table, "%" PRIu64, detail->tasks.items[i].rank);
+            if (!strcmp (run->ending, ENDING_WITH_OTHERS)) {
+                followers++;
+                continue;
+            }
+            table_cell (table, "%" PRIu64, task->rank);
             table_record (table, &task_run_record, run);
             count++;
         }
-    if (count) {
-        puts ("Earlier runs");
-        table_show (&table, 2);
     }
+    if (count || followers)
+        puts ("Earlier runs");
+    if (count)
+        table_show (&table, 2);
+    if (followers)
+        printf ("  %s%zu " ENDING_WITH_OTHERS "\n", count ? "and " : "", followers);
     table_destroy (&table);
 }
 
@@ -280,6 +291,8 @@ static void print_checkpoints (const job_detail_t *detail)
         printf ("%-11s%s of %zu rank%s on the masters, saved %s ago\n", "Checkpoint",
                 figure_bytes (bytes).text, count, count == 1 ? "" : "s",
                 figure_duration (now_ms > newest_ms ? now_ms - newest_ms : 0).text);
+    else if (*detail->job.resizing.change && detail->job.origin.copies.count)
+        printf ("%-11sof an earlier size on the masters\n", "Checkpoint");
     for (size_t i = 0; i < detail->tasks.count; i++) {
         const char *left_out = detail->tasks.items[i].checkpoint.left_out;
         if (left_out && *left_out && lacking++ < RANKS_SHOWN)
@@ -408,9 +421,13 @@ static void print_job (const job_detail_t *detail, const usage_report_t *usage)
     const job_t *job = &detail->job;
     printf ("%-11s%s\n%-11s%s", "Job", job->id, "Phase",
             record_choice_name (&job_phase_choices, job->phase));
+    const char *command;
+    const int size = watch_split_message (job, &command);
     if (job->reason && *job->reason)
-        printable_print (stdout, " (%s: %s)", job->reason, job->message ? job->message : "");
+        printable_print (stdout, " (%s: %.*s)", job->reason, size, job->message ? job->message : "");
     putchar ('\n');
+    if (command) /* on a line of its own, so that it can be copied */
+        printable_print (stdout, "%-11s%s\n", "", command);
     if (!job_phase_ended ((job_phase_t)job->phase))
         print_lost_workers (detail);
     print_resizing (job);

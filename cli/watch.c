@@ -3,6 +3,7 @@
 
 #include "actors/protocol/failures.h"
 #include "actors/protocol/preparation.h"
+#include "actors/protocol/resize.h"
 #include "cli/aggregators.h"
 #include "cli/client/kept.h"
 #include "cli/client/missing_outputs.h"
@@ -26,7 +27,7 @@ enum {
     PRINT_MS = 10000, /* the same without a terminal */
     SHORT_MS = 200,
     OUTAGE_MS = 60000,
-    LINES = 6,
+    LINES = 7,
     LINE_SIZE = 1024
 };
 
@@ -185,6 +186,21 @@ static void add_sending (block_t *block, const job_detail_t *detail)
     }
 }
 
+int watch_split_message (const job_t *job, const char **ret_command)
+{
+    const char *message = job->message ? job->message : "";
+    char advice[256];
+    const int size = snprintf (advice, sizeof (advice), ADVICE_FEWER_RANKS, job->id, job->id);
+    const char *found = strstr (message, advice);
+    *ret_command = NULL;
+    /*  A program's error can be part of the message, and must not pass for the command. */
+    if (!found || found[(size_t)size + strspn (found + size, "0123456789")])
+        return (int)strlen (message);
+    found = strchr (found, ':');
+    *ret_command = found + strlen (": ");
+    return (int)(found - message);
+}
+
 static void fill (block_t *block, const view_t *view)
 {
     const job_detail_t *detail = &view->detail;
@@ -208,7 +224,17 @@ static void fill (block_t *block, const view_t *view)
     if (job->reason && *job->reason &&
         (job->phase != JOB_RUNNING || !strcmp (job->reason, REASON_NO_PROGRESS))) {
         new_line (block);
-        add (block, "%s: %s", job->reason, job->message ? job->message : "");
+        const char *command;
+        const int size = watch_split_message (job, &command);
+        add (block, "%s: %.*s", job->reason, size, job->message ? job->message : "");
+        if (command) {
+            add (block, ":");
+            new_line (block);
+            add (block, "%s", command);
+        }
+    } else if (job->phase == JOB_RUNNING && job->resizing.change && *job->resizing.change) {
+        new_line (block);
+        add (block, "resized %s", job->resizing.change);
     }
 }
 
@@ -417,6 +443,10 @@ static void show_retry (watch_t *self)
     const job_detail_t *detail = &self->view.detail;
     if (detail->job.phase == JOB_STOPPING || job_phase_ended ((job_phase_t)detail->job.phase))
         return;
+    /*  Until all ranks have stopped, the cause may turn out to be a lost worker. */
+    for (size_t i = 0; i < detail->tasks.count; i++)
+        if (task_is_restarting (&detail->job, &detail->tasks.items[i]))
+            return;
     for (size_t i = 0; i < detail->tasks.count && !self->shown_retry; i++) {
         const task_t *task = &detail->tasks.items[i];
         for (size_t r = task->runs.count; r-- > 0 && !self->shown_retry;) {

@@ -26,3 +26,7 @@ int watch_job (client_t *client, const char *id, int64_t timeout_ms, bool quiet,
 
 /*  Prints why the first failed rank has failed, its worker, and the last lines of its output. */
 void watch_show_failure (client_t *client, const job_detail_t *detail);
+
+/*  Returns how many bytes of a job's message come before the command line that it recommends, and its colon.
+    *ret_command is that line, or NULL. */
+int watch_split_message (const job_t *job, const char **ret_command);

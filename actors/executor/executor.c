@@ -725,6 +725,8 @@ static void explain_end (const executor_t *self, const run_t *run, const process
         snprintf (text, size,
                   "killed by signal 9 (SIGKILL): often the worker was out of memory (dmesg there "
                   "shows it)");
+    else if (name && run->stopped && !strcmp (name, run->signal))
+        snprintf (text, size, "stopped by Nexus with SIG%s", name);
     else if (name)
         snprintf (text, size, "killed by signal %" PRId64 " (SIG%s)", number, name);
     else if (number > 0 && number < NSIG)

@@ -145,7 +145,9 @@ static void displace_job (application_t *self, const char *job_id, const record_
             application_free_shard (self, shard);
     }
     state.job.epoch++;
-    if (!stopping && job_count_waiting (&state))
+    const bool restarts = job_is_resizable (&state.job.spec) &&
+                          !job_may_start (&state.job, state.tasks, state.task_count);
+    if (!stopping && (restarts || job_count_waiting (&state)))
         application_explain (self, &state.job, "WorkerGone", why);
     application_update_phase (self, &state, time_ms);
 }

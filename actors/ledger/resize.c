@@ -2,6 +2,7 @@
 #include "actors/ledger/resize.h"
 
 #include "actors/protocol/failures.h"
+#include "actors/protocol/job_resume.h"
 #include "runtime/planted.h"
 #include "runtime/record/units.h"
 
@@ -39,6 +40,9 @@ static void retire_copies (application_t *self, job_state_t *state, size_t size)
     size_t count = before;
     former_copy_t *copies =
         arena_alloc (&self->scratch, (before + state->task_count) * sizeof (*copies));
+    const size_t ranks = (size_t)state->job.resizing.size;
+    if (copies && job_resume_needs_last_rank (&state->job, state->tasks, ranks))
+        copies[count++] = (former_copy_t){.rank = ranks - 1, .age = 1};
     for (size_t i = 0; copies && i < state->task_count; i++) {
         checkpoint_copy_t *copy = &state->tasks[i].checkpoint;
         if (i < size && PLANTED (MIX_SIZES))
@@ -85,6 +89,10 @@ static void change_size (application_t *self, job_state_t *state, const place_jo
         &self->arena, "from %" PRIu64 " to %s, because %s", resizing->size, name_ranks (self, size),
         size > resizing->size ? "more fit now" : explain_shrinking (self, state));
     add_event (self, &state->job, "resized", resizing->change);
+    application_explain (self, &state->job, REASON_NEW_SIZE,
+                         arena_printf (&self->arena,
+                                       "it goes %s. The ranks start again from their checkpoints",
+                                       resizing->change));
 }
 
 void resize_take_plan (application_t *self, job_state_t *state, const place_job_t *plan)
@@ -103,6 +111,7 @@ void resize_take_plan (application_t *self, job_state_t *state, const place_job_
         application_put_task (self, task);
     }
     job->resizing.size = state->task_count = size;
+    job->resizing.delay = resize_explain_limit (job);
 }
 
 /*  ---- measurements ---------------------------------------------------------------------- */
@@ -119,14 +128,14 @@ void resize_note_start (application_t *self, job_t *job)
     resizing->begun_clock_ms = clock_ms;
     resizing->first_saved_clock_ms = resizing->saved_clock_ms = 0;
     resizing->interval_ms = resizing->room = 0;
-    resizing->delay = "";
+    resizing->delay = resize_explain_limit (job);
 }
 
 static void explain_delay (application_t *self, job_t *job, const task_t *tasks, size_t count)
 {
     job_resizing_t *resizing = &job->resizing;
     const resize_costs_t costs = resize_measure (job, tasks, count, application_clock (self, 0));
-    resizing->delay = "";
+    resizing->delay = resize_explain_limit (job);
     if (resizing->room)
         resizing->delay = arena_printf (
             &self->arena,
@@ -160,8 +169,8 @@ void resize_note_copy (application_t *self, const task_t *task, const run_files_
     resizing->saved_clock_ms = application_clock (self, 0);
     if (!resizing->first_saved_clock_ms)
         resizing->first_saved_clock_ms = resizing->saved_clock_ms;
-    explain_delay (self, &job, task, 1);
     drop_unused_copies (&job.origin, files->unused_age);
+    explain_delay (self, &job, task, 1);
     application_put_job (self, &job);
 }
 

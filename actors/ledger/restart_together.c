@@ -70,8 +70,7 @@ void application_restart_together (application_t *self, job_state_t *state, int6
 void application_rejoin (application_t *self, const job_state_t *state, task_t *task)
 {
     const record_key_t worker = task->worker;
-    application_end_run (self, state, task, TASK_WAITING,
-                         "stopped to restart with the other ranks");
+    application_end_run (self, state, task, TASK_WAITING, ENDING_WITH_OTHERS);
     application_place_again (self, state, task, &worker, state->job.spec.resources.gpus);
 }
 

@@ -65,6 +65,15 @@ bool resize_is_possible (const job_t *job)
            job->origin.copies.count + job->resizing.size <= FORMER_COPIES_MAX;
 }
 
+const char *resize_explain_limit (const job_t *job)
+{
+    static_assert (FORMER_COPIES_MAX == 4096, "the text has this number");
+    return job_is_resizable (&job->spec) && !resize_is_possible (job)
+               ? "It cannot change its size now: it may keep the checkpoints of 4096 ranks of "
+                 "earlier sizes, and another size would exceed that"
+               : "";
+}
+
 bool resize_is_open (const job_t *job, const task_t *tasks, size_t count)
 {
     if (!job->epoch || !resize_is_possible (job))

@@ -26,6 +26,11 @@ RECORD_DECLARE (resize_job, RESIZE_JOB)
 /* clang-format on */
 
 #define REASON_NEW_SIZE "NewSize"
+/*  The ending of a run that was not the cause of a restart. */
+#define ENDING_WITH_OTHERS "stopped to restart with the other ranks"
+/*  The message of a waiting job may end with this, and a number. Both arguments are its ID. */
+#define ADVICE_FEWER_RANKS \
+    "To continue with fewer ranks: nexus job stop %s && nexus job resume %s --ranks "
 
 enum {
     RESIZE_START_MIN_MS = 1000,
@@ -61,6 +66,8 @@ int64_t resize_find_earliest_ms (const resize_costs_t *costs, uint64_t ranks);
 bool resize_is_open (const job_t *job, const task_t *tasks, size_t count);
 /*  Returns false if the job's record has no room for the checkpoints of one more size. Then it keeps its size. */
 bool resize_is_possible (const job_t *job);
+/*  Returns a static text for users if a job with a range keeps its size for that reason, and else "". */
+const char *resize_explain_limit (const job_t *job);
 /*  Returns true if a resize_job with so many ranks fits the job: fewer if it has lost a worker, and else at least
     as many as it has, which all run. */
 bool resize_is_due (const job_t *job, const task_t *tasks, size_t count, uint64_t ranks);

@@ -9,6 +9,7 @@
 #include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/preemption.h"
 #include "actors/scheduler/refusals.h"
+#include "actors/scheduler/resizing.h"
 #include "actors/scheduler/resources.h"
 #include "actors/scheduler/shares.h"
 
@@ -432,7 +433,8 @@ static const char *clip_message (const char *text, arena_t *arena)
 static void add_reason (planning_t *self, const cluster_job_t *job, queue_decision_t *decision)
 {
     const bool is_new = decision->reason != job->reason || !job->job.waiting_clock_ms;
-    if (!decision->reason || !decision->message || (!is_new && !job->question))
+    if (!decision->reason || !decision->message || (!is_new && !job->question) ||
+        resizing_awaits_stop (job))
         return;
     decision->message = clip_message (add_shortage (self, job, decision->message), self->arena);
     if (job->question)

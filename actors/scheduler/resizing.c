@@ -68,6 +68,14 @@ bool resizing_plan (cluster_state_t *cluster, cluster_job_t *job, int64_t clock_
     return decision->resizes;
 }
 
+bool resizing_awaits_stop (const cluster_job_t *job)
+{
+    for (size_t i = 0; job_is_resizable (&job->job.spec) && i < job->task_count; i++)
+        if (task_is_restarting (&job->job, &job->tasks[i]))
+            return true;
+    return false;
+}
+
 /*  ---- fixed trainings ------------------------------------------------------------------- */
 
 /*  A job does not end before its ranks have, so none may be on a worker that only seems to be cut off. */
@@ -95,6 +103,8 @@ const char *resizing_advise (const cluster_state_t *cluster, const cluster_job_t
                              arena_t *arena)
 {
     const job_t *record = &job->job;
+    if (record->phase == JOB_RECOVERING && *resize_explain_limit (record))
+        return resize_explain_limit (record);
     if (record->phase != JOB_RECOVERING || record->spec.gang.elastic || job_is_preempted (record) ||
         !job_ranks_are_coupled (&record->spec) || !can_stop (cluster, job) ||
         !job_resume_will_work (record, job->tasks, job->task_count))
@@ -107,7 +117,5 @@ const char *resizing_advise (const cluster_state_t *cluster, const cluster_job_t
     if (!ranks || ranks == job->task_count || ranks < record->spec.aggregation.quorum ||
         !has_host (cluster, &resumed))
         return NULL;
-    return arena_printf (
-        arena, "To continue with fewer ranks: nexus job stop %s && nexus job resume %s --ranks %zu",
-        record->id, record->id, ranks);
+    return arena_printf (arena, ADVICE_FEWER_RANKS "%zu", record->id, record->id, ranks);
 }

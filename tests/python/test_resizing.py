@@ -78,7 +78,10 @@ def test_all_ranks_find_the_whole_checkpoint_of_another_size(machines, tmp_path)
     wait_for_parts(machines, job, 2, 1)
     for rank in range(2):
         assert "found 2 step-0/part0 step-0/part1 step-0/part2\n" in machines.logs(job, rank)
-    assert f"from 3 to 2 ranks, because worker {worker} is draining" in machines.nexus("job", "show", job)
+    change = f"from 3 to 2 ranks, because worker {worker} is draining"
+    shown = machines.nexus("job", "show", job)
+    assert change in shown and "and 2 stopped to restart with the other ranks" in shown
+    assert f"resized {change}" in machines.nexus("job", "watch", job, "--timeout", "1", check=False)
     assert "saved 0" in machines.logs(job, 2)
 
     second = worker_of(machines, job, 1)
@@ -104,7 +107,7 @@ def test_the_printed_command_continues_a_fixed_job(machines, tmp_path):
     until(lambda: all(task["checkpoint"]["bytes"] for task in detail(machines, job)["tasks"]))
     machines.nexus("worker", "drain", worker_of(machines, job, 1))
     commands = f"nexus job stop {job} && nexus job resume {job} --ranks 2"
-    until(lambda: commands in machines.nexus("job", "show", job))
+    until(lambda: commands in map(str.strip, machines.nexus("job", "show", job).splitlines()))
     assert commands in machines.nexus("job", "watch", job, "--timeout", "1", check=False)
     printed = [machines.nexus(*command.split()[1:]) for command in commands.split("&&")]
     (tmp_path / "finish").touch()

@@ -5,6 +5,7 @@
     SEED=n runs only that seed, and SEEDS=n runs that many. */
 #include "actors/protocol/resize.h"
 #include "actors/protocol/user.h"
+#include "actors/scheduler/resizing.h"
 #include "find_planted.h"
 #include "gang_world.h"
 
@@ -51,6 +52,8 @@ static void check_copies (void)
             const record_key_t bundle = key_of (known.saved[size][rank]);
             if (!known.saved[size][rank])
                 continue;
+            for (; left && record_key_is_zero (&copy->bundle); copy++) /* it tells the size */
+                left--;
             EXPECT (left-- && record_key_equal (&copy->bundle, &bundle),
                     "the checkpoints of a former rank are gone");
             EXPECT (copy->age && (found++ ? copy->age == age : copy->age < age),
@@ -303,6 +306,54 @@ static void copies_that_nobody_needs_are_dropped (void **state)
     world_clear (&world);
 }
 
+static void the_copies_tell_the_size_if_the_last_rank_has_none (void **state)
+{
+    (void)state;
+    begin (3);
+    world_submit (&world, make_spec (1, 3), 1e9);
+    run (60000);
+    size_t last = 0;
+    while (!record_key_equal (&world.workers[last].key, &now->tasks[2].worker))
+        last++;
+    lose (last, NEVER);
+    save (0);
+    run (60000);
+    const former_copy_t *first = now->job.origin.copies.items;
+    assert_int_equal (now->job.origin.copies.count, 3);
+    assert_true (first->rank == 2 && first->age == 1 && record_key_is_zero (&first->bundle));
+    world_clear (&world);
+}
+
+static void a_drain_is_the_reason_while_the_ranks_stop (void **state)
+{
+    (void)state;
+    begin (3);
+    world_submit (&world, make_spec (1, 3), 1e9);
+    run (60000);
+    world.workers[0].stop_ms = world.workers[1].stop_ms = 0;
+    world.workers[2].stop_ms = 20000;
+    assert_int_equal (world_drain (&world, &world.workers[0], true), NEXUS_OK);
+    assert_string_equal (now->job.reason, "WorkerGone");
+    run (10000);
+    assert_int_equal (now->job.phase, JOB_RECOVERING);
+    assert_string_equal (world_explain (&world, world.jobs).reason, "WorkerGone");
+    world_clear (&world);
+}
+
+static void a_job_with_too_many_copies_says_why_it_keeps_its_size (void **state)
+{
+    (void)state;
+    former_copy_t copy = {.age = 1};
+    job_t job = {.spec = make_spec (1, 4), .resizing.size = 4};
+    job.origin.copies.items = &copy;
+    job.origin.copies.count = FORMER_COPIES_MAX - 4;
+    assert_string_equal (resize_explain_limit (&job), "");
+    job.origin.copies.count++;
+    job.phase = JOB_RECOVERING;
+    assert_non_null (strstr (resizing_advise (NULL, &(cluster_job_t){.job = job}, NULL),
+                             "It cannot change its size"));
+}
+
 static bool is_advised (const char *ranks)
 {
     const char *advice = arena_printf (
@@ -345,6 +396,9 @@ int main (void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (it_grows_after_a_checkpoint_and_within_its_quota),
         cmocka_unit_test (copies_that_nobody_needs_are_dropped),
+        cmocka_unit_test (the_copies_tell_the_size_if_the_last_rank_has_none),
+        cmocka_unit_test (a_drain_is_the_reason_while_the_ranks_stop),
+        cmocka_unit_test (a_job_with_too_many_copies_says_why_it_keeps_its_size),
         cmocka_unit_test (a_fixed_training_names_the_command_only_if_that_works)};
     return cmocka_run_group_tests (tests, NULL, NULL) + check_commands () ||
            find_planted (PLANTED_RESIZE, check_commands);

@@ -191,9 +191,10 @@ static void test_exit_codes_and_signals_are_explained (void **state)
                  "killed by signal 9 (SIGKILL): often the worker was out of memory (dmesg there "
                  "shows it)"},
                 {139, "killed by signal 11 (SIGSEGV)"},
+                {143, "killed by signal 15 (SIGTERM)"},
                 {128, "exited with code 128"},
                 {255, "exited with code 255"}};
-    for (uint64_t i = 0; i < 5; i++) {
+    for (uint64_t i = 0; i < sizeof ends / sizeof *ends; i++) {
         again ();
         add ("a-1", 0, i);
         give ();
@@ -544,7 +545,7 @@ static void test_a_task_stops_as_soon_as_it_has_started (void **state)
     started (request, 8);
     expect_signal (8, "TERM");
     ended (8, 143);
-    expect_state (0, 0, TASK_STOPPED);
+    assert_string_equal (expect_state (0, 0, TASK_STOPPED).reason, "stopped by Nexus with SIGTERM");
 }
 
 static void test_a_task_that_must_stop_does_not_start (void **state)

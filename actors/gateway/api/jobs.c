@@ -295,6 +295,10 @@ static int read_detail (call_t *call, job_detail_t *detail)
     running ones. */
 static void sum_traffic (job_detail_t *detail)
 {
+    for (size_t t = 0; t < detail->retired.count; t++) {
+        detail->bytes_pushed += detail->retired.items[t].bytes_pushed;
+        detail->bytes_pulled += detail->retired.items[t].bytes_pulled;
+    }
     for (size_t t = 0; t < detail->tasks.count; t++) {
         const task_t *task = &detail->tasks.items[t];
         bool running = task->phase == TASK_RUNNING;

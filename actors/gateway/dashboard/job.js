@@ -167,6 +167,8 @@ export function Job({ id, part }) {
       ["Submitted", html`<${Ago} at=${job.submitted_ms} />${job.owner && ` by ${job.owner}`}`],
       [over ? "Took" : "Runs for", html`<${Duration} from=${job.started_ms} to=${job.ended_ms} />`],
       ["Ranks", describeSize(data)],
+      !!job.resizing?.change && ["Resized", job.resizing.change],
+      phase === "running" && !!job.resizing?.delay && ["Growth", job.resizing.delay],
       !!job.array_id && ["Array", html`<${JobLinks} ids=${[job.array_id]} />, index ${job.array_index}`],
       ...describeAfter(job.spec),
       !!describeConstraints(job.spec) && ["Requires", describeConstraints(job.spec)],
@@ -188,7 +190,7 @@ export function Job({ id, part }) {
     ${curves.length > 0 && html`<${Charts} runs=${[curves]} />`}
     <div class="halves">
       <${Ranks} detail=${data} />
-      <${Log} job=${id} ranks=${tasks.filter(hasRun).map((task) => task.rank)} />
+      <${Log} job=${id} ranks=${[...tasks, ...(data.retired ?? [])].filter(hasRun).map((task) => task.rank)} />
     </div>
     <${Usage} path=${path} />
     <section class="panel">
