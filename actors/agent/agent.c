@@ -8,6 +8,7 @@
 #include "actors/protocol/logs_unsent.h"
 #include "actors/protocol/adopted.h"
 #include "actors/protocol/api.h"
+#include "actors/protocol/assignment_change.h"
 #include "actors/protocol/departure.h"
 #include "actors/protocol/known_masters.h"
 #include "actors/protocol/metric_name.h"
@@ -240,7 +241,7 @@ static bool send_report (agent_t *self, context_t *ctx)
                     WORKER_FEATURE_PROCESSES | WORKER_FEATURE_SIZING | WORKER_FEATURE_COLLECTIONS |
                     WORKER_FEATURE_METER | WORKER_FEATURE_RESTART | WORKER_FEATURE_SETUP_TIMEOUT |
                     WORKER_FEATURE_STACKS | WORKER_FEATURE_DILOCO | WORKER_FEATURE_MODELS |
-                    (args->runs_images ? WORKER_FEATURE_IMAGES : 0U),
+                    WORKER_FEATURE_CHANGES | (args->runs_images ? WORKER_FEATURE_IMAGES : 0U),
         .protection = args->protection,
         .unsent_logs = self->unsent_logs,
         .leaving = (int)(args->is_ephemeral ? leaving_stage (&leaving) : LEAVING_NOT),
@@ -650,6 +651,22 @@ static void take_assignment (agent_t *self, context_t *ctx, const message_t *mes
     send_orders (self, ctx);
 }
 
+/*  If it does not fit, the leader learns that from the next report, and sends a complete assignment. */
+static void take_change (agent_t *self, context_t *ctx, const message_t *message)
+{
+    arena_t arena = {0};
+    assignment_t whole;
+    self->changed = true;
+    if (get_assignment (self) &&
+        assignment_change_apply (message->body, get_assignment (self), &arena, &whole)) {
+        message_t *complete =
+            message_new (&assignment_record, &whole, NULL, &message->to, &message->from);
+        take_assignment (self, ctx, complete);
+        message_release (&complete);
+    }
+    arena_reset (&arena);
+}
+
 /*  ---- the masters ----------------------------------------------------------------------- */
 
 static void take_masters (agent_t *self, context_t *ctx, const master_list_t *masters)
@@ -878,6 +895,8 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
     } else if (message->role == ROLE_MASTER) {
         if (message_body (message, assignment))
             take_assignment (self, ctx, message);
+        else if (message_body (message, assignment_change))
+            take_change (self, ctx, message);
         else if (message_body (message, report_ack))
             take_ack (self, ctx, message);
         else if (message_body (message, master_list))

@@ -2,6 +2,7 @@
 #include "actors/protocol/catalog.h"
 
 #include "actors/protocol/anomaly.h"
+#include "actors/protocol/assignment_change.h"
 #include "actors/protocol/audit.h"
 #include "actors/protocol/bundle.h"
 #include "actors/protocol/cluster_version.h"
@@ -180,6 +181,7 @@ static const catalog_entry_t entries[] = {
     {&usage_sample_record, WORKER},
     {&usage_get_record, MASTER},
     {&usage_report_record, MASTER},
+    {&assignment_change_record, MASTER},
 };
 
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};

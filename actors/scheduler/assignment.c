@@ -37,8 +37,8 @@ static const char *describe_awaited (const cluster_job_t *job, arena_t *arena)
     return arena_printf (arena, "%s; to see it: nexus job stack %s", cause, job->job.id);
 }
 
-static void add_group (const cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
-                       group_view_t *view)
+void assignment_make_view (const cluster_state_t *cluster, const cluster_job_t *job, arena_t *arena,
+                           group_view_t *view)
 {
     record_init (&group_view_record, view);
     view->job_id = job->job.id;
@@ -129,16 +129,12 @@ static rank_place_t find_place (const cluster_state_t *cluster, const cluster_jo
     return place;
 }
 
-static bool is_at (const task_t *task, const record_key_t *worker)
+static size_t count_local (const cluster_job_t *job, const cluster_worker_t *worker)
 {
-    return !task->vacant && record_key_equal (&task->worker, worker);
-}
-
-static size_t count_local (const cluster_job_t *job, const record_key_t *worker)
-{
+    const cluster_ranks_t ranks = cluster_ranks_on (job, worker);
     size_t count = 0;
-    for (size_t i = 0; i < job->task_count; i++)
-        count += is_at (&job->tasks[i], worker);
+    for (size_t i = 0; i < ranks.count; i++)
+        count += !ranks.items[i]->vacant;
     return count;
 }
 
@@ -177,10 +173,12 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
     if (job_restarts_together (&job->job) && job->job.spec.resources.gpus)
         gpus = list_gpus (job, &worker->worker.key, arena);
     task_order_t shared = {.copies.items = NULL};
-    size_t local = 0, local_world = count_local (job, &worker->worker.key);
-    for (size_t i = 0; i < job->task_count; i++) {
-        const task_t *task = &job->tasks[i];
-        if (!is_at (task, &worker->worker.key))
+    size_t local = 0, local_world = count_local (job, worker);
+    const cluster_ranks_t ranks = cluster_ranks_on (job, worker);
+    for (size_t k = 0; k < ranks.count; k++) {
+        const task_t *task = ranks.items[k];
+        const size_t i = (size_t)(task - job->tasks);
+        if (task->vacant)
             continue;
         size_t local_rank = job_is_elastic (&job->job) ? (size_t)task->local_rank : local++;
         bool stop =
@@ -248,7 +246,7 @@ int assignment_make (const cluster_state_t *cluster, const cluster_worker_t *wor
 {
     size_t tasks = 1, shards = 1;
     for (size_t i = 0; i < worker->jobs.count; i++) {
-        tasks += count_local (worker->jobs.items[i], &worker->worker.key);
+        tasks += count_local (worker->jobs.items[i], worker);
         shards += worker->jobs.items[i]->shard_count;
     }
     record_init (&assignment_record, out);
@@ -262,8 +260,12 @@ int assignment_make (const cluster_state_t *cluster, const cluster_worker_t *wor
         size_t before = out->tasks.count + out->shards.count;
         add_ranks (cluster, job, worker, clock_ms, arena, out, next_ms);
         add_shards (job, worker, out);
-        if (out->tasks.count + out->shards.count > before)
-            add_group (cluster, job, arena, &out->groups.items[out->groups.count++]);
+        if (out->tasks.count + out->shards.count == before)
+            continue;
+        if (job->view)
+            out->groups.items[out->groups.count++] = *job->view;
+        else
+            assignment_make_view (cluster, job, arena, &out->groups.items[out->groups.count++]);
     }
     return arena->failed ? -1 : 0;
 }

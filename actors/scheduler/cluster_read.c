@@ -73,11 +73,22 @@ static void list_hosts (cluster_state_t *self, cluster_job_t *job)
         listed[job->hosts[i] - self->workers] = 0;
 }
 
+static int by_worker_then_rank (const void *a, const void *b)
+{
+    const task_t *x = *(const task_t *const *)a, *y = *(const task_t *const *)b;
+    const int order = record_key_compare (&x->worker, &y->worker);
+    return order ? order : (x > y) - (x < y);
+}
+
 static void link_job (cluster_state_t *self, cluster_job_t *job)
 {
     if (!job->job.epoch)
         return;
     list_hosts (self, job);
+    job->by_worker = (const task_t **)memory_new ((job->task_count + 1) * sizeof (*job->by_worker));
+    for (size_t i = 0; i < job->task_count; i++)
+        job->by_worker[i] = &job->tasks[i];
+    qsort ((void *)job->by_worker, job->task_count, sizeof (*job->by_worker), by_worker_then_rank);
     for (size_t i = 0; i < job->host_count; i++)
         note_change (self, (size_t)(job->hosts[i] - self->workers));
     for (size_t i = 0; i < job->task_count; i++)
@@ -98,17 +109,23 @@ static void unlink_job (cluster_state_t *self, cluster_job_t *job)
     }
     free ((void *)job->hosts);
     free (job->groups);
+    free ((void *)job->by_worker);
     job->hosts = NULL;
+    job->by_worker = NULL;
+    job->view = NULL;
     job->groups = NULL;
     job->host_count = job->group_count = 0;
 }
 
-static void count_memory (cluster_worker_t *worker, const cluster_job_t *job)
+static void count_job (cluster_worker_t *worker, const cluster_job_t *job)
 {
-    for (size_t i = 0; job->rank_memory && i < job->task_count; i++)
-        if (task_is_placed (&job->tasks[i]) &&
-            record_key_equal (&job->tasks[i].worker, &worker->worker.key))
+    const cluster_ranks_t ranks = cluster_ranks_on (job, worker);
+    for (size_t i = 0; i < ranks.count; i++)
+        if (task_is_placed (ranks.items[i])) {
+            const resources_t used = task_resources (&job->job.spec, ranks.items[i]);
+            resources_take (&worker->unclaimed, &used);
             worker->known_rank_memory += job->rank_memory;
+        }
     for (size_t i = 0; job->job.shard_memory && i < job->shard_count; i++)
         if (record_key_equal (&job->shards[i].worker, &worker->worker.key))
             worker->shard_memory += job->job.shard_memory;
@@ -119,15 +136,8 @@ static void count_claims (cluster_worker_t *worker)
 {
     worker->unclaimed = worker->worker.resources;
     worker->known_rank_memory = worker->shard_memory = 0;
-    for (size_t i = 0; i < worker->jobs.count; i++) {
-        const cluster_job_t *job = worker->jobs.items[i];
-        for (const task_t *task = job->tasks; task < job->tasks + job->task_count; task++)
-            if (task_is_placed (task) && record_key_equal (&task->worker, &worker->worker.key)) {
-                const resources_t used = task_resources (&job->job.spec, task);
-                resources_take (&worker->unclaimed, &used);
-            }
-        count_memory (worker, job);
-    }
+    for (size_t i = 0; i < worker->jobs.count; i++)
+        count_job (worker, worker->jobs.items[i]);
     if (!PLANTED (FREE_SHARDS))
         resources_take (&worker->unclaimed, &(resources_t){.memory = worker->shard_memory});
     devices_count (worker);

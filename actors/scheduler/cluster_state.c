@@ -24,6 +24,25 @@ cluster_worker_t *cluster_find_worker (const cluster_state_t *self, const record
                               : NULL;
 }
 
+cluster_ranks_t cluster_ranks_on (const cluster_job_t *job, const cluster_worker_t *worker)
+{
+    const record_key_t *key = &worker->worker.key;
+    size_t low = 0, count = 0;
+    if (!job->by_worker)
+        return (cluster_ranks_t){NULL, 0};
+    for (size_t high = job->task_count; low < high;) {
+        const size_t middle = (low + high) / 2;
+        if (record_key_compare (&job->by_worker[middle]->worker, key) < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    while (low + count < job->task_count &&
+           record_key_equal (&job->by_worker[low + count]->worker, key))
+        count++;
+    return (cluster_ranks_t){job->by_worker + low, count};
+}
+
 size_t cluster_find_number (cluster_job_t *const *jobs, size_t count, uint64_t number)
 {
     size_t low = 0;

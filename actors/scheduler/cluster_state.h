@@ -98,6 +98,8 @@ struct cluster_job {
     size_t group_count;
     const cluster_worker_t **hosts; /* workers that have ranks or aggregators of the job */
     size_t host_count;
+    const task_t **by_worker; /* its tasks, for cluster_ranks_on; NULL: it has never had workers */
+    const group_view_t *view; /* set by worker_sync_follow if all its workers share one; or NULL */
     bool
         *rejected; /* by worker: it could not start the job, and there are others to try; or NULL */
     record_bytes_t secrets;      /* as in a task_order (job_secrets.h) */
@@ -197,6 +199,14 @@ cluster_worker_t *cluster_find_worker (const cluster_state_t *self, const record
 cluster_job_t *cluster_find_job (const cluster_state_t *self, const char *id); /* a loaded one */
 /*  Returns the place that a job with this number has, or would have, in a list by number. */
 size_t cluster_find_number (cluster_job_t *const *jobs, size_t count, uint64_t number);
+
+typedef struct {
+    const task_t *const *items;
+    size_t count;
+} cluster_ranks_t;
+
+/*  Returns the tasks of a job that name this worker, by rank, whatever their phase. */
+cluster_ranks_t cluster_ranks_on (const cluster_job_t *job, const cluster_worker_t *worker);
 
 /*  Return the worker of a rank that has not ended, or of an aggregator; NULL if it has none. */
 cluster_worker_t *cluster_worker_of_task (const cluster_state_t *self, const task_t *task);

@@ -24,10 +24,10 @@ static bool is_mixed (const worker_t *worker)
 
 static void note_used (const cluster_job_t *job, cluster_worker_t *worker)
 {
-    for (const task_t *task = job->tasks; task < job->tasks + job->task_count; task++)
-        if (task_is_placed (task) && record_key_equal (&task->worker, &worker->worker.key))
-            for (size_t i = 0; i < task->gpus.count; i++)
-                worker->devices.used[(uint64_t)task->gpus.items[i] % GPUS_MAX] = true;
+    const cluster_ranks_t ranks = cluster_ranks_on (job, worker);
+    for (size_t k = 0; k < ranks.count; k++)
+        for (size_t i = 0; task_is_placed (ranks.items[k]) && i < ranks.items[k]->gpus.count; i++)
+            worker->devices.used[(uint64_t)ranks.items[k]->gpus.items[i] % GPUS_MAX] = true;
 }
 
 int devices_prepare (cluster_worker_t *worker, arena_t *arena)

@@ -14,8 +14,9 @@ void tenancy_begin (cluster_worker_t *worker)
     worker->tenancy = (cluster_tenancy_t){.is_limited = worker->worker.protection.one_user};
     for (size_t i = 0; worker->tenancy.is_limited && i < worker->jobs.count; i++) {
         const cluster_job_t *job = worker->jobs.items[i];
-        for (size_t k = 0; k < job->task_count; k++)
-            if (task_is_placed (&job->tasks[k]) && record_key_equal (&job->tasks[k].worker, key))
+        const cluster_ranks_t ranks = cluster_ranks_on (job, worker);
+        for (size_t k = 0; k < ranks.count; k++)
+            if (task_is_placed (ranks.items[k]))
                 tenancy_add (worker, job);
         for (size_t k = 0; k < job->shard_count; k++)
             if (record_key_equal (&job->shards[k].worker, key))

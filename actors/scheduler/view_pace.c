@@ -1,115 +1,104 @@
 #include "actors/scheduler/view_pace.h"
 
 #include "runtime/fnv.h"
-#include "runtime/key_table.h"
 
+#include <stdio.h>
 #include <string.h>
 
-enum {
-    SMALL_HOSTS = 32, /* a job on so few workers is not paced */
-    /*  For each worker of the job. So what the leader does in a second grows only as the job does. */
-    LOOK_MS = 1,
-    RENEW_MS = 300,
-};
+/*  For each worker of the job. So what the leader does in a second grows only as the job does. */
+enum { LOOK_MS = 1, RENEW_MS = 300 };
 
-static bool is_paced (const group_view_t *view)
+/*  ---- the jobs ------------------------------------------------------------------------------- */
+
+static paced_job_t *find_paced (const paced_jobs_t *self, const char *job_id)
 {
-    return view->min_ranks && view->hosts.count > SMALL_HOSTS;
+    for (size_t i = 0; i < self->jobs.count; i++)
+        if (strcmp (self->jobs.items[i]->job_id, job_id) == 0)
+            return self->jobs.items[i];
+    return NULL;
 }
 
-static bool has_shard (const group_view_t *view, const record_key_t *node)
+paced_job_t *paced_jobs_upsert (paced_jobs_t *self, const char *job_id)
 {
-    for (size_t i = 0; i < view->shards.count; i++)
-        if (record_key_equal (&view->shards.items[i].node, node))
-            return true;
-    return false;
+    paced_job_t *job = find_paced (self, job_id);
+    if (job)
+        return job;
+    job = *array_add (&self->jobs) = memory_new (sizeof (*job));
+    (void)snprintf (job->job_id, sizeof (job->job_id), "%s", job_id);
+    return job;
 }
 
-static uint64_t add_record (uint64_t digest, const record_t *kind, const void *value)
+void paced_jobs_sweep (paced_jobs_t *self)
 {
-    buffer_t bytes = {0};
-    record_encode (kind, value, &bytes);
-    digest = fnv_add (digest, bytes.data, bytes.size);
-    buffer_free (&bytes);
-    return digest;
-}
-
-static uint64_t add_ranks_of_site (uint64_t digest, const group_view_t *view, const char *site)
-{
-    key_table_t near = {0};
-    for (group_host_t *host = view->hosts.items; host < view->hosts.items + view->hosts.count;
-         host++)
-        if (strcmp (host->site, site) == 0 && !key_table_find (&near, &host->node))
-            key_table_add (&near, &host->node, host);
-    for (size_t i = 0; i < view->members.count; i++)
-        if (key_table_find (&near, &view->members.items[i].node))
-            digest = add_record (digest, &group_member_record, &view->members.items[i]);
-    key_table_free (&near);
-    return digest;
-}
-
-/*  The collectors of a site are on its first workers that have a rank and a lane (aggregator/level.h).
-    A collector waits for the ranks of its site, so it must learn at once that one is lost. */
-static uint64_t add_hosts (uint64_t digest, const group_view_t *view, const record_key_t *worker)
-{
-    const group_host_t *const end = view->hosts.items + view->hosts.count;
-    const group_host_t *own = view->hosts.items;
-    size_t collectors = 0;
-    bool collects = false;
-    while (own < end && !record_key_equal (&own->node, worker))
-        own++;
-    for (const group_host_t *host = view->hosts.items; own < end && host < end; host++) {
-        const bool is_near = strcmp (host->site, own->site) == 0;
-        const bool may_collect = is_near && collectors < view->aggregation.shards;
-        collectors += may_collect && *host->endpoint && !has_shard (view, &host->node);
-        collects |= may_collect && host == own;
-        if (may_collect || host == own || !record_key_is_zero (&host->next_credential))
-            digest = add_record (digest, &group_host_record, host);
+    for (size_t i = self->jobs.count; i-- > 0;) {
+        paced_job_t *job = self->jobs.items[i];
+        if (job->is_used) {
+            job->is_used = false;
+            continue;
+        }
+        large_view_free (&job->large);
+        arena_reset (&job->arena);
+        free (job);
+        array_remove (&self->jobs, i);
     }
-    return collects ? add_ranks_of_site (digest, view, own->site) : digest;
+    if (!self->jobs.count)
+        array_free (&self->jobs);
 }
 
-static uint64_t add_view (uint64_t digest, const group_view_t *view, const record_key_t *worker)
-{
-    if (!is_paced (view) || has_shard (view, worker))
-        return add_record (digest, &group_view_record, view);
-    group_view_t rest = *view;
-    rest.epoch = rest.members.count = rest.hosts.count = 0;
-    for (size_t i = 0; i < view->members.count; i++)
-        if (record_key_equal (&view->members.items[i].node, worker))
-            digest = add_record (digest, &group_member_record, &view->members.items[i]);
-    return add_hosts (add_record (digest, &group_view_record, &rest), view, worker);
-}
+/*  ---- a worker ------------------------------------------------------------------------------- */
 
-static uint64_t digest_urgent (const assignment_t *assignment, const record_key_t *worker)
+/*  With a worker, it leaves out what is not urgent for that. */
+static void encode_parts (const paced_jobs_t *jobs, const assignment_t *assignment,
+                          const record_key_t *worker, buffer_t *bytes)
 {
-    uint64_t digest = FNV_EMPTY;
+    const size_t counts[] = {assignment->tasks.count, assignment->shards.count};
+    buffer_append (bytes, counts, sizeof (counts));
     for (size_t i = 0; i < assignment->tasks.count; i++) {
         task_order_t order = assignment->tasks.items[i];
         order.epoch = 0; /* the view has it, too */
-        digest = add_record (digest, &task_order_record, &order);
+        record_encode (&task_order_record, &order, bytes);
     }
     for (size_t i = 0; i < assignment->shards.count; i++)
-        digest = add_record (digest, &shard_order_record, &assignment->shards.items[i]);
-    for (size_t i = 0; i < assignment->groups.count; i++)
-        digest = add_view (digest, &assignment->groups.items[i], worker);
-    return digest;
+        record_encode (&shard_order_record, &assignment->shards.items[i], bytes);
+    for (size_t i = 0; i < assignment->groups.count; i++) {
+        const paced_job_t *job = find_paced (jobs, assignment->groups.items[i].job_id);
+        if (!job) {
+            record_encode (&group_view_record, &assignment->groups.items[i], bytes);
+            continue;
+        }
+        const uint64_t digest = worker ? large_view_urgent (&job->large, worker) : job->large.digest;
+        buffer_append (bytes, &digest, sizeof (digest));
+    }
 }
 
-bool view_pace_defers (view_pace_t *self, const assignment_t *assignment,
+void view_pace_encode (const paced_jobs_t *jobs, const assignment_t *assignment, buffer_t *bytes)
+{
+    encode_parts (jobs, assignment, NULL, bytes);
+}
+
+/*  Returns the hosts of the largest paced job; 0: it has none. */
+static int64_t count_hosts (const paced_jobs_t *jobs, const assignment_t *assignment)
+{
+    size_t hosts = 0;
+    for (size_t i = 0; i < assignment->groups.count; i++)
+        if (assignment->groups.items[i].hosts.count > hosts &&
+            find_paced (jobs, assignment->groups.items[i].job_id))
+            hosts = assignment->groups.items[i].hosts.count;
+    return (int64_t)hosts;
+}
+
+bool view_pace_defers (view_pace_t *self, const paced_jobs_t *jobs, const assignment_t *assignment,
                        const record_key_t *worker, int64_t now_ms)
 {
-    int64_t hosts = 0;
-    for (size_t i = 0; i < assignment->groups.count; i++) {
-        const group_view_t *view = &assignment->groups.items[i];
-        if (is_paced (view) && (int64_t)view->hosts.count > hosts)
-            hosts = (int64_t)view->hosts.count;
-    }
+    const int64_t hosts = count_hosts (jobs, assignment);
     if (!hosts) {
         *self = (view_pace_t){0};
         return false;
     }
-    const uint64_t digest = digest_urgent (assignment, worker);
+    buffer_t bytes = {0};
+    encode_parts (jobs, assignment, worker, &bytes);
+    const uint64_t digest = fnv_add (FNV_EMPTY, bytes.data, bytes.size);
+    buffer_free (&bytes);
     self->look_ms = now_ms + hosts * LOOK_MS;
     if (digest == self->digest && now_ms < self->renews_ms)
         return true;
@@ -118,4 +107,29 @@ bool view_pace_defers (view_pace_t *self, const assignment_t *assignment,
     self->digest = digest;
     self->renews_ms = now_ms + half_ms + (int64_t)((digest >> 32) % (uint64_t)half_ms);
     return false;
+}
+
+uint64_t view_pace_send (view_pace_t *self, const paced_jobs_t *jobs, const worker_report_t *report,
+                         arena_t *arena, assignment_t *assignment)
+{
+    uint64_t groups = FNV_EMPTY;
+    for (size_t i = 0; i < assignment->groups.count; i++) {
+        const group_view_t *view = &assignment->groups.items[i];
+        groups = fnv_add (groups, view->job_id, strlen (view->job_id) + 1);
+        groups = fnv_add (groups, &view->members.count, sizeof (view->members.count));
+    }
+    if (report->assignment == self->sent.version)
+        self->base = self->sent;
+    if (groups != self->groups || !(report->features & WORKER_FEATURE_CHANGES))
+        self->base.version = 0;
+    self->groups = groups;
+    self->sent.version = assignment->version;
+    self->sent.serial = jobs->serial;
+    for (size_t i = 0; self->base.version && i < assignment->groups.count; i++) {
+        group_view_t *view = &assignment->groups.items[i];
+        const paced_job_t *job = find_paced (jobs, view->job_id);
+        if (job)
+            large_view_trim (&job->large, self->base.serial, arena, view);
+    }
+    return self->base.version;
 }

@@ -8,7 +8,6 @@
 #include "actors/protocol/task_memory.h"
 #include "actors/scheduler/assignment.h"
 #include "actors/scheduler/choose_workers.h"
-#include "actors/scheduler/view_pace.h"
 #include "runtime/rate_limit.h"
 
 #include <sodium.h>
@@ -51,7 +50,7 @@ struct peer {
     int64_t assign_ms;     /* by the cluster clock: when a back-off ends; 0: none does */
     uint64_t states_index; /* of its last changes: until they are visible, they look new */
     worker_gate_t gate;
-    /*  The hash of its last assignment, encoded with version 0. A copy would grow with the job. */
+    /*  The hash of its last assignment, without the version. A copy would grow with the job. */
     uint8_t sent[crypto_generichash_BYTES];
     uint64_t version; /* of that assignment; 0: none was sent */
     uint64_t session; /* of the worker that got it */
@@ -292,11 +291,11 @@ static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
 /*  ---- from the ledger to the workers ---------------------------------------------------- */
 
 /*  Returns true if the worker has had the time to follow its assignment, and reports an older
-    one. */
+    one. A large assignment is not repeated for a worker that has been silent since. */
 static bool is_behind (const worker_sync_t *self, const context_t *ctx, const peer_t *peer)
 {
     const size_t more_ms = self->unconfirmed > UNCONFIRMED_MAX ? self->unconfirmed : 0;
-    return peer->is_unconfirmed &&
+    return peer->is_unconfirmed && (!peer->pace.look_ms || peer->report_ns > peer->sent_ns) &&
            context_now (ctx) - peer->sent_ns > MS_TO_NS (RESEND_MS + (int64_t)more_ms);
 }
 
@@ -306,7 +305,7 @@ static bool update_sent (worker_sync_t *self, peer_t *peer, const assignment_t *
 {
     buffer_t bytes = {0};
     uint8_t hash[sizeof (peer->sent)];
-    record_encode (&assignment_record, assignment, &bytes);
+    view_pace_encode (&self->paced, assignment, &bytes);
     crypto_generichash (hash, sizeof (hash), bytes.data, bytes.size, NULL, 0);
     buffer_free (&bytes);
     if (peer->version && peer->session == session && !memcmp (hash, peer->sent, sizeof (hash)))
@@ -358,7 +357,7 @@ static void send_assignment (worker_sync_t *self, context_t *ctx, peer_t *peer,
         log_error (context_log (ctx),
                    "not enough memory for the assignment of a worker: it gets no new ranks",
                    LOG_TEXT ("worker", worker->worker.name));
-    else if (view_pace_defers (&peer->pace, &out, &peer->key, now_ms)) {
+    else if (view_pace_defers (&peer->pace, &self->paced, &out, &peer->key, now_ms)) {
         const int64_t renews_ms = clock_ms + peer->pace.renews_ms - now_ms;
         next_ms = renews_ms < next_ms ? renews_ms : next_ms;
     } else if (update_sent (self, peer, &out, worker->worker.session) || behind) {
@@ -366,7 +365,12 @@ static void send_assignment (worker_sync_t *self, context_t *ctx, peer_t *peer,
         for (size_t i = 0; i < out.groups.count; i++)
             out.groups.items[i].version = peer->version;
         address_t agent = address_remote (&peer->key, "agent", 0);
-        context_send (ctx, &agent, &assignment_record, &out);
+        const uint64_t base =
+            view_pace_send (&peer->pace, &self->paced, peer->report->body, &arena, &out);
+        if (base)
+            context_send (ctx, &agent, &assignment_change_record, &(assignment_change_t){base, out});
+        else
+            context_send (ctx, &agent, &assignment_record, &out);
         peer->sent_ns = context_now (ctx);
         self->unconfirmed += !peer->is_unconfirmed;
         peer->is_unconfirmed = true;
@@ -541,10 +545,32 @@ static void outdate (worker_sync_t *self, peer_t *peer)
     make_due (self, peer);
 }
 
+static void share_views (worker_sync_t *self, const cluster_state_t *cluster)
+{
+    for (size_t i = 0; i < cluster->job_count; i++) {
+        cluster_job_t *job = cluster->jobs[i];
+        if (!job_is_elastic (&job->job) || job->host_count < LARGE_VIEW_HOSTS)
+            continue;
+        paced_job_t *paced = paced_jobs_upsert (&self->paced, job->job.id);
+        if (!job->view) { /* the job or the workers were read again */
+            group_view_t view;
+            arena_reset (&paced->arena);
+            assignment_make_view (cluster, job, &paced->arena, &view);
+            if (paced->arena.failed)
+                continue;
+            large_view_set (&paced->large, &view, ++self->paced.serial);
+            job->view = &paced->large.view;
+        }
+        paced->is_used = true;
+    }
+    paced_jobs_sweep (&self->paced);
+}
+
 void worker_sync_follow (worker_sync_t *self, context_t *ctx, const cluster_state_t *cluster,
                          bool all)
 {
     const cluster_changes_t *changes = &cluster->changes;
+    share_views (self, cluster);
     if (changes->of_workers)
         forget_removed (self, ctx, cluster);
     for (size_t i = 0; all && i < self->peers.count; i++)
@@ -560,6 +586,7 @@ void worker_sync_clear (worker_sync_t *self, context_t *ctx)
     array_free (&self->requests);
     forget_removed (self, ctx, &(cluster_state_t){.worker_count = 0});
     key_table_free (&self->peers);
+    paced_jobs_sweep (&self->paced);
     stalls_clear (&self->stalls);
 }
 

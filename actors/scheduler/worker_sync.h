@@ -13,6 +13,7 @@
 #pragma once
 
 #include "actors/scheduler/stalls.h"
+#include "actors/scheduler/view_pace.h"
 #include "runtime/behaviour.h"
 #include "runtime/key_table.h"
 
@@ -36,14 +37,15 @@ typedef struct {
     uint64_t term;    /* in which this master leads; 0: it does not */
     uint64_t counter; /* of assignment versions in this term */
     stalls_t stalls;
+    paced_jobs_t paced;
 } worker_sync_t;
 
 /*  Forgets what was sent and proposed. term: in which this master leads from now on; 0: it does not
     lead. */
 void worker_sync_reset (worker_sync_t *self, context_t *ctx, uint64_t term);
 void worker_sync_clear (worker_sync_t *self, context_t *ctx);
-/*  Notes the workers whose assignments may differ, or all. Forgets workers that are not in the ledger.
-    Call it after each cluster_state_read. */
+/*  Notes the workers whose assignments may differ, or all. Forgets workers that are not in the ledger, and
+    makes the views of large jobs. Call it after each cluster_state_read. */
 void worker_sync_follow (worker_sync_t *self, context_t *ctx, const cluster_state_t *cluster,
                          bool all);
 /*  Lets the workers of a plan report the start and the end of its ranks without delay. */

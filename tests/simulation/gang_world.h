@@ -8,6 +8,7 @@
 */
 #pragma once
 
+#include "actors/protocol/assignment_change.h"
 #include "actors/protocol/cluster_clock.h"
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/gang.h"
@@ -271,6 +272,20 @@ static inline process_t *world_order (world_t *self, machine_t *machine, process
     return process;
 }
 
+/*  A worker of a large elastic job orders the hosts of a change itself, and must do it as the leader does. */
+static inline void world_check_hosts (const group_view_t *view)
+{
+    group_view_t views[] = {*view, *view};
+    views[1].members.count = 0;
+    const assignment_t old = {1, .groups = {&views[0], 1}};
+    const assignment_change_t change = {1, {2, .groups = {&views[1], 1}}};
+    assignment_t whole;
+    arena_t arena = {0};
+    assert_true (assignment_change_apply (&change, &old, &arena, &whole));
+    assert_true (record_equal (&group_view_record, whole.groups.items, view));
+    arena_reset (&arena);
+}
+
 static inline void world_follow (world_t *self, machine_t *machine, const message_t *message)
 {
     const assignment_t *assignment = message->body;
@@ -299,6 +314,8 @@ static inline void world_follow (world_t *self, machine_t *machine, const messag
             array_remove (&machine->processes, i);
     for (size_t i = 0; i < assignment->groups.count; i++) {
         world_job_t *job = &self->jobs[world_find_job (self, assignment->groups.items[i].job_id)];
+        if (assignment->groups.items[i].min_ranks)
+            world_check_hosts (&assignment->groups.items[i]);
         if (job->assignment)
             message_release ((message_t **)&job->assignment);
         job->assignment = message_retain ((message_t *)message);
