@@ -394,7 +394,9 @@ int nexus_round_sent (nexus_elastic_t *elastic, uint64_t round, int accepted, in
     participant_t *participant = lock (elastic, error);
     if (!participant)
         return -1;
-    participant_sent (participant, round, accepted != 0, late != 0, clock_now_ns ());
+    const int64_t waited_ns =
+        atomic_exchange (&elastic->group->shared.round_waits_ns[round % CONTRIBUTOR_ROUNDS], 0);
+    participant_sent (participant, round, accepted != 0, late != 0, waited_ns, clock_now_ns ());
     return unlock (elastic->group, 0);
 }
 

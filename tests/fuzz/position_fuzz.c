@@ -30,7 +30,7 @@ static void take_turn (machine_t *machine, participant_t *rank, int64_t now_ns, 
         abort ();
     const uint64_t round = participant_next_round (rank, now_ns).number;
     participant_send (rank, round, now_ns);
-    participant_sent (rank, round, true, false, now_ns);
+    participant_sent (rank, round, true, false, 0, now_ns);
 }
 
 static void check_saved_again (const position_t *position)

@@ -282,6 +282,58 @@ static void batches_are_taken_over_again_if_the_taker_becomes_slow (void **state
     assert_true (complete (world, 100).longest_wait < 4 * 1.5);
 }
 
+/*  Returns a job just before the end of its pass. Rank 3 has joined after the last round, so it has never merged. */
+static world_t *end_with_newcomer (double link_ms)
+{
+    const plan_t plan = {
+        1, 1100, 1, 100, 1, .step_ms = {100, 100, 100}, .link_ms = {40, 40, 40, link_ms}, .delay_ms = 20};
+    world_t *world = new_world (1, &plan);
+    run_for (world, SECONDS (32));
+    world->plan.step_ms[3] = 100;
+    place (world, 3);
+    while (world->trained < plan.batches)
+        run_for (world, MS_TO_NS (10));
+    assert_true (participant_of (world->current[3])->batches > 0);
+    assert_int_equal (participant_of (world->current[3])->timing.deliveries.count, 0);
+    return world;
+}
+
+static void a_newcomer_does_not_lengthen_the_wait_for_a_lost_rank (void **state)
+{
+    (void)state;
+    world_t *world = end_with_newcomer (40);
+    while (!world->passes)
+        run_for (world, MS_TO_NS (1));
+    freeze (world, world->current[1]->seen.passes ? 2 : 1, true);
+    run_for (world, SECONDS (4));
+    assert_true (world->is_done[0]);
+    /*  Nor does that wait count as the time of a merge, and so lengthen the next one. */
+    const samples_t *merges = &participant_of (world->processes[0])->timing.deliveries;
+    assert_true (world->processes[0]->flights[0].waited_ns > SECONDS (2));
+    assert_in_range (merges->ns[merges->count - 1], MS_TO_NS (80), MS_TO_NS (200));
+    complete (world, 0);
+}
+
+static void a_newcomer_on_a_slow_link_loses_nothing_at_the_end (void **state)
+{
+    (void)state;
+    assert_true (complete (end_with_newcomer (20000), 200).is_complete);
+}
+
+/*  With so few unmerged batches, each rank weighs as little as one of a large job. */
+static void the_last_batches_of_a_silent_rank_are_leased_again_soon (void **state)
+{
+    (void)state;
+    const plan_t plan = {1, 400, 1, 2, 1, .step_ms = {100, 100, 100, 100}, .delay_ms = 1};
+    world_t *world = new_world (1, &plan);
+    while (world->trained < plan.batches - 12)
+        run_for (world, MS_TO_NS (10));
+    freeze (world, 1, true);
+    run_for (world, SECONDS (1));
+    assert_true (world->trained >= plan.batches);
+    assert_true (complete (world, 100).repeats < 0.02);
+}
+
 /*  ---- coordinators and timelines ------------------------------------------------------------- */
 
 static void the_loss_of_both_coordinators_costs_no_work (void **state)
@@ -485,6 +537,9 @@ static const struct CMUnitTest tests[] = {
     cmocka_unit_test (idle_ranks_take_over_from_a_rank_that_has_become_slow),
     cmocka_unit_test (no_rank_waits_for_more_than_three_steps_at_the_end_of_a_pass),
     cmocka_unit_test (batches_are_taken_over_again_if_the_taker_becomes_slow),
+    cmocka_unit_test (a_newcomer_does_not_lengthen_the_wait_for_a_lost_rank),
+    cmocka_unit_test (a_newcomer_on_a_slow_link_loses_nothing_at_the_end),
+    cmocka_unit_test (the_last_batches_of_a_silent_rank_are_leased_again_soon),
     cmocka_unit_test (a_rank_of_a_lost_timeline_changes_nothing),
     cmocka_unit_test (the_loss_of_both_coordinators_costs_no_work),
     cmocka_unit_test (a_frozen_or_testing_rank_delays_nobody),

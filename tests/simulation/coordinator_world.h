@@ -47,6 +47,7 @@ typedef enum { FLIGHT_NONE, FLIGHT_PUSHING, FLIGHT_IN_ROUND, FLIGHT_ANSWERED } f
 typedef struct {
     flight_phase_t phase;
     int64_t at_ns; /* when the push arrives, or the answer */
+    int64_t waited_ns; /* for other ranks */
     participant_round_t round;
     unsigned expected; /* a bit for each rank */
     uint64_t weight;
@@ -172,6 +173,7 @@ static bool covers (const plan_t *plan, const batches_t *set, const intervals_t 
 static void answer (const world_t *world, flight_t *flight, const tensor_model_t *shard,
                     int64_t now_ns)
 {
+    flight->waited_ns = flight->phase == FLIGHT_IN_ROUND ? now_ns - flight->at_ns : 0;
     flight->phase = FLIGHT_ANSWERED;
     flight->result = shard->base;
     flight->at_ns = now_ns + to_ns (world->plan.delay_ms);
@@ -393,7 +395,7 @@ static size_t merge (process_t *self, context_t *ctx)
             self->bases[i] = flight->result;
             flight->phase = FLIGHT_NONE;
             participant_sent (participant_of (self), flight->round.number, !flight->is_rejected,
-                              flight->is_late, context_now (ctx));
+                              flight->is_late, flight->waited_ns, context_now (ctx));
             check_merged (self);
             write_checkpoint (self);
         }

@@ -34,6 +34,8 @@
 #include "transport/keyring.h"
 #include "transport/shared_memory.h"
 
+enum { CONTRIBUTOR_ROUNDS = 64 };
+
 /*  What other threads may read at any time. */
 typedef struct {
     _Atomic uint64_t epoch;
@@ -41,6 +43,8 @@ typedef struct {
     _Atomic uint64_t pulled;
     _Atomic uint64_t batches;    /* that this process has trained in an elastic job */
     _Atomic uint64_t base_bytes; /* of its largest base */
+    /*  By elastic round, modulo the size: how long its merge has waited for other ranks. */
+    _Atomic int64_t round_waits_ns[CONTRIBUTOR_ROUNDS];
     _Atomic int stopping;
     _Atomic int quorum;    /* aggregation.quorum of the job */
     _Atomic int min_ranks; /* of an elastic job; 0: it is not elastic */

@@ -56,6 +56,7 @@ typedef struct {
     float *first;  /* of such a call: the program's parameters, if rank 0 may need them again */
     int64_t progress_ns;
     int64_t missing_ns; /* of a call that only reads: since then, all answers are "missing" */
+    int64_t unhindered_ns; /* of a merge: when its last answer would have come without other ranks */
 } open_t;
 
 /*  A chunk on its way. */

@@ -11,6 +11,18 @@ enum {
 };
 #define LEASE_NS_MIN 250e6
 
+/*  Returns whether a rank should have reported the end of its leases, and the others should not wait to learn
+    whether it is lost. That would save its unmerged batches, but in a large job each step of waiting costs more. */
+static bool is_overdue (const peers_t *peers, const peer_t *peer)
+{
+    const rank_state_t *state = &peer->state;
+    const int64_t since_ns = peer->heard_ns > peer->granted_ns ? peer->heard_ns : peer->granted_ns;
+    const double needs_ns = (double)peer->held * peer->batch_ns +
+                            (double)(state->step_ns + 2 * state->trip_ns + state->delivery_ns);
+    return peer->leased.count && state->step_ns && (double)(peers->now_ns - since_ns) > needs_ns &&
+           (double)intervals_size (&peer->unmerged) < peers->speed * (double)state->step_ns;
+}
+
 void grants_count (grants_t *self, peers_t *peers, const position_t *position)
 {
     intervals_t covered = {0}, leased = {0}, stalled = {0};
@@ -23,7 +35,8 @@ void grants_count (grants_t *self, peers_t *peers, const position_t *position)
     for (peer_t *peer = peers->items; peer < peers->items + peers->count; peer++) {
         intervals_subtract (&peer->leased, &covered);
         intervals_subtract (&peer->yielded, &covered);
-        intervals_append (peer->is_healthy ? &leased : &stalled, &peer->leased);
+        peer->keeps_leases = peer->is_healthy && !is_overdue (peers, peer);
+        intervals_append (peer->keeps_leases ? &leased : &stalled, &peer->leased);
     }
     intervals_sort (&leased);
     intervals_sort (&stalled);
@@ -45,12 +58,13 @@ void grants_count (grants_t *self, peers_t *peers, const position_t *position)
 
 static bool wants_lease (const peer_t *peer)
 {
-    return peer->is_in_pass && peer->state.wants_lease && !peer->lease_serial &&
+    return peer->is_in_pass && peer->keeps_leases && peer->state.wants_lease && !peer->lease_serial &&
            peer->leased.count < COORDINATION_RANK_RANGES_MAX / 2;
 }
 
-static void add_lease (peer_t *peer, interval_t range)
+static void add_lease (peer_t *peer, interval_t range, int64_t now_ns)
 {
+    peer->granted_ns = now_ns;
     intervals_add (&peer->leased, range.start, range.stop);
     intervals_remove (&peer->yielded, range.start, range.stop);
     peer->held += range.stop - range.start;
@@ -75,7 +89,7 @@ static uint64_t choose_size (const peers_t *peers, const peer_t *peer, uint64_t 
 static void revoke_stalled (peers_t *peers, interval_t range)
 {
     for (peer_t *peer = peers->items; peer < peers->items + peers->count; peer++)
-        if (!peer->is_healthy && intervals_size_within (&peer->leased, range.start, range.stop)) {
+        if (!peer->keeps_leases && intervals_size_within (&peer->leased, range.start, range.stop)) {
             intervals_remove (&peer->leased, range.start, range.stop);
             peer_change_leases (peer);
         }
@@ -91,7 +105,7 @@ static void grant (grants_t *self, peers_t *peers, peer_t *peer, uint64_t size)
                                          : intervals_take_last (&self->stalled, size);
         if (!is_free)
             revoke_stalled (peers, range);
-        add_lease (peer, range);
+        add_lease (peer, range, peers->now_ns);
         size -= range.stop - range.start;
     }
 }
@@ -123,7 +137,7 @@ static slowest_t find_slowest (peers_t *peers, int64_t now_ns)
 /*  Moves the last batches of the slowest rank to an idle one, so that both finish together. They are
     trained twice only if the slow rank has already handed them to its loader. Speeds change, so
     another rank may take them from the new one. */
-static bool take_over (const slowest_t *slowest, peer_t *idle)
+static bool take_over (const slowest_t *slowest, peer_t *idle, int64_t now_ns)
 {
     peer_t *slow = slowest->peer;
     const double gain_ns = slowest->needs_ns - 2 * (double)idle->state.trip_ns;
@@ -140,7 +154,7 @@ static bool take_over (const slowest_t *slowest, peer_t *idle)
     peer_change_leases (slow);
     intervals_add (&slow->yielded, range.start, range.stop);
     slow->yielded.count = least_of (slow->yielded.count, COORDINATION_RANK_RANGES_MAX);
-    add_lease (idle, range);
+    add_lease (idle, range, now_ns);
     if (PLANTED (TAKE_OVER_ONCE))
         intervals_add (&idle->yielded, range.start, range.stop);
     return true;
@@ -159,7 +173,7 @@ void grants_make (grants_t *self, peers_t *peers, const position_t *position, in
     slowest_t slowest = find_slowest (peers, now_ns);
     int takings = 0;
     for (peer_t *peer = peers->items; peer < end && slowest.peer && takings < TAKINGS_MAX; peer++)
-        if (wants_lease (peer) && !peer->held && take_over (&slowest, peer)) {
+        if (wants_lease (peer) && !peer->held && take_over (&slowest, peer, now_ns)) {
             slowest = find_slowest (peers, now_ns);
             takings++;
         }

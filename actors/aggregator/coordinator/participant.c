@@ -8,6 +8,7 @@
 
 #define MS_NS(ms)      (UINT64_C (1000000) * (ms))
 #define SETS_PERIOD_NS MS_NS (2000)
+#define PERIOD_NS_MIN  MS_NS (200) /* of reports */
 #define PIECE_NS       MS_NS (50)  /* of work that the program gets at once */
 #define QUEUE_NS_MIN   MS_NS (100) /* of work in the queue, besides the time for a request */
 #define UNANSWERED_NS  MS_NS (10000)
@@ -509,7 +510,7 @@ uint64_t participant_send (participant_t *self, uint64_t round, int64_t now_ns)
 }
 
 void participant_sent (participant_t *self, uint64_t round, bool is_accepted, bool is_late,
-                       int64_t now_ns)
+                       int64_t waited_ns, int64_t now_ns)
 {
     stint_t *stint = &self->stint;
     participant_touch (self, now_ns);
@@ -524,7 +525,7 @@ void participant_sent (participant_t *self, uint64_t round, bool is_accepted, bo
         stint->lates |= bit;
     if (is_late || !is_accepted)
         fragment->closing_weight = 0;
-    timing_end_merge (&self->timing, fragment, is_late, now_ns);
+    timing_end_merge (&self->timing, fragment, waited_ns, now_ns);
     if (is_accepted)
         restore_point_cover (&stint->restore, &fragment->begun, self->fragments, is_late);
     else if (!PLANTED (REJECTED_IS_MERGED))
@@ -587,7 +588,7 @@ participant_status_t participant_status (participant_t *self)
 
 int64_t participant_period_ns (const participant_t *self)
 {
-    return (int64_t)MS_NS (most_of (200, self->running));
+    return (int64_t)most_of (PERIOD_NS_MIN, MS_NS (self->running));
 }
 
 static rank_state_t describe (const participant_t *self, int64_t now_ns)
@@ -598,7 +599,7 @@ static rank_state_t describe (const participant_t *self, int64_t now_ns)
         !(stint->sends.flying && current_pace (self).waits);
     const uint64_t overrun_ns = is_in_step ? timing_overrun_ns (&self->timing, now_ns) : 0;
     const uint64_t patience_ns = timing_patience_ns (&self->timing, &stint->sends, now_ns);
-    const uint64_t silence_ns = 2 * (uint64_t)participant_period_ns (self) +
+    const uint64_t silence_ns = (uint64_t)participant_period_ns (self) + PERIOD_NS_MIN +
                                 timing_silence_ns (&self->timing, &stint->sends);
     return (rank_state_t){.trains = stint->trains && !self->failure.code,
                           .contributes =

@@ -127,6 +127,7 @@ int participant_trained (participant_t *self, const participant_lease_t *lease, 
 participant_round_t participant_next_round (participant_t *self, int64_t now_ns);
 /*  Returns the weight. */
 uint64_t participant_send (participant_t *self, uint64_t round, int64_t now_ns);
+/*  waited_ns: for how long the merge has waited for other ranks. */
 void participant_sent (participant_t *self, uint64_t round, bool is_accepted, bool is_late,
-                       int64_t now_ns);
+                       int64_t waited_ns, int64_t now_ns);
 void participant_request_cycle (participant_t *self, int64_t now_ns);

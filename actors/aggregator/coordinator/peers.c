@@ -46,6 +46,7 @@ void peers_count (peers_t *self, const position_t *position, int64_t now_ns)
 {
     const uint64_t timeline = position_timeline (position), passes = position->counters.passes;
     int lowest = PEER_NONE;
+    self->now_ns = now_ns;
     self->training = self->left = 0;
     self->leader = PEER_NONE;
     for (size_t rank = self->count; rank-- > 0;) {

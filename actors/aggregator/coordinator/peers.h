@@ -22,6 +22,8 @@ typedef struct {
     intervals_t leased;
     uint64_t held; /* batches that it will train, also those that others have trained meanwhile */
     intervals_t yielded; /* what idle ranks have taken from it; its reports name those that it has issued */
+    int64_t granted_ns;  /* when it got its last lease */
+    bool keeps_leases;   /* set by grants_count: it is healthy, and not overdue */
 
     bool is_due;           /* it needs a directive */
     uint64_t serial;       /* of its last directive */
@@ -43,6 +45,7 @@ typedef struct {
     size_t count;
 
     /*  Set by peers_count. */
+    int64_t now_ns;
     size_t training, left; /* ranks */
     int leader;            /* or PEER_NONE */
     double speed;          /* batches in a ns, of those with a share */

@@ -122,7 +122,9 @@ void position_join (position_t *self, const group_position_t *other)
     if (other->has_sets)
         join_sets (self, other);
     own->batches = most_of (own->batches, new->batches);
-    own->opened = PLANTED (ROUNDS_FALL_BACK) ? new->opened : most_of (own->opened, new->opened);
+    /*  The end of a pass comes only with the sets. Without it, closing rounds would look like ordinary ones. */
+    if (new->passes <= own->passes)
+        own->opened = PLANTED (ROUNDS_FALL_BACK) ? new->opened : most_of (own->opened, new->opened);
     if (new->passes == own->passes) {
         own->before = most_of (own->before, new->before);
         own->pass_progress = most_of (own->pass_progress, new->pass_progress);

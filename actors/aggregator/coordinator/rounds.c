@@ -93,6 +93,15 @@ static bool is_expected (const rank_state_t *rank, const times_t *times, bool wa
            (double)rank->delivery_ns <= 3 * times->delivery_ns + times->step_ns;
 }
 
+/*  Returns the time of a rank's merge and of a usual one. A large job always has a rank without a merge so far,
+    and all would wait its grace for a lost rank. If it is slower than the others, the closing cycle is repeated. */
+static double guess_delivery (const rank_state_t *rank, const times_t *times)
+{
+    if (rank->delivery_ns)
+        return (double)rank->delivery_ns + times->delivery_ns;
+    return times->delivery_ns > 0 ? 2 * times->delivery_ns : UNKNOWN_DELIVERY_NS;
+}
+
 static void expect (plan_for_round_t *plan, size_t rank, double grace_ns)
 {
     intervals_add (&plan->expected, rank, rank + 1);
@@ -121,9 +130,7 @@ void rounds_plan (rounds_t *self, const peers_t *peers, const position_t *positi
                     GRACE_NS_MIN + 2 * times.delivery_ns + trip_ns + steps * step_ns);
         /*  A late push would cost all ranks another closing cycle. */
         expect (&self->closing, rank,
-                CLOSING_NS_MIN + 2 * step_ns + 2 * trip_ns +
-                    3 * (state->delivery_ns ? (double)state->delivery_ns + times.delivery_ns
-                                            : UNKNOWN_DELIVERY_NS));
+                CLOSING_NS_MIN + 2 * step_ns + 2 * trip_ns + 3 * guess_delivery (state, &times));
     }
     self->limit = completed + (waits ? MERGE_AGE_MAX : LAG_CYCLES) * counters->fragments;
     self->may_open_cycle =

@@ -65,12 +65,11 @@ void timing_end_step (timing_t *self, uint64_t batches, int64_t now_ns)
     self->short_batches = 0;
 }
 
-void timing_end_merge (timing_t *self, const fragment_sends_t *fragment, bool is_late,
+void timing_end_merge (timing_t *self, const fragment_sends_t *fragment, int64_t waited_ns,
                        int64_t now_ns)
 {
-    /*  The grace follows these samples, so they must not follow the grace. */
-    const int64_t took_ns = now_ns - fragment->begun_ns, grace_ns = (int64_t)fragment->grace_ns;
-    add_sample (&self->deliveries, took_ns - (took_ns > grace_ns && !is_late ? grace_ns : 0), 1);
+    /*  The wait for a lost rank follows these samples, so they must not follow that wait. */
+    add_sample (&self->deliveries, now_ns - fragment->begun_ns - waited_ns, 1);
     if (fragment->waits)
         timing_end_wait (self, now_ns);
 }

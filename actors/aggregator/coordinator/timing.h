@@ -34,7 +34,7 @@ void timing_begin_wait (timing_t *self, int64_t now_ns);
 void timing_end_wait (timing_t *self, int64_t now_ns);
 void timing_begin_step (timing_t *self, int64_t now_ns);
 void timing_end_step (timing_t *self, uint64_t batches, int64_t now_ns);
-void timing_end_merge (timing_t *self, const fragment_sends_t *fragment, bool is_late,
+void timing_end_merge (timing_t *self, const fragment_sends_t *fragment, int64_t waited_ns,
                        int64_t now_ns);
 void timing_add_trip (timing_t *self, int64_t ns);
 

@@ -96,6 +96,7 @@ static void merge (program_t *self, context_t *ctx)
         fragment->is_open = false;
         self->training->rejected += call->rejected;
         participant_sent (participant, call->merge.round, !call->rejected, call->late,
+                          self->counters.round_waits_ns[call->merge.round % CONTRIBUTOR_ROUNDS],
                           context_now (ctx));
     }
     for (participant_round_t round;

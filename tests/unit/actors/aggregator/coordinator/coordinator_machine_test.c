@@ -132,7 +132,7 @@ static uint64_t merge (job_model_t *job, size_t rank, bool is_accepted)
     uint64_t weight = 0;
     for (uint64_t round; (round = participant_next_round (self, job->now_ns).number);) {
         weight += participant_send (self, round, job->now_ns);
-        participant_sent (self, round, is_accepted, false, job->now_ns);
+        participant_sent (self, round, is_accepted, false, 0, job->now_ns);
     }
     return weight;
 }
@@ -386,6 +386,27 @@ static void a_round_waits_for_the_ranks_that_do_most_of_the_work (void **state)
     assert_int_equal (find_expected (3, far_and_wide), 7);
 }
 
+/*  A rank would send them with the short grace of ordinary rounds, and others would be late. */
+static void closing_rounds_come_only_with_the_end_of_their_pass (void **state)
+{
+    (void)state;
+    arena_t arena = {0};
+    position_t rank = {.counters = {.timeline = 1, .fragments = 2, .opened = 4}};
+    position_t ended = {.counters = rank.counters};
+    position_copy_opening (&ended.opening, &(pass_opening_t){1, 10, true});
+    position_end_passes (&ended, 1, false);
+    ended.counters.closing = ended.counters.opened = 6;
+    for (int with_sets = 0; with_sets < 2; with_sets++) {
+        const group_position_t news = position_encode (&ended, with_sets, true, &arena);
+        position_join (&rank, &news);
+        assert_int_equal (rank.counters.opened, with_sets ? 6 : 4);
+        assert_int_equal (rank.counters.closing, with_sets ? 6 : 0);
+    }
+    position_free (&rank);
+    position_free (&ended);
+    arena_reset (&arena);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -396,6 +417,7 @@ int main (void)
         cmocka_unit_test (a_stream_gets_new_notes_without_a_closing_cycle),
         cmocka_unit_test (a_restore_repeats_what_was_not_merged),
         cmocka_unit_test (a_round_waits_for_the_ranks_that_do_most_of_the_work),
+        cmocka_unit_test (closing_rounds_come_only_with_the_end_of_their_pass),
         cmocka_unit_test (timelines_grow_and_differ),
         cmocka_unit_test (only_the_process_in_the_view_is_heard),
         cmocka_unit_test (messages_stay_small_with_1000_ranks_and_a_billion_batches),
