@@ -220,8 +220,10 @@ static void check_detour (uplink_t *self, context_t *ctx, transfer_t *transfer)
     uplink_peer_t *peer = &self->peers.items[transfer->detour];
     const bool is_silent = transfer->due_ns <= now && transfer->tries >= DETOUR_TRIES &&
                            !transfer->answered && !flows (self, ctx, transfer->detour);
-    if (is_silent)
+    if (is_silent) {
         peer->avoided_until_ns = now + MS_TO_NS (AVOID_MS);
+        transfer->bypassed_ns = now;
+    }
     if (is_silent || !peer->address.ready)
         restart_transfer (transfer, now);
 }

@@ -40,6 +40,7 @@ typedef struct {
     size_t bytes;  /* what it adds to uplink_t.bytes */
     size_t peer;
     size_t detour; /* a peer to try first; 0: none, or none any more */
+    int64_t bypassed_ns; /* set when it leaves a silent detour */
 
     /*  For the uplink only. */
     int64_t due_ns; /* when it is sent, or asked about */

@@ -583,6 +583,7 @@ static void measure (exchange_t *self, context_t *ctx, const transfer_t *transfe
     profiler_add_answer (&self->profiler, exchange_is_remote (self, flight->chunk) ? node : NULL,
                          sample.took_ns, sample.waited_us);
     window_add_sample (&self->window, &sample);
+    merges_note_wait (self, transfer, result->waited_us, context_now (ctx));
 }
 
 static void ended (void *owner, context_t *ctx, transfer_t *transfer, const chunk_result_t *result,

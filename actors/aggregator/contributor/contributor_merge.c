@@ -195,11 +195,19 @@ int merges_check_result (const exchange_t *self, const flight_t *flight,
     return 0;
 }
 
-static void note_wait (const exchange_t *self, open_t *open, uint64_t waited_us, int64_t now_ns)
+void merges_note_wait (const exchange_t *self, const transfer_t *transfer, uint64_t waited_us,
+                       int64_t now_ns)
 {
-    const int64_t own_ns = waited_us < (uint64_t)now_ns / 1000 ? now_ns - (int64_t)waited_us * 1000 : 0;
-    if (own_ns > open->unhindered_ns)
-        open->unhindered_ns = own_ns;
+    const flight_t *flight = transfer->context;
+    open_t *open = flight->open;
+    if (!open->call->terms.timeline || open->call->reads)
+        return;
+    const int64_t lost_ns = transfer->bypassed_ns ? transfer->bypassed_ns - flight->begun_ns : 0;
+    const int64_t took_ns = now_ns - flight->begun_ns - lost_ns;
+    const int64_t waited_ns =
+        waited_us < (uint64_t)took_ns / 1000 ? (int64_t)waited_us * 1000 : took_ns;
+    if (now_ns - lost_ns - waited_ns > open->unhindered_ns)
+        open->unhindered_ns = now_ns - lost_ns - waited_ns;
     atomic_store (&self->args->shared->round_waits_ns[open->call->merge.round % CONTRIBUTOR_ROUNDS],
                   now_ns - open->unhindered_ns);
 }
@@ -212,8 +220,6 @@ void merges_take_result (exchange_t *self, context_t *ctx, const flight_t *fligh
     open->series->base.omits_hash[flight->chunk] = result->needs_no_hash;
     open->call->rejected |= result->rejected;
     open->missing_ns = 0;
-    if (open->call->terms.timeline && !open->call->reads)
-        note_wait (self, open, result->waited_us, context_now (ctx));
     for (size_t i = 0; open->call->terms.timeline && i < self->open.count; i++)
         if (self->open.items[i]->order > open->order) /* its chunks wait behind these */
             self->open.items[i]->progress_ns = context_now (ctx);

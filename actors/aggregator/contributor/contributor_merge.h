@@ -23,6 +23,9 @@ int merges_check_result (const exchange_t *self, const flight_t *flight,
 /*  Notes a result that is in the base now. */
 void merges_take_result (exchange_t *self, context_t *ctx, const flight_t *flight,
                          const chunk_result_t *result);
+/*  Tells the participant how long an elastic merge has waited for other ranks, or for a lost collector. */
+void merges_note_wait (const exchange_t *self, const transfer_t *transfer, uint64_t waited_us,
+                       int64_t now_ns);
 
 /*  A shard wants the chunk that a transfer offers. Returns whether to send it now: copies of a base
     take room in the window. */
