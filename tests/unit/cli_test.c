@@ -29,6 +29,9 @@ typedef struct {
     message_t *waiting[64];
     uint64_t indices[64];
     size_t count;
+    uint64_t visible; /* to the readers of the ledger, which answers earlier */
+    message_t *barriers[64];
+    size_t barrier_count;
 } election_t;
 
 static int no_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
@@ -88,7 +91,13 @@ static void election_receive (void *state, context_t *ctx, const message_t *mess
     } else if (message_body (message, propose)) {
         commit (self, ctx, message);
     } else if (message_body (message, read_barrier)) {
-        context_reply (ctx, message, &done_record, &(done_t){.value = self->index});
+        self->barriers[self->barrier_count++] = message_retain ((message_t *)(uintptr_t)message);
+    }
+    self->visible = applied ? applied->index : self->visible;
+    while (self->barrier_count && self->visible >= self->index) {
+        message_t **barrier = &self->barriers[--self->barrier_count];
+        context_reply (ctx, *barrier, &done_record, &(done_t){.value = self->index});
+        message_release (barrier);
     }
     for (size_t i = 0; applied && i < applied->results.count; i++)
         answer (self, ctx, &applied->results.items[i]);
