@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import time
+from pathlib import Path
 
 import numpy
 import pytest
@@ -126,3 +127,36 @@ def count_batches_of_a_cycle() -> None:
 
 def test_the_batches_of_all_processes_are_one_step(cluster: Cluster) -> None:
     assert "weight 6" in cluster.run(count_batches_of_a_cycle, ranks=1, gang={"min": 1, "max": 1, "elastic": True})[0]
+
+
+def train_among_many(folder: str) -> None:
+    group = nexus.join()
+    loop = Loop(group)
+    print("trains in attempt", group.attempt)
+    while not Path(folder, "go").exists():
+        time.sleep(0.2)
+    for number in range(PASSES):
+        loop.run_pass(number)
+    print("merged", (loop.base > 0).sum() // FRAGMENTS + loop.coordinator.status().dropped)
+    loop.coordinator.close()
+
+
+@pytest.mark.nightly
+def test_workers_of_a_large_job_follow_the_changes_of_its_view(tmp_path: Path) -> None:
+    """With more than 32 workers, the leader sends only what has changed. The aggregators must learn of each new attempt that way."""
+    cluster, ranks, killed = Cluster(tmp_path / "nexus"), 36, (5, 17, 35)
+    cluster.nexus("up", "--port", "0", "--masters", "1", "--workers", str(ranks), "--sites", "3", "--cpu", "0.25", "--detach", "--dir", str(cluster))
+    try:
+        job = cluster.submit(train_among_many, str(tmp_path), gang={"min": 2, "max": ranks, "elastic": True}, across_sites=True,
+                             restart={"attempts": 10})
+        for rank in range(ranks):
+            cluster.wait_for(job, rank, "trains")
+        for rank in killed:
+            cluster.kill(job, rank)
+            cluster.wait_for(job, rank, "trains in attempt 1")
+        (tmp_path / "go").touch()
+        assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
+        for rank in (0, *killed):
+            assert f"merged {PASSES * BATCHES}\n" in cluster.logs(job, rank)
+    finally:
+        cluster.nexus("down", "--dir", str(cluster), check=False)
