@@ -2,6 +2,7 @@
 #include "actors/executor/environment.h"
 
 #include "actors/executor/error_file.h"
+#include "actors/executor/settings/settings.h"
 #include "actors/executor/setup/cache.h"
 #include "actors/executor/task_secrets.h"
 #include "actors/protocol/job_array.h"
@@ -56,6 +57,13 @@ static bool has_image (const environment_t *self)
     return self->isolation && self->isolation->image;
 }
 
+/*  An image cannot know the devices of a machine, nor the job. */
+static bool stays_in_image (const environment_t *self, const char *name)
+{
+    return environment_get (self, name) &&
+           !fnmatch ("@(CUDA_*|*_IFNAME|NEXUS_*)", name, FNM_EXTMATCH);
+}
+
 /*  The manifest of its entry lists them. A set-up could have changed that file, but only for its own jobs. */
 static void put_image (arena_t *arena, environment_t *self)
 {
@@ -68,7 +76,7 @@ static void put_image (arena_t *arena, environment_t *self)
         char *value = text + at;
         at += (ssize_t)strlen (value) + 1;
         const char *name = strsep (&value, "=");
-        if (value)
+        if (value && !stays_in_image (self, name))
             put (self, arena, name, value);
     }
     if (fd >= 0)
@@ -91,19 +99,17 @@ static void put_isolation (arena_t *arena, environment_t *self)
         environment_activate (self, arena_printf (arena, "PATH=%s", task->python.path), arena);
 }
 
-static void put_inherited (const launch_config_t *config, arena_t *arena, environment_t *self)
+static void put_inherited (const launch_config_t *config, const settings_t *settings,
+                           arena_t *arena, environment_t *self)
 {
-    /* clang-format off */
-    static const char *const inherited[] = {
-        "HOME", "USER", "LOGNAME", "TZ", "ASAN_OPTIONS", "LSAN_OPTIONS", "TSAN_OPTIONS",
-        "LANG", "LC_ALL", "LD_LIBRARY_PATH", /* not in an image */
-        "TMPDIR"};                           /* not if it is isolated */
-    /* clang-format on */
-    const size_t left_out = has_image (self) ? 4 : self->isolation ? 1 : 0;
     const task_user_t *user = sandbox_user (config->sandbox);
-    for (size_t i = 0; i < sizeof (inherited) / sizeof (inherited[0]) - left_out; i++)
-        if (getenv (inherited[i]))
-            put (self, arena, inherited[i], getenv (inherited[i]));
+    for (size_t i = 0; i < settings->count; i++) {
+        const setting_t *setting = &settings->items[i];
+        if (setting->kind == SETTING_OF_USER ||
+            (setting->kind == SETTING_OF_SYSTEM && !has_image (self)) ||
+            (setting->kind == SETTING_OF_TMP && !self->isolation))
+            put (self, arena, setting->name, setting->value);
+    }
     if (user->name) {
         put (self, arena, "HOME", user->home);
         put (self, arena, "USER", user->name);
@@ -117,7 +123,7 @@ static void put_inherited (const launch_config_t *config, arena_t *arena, enviro
         put_isolation (arena, self);
 }
 
-/*  ---- proxies -------------------------------------------------------------------------------- */
+/*  ---- settings of the machine ---------------------------------------------------------------- */
 
 /*  Programs differ in which spelling they prefer. So a job that sets one of them gets none of the worker's. */
 static bool is_set_by_job (const task_order_t *order, const char *name)
@@ -131,21 +137,40 @@ static bool is_set_by_job (const task_order_t *order, const char *name)
     return false;
 }
 
-/*  Returns whether the task has got one of these variables of the worker. It gets none with a path
-    that it does not see. */
-static bool inherit (const task_order_t *order, const char *const *names, size_t count,
-                     arena_t *arena, environment_t *self)
+/*  A file counts for less than any variable, as it does for its tool. */
+static bool is_overruled (const task_order_t *order, const setting_t *setting,
+                          const environment_t *self)
 {
-    bool any = false;
-    for (size_t i = 0; i < count; i++) {
-        const char *value = getenv (names[i]);
-        if (value && *value && !is_set_by_job (order, names[i]) &&
-            (*value != '/' || !self->isolation || view_shows (&self->isolation->view, value))) {
-            put (self, arena, names[i], value);
-            any = true;
-        }
+    if (setting->file &&
+        (is_set_by_job (order, setting->whole) ||
+         (!strcmp (setting->name, "UV_INDEX_URL") && is_set_by_job (order, "PIP_INDEX_URL"))))
+        return true;
+    /*  Without torchrun, NCCL stays within the worker, and opens no port to the network. */
+    if (order->spec.launch != LAUNCH_TORCHRUN && !strcmp (setting->name, "NCCL_SOCKET_IFNAME"))
+        return true;
+    return is_set_by_job (order, setting->name) ||
+           (setting->file && environment_get (self, setting->name));
+}
+
+/*  A rank seldom installs. So it gets neither the installers' passwords, nor notes about their settings. */
+static void put_settings (const task_order_t *order, const settings_t *settings, bool is_rank,
+                          arena_t *scratch, arena_t *arena, environment_t *self)
+{
+    const view_t *view = self->isolation ? &self->isolation->view : NULL;
+    for (size_t i = 0; i < settings->count && self->count < ENVIRONMENT_MAX / 2; i++) {
+        const setting_t *setting = &settings->items[i];
+        const bool installs =
+            setting->kind == SETTING_SOURCE || setting->kind == SETTING_UNSUPPORTED;
+        const bool has_own = environment_get (self, setting->name);
+        const setting_verdict_t verdict = setting_judge (setting, view, scratch);
+        if (is_overruled (order, setting, self) || (installs && has_own))
+            continue;
+        if (verdict.passes && !(installs && is_rank && setting->has_password))
+            put (self, arena, setting->name, setting->value);
+        if (verdict.note && (verdict.passes || !has_own) && !(installs && is_rank))
+            self->notes = arena_printf (arena, "%s[nexus: %s]\n", self->notes ? self->notes : "",
+                                        verdict.note);
     }
-    return any;
 }
 
 /*  Adds this machine and that of rank 0 to the hosts that are reached without a proxy. IPv6 addresses are
@@ -160,19 +185,15 @@ static const char *exempt_own_hosts (const task_order_t *order, const char *host
                          adds ? "," : "", adds ? first : "");
 }
 
-/*  Tasks reach the internet in the same way as their worker, and trust the same authorities. */
-static void put_proxies (const task_order_t *order, arena_t *arena, environment_t *self)
+static void put_exemptions (const task_order_t *order, arena_t *arena, environment_t *self)
 {
     static const char *const proxies[] = {"HTTP_PROXY",  "http_proxy", "HTTPS_PROXY",
                                           "https_proxy", "ALL_PROXY",  "all_proxy"};
     static const char *const exempt[] = {"NO_PROXY", "no_proxy"};
-    static const char *const authorities[] = {
-        "SSL_CERT_FILE",  "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE",
-        "GIT_SSL_CAINFO", "PIP_CERT",     "AWS_CA_BUNDLE",      "NODE_EXTRA_CA_CERTS"};
-    inherit (order, authorities, sizeof (authorities) / sizeof (*authorities), arena, self);
-    inherit (order, exempt, 2, arena, self);
-    if (!inherit (order, proxies, sizeof (proxies) / sizeof (*proxies), arena, self) ||
-        is_set_by_job (order, "NO_PROXY"))
+    bool has_proxy = false;
+    for (size_t i = 0; i < sizeof (proxies) / sizeof (*proxies); i++)
+        has_proxy |= getenv (proxies[i]) && environment_get (self, proxies[i]);
+    if (!has_proxy || is_set_by_job (order, "NO_PROXY"))
         return;
     const char *hosts[] = {environment_get (self, exempt[0]), environment_get (self, exempt[1])};
     for (size_t i = 0; i < 2; i++) {
@@ -181,34 +202,37 @@ static void put_proxies (const task_order_t *order, arena_t *arena, environment_
     }
 }
 
-/*  ---- settings of the machine ---------------------------------------------------------------- */
-
-static bool matches (const char *name, const char *const *patterns)
+static void put_machine (const launch_config_t *config, const task_order_t *order, bool is_rank,
+                         arena_t *arena, environment_t *self)
 {
-    while (*patterns && fnmatch (*patterns, name, 0))
-        patterns++;
-    return *patterns;
+    arena_t scratch = {.limit = 0};
+    const settings_t settings =
+        settings_read (self->isolation ? &self->isolation->view : NULL, &scratch);
+    put_inherited (config, &settings, arena, self);
+    put_settings (order, &settings, is_rank, &scratch, arena, self);
+    put_exemptions (order, arena, self);
+    arena_reset (&scratch);
 }
 
-/*  Passes on what says how this machine's GPUs and network are used, and where and how it gets models. */
-static void put_settings (const task_order_t *order, arena_t *arena, environment_t *self)
+static void put_default (environment_t *self, arena_t *arena, const char *name, const char *value)
 {
-    /* clang-format off */
-    static const char *const settings[] = {
-        "NCCL_*", "TORCH_NCCL_*", "OFI_NCCL_*", "RCCL_*", "GLOO_*", "FI_*", "UCX_*", "CUDA_*", "CUDNN_*", "HSA_*",
-        "ROCM_*", "TORCH_CUDA_ARCH_LIST", "TORCH_HOME", "TRITON_*", "HF_*", "DO_NOT_TRACK",
-        "DISABLE_TELEMETRY", NULL};
-    static const char *const withheld[] = {
-        "CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "NCCL_COMM_ID", /* these belong to a job */
-        "*TOKEN*", "*SECRET*", "*PASSWORD*", "*_KEY*", "HF_*AUTH*", "HF_*CREDENTIAL*", NULL};
-    /* clang-format on */
-    for (char **item = environ; item && *item && self->count < ENVIRONMENT_MAX / 2; item++) {
-        const char *name = arena_strndup (arena, *item, strcspn (*item, "="));
-        if (name && matches (name, settings) && !matches (name, withheld) &&
-            /*  Without torchrun, NCCL stays within the worker, and opens no port to the network. */
-            (order->spec.launch == LAUNCH_TORCHRUN || strcmp (name, "NCCL_SOCKET_IFNAME") != 0))
-            inherit (order, &name, 1, arena, self);
-    }
+    if (!environment_get (self, name))
+        put (self, arena, name, value);
+}
+
+/*  By default these caches are in the home and in /tmp, which end with an isolated job. Compiled files name
+    their folder, so it must not be reached through that home. */
+static void put_compile_caches (arena_t *arena, environment_t *self)
+{
+    const char *home = self->isolation ? self->isolation->enclosure->home : "";
+    const char *slash = strrchr (home, '/');
+    if (!slash)
+        return;
+    const char *cache = arena_printf (arena, "%.*s/" CACHE_OF_HOMES, (int)(slash - home), home);
+    put_default (self, arena, "TORCHINDUCTOR_CACHE_DIR",
+                 arena_printf (arena, "%s/torchinductor", cache));
+    if (!environment_get (self, "TRITON_HOME"))
+        put_default (self, arena, "TRITON_CACHE_DIR", arena_printf (arena, "%s/triton", cache));
 }
 
 /*  ---- the rank ------------------------------------------------------------------------------- */
@@ -319,10 +343,11 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
         [TASK_VALUE_RESUMED] = order->spec.resume,
         [TASK_VALUE_GRACE] = number (arena, order->spec.stop.grace_ms / 1000),
     };
-    put_inherited (config, arena, out);
-    put_proxies (order, arena, out);
     put_table (order, values, true, arena, out);
-    put_settings (order, arena, out);
+    put_machine (config, order, tells_rank, arena, out);
+    /*  Triton believes the image's ld.so.cache, which may name a libcuda that is not there. */
+    if (has_image (out) && resources->gpus)
+        put (out, arena, "TRITON_LIBCUDA_PATH", IMAGE_DRIVER);
     for (size_t i = 0; i < order->spec.env.count; i++)
         if (tells_rank || !job_array_is_variable (&order->spec, order->spec.env.items[i].key))
             put (out, arena, order->spec.env.items[i].key, order->spec.env.items[i].value);
@@ -330,6 +355,7 @@ static void put_all (const launch_config_t *config, const task_order_t *order, c
     if (tls_flows_are_turned_off ())
         put (out, arena, TLS_FLOWS_VARIABLE, "0");
     put_python (config, arena, out);
+    put_compile_caches (arena, out);
     if (has_image (out) && resources->gpus) {
         append_folder (out, arena, "LD_LIBRARY_PATH", IMAGE_DRIVER);
         append_folder (out, arena, "PATH", IMAGE_DRIVER);
@@ -349,14 +375,6 @@ void environment_make (const launch_config_t *config, const task_order_t *order,
 void environment_make_for_preparer (const launch_config_t *config, const task_order_t *order,
                                     const char *file, arena_t *arena, environment_t *out)
 {
-    /*  Only those that say where packages come from. A cache of the worker would serve all owners. */
-    static const char *const sources[] = {
-        "PIP_INDEX_URL",    "PIP_EXTRA_INDEX_URL", "PIP_FIND_LINKS",   "PIP_NO_INDEX",
-        "PIP_TRUSTED_HOST", "PIP_CONFIG_FILE",     "UV_DEFAULT_INDEX", "UV_INDEX",
-        "UV_INDEX_URL",     "UV_EXTRA_INDEX_URL",  "UV_FIND_LINKS",    "UV_CONFIG_FILE",
-        "UV_NATIVE_TLS",    "UV_OFFLINE",          "UV_INSECURE_HOST", "UV_SYSTEM_CERTS",
-        "PIP_PROXY"};
-    inherit (order, sources, sizeof (sources) / sizeof (*sources), arena, out);
     put_all (config, order, file, false, arena, out);
     put (out, arena, "NEXUS_TASK_FILE", file); /* for orphans.h */
 }

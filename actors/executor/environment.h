@@ -1,8 +1,7 @@
 /*  environment - the environment variables of a task
 
-    A few of the worker's variables, such as its proxies, then those of an image, then defaults, then the machine's settings such as
-    NCCL_*, then the job's env and secrets, then the variables that tell the program its rank (task_variables.h).
-    Later ones replace earlier ones.
+    Defaults, then the worker's basic variables, then those of an image, then the machine's settings (settings/settings.h), then the
+    job's env and secrets, then the variables that tell the program its rank (task_variables.h). Later ones replace earlier ones.
 */
 #pragma once
 
@@ -13,6 +12,7 @@ enum { ENVIRONMENT_MAX = 1024 };
 typedef struct {
     char *items[ENVIRONMENT_MAX + 1]; /* "NAME=value", for execve */
     size_t count;
+    const char *notes; /* lines for the task's log about settings that it lacks; or NULL */
     /*  The caller sets these for an isolated task, and else NULL. */
     const confinement_t *isolation;
     const record_ints_t *visible_gpus; /* as for gpu_names_list_among */
@@ -22,7 +22,7 @@ typedef struct {
 void environment_make (const launch_config_t *config, const task_order_t *order, const char *file,
                        arena_t *arena, environment_t *out);
 /*  The same for the rank's preparer. Its result serves other ranks and jobs, too, so nothing tells it
-    the rank. It also gets the worker's settings for pip and uv. */
+    the rank. */
 void environment_make_for_preparer (const launch_config_t *config, const task_order_t *order,
                                     const char *file, arena_t *arena, environment_t *out);
 /*  Adds a "NAME=value" of the preparer. A PATH goes before the one that is there. */

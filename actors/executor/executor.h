@@ -21,6 +21,7 @@
     launch.h        starts the program of a task
     setup/          requirements and setup commands (preparer.h)
     environment.h   the environment variables of a task
+    settings/       which settings of the machine it gets (settings.h)
     error_file.h    the exception that has ended a program
     error_line.h    the line of its output that says why it has failed
     process.h       watches, signals and reaps the processes of tasks

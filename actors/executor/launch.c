@@ -221,6 +221,8 @@ static void run_child (const void *argument)
     if (dup2 (input, 0) >= 0 && dup2 (plan->output, 1) >= 0 && dup2 (plan->output, 2) >= 0 &&
         dup2 (plan->status, 3) >= 0 && fcntl (3, F_SETFD, plan->launcher ? 0 : FD_CLOEXEC) >= 0 &&
         !chdir (plan->workdir)) {
+        if (plan->environment.notes)
+            (void)!write (1, plan->environment.notes, strlen (plan->environment.notes));
         bool by_fd = plan->program_fd >= 0 && dup3 (plan->program_fd, 4, O_CLOEXEC) >= 0;
         shim_close_from (by_fd ? 5 : 4);
         if (by_fd)
@@ -461,6 +463,8 @@ static int plan_program (const launch_config_t *config, const task_order_t *orde
 {
     const record_strings_t *command = &order->spec.command;
     environment_make (config, order, file, arena, &plan->environment);
+    if (preparer_is_needed (&order->spec)) /* its log has them already */
+        plan->environment.notes = NULL;
     for (size_t i = 0; setup && i < setup->variable_count; i++)
         environment_activate (&plan->environment, setup->variables[i], arena);
     size_t first = setup && setup->python == LAUNCH_PYTHON_BEFORE;
@@ -489,6 +493,8 @@ static int plan_preparer (const launch_config_t *config, const task_order_t *ord
     if (request->setup->pulls) /* the job's variables are meant for its image */
         seen.spec.env.count = 0;
     environment_make_for_preparer (config, &seen, file, arena, &plan->environment);
+    if (request->setup->pulls)
+        plan->environment.notes = NULL;
     plan->argv = request->setup->pulls ? puller_make_arguments (order, cache, arena)
                                        : preparer_make_arguments (order, cache, home, arena);
     plan->input = request->setup->reports;

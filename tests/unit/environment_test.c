@@ -1,20 +1,32 @@
 /*  environment_test - the GPUs, the settings and the proxies that a task gets */
 #include "actors/executor/environment.h"
 
+#include "actors/executor/settings/settings.h"
+#include "temp_dir.h"
+
+#include <fcntl.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
 #include <cmocka.h>
 
 static arena_t arena;
 static task_order_t order;
 static launch_config_t config;
+static char dir[64]; /* empty: the task is not isolated */
+static confinement_t confined;
+static bool prepares;
+static const char *notes;
 
 /*  Returns the value that the task gets; "unset" if there is none. */
 static const char *get (const char *name)
 {
-    environment_t environment = {0};
-    environment_make (&config, &order, "task.yaml", &arena, &environment);
+    environment_t environment = {.isolation = *dir ? &confined : NULL};
+    (prepares ? environment_make_for_preparer : environment_make) (&config, &order, "task.yaml",
+                                                                   &arena, &environment);
+    notes = environment.notes ? environment.notes : "";
     const char *value = environment_get (&environment, name);
     return value ? value : "unset";
 }
@@ -33,6 +45,11 @@ static int tear_down (void **state)
 {
     (void)state;
     gpu_names_destroy (&config.gpu_names);
+    if (*dir)
+        temp_dir_remove (dir);
+    *dir = 0;
+    prepares = false;
+    array_free (&confined.view.entries);
     arena_reset (&arena);
     return 0;
 }
@@ -183,14 +200,208 @@ static void test_proxies_of_the_job_win_in_any_spelling (void **state)
 static void test_installers_get_the_settings_of_the_worker (void **state)
 {
     (void)state;
-    static const char *const names[] = {"UV_SYSTEM_CERTS", "UV_NATIVE_TLS", "PIP_PROXY", "PIP_CERT",
-                                        "REQUESTS_CA_BUNDLE"};
+    static const char *const names[] = {
+        "UV_SYSTEM_CERTS",    "UV_NATIVE_TLS",    "PIP_PROXY",       "PIP_CERT",
+        "REQUESTS_CA_BUNDLE", "UV_TORCH_BACKEND", "UV_HTTP_TIMEOUT", "UV_PYTHON_INSTALL_MIRROR",
+        "UV_PYTHON_DOWNLOADS"};
     for (size_t i = 0; i < sizeof (names) / sizeof (*names); i++) {
         environment_t environment = {0};
         setenv (names[i], "set", 1);
         environment_make_for_preparer (&config, &order, "task.yaml", &arena, &environment);
         assert_non_null (environment_get (&environment, names[i]));
     }
+}
+
+/*  ---- isolated tasks ------------------------------------------------------------------------- */
+
+static const char *in_dir (const char *name)
+{
+    return arena_printf (&arena, "%s/%s", dir, name);
+}
+
+static void write_file (const char *name, const char *text, size_t size)
+{
+    for (const char *at = name; (at = strchr (at, '/')); at++)
+        (void)mkdir (in_dir (arena_strndup (&arena, name, (size_t)(at - name))), 0700);
+    const int fd = open (in_dir (name), O_WRONLY | O_CREAT | O_TRUNC, 0600);
+    assert_int_equal (write (fd, text, size), size);
+    close (fd);
+}
+#define WRITE(name, text)      write_file (name, text, sizeof (text) - 1)
+#define assert_has(text, part) assert_non_null (strstr (text, part))
+
+/*  dir is the owner's home. The task can read its folder "read", and write in "written". */
+static void isolate (void)
+{
+    static enclosure_t enclosure = {.home = "/cache/ann/home-1"};
+    setenv ("HOME", temp_dir_new (dir), 1);
+    confined = (confinement_t){.enclosure = &enclosure, .view = {.arena = &arena}};
+    WRITE ("read/file", "");
+    WRITE ("written/file", "");
+    view_add (&confined.view, VIEW_READ, in_dir ("read"));
+    view_add (&confined.view, VIEW_WRITE, in_dir ("written"));
+}
+
+static void test_the_log_names_paths_that_do_not_work (void **state)
+{
+    (void)state;
+    isolate ();
+    setenv ("HF_HOME", in_dir ("written/hub"), 1);
+    assert_string_equal (get ("HF_HOME"), in_dir ("written/hub"));
+    assert_string_equal (notes, "");
+    setenv ("HF_HOME", in_dir ("read/hub"), 1);
+    assert_string_equal (get ("HF_HOME"), in_dir ("read/hub"));
+    assert_has (notes, "HF_HOME is read-only");
+    setenv ("HF_HOME", in_dir ("hub"), 1);
+    assert_string_equal (get ("HF_HOME"), "unset");
+    assert_has (notes, "HF_HOME is not used");
+    assert_has (notes, "--share PATH:rw");
+    assert_null (strstr (notes, dir));
+    prepares = true;
+    setenv ("PIP_FIND_LINKS", arena_printf (&arena, "%s/read file://%s/wheels", dir, dir), 1);
+    assert_string_equal (get ("PIP_FIND_LINKS"), "unset");
+    assert_has (notes, "PIP_FIND_LINKS is not used");
+}
+
+static void test_compiled_kernels_are_kept (void **state)
+{
+    (void)state;
+    assert_string_equal (get ("TRITON_CACHE_DIR"), "unset");
+    isolate ();
+    assert_string_equal (get ("TORCHINDUCTOR_CACHE_DIR"), "/cache/ann/user-cache/torchinductor");
+    setenv ("TRITON_CACHE_DIR", in_dir ("read"), 1);
+    assert_string_equal (get ("TRITON_CACHE_DIR"), "/cache/ann/user-cache/triton");
+    assert_has (notes, "TRITON_CACHE_DIR is not used, because it is read-only");
+    setenv ("TRITON_CACHE_DIR", in_dir ("written"), 1);
+    assert_string_equal (get ("TRITON_CACHE_DIR"), in_dir ("written"));
+}
+
+static void test_files_in_the_home_become_variables (void **state)
+{
+    (void)state;
+    isolate ();
+    WRITE (".pip/pip.conf",
+           "[global]\r\n  index-url = https://old.example.org\r\n  timeout: 60\r\n");
+    WRITE (".config/pip/pip.conf", "[install]\nindex_url = https://pip.example.org/simple\n"
+                                   "[global]\nindex-url = https://global.example.org\n"
+                                   "; retries = 9\nuser = true\ncert = ~/read/my ca.pem\n"
+                                   "extra-index-url =\n    https://a.example.org\n"
+                                   "    # https://b.example.org\n    https://c.example.org\n"
+                                   "[download]\nno-index = true");
+    WRITE (".config/uv/uv.toml", "native-tls = true # for the proxy\ncache-dir = \"/cache\"\n"
+                                 "allow-insecure-host = [\n\"a.example.org\",\n'b.example.org'\n]\n"
+                                 "[[index]]\nurl = \"https://a.example.org\"\n"
+                                 "[[index]]\nurl = \"https://uv.example.org\"\ndefault = true\n"
+                                 "[[index]]\nexplicit = true\nurl = \"https://b.example.org\"\n"
+                                 "[[index]]\nurl = \"https://c.example.org\"\n");
+    WRITE (".condarc", "channels:\n- one\n- https://two.example.org\nssl_verify: false\n"
+                       "default_channels: [a, b]\nchannel_alias: https://conda.example.org\n");
+    WRITE (".nccl.conf", "NCCL_IB_HCA=mlx5_0,mlx5_1\nNCCL_SOCKET_IFNAME=ib0\nHOME=/\n");
+    const char *const expected[][2] = {
+        {"PIP_INDEX_URL", "https://pip.example.org/simple"},
+        {"PIP_EXTRA_INDEX_URL", "https://a.example.org https://c.example.org"},
+        {"PIP_TIMEOUT", "60"},
+        {"PIP_CERT", in_dir ("read/my ca.pem")},
+        {"PIP_RETRIES", "unset"},
+        {"PIP_USER", "unset"},
+        {"PIP_NO_INDEX", "unset"},
+        {"UV_NATIVE_TLS", "true"},
+        {"UV_CACHE_DIR", "unset"},
+        {"UV_INSECURE_HOST", "a.example.org b.example.org"},
+        {"UV_INDEX_URL", "https://uv.example.org"},
+        {"UV_INDEX", "https://a.example.org https://c.example.org"},
+        {"CONDA_CHANNELS", "one,https://two.example.org"},
+        {"CONDA_SSL_VERIFY", "false"},
+        {"MAMBA_DEFAULT_CHANNELS", "a,b"},
+        {"MAMBA_CHANNEL_ALIAS", "https://conda.example.org"},
+        {"NCCL_IB_HCA", "mlx5_0,mlx5_1"},
+        {"NCCL_SOCKET_IFNAME", "lo"},
+        {"HOME", "/cache/ann/home-1"}};
+    for (size_t i = 0; i < sizeof (expected) / sizeof (*expected); i++)
+        assert_string_equal (get (expected[i][0]), expected[i][1]);
+
+    setenv ("PIP_TIMEOUT", "5", 1);
+    assert_string_equal (get ("PIP_TIMEOUT"), "5");
+    order.spec.env = (record_map_t){(record_pair_t[]){{"PIP_INDEX_URL", "own"}}, 1};
+    assert_string_equal (get ("UV_INDEX_URL"), "unset");
+    order.spec.env.items[0].key = "PIP_CONFIG_FILE";
+    assert_string_equal (get ("PIP_INDEX_URL"), "unset");
+}
+
+static void keep_log (void *context, log_level_t level, const char *actor, const char *msg,
+                      const log_field_t *fields, size_t count)
+{
+    const char **text = context;
+    (void)level;
+    (void)actor;
+    *text = arena_printf (&arena, "%s\n%s", *text, msg);
+    for (size_t i = 0; i < count; i++)
+        *text = arena_printf (&arena, "%s %s", *text, fields[i].text);
+}
+
+static void test_passwords_pass_only_in_variables (void **state)
+{
+    (void)state;
+    isolate ();
+    prepares = true;
+    WRITE (".config/pip/pip.conf", "[global]\nindex-url = https://me:hunter2@pip.example.org\n"
+                                   "proxy = me:hunter2@proxy.example.org:3128\n"
+                                   "extra-index-url = https://netrc.example.org:8443/simple\n"
+                                   "find-links = https://a.example.org/?token=hunter2\n"
+                                   "client-cert = ~/read/file\n");
+    WRITE (".netrc", "machine netrc.example.org\n  login me password hunter2\n");
+    WRITE (".config/uv/uv.toml", "[[index]]\nurl = \"https://hunter2@a.example.org\"\n"
+                                 "[[index]]\nurl = \"https://b.example.org\"\n");
+    WRITE (".condarc", "channel_alias: https://conda.example.org/t/hunter2/\n"
+                       "custom_channels:\n  offline: https://conda.example.org\n");
+    static const char *const names[] = {
+        "PIP_INDEX_URL",   "PIP_PROXY",           "PIP_EXTRA_INDEX_URL", "PIP_FIND_LINKS",
+        "PIP_CLIENT_CERT", "CONDA_CHANNEL_ALIAS", "MAMBA_CHANNEL_ALIAS", "CONDA_OFFLINE"};
+    for (size_t i = 0; i < sizeof (names) / sizeof (*names); i++)
+        assert_string_equal (get (names[i]), "unset");
+    assert_string_equal (get ("UV_INDEX"), "https://b.example.org");
+    assert_has (notes, "index-url in pip.conf is not used, because it needs a password: the "
+                       "machine's owner can give jobs the whole file with PIP_CONFIG_FILE");
+    assert_has (notes, "url in uv.toml is not used");
+    assert_has (notes, "custom_channels in .condarc is not used");
+
+    setenv ("PIP_INDEX_URL", "https://jobs:hunter2@pip.example.org", 1);
+    setenv ("HF_TOKEN", "hunter2", 1);
+    assert_has (get ("PIP_INDEX_URL"), "hunter2");
+    prepares = false;
+    assert_string_equal (get ("PIP_INDEX_URL"), "unset");
+    assert_string_equal (notes, "");
+
+    const char *text = "";
+    log_t *log = log_new_sink (LOG_LEVEL_INFO, keep_log, (void *)&text);
+    settings_log (&confined.view, log);
+    log_destroy (&log);
+    assert_has (text, "proxy in pip.conf is not used");
+    assert_has (text, "env and secrets HF_TOKEN\n");
+    assert_has (text, "unset them if that is wrong PIP_INDEX_URL");
+    assert_null (strstr (text, "hunter2"));
+}
+
+static void test_an_image_replaces_defaults_but_no_devices (void **state)
+{
+    (void)state;
+    isolate ();
+    WRITE ("image/manifest", "OMP_NUM_THREADS=4\0PYTHONHASHSEED=5\0CUDA_VISIBLE_DEVICES=0\0"
+                             "NCCL_SOCKET_IFNAME=eth0\0CUDA_HOME=/cuda\0PIP_INDEX_URL=of-image\0");
+    confined.image = in_dir ("image");
+    confined.view.is_image = true;
+    setenv ("CUDA_HOME", in_dir ("cuda"), 1);
+    setenv ("PIP_INDEX_URL", "of-machine", 1);
+    setenv ("TRITON_LIBCUDA_PATH", in_dir ("read"), 1);
+    assert_string_equal (get ("OMP_NUM_THREADS"), "4");
+    assert_string_equal (get ("PYTHONHASHSEED"), "5");
+    assert_string_equal (get ("CUDA_VISIBLE_DEVICES"), "");
+    assert_string_equal (get ("NCCL_SOCKET_IFNAME"), "lo");
+    assert_string_equal (get ("PIP_INDEX_URL"), "of-image");
+    assert_string_equal (get ("CUDA_HOME"), "/cuda");
+    assert_null (strstr (notes, "CUDA_HOME"));
+    place (1, "train.py");
+    assert_string_equal (get ("TRITON_LIBCUDA_PATH"), IMAGE_DRIVER);
 }
 
 int main (void)
@@ -206,6 +417,11 @@ int main (void)
         TEST (test_proxies_are_inherited),
         TEST (test_installers_get_the_settings_of_the_worker),
         TEST (test_proxies_of_the_job_win_in_any_spelling),
+        TEST (test_the_log_names_paths_that_do_not_work),
+        TEST (test_compiled_kernels_are_kept),
+        TEST (test_files_in_the_home_become_variables),
+        TEST (test_passwords_pass_only_in_variables),
+        TEST (test_an_image_replaces_defaults_but_no_devices),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

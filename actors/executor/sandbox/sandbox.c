@@ -4,6 +4,7 @@
 #include "actors/executor/sandbox/hidden_files.h"
 #include "actors/executor/sandbox/landlock.h"
 #include "actors/executor/sandbox/mounts.h"
+#include "actors/executor/settings/settings.h"
 #include "actors/executor/setup/cache.h"
 #include "runtime/memory.h"
 
@@ -445,6 +446,7 @@ static int prepare (sandbox_t *self, log_t *log, nexus_error_t *error)
     self->protection.no_images = explain_no_images (self);
     self->protection.gaps = explain_gap (self);
     log_protection (self, log, reason);
+    settings_log (self->protection.isolated ? &self->view : NULL, log);
     return 0;
 }
 

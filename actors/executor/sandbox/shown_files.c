@@ -1,6 +1,8 @@
 /*  shown_files - which files of its machine an isolated task needs */
 #include "actors/executor/sandbox/shown_files.h"
 
+#include "actors/executor/settings/settings.h"
+
 #include <errno.h>
 #include <limits.h>
 #include <link.h>
@@ -135,9 +137,6 @@ void shown_files_add_system (view_t *view, const installation_t *nexus)
     static const char *const system[] = {
         "/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/etc", "/opt", "/nix/store",
         "/etc/resolv.conf", "/var/lib/ca-certificates", "/var/run/nscd", "/var/lib/sss/pipes"};
-    static const char *const variables[] = {
-        "SSL_CERT_FILE", "SSL_CERT_DIR", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "GIT_SSL_CAINFO", "PIP_CERT",
-        "AWS_CA_BUNDLE", "NODE_EXTRA_CA_CERTS", "PIP_CONFIG_FILE", "UV_CONFIG_FILE"};
     /* clang-format on */
     add_needed (view, "/sys");
     if (view->is_image)
@@ -151,8 +150,10 @@ void shown_files_add_system (view_t *view, const installation_t *nexus)
         for (const char **folder = split (view, "LD_LIBRARY_PATH"); *folder; folder++)
             add_needed (view, *folder);
     }
-    for (size_t i = 0; i < COUNT (variables); i++)
-        add_needed (view, getenv (variables[i]));
+    const settings_t settings = settings_read (view, view->arena);
+    for (size_t i = 0; i < settings.count; i++)
+        if (settings.items[i].kind == SETTING_FILE)
+            add_needed (view, settings.items[i].value);
     add_nexus (view, nexus);
 }
 
