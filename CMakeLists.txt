@@ -42,6 +42,9 @@ add_compile_definitions (_GNU_SOURCE)
 add_compile_options (-Wall -Wextra -Wconversion -Wshadow -Wstrict-prototypes -Wmissing-prototypes
                      -Wno-missing-field-initializers -Wno-override-init -ffp-contract=off
                      -fno-strict-overflow -UNDEBUG)
+if (NOT CMAKE_SYSTEM_PROCESSOR STREQUAL x86_64)
+    add_compile_options (-fsigned-char) # as on x86_64: masters of both kinds must apply a command alike
+endif ()
 # Symbols are bound at the start: a task's shim (actors/executor/shim.c) gives the linker's memory back.
 add_link_options (-Wl,-z,relro,-z,now)
 if (CMAKE_C_COMPILER_ID MATCHES Clang)

@@ -5,12 +5,13 @@ set -eu
 mkdir -p "$1"
 folder=$(cd "$1" && pwd)
 cd "$(dirname "$0")"
-name=nexus-$(./nexus version | sed -n '1s/^nexus \([0-9.]*\).*/\1/p')
-archive=$folder/$name-linux-x86_64.tar.gz
-if [ ! -e "$archive" ] || [ "$(cat "$folder/.packed" 2>/dev/null)" != "$(cat checksum)" ]; then
+read -r version processor <platform
+name=nexus-$version
+archive=$folder/$name-linux-$processor.tar.gz packed=$folder/.packed-$processor
+if [ ! -e "$archive" ] || [ "$(cat "$packed" 2>/dev/null)" != "$(cat checksum)" ]; then
     trap 'rm -f "$archive.part"' EXIT
     tar --create --use-compress-program 'gzip -n' --file "$archive.part" --exclude __pycache__ --sort=name --mtime=2020-01-01Z \
         --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX --transform "s,^\.,$name," .
     mv "$archive.part" "$archive"
-    cp checksum "$folder/.packed"
+    cp checksum "$packed"
 fi

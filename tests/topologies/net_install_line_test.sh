@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The line that installs a worker: behind a proxy, run again, with a new build, and with each fault of the download.
 # The archive has the program of this build. nightly/net_portable_test.sh has the real one.
-[ "$(uname -m)" = x86_64 ] || { echo "skipped: the portable build exists only for x86_64"; exit 77; }
+[ "$(uname -m)" = x86_64 ] || { echo "skipped: needs x86_64"; exit 77; }
 # shellcheck source=tests/topologies/internet.sh
 . "$(dirname "$0")/internet.sh"
 # shellcheck source=tests/topologies/printed.sh
@@ -32,6 +32,8 @@ expect 69 "has no portable build.*cmake/portable/build" \
 mkdir "$work/build"
 strip -o "$work/build/nexus" "$nexus"
 cp "$root/cmake/portable/pack.sh" "$work/build"
+version=$("$nexus" version | awk 'NR == 1 { print $2 }')
+echo "$version x86_64" >"$work/build/platform"
 pack first
 echo newer >"$folder/nexus-99.0.0-linux-x86_64.tar.gz"
 echo older >"$folder/nexus-0.1.0-linux-x86_64.tar.gz"
@@ -43,10 +45,14 @@ mkdir "$work/shared"
 [[ $line == *" --isolate "* && $worker_command == *" --isolate "* ]] || fail "a printed command lacks --isolate"
 
 echo "== faults"
-mkdir "$work/arm"
-printf '#!/bin/sh\necho Linux aarch64\n' >"$work/arm/uname" # a double of a processor that this machine lacks
-chmod +x "$work/arm/uname"
-expect 69 "this machine is Linux aarch64" run "$line" PATH="$work/arm:$PATH"
+# A double of processors that this machine lacks. nightly/net_aarch64_test.sh has an emulated one.
+mkdir "$work/other"
+# shellcheck disable=SC2016
+printf '#!/bin/sh\necho Linux "$PROCESSOR"\n' >"$work/other/uname"
+chmod +x "$work/other/uname"
+run_on() { run "$2" PROCESSOR="$1" PATH="$work/other:$PATH" "${@:3}"; }
+expect 69 "this machine is Linux riscv64" run_on riscv64 "$line"
+expect 69 'no portable build for aarch64. Run "cmake/portable/build --for aarch64"' run_on aarch64 "$line"
 expect 69 "public key does not match" run "$(sed -E 's|sha256//....|sha256//AAAA|' <<<"$line")"
 expect 69 "onnect" run "${line//7443/7}"
 expect 73 "cannot write in /proc" run "$line" NEXUS_INSTALL_DIR=/proc/nexus
@@ -70,6 +76,16 @@ pack first
 echo "== a download that breaks again and again"
 through cut
 expect 0 "^Usage: nexus worker" run "${line//7443/8443} --help" NEXUS_INSTALL_DIR="$work/it's there"
+
+echo "== another processor with the same folder"
+mkdir "$work/arm"
+printf '#!/bin/sh\necho the program for ARM\n' >"$work/arm/nexus"
+chmod +x "$work/arm/nexus"
+echo "$version aarch64" | tee "$work/arm/checksum" >"$work/arm/platform"
+cp "$root/cmake/portable/pack.sh" "$work/arm"
+sh "$work/arm/pack.sh" "$folder"
+expect 0 "^the program for ARM" run_on aarch64 "$line" NEXUS_INSTALL_DIR="$work/it's there"
+expect 0 "^nexus $version" "$work/it's there/current/nexus" version
 
 echo "== through a proxy"
 start_proxy proxy 7443

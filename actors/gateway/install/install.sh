@@ -1,6 +1,6 @@
 # shellcheck shell=sh disable=SC2154,SC3013
 # Installs the portable build of a master, and runs it as a worker. The arguments are those of nexus worker.
-# The master puts $version, $sha256 and $bytes in front of this text; they are empty if it has no such build.
+# The master puts $x86_64 and $aarch64 in front of this text: "BYTES VERSION SHA256", or "0" if it has no such build.
 # Only the last line does something, so a part of this script does nothing.
 
 fail() {
@@ -23,11 +23,17 @@ find_master() {
 }
 
 check_machine() {
-    [ "$(uname -sm)" = "Linux x86_64" ] ||
-        fail 69 "this machine is $(uname -sm), but the portable build is for Linux x86_64. Install Nexus from its source here"
+    machine=$(uname -sm)
+    # shellcheck disable=SC2086 # three words
+    case $machine in
+    "Linux x86_64") set -- $x86_64 ;;
+    "Linux aarch64") set -- $aarch64 ;;
+    *) fail 69 "this machine is $machine, but the portable build is for Linux on x86_64 or aarch64. Install Nexus from its source here" ;;
+    esac
+    processor=${machine#* } bytes=$1 version=${2:-} sha256=${3:-}
     [ -n "$sha256" ] ||
-        fail 69 "the master has no portable build. Run cmake/portable/build in a checkout of Nexus, and copy the archive into" \
-            "the folder \"portable\" in the master's directory"
+        fail 69 "the master has no portable build for $processor. Run \"cmake/portable/build --for $processor\" in a checkout of" \
+            "Nexus, and copy the archive into the folder \"portable\" in the master's directory"
     for program in tar gzip sha256sum; do
         command -v $program >/dev/null || fail 69 "$program is missing: install it, and run this line again"
     done
@@ -86,6 +92,7 @@ main() {
     check_machine
     [ -n "${NEXUS_INSTALL_DIR:-}${HOME:-}" ] || fail 64 "HOME is not set. Set it to a folder of this user"
     folder=${NEXUS_INSTALL_DIR:-$HOME/.local/lib/nexus}
+    [ "$processor" = x86_64 ] || folder=$folder/$processor # machines of both kinds may share a home
     case $folder in /*) ;; *) folder=$PWD/$folder ;; esac
     case $folder in *:*) fail 64 "Python cannot use $folder, because of its colon. NEXUS_INSTALL_DIR names another folder" ;; esac
     build=$version-$(echo "$sha256" | cut -c 1-12)

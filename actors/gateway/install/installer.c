@@ -15,25 +15,27 @@
 
 #define PATH   "/install"
 #define PREFIX "nexus-"
-#define SUFFIX "-linux-x86_64.tar.gz"
 
 enum { ARCHIVE_BYTES_MAX = 256 << 20, PIN_SIZE = 45 };
+
+static const char *const suffixes[INSTALLER_PROCESSORS] = {
+    [INSTALLER_X86_64] = "-linux-x86_64.tar.gz", [INSTALLER_AARCH64] = "-linux-aarch64.tar.gz"};
 
 static const char script[] = {
 #include "install.inc"
     0};
 
-/*  ---- the archive ----------------------------------------------------------------------------- */
+/*  ---- the archives ---------------------------------------------------------------------------- */
 
 /*  Sets "" if the folder has no archive. A newer worker than its masters is not supported. */
-static void choose_version (DIR *folder, char version[32])
+static void choose_version (DIR *folder, const char *suffix, char version[32])
 {
     *version = 0;
     for (const struct dirent *entry; folder && (entry = readdir (folder));) {
         char found[32];
         int end = 0;
-        if (sscanf (entry->d_name, PREFIX "%31[0-9.]" SUFFIX "%n", found, &end) == 1 && end &&
-            !entry->d_name[end] && strverscmp (found, NEXUS_VERSION) <= 0 &&
+        if (sscanf (entry->d_name, PREFIX "%31[0-9.]%n", found, &end) == 1 &&
+            strcmp (entry->d_name + end, suffix) == 0 && strverscmp (found, NEXUS_VERSION) <= 0 &&
             strverscmp (found, version) > 0)
             memcpy (version, found, sizeof (found));
     }
@@ -45,35 +47,41 @@ static bool is_unchanged (const struct stat *a, const struct stat *b)
            a->st_ctim.tv_sec == b->st_ctim.tv_sec && a->st_ctim.tv_nsec == b->st_ctim.tv_nsec;
 }
 
-static void read_archive (installer_t *self, int fd, const struct stat *file)
+static void clear_archive (installer_archive_t *self)
+{
+    payload_release (&self->bytes);
+    *self->sha256 = 0;
+}
+
+static void read_archive (installer_archive_t *self, int fd, const struct stat *file)
 {
     uint8_t *data, hash[crypto_hash_sha256_BYTES];
-    installer_clear (self);
-    self->archive = payload_alloc ((size_t)file->st_size, &data);
+    clear_archive (self);
+    self->bytes = payload_alloc ((size_t)file->st_size, &data);
     self->file = *file;
-    if (read (fd, data, self->archive->size) != file->st_size) {
-        installer_clear (self);
+    if (read (fd, data, self->bytes->size) != file->st_size) {
+        clear_archive (self);
         return;
     }
-    crypto_hash_sha256 (hash, data, self->archive->size);
+    crypto_hash_sha256 (hash, data, self->bytes->size);
     sodium_bin2hex (self->sha256, sizeof (self->sha256), hash, sizeof (hash));
 }
 
-static void follow_folder (installer_t *self)
+static void follow_folder (installer_archive_t *self, const char *dir, const char *suffix)
 {
     char path[1200];
     struct stat file;
-    (void)snprintf (path, sizeof (path), "%s/portable", self->dir);
+    (void)snprintf (path, sizeof (path), "%s/portable", dir);
     DIR *folder = opendir (path);
-    choose_version (folder, self->version);
-    (void)snprintf (path, sizeof (path), PREFIX "%s" SUFFIX, self->version);
+    choose_version (folder, suffix, self->version);
+    (void)snprintf (path, sizeof (path), PREFIX "%s%s", self->version, suffix);
     const int fd = folder ? openat (dirfd (folder), path, O_RDONLY | O_CLOEXEC | O_NONBLOCK) : -1;
     if (fd < 0 || fstat (fd, &file) || !S_ISREG (file.st_mode) || !file.st_size ||
         file.st_size > ARCHIVE_BYTES_MAX)
-        installer_clear (self);
-    else if (!self->archive || !is_unchanged (&file, &self->file))
+        clear_archive (self);
+    else if (!self->bytes || !is_unchanged (&file, &self->file))
         read_archive (self, fd, &file);
-    if (!self->archive)
+    if (!self->bytes)
         *self->version = 0;
     if (fd >= 0)
         close (fd);
@@ -83,8 +91,8 @@ static void follow_folder (installer_t *self)
 
 void installer_clear (installer_t *self)
 {
-    payload_release (&self->archive);
-    *self->sha256 = 0;
+    for (size_t i = 0; i < INSTALLER_PROCESSORS; i++)
+        clear_archive (&self->archives[i]);
 }
 
 /*  ---- answers --------------------------------------------------------------------------------- */
@@ -102,8 +110,12 @@ static void answer_text (installer_answer_t *out, unsigned status, char *text)
 static void answer_script (const installer_t *self, installer_answer_t *out)
 {
     char *text;
-    const int size = asprintf (&text, "version=%s sha256=%s bytes=%zu\n%s", self->version,
-                               self->sha256, self->archive ? self->archive->size : 0, script);
+    const installer_archive_t *x86 = &self->archives[INSTALLER_X86_64];
+    const installer_archive_t *arm = &self->archives[INSTALLER_AARCH64];
+    const int size =
+        asprintf (&text, "x86_64='%zu %s %s' aarch64='%zu %s %s'\n%s",
+                  x86->bytes ? x86->bytes->size : 0, x86->version, x86->sha256,
+                  arm->bytes ? arm->bytes->size : 0, arm->version, arm->sha256, script);
     answer_text (out, 200, size < 0 ? NULL : text);
 }
 
@@ -130,9 +142,12 @@ static bool find_pin (const tls_identity_t *identity, char pin[PIN_SIZE])
 static void answer_source (const installer_t *self, installer_answer_t *out)
 {
     char pin[PIN_SIZE];
+    const char *version = "";
+    for (size_t i = 0; i < INSTALLER_PROCESSORS && !*version; i++)
+        version = self->archives[i].version;
     json_t *json = find_pin (self->identity, pin)
                        ? json_pack ("{s:s, s:s, s:s}", "url", self->url ? self->url : "", "pin",
-                                    pin, "version", self->version)
+                                    pin, "version", version)
                        : NULL;
     answer_text (out, 200, json ? json_dumps (json, 0) : NULL);
     out->type = "application/json";
@@ -145,17 +160,17 @@ static void release_archive (void *archive)
 }
 
 /*  A server may ignore a range (RFC 9110, section 14.2), and does so with all but "bytes=N-". */
-static void answer_archive (const installer_t *self, const char *range, installer_answer_t *out)
+static void answer_archive (payload_t *archive, const char *range, installer_answer_t *out)
 {
-    const size_t size = self->archive->size;
+    const size_t size = archive->size;
     char *end = NULL;
     size_t from = strncmp (range, "bytes=", 6) == 0 ? strtoul (range + 6, &end, 10) : 0;
     from = end && strcmp (end, "-") == 0 && from < size ? from : 0;
     out->answer = (http_answer_t){.status = from ? 206 : 200,
-                                  .data = self->archive->data + from,
+                                  .data = archive->data + from,
                                   .size = size - from,
                                   .release = release_archive,
-                                  .owner = payload_retain (self->archive)};
+                                  .owner = payload_retain (archive)};
     out->type = "application/gzip";
     if (from)
         (void)snprintf (out->range, sizeof (out->range), "bytes %zu-%zu/%zu", from, size - 1, size);
@@ -172,13 +187,18 @@ void installer_answer (installer_t *self, const char *path, const char *range,
 {
     const char *name = path + strlen (PATH);
     *out = (installer_answer_t){.type = "text/plain; charset=utf-8"};
-    follow_folder (self);
+    payload_t *archive = NULL;
+    for (size_t i = 0; i < INSTALLER_PROCESSORS; i++) {
+        follow_folder (&self->archives[i], self->dir, suffixes[i]);
+        if (*name && strcmp (name + 1, self->archives[i].sha256) == 0)
+            archive = self->archives[i].bytes;
+    }
     if (!*name)
         answer_script (self, out);
     else if (strcmp (name, "/source") == 0)
         answer_source (self, out);
-    else if (self->archive && strcmp (name + 1, self->sha256) == 0)
-        answer_archive (self, range, out);
+    else if (archive)
+        answer_archive (archive, range, out);
     else
         answer_text (out, 404, strdup ("This master has no such archive now.\n"));
 }

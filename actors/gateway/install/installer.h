@@ -2,12 +2,12 @@
 
     No path needs a token, because a new machine has none that the API knows.
 
-        /install          the script (install.sh), with the checksum of the archive
-        /install/SHA256   the archive; "Range: bytes=N-" continues a download
+        /install          the script (install.sh), with the checksums of the archives
+        /install/SHA256   an archive; "Range: bytes=N-" continues a download
         /install/source   JSON for the command that prints the line: url, pin and version
 
-    The archive is DIR/portable/nexus-VERSION-linux-x86_64.tar.gz, with the highest version that is not
-    above the master's. It is read when it has changed, and stays in memory.
+    The archive for a processor is DIR/portable/nexus-VERSION-linux-PROCESSOR.tar.gz, with the highest
+    version that is not above the master's. It is read when it has changed, and stays in memory.
 */
 #pragma once
 
@@ -16,13 +16,19 @@
 
 #include <sys/stat.h>
 
+enum { INSTALLER_X86_64, INSTALLER_AARCH64, INSTALLER_PROCESSORS };
+
+typedef struct {
+    payload_t *bytes; /* or NULL; then the texts are empty */
+    struct stat file;
+    char version[32], sha256[65];
+} installer_archive_t;
+
 /*  All zero but the first three, which are borrowed: it has read no archive. */
 typedef struct {
     const char *dir, *url; /* of this master */
     const tls_identity_t *identity;
-    payload_t *archive; /* or NULL */
-    struct stat file;
-    char version[32], sha256[65];
+    installer_archive_t archives[INSTALLER_PROCESSORS];
 } installer_t;
 
 typedef struct {
