@@ -1,4 +1,5 @@
 /*  token - nexus token: creates, lists, revokes and rotates tokens for the API */
+#include "actors/protocol/user.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"
@@ -49,6 +50,26 @@ static const char *day (int64_t ms, const char *never, char text[32])
     return text;
 }
 
+/*  Settings belong to a name, and outlast its token. A caller that may not list users is not told. */
+static void name_settings (client_t *client, const char *user, const char *effect)
+{
+    arena_t arena = {.limit = 0};
+    nexus_error_t error;
+    user_list_t list;
+    if (client_fetch (client, "/api/v1/users", NULL, &user_list_record, &arena, &list, &error))
+        list.users.count = 0;
+    for (size_t i = 0; i < list.users.count; i++) {
+        const record_strings_t *own = &list.users.items[i].own;
+        if (!own->count || strcmp (list.users.items[i].name, user) != 0)
+            continue;
+        printable_print (stderr, "The settings of %s %s:", user, effect);
+        for (size_t k = 0; k < own->count; k++)
+            printable_print (stderr, "%s %s", k ? "," : "", own->items[k]);
+        printable_print (stderr, "\nTo remove them: nexus user set %s --clear\n", user);
+    }
+    arena_reset (&arena);
+}
+
 /*  ---- create, rotate --------------------------------------------------------------- */
 
 /*  Prints the token alone on standard output, so that it can be saved in a file. */
@@ -85,6 +106,21 @@ static json_t *list_sites (const options_t *options)
     return sites;
 }
 
+static int create (const options_t *options, const char *body)
+{
+    nexus_error_t error;
+    client_t *client = client_new (options, &error);
+    if (!client)
+        return command_fail (&error);
+    const int rc =
+        client_print (client, options, "/api/v1/tokens", body, &new_api_token_record, print_new);
+    if (!rc)
+        name_settings (client, options_argument (options, 0),
+                       "from before also apply to the new token");
+    client_destroy (&client);
+    return rc;
+}
+
 static int run_create (options_t *options)
 {
     bool certificate = options_flag (options, "certificate");
@@ -97,7 +133,7 @@ static int run_create (options_t *options)
     if (json && certificate) /* an older master rejects the field */
         json_object_set_new (json, "certificate", json_true ());
     char *body = json ? json_dumps (json, 0) : NULL;
-    int rc = body ? client_run (options, body, &new_api_token_record, print_new, "/api/v1/tokens")
+    int rc = body ? create (options, body)
                   : command_fail_usage ("the name, the role or a site is not UTF-8 text");
     free (body);
     json_decref (json);
@@ -263,6 +299,7 @@ static int run_revoke (options_t *options)
         printf ("%s is revoked\n", name);
         fflush (stdout);
         name_remains (client, name);
+        name_settings (client, name, "stay, also for a new user of this name");
     }
     if (logged_out)
         fprintf (
@@ -297,8 +334,8 @@ const command_t command_token_revoke = {
     .arguments = "NAME",
     .summary = "Revoke a token on all masters",
     .details =
-        "This also deletes the secrets of its user. The user's jobs continue, and the "
-        "tokens that it has created stay valid; the command names both. To replace a token "
+        "This also deletes the secrets of its user. The user's jobs continue, and its settings "
+        "and the tokens that it has created stay; the command names them. To replace a token "
         "that is lost or stolen, and keep the secrets, run nexus token rotate NAME --keep 0.",
     .example = "nexus token revoke alice",
     .options = revoke_options,

@@ -61,6 +61,14 @@ token=$(again | field token)
 "$nexus" token revoke ci >/dev/null
 expect 0 "use another Idempotency-Key" again
 
+# The settings of a name outlast its token, and both commands say so.
+create intern >/dev/null
+"$nexus" user set intern --share 5 --max-priority 900 >/dev/null
+expect 0 "settings of intern stay.*: share, max_priority$" "$nexus" token revoke intern
+expect 0 "nexus user set intern --clear" "$nexus" token create intern
+"$nexus" user set intern --clear >/dev/null
+expect 0 "^intern is revoked $" eval '"$nexus" token revoke intern 2>&1 | tr "\n" " "'
+
 # Only an admin can revoke its own token.
 expect 77 "role" as "$("$nexus" token create guest 2>/dev/null)" token revoke guest
 expect 0 "That was your own token" as "$("$nexus" token create boss --role admin 2>/dev/null)" token revoke boss
