@@ -14,13 +14,14 @@
 
 static const option_t exec_options[] = {
     {"rank", 'r', "N", .max = 4095, .doc = "Use this rank. Default: the first one that runs."},
+    {"no-stdin", 'n', .doc = "Do not read standard input, as ssh -n. The command gets no input."},
     CLUSTER_OPTIONS,
     {0},
 };
 
 typedef struct {
     channel_io_t *io;
-    bool has_terminal, gives_up;
+    bool reads_input, has_terminal, gives_up;
     int exit_code; /* -1: it has not come */
     nexus_error_t error;
 } exec_t;
@@ -129,7 +130,7 @@ static void relay (exec_t *self, session_t *session)
         tcsetattr (STDIN_FILENO, TCSADRAIN, &raw);
         tell_size (self);
     }
-    channel_io_attach (self->io, 0, is_in_background () ? -1 : fcntl (0, F_DUPFD_CLOEXEC, 3), -1);
+    channel_io_attach (self->io, 0, self->reads_input ? fcntl (0, F_DUPFD_CLOEXEC, 3) : -1, -1);
     channel_io_attach (self->io, 1, -1, open_output (1, "/dev/stdout"));
     channel_io_attach (self->io, 2, -1, open_output (2, "/dev/stderr"));
     while (goes_on (self)) {
@@ -161,7 +162,9 @@ static int read_command (const options_t *options, record_strings_t *command, ne
 
 static int run_exec (options_t *options)
 {
-    exec_t self = {.has_terminal = isatty (0) && isatty (1) && !is_in_background (),
+    const bool reads_input = !options_flag (options, "no-stdin") && !is_in_background ();
+    exec_t self = {.reads_input = reads_input,
+                   .has_terminal = reads_input && isatty (0) && isatty (1),
                    .exit_code = -1};
     const char *term = getenv ("TERM"), *name = term && *term ? term : "xterm";
     exec_request_t request = {

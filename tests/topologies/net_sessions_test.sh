@@ -60,6 +60,7 @@ cut_off train
 echo "== exec"
 expect 7 "^red 0 echo.py$" inside sh -c 'echo $COLOUR $NEXUS_RANK *.py; exit 7'
 expect 0 "^from bash$" inside <<<'echo from $0'
+[ "$({ user job exec "$job" -n wc -c; cat; } <<<next | xargs)" = "0 next" ] || fail "-n reads the input"
 expect 0 "^-r 7 -h$" user job exec "$job" echo -r 7 -h
 expect 127 'cannot run "nothing" in the rank' inside nothing
 expect 1 "No such file" inside cat "$work/job.yaml"
