@@ -212,7 +212,7 @@ static int make_worker (const char *dir, size_t i, const local_cluster_t *cluste
     /*  Hide this directory from tasks, because it contains the masters' keys and the
         administrator's token. */
     config.tasks.hide = (record_strings_t){&dir, 1};
-    config.tasks.memory_limit = MEMORY_LIMIT_ENFORCE;
+    config.tasks.memory_limit = MEMORY_LIMIT_TOTAL;
     config.tasks.isolate = cluster->isolate;
     config.tasks.share = cluster->share;
     return file_make_dir (config.dir, error) ||

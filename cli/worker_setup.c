@@ -99,7 +99,7 @@ static int read_config (setup_t *self, nexus_error_t *error)
     if (!self->joined && access (self->file, F_OK)) {
         config->dir = self->dir;
         config->resources.cpu = 0;
-        config->tasks.memory_limit = MEMORY_LIMIT_ENFORCE;
+        config->tasks.memory_limit = MEMORY_LIMIT_TOTAL;
         config->ephemeral = self->is_ephemeral;
         config->idle_timeout_ms = (uint64_t)options_time_ms (self->options, "idle");
         return 0;
@@ -425,7 +425,8 @@ static int read_memory_limit (setup_t *self, nexus_error_t *error)
     int *mode = &self->config.tasks.memory_limit;
     if (text && (*mode = record_choice_value (&memory_limit_choices, text)) < 0)
         return nexus_error_set (error, NEXUS_INVALID,
-                                "--memory-limit: expected enforce or warn, found \"%.60s\"", text);
+                                "--memory-limit: expected total, enforce or warn, found \"%.60s\"",
+                                text);
     return 0;
 }
 

@@ -26,7 +26,8 @@
     {"cpu", 0, "CORES", .group = "Without a configuration file", .doc = "Offer this many CPU cores, or all. A new worker offers all."}, \
     {"memory", 0, "SIZE", .group = "Without a configuration file", .doc = "Offer this much memory: 64GiB, or all. A new worker offers all."}, \
     {"memory-limit", 0, "MODE", .group = "Without a configuration file", \
-     .doc = "Kill a rank that exceeds its memory (enforce), or only warn (warn). A new worker has enforce."}, \
+     .doc = "Only warn if a rank exceeds its memory (warn), kill it (enforce), or also hold all jobs together " \
+            "to --memory (total). A new worker has total."}, \
     {"gpus", 0, "N", .group = "Without a configuration file", .doc = "Offer this many GPUs, or all. A new worker offers all."}, \
     {"labels", 0, "LIST", .group = "Without a configuration file", .doc = "Replace the worker's labels: KEY=VALUE,KEY=VALUE. An empty LIST removes them."}, \
     {"lane", 0, "HOST:PORT", .group = "Without a configuration file", \

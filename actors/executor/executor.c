@@ -71,6 +71,7 @@ typedef struct {
     uint64_t kill_timer;    /* ends the grace period, or the time limit after SIGKILL */
     int64_t kill_ns;        /* when it expires */
     uint64_t memory_peak;   /* the newest; that in state follows it in steps */
+    memory_excess_t excess; /* for which it is killed; else zero */
     arena_t arena;          /* memory of outputs */
     bundle_pack_t outputs;  /* the files to store when it ends; no paths: none */
     uint64_t store_request; /* request to store them in progress: no process of it is left */
@@ -611,6 +612,15 @@ static void note_missed_gpus (executor_t *self, context_t *ctx, run_t *run)
                                   "this rank " TASK_MISSED_GPUS});
 }
 
+static void kill_without_grace (context_t *ctx, run_t *run)
+{
+    if (run->killed)
+        return;
+    context_cancel (ctx, run->kill_timer);
+    run->stopping = true;
+    kill_left (ctx, run);
+}
+
 static void take_peak (executor_t *self, context_t *ctx, const memory_peak_t *peak)
 {
     run_t *run = find_run (self, peak->id);
@@ -633,11 +643,35 @@ static void take_peak (executor_t *self, context_t *ctx, const memory_peak_t *pe
         report_peak (self, run);
     } else if (!self->peaks_timer && has_peak_grown (run))
         self->peaks_timer = context_after (ctx, MS_TO_NS (PEAKS_MS), 0);
-    if (peak->must_end && !run->killed) {
-        context_cancel (ctx, run->kill_timer);
-        run->stopping = true;
-        kill_left (ctx, run);
+    if (peak->must_end)
+        kill_without_grace (ctx, run);
+}
+
+static void take_excess (executor_t *self, context_t *ctx, const memory_excess_t *excess)
+{
+    const address_t logs = address_local ("logs", 0);
+    run_t *run = find_run (self, excess->id);
+    char text[300];
+    if (!run || self->paused)
+        return;
+    log_warning (context_log (ctx),
+                 excess->must_end ? "jobs use more memory than this worker offers: a task is killed"
+                                  : "jobs use more memory than this worker offers. To prevent "
+                                    "that, set tasks.memory_limit: total",
+                 LOG_TEXT ("job", run->job_id), LOG_UINT ("rank", run->state.rank),
+                 LOG_UINT ("bytes", excess->total), LOG_UINT ("offer", excess->offer));
+    if (!excess->must_end) {
+        snprintf (text, sizeof (text), "this rank takes too much memory: %s",
+                  task_memory_explain_excess (excess->bytes, excess->total, excess->offer).text);
+        context_send (ctx, &logs, &rank_notice_record,
+                      &(rank_notice_t){run->job_id, run->state.rank, run->state.attempt, text});
+        return;
     }
+    run->excess = *excess;
+    run->state.out_of_memory = !run->left;
+    if (!run->sets_up && excess->bytes > run->memory_peak)
+        run->memory_peak = excess->bytes;
+    kill_without_grace (ctx, run);
 }
 
 /*  Notes that a task can't start. Another worker gets it, if there is one. */
@@ -716,7 +750,13 @@ static void explain_end (const executor_t *self, const run_t *run, const process
         text += used;
         size -= (size_t)used;
     }
-    if (run->state.out_of_memory)
+    const task_orders_t *orders = self->orders ? self->orders->body : NULL;
+    if (run->state.out_of_memory && (run->excess.total || run->sets_up || !run->need.memory))
+        snprintf (text, size, "out of memory: %s",
+                  task_memory_explain_excess (run->excess.bytes, run->excess.total,
+                                              orders ? orders->capacity.memory : run->excess.offer)
+                      .text);
+    else if (run->state.out_of_memory)
         snprintf (text, size, "%s",
                   task_memory_explain_kill (run->memory_peak, run->need.memory).text);
     else if (run->stopped && run->killed && !self->kill_all && number == SIGKILL)
@@ -806,6 +846,7 @@ static void end_set_up (executor_t *self, context_t *ctx, run_t *run, const proc
     run->sets_up = false;
     run->is_set_up = ended->exit_code == 0;
     run->state.exit_code = 0;
+    run->state.out_of_memory = false; /* that is about the program */
     run->has_pulled = ended->image_digest && *ended->image_digest;
     if (run->has_pulled) {
         snprintf (run->image_digest, sizeof (run->image_digest), "%s", ended->image_digest);
@@ -871,7 +912,7 @@ static void take_ended (executor_t *self, context_t *ctx, const process_ended_t 
     run->id = 0;
     if (ended->out_of_memory && ended->exit_code) {
         run->state.out_of_memory = true;
-        if (run->memory_peak < run->need.memory)
+        if (!run->sets_up && run->memory_peak < run->need.memory)
             run->memory_peak = run->need.memory;
     }
     /*  A program that loses a child to SIGKILL may still exit with 0 before it is killed itself. */
@@ -883,6 +924,7 @@ static void take_ended (executor_t *self, context_t *ctx, const process_ended_t 
                   : run->state.exit_code == 0 ? TASK_SUCCEEDED
                                               : TASK_FAILED;
     run->left = run->stopping = run->stopped = run->killed = run->stuck = false;
+    run->excess = (memory_excess_t){0};
     if (run->sets_up) {
         end_set_up (self, ctx, run, ended, reason);
         return;
@@ -1203,6 +1245,8 @@ static void executor_receive (void *state, context_t *ctx, const message_t *mess
         take_ended (self, ctx, message->body);
     else if (message_body (message, memory_peak))
         take_peak (self, ctx, message->body);
+    else if (message_body (message, memory_excess))
+        take_excess (self, ctx, message->body);
     else if (pause && pause->on)
         take_pause (self, ctx, message);
     else if (message_body (message, tasks_stop) && !self->paused)

@@ -13,7 +13,7 @@
     running, they are stopped in the same way; the program's exit code decides whether the task
     succeeded. A task's resources are free when its last process has ended.
 
-    A task that exceeds its memory gets no grace, because it would continue to grow.
+    A task that exceeds its memory, or that of the worker, gets no grace, because it would continue to grow.
 
     Before a restart of the worker it pauses: it starts and signals nothing. The next process adopts all
     runs, except those that wait for their files: these begin again.
@@ -37,8 +37,8 @@
 
     Sends: process_start, process_signal, preparation_drop to "process"; task_states to "agent";
     rank_notice to "logs"; tasks_stopped.
-    Takes: task_orders; preparation_phase, main_process_ended, process_ended; memory_peak; tasks_stop;
-    restart_pause.
+    Takes: task_orders; preparation_phase, main_process_ended, process_ended; memory_peak, memory_excess;
+    tasks_stop; restart_pause.
 */
 #pragma once
 

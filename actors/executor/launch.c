@@ -550,13 +550,14 @@ static int confine (const launch_config_t *config, const task_order_t *order,
     return check_shared (order, plan, error);
 }
 
-/*  A preparer has no limit of memory: the job's figure is for its program, not for a compiler. */
+/*  A preparer has only the worker's limit of memory: the job's figure is for its program, not for a compiler. */
 static int spawn_in_cgroup (const launch_config_t *config, const task_order_t *order, plan_t *plan,
                             launched_t *task, nexus_error_t *error)
 {
     const bool prepares = plan->input >= 0;
+    const uint64_t claim = prepares ? 0 : order->spec.resources.memory;
     const resources_t limits = {.cpu = order->spec.resources.cpu,
-                                .memory = prepares ? 0 : order->spec.resources.memory};
+                                .memory = claim ? claim : config->memory_max};
     if (!config->cgroups)
         return spawn (config, plan, task, error);
     plan->cgroup =

@@ -28,6 +28,7 @@ typedef struct {
     gpu_names_t *gpu_names; /* NULL: CUDA knows the GPUs by their numbers */
     const char *nexus;      /* that program, as a path or a name for the PATH */
     cgroup_tree_t *cgroups; /* NULL: tasks stay in the worker's cgroup */
+    uint64_t memory_max;    /* bytes; for the cgroup of a task without a limit; 0: none */
     bool is_revocable;      /* the machine may be taken away, with a signal to each process */
     bool limits_cpu;        /* tasks.limit_cpu */
 } launch_config_t;

@@ -171,6 +171,13 @@ uint64_t memory_usage_measure (const process_list_t *list, pid_t shim, uint64_t 
     return bytes > largest ? bytes : largest; /* they may have the same pages */
 }
 
+uint64_t memory_usage_of_self (void)
+{
+    char status[KERNEL_FILE_MAX];
+    read_process (getpid (), "status", status);
+    return KIB * (kernel_file_number (status, "RssAnon:") + kernel_file_number (status, "VmSwap:"));
+}
+
 int64_t memory_usage_of_machine (uint64_t *ret_total)
 {
     char text[KERNEL_FILE_MAX];

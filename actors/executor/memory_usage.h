@@ -42,6 +42,8 @@ uint64_t memory_usage_bound (const process_list_t *list, pid_t shim, bool *ret_i
     memory that they have mapped, so only the larger one counts. */
 uint64_t memory_usage_measure (const process_list_t *list, pid_t shim, uint64_t files);
 
+/*  Returns the bytes of this process, without those that it shares with tasks. */
+uint64_t memory_usage_of_self (void);
 /*  Returns the bytes of this machine that are not available to programs, or -1. *ret_total: all, or 0. */
 int64_t memory_usage_of_machine (uint64_t *ret_total);
 

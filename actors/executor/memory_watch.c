@@ -2,6 +2,7 @@
 #include "actors/executor/memory_watch.h"
 
 #include "actors/executor/cpu_usage.h"
+#include "actors/executor/memory_offer.h"
 #include "actors/protocol/usage_sample.h"
 
 #include <stdio.h>
@@ -15,6 +16,9 @@ RECORD_DEFINE (memory_watch, 850, 0, "Measure the memory of a task.", MEMORY_WAT
 #undef RECORD_SELF
 #define RECORD_SELF memory_peak_t
 RECORD_DEFINE (memory_peak, 851, 0, "A task uses more memory than before.", MEMORY_PEAK)
+#undef RECORD_SELF
+#define RECORD_SELF memory_excess_t
+RECORD_DEFINE (memory_excess, 852, 0, "A worker uses more memory than it offers.", MEMORY_EXCESS)
 #undef RECORD_SELF
 
 enum {
@@ -31,12 +35,14 @@ enum { TIMER_LOOK, TIMER_SAMPLE };
 
 typedef struct {
     pid_t shim;
-    uint64_t limit, peak;
+    uint64_t claim, limit, peak;
+    uint64_t estimate;     /* at the last look */
     uint64_t bytes, bound; /* at the last exact measurement */
     int64_t measured_ns;   /* when that was */
     int64_t cost_ns;       /* ... and its processor time */
     int64_t started_ns, due_ns;
-    bool wants_gpu;
+    bool wants_gpu, prepares;
+    bool is_judged;   /* it ends, or has had its warning; so it no longer counts for the sum */
     int scratch;      /* as in its memory_watch */
     dev_t device;     /* of that */
     uint64_t sharers; /* the most tasks that have had it at a time */
@@ -50,7 +56,8 @@ typedef struct {
     const memory_watch_args_t *args;
     ARRAY (watched_t) tasks;
     process_list_t processes;
-    int64_t list_due_ns;
+    int64_t list_due_ns, total_due_ns;
+    uint64_t total; /* bytes of all work, at the last look */
     uint64_t timer;
     cpu_meter_t cpu; /* of the machine */
     message_t *gpus; /* the last gpu_samples, retained; or NULL */
@@ -105,20 +112,21 @@ static uint64_t measure (watcher_t *self, watched_t *task, uint64_t files)
 }
 
 /*  Updates task->bytes if that is cheap, or if it is time. Returns an estimate for now. */
-static uint64_t update_bytes (watcher_t *self, const context_t *ctx, watched_t *task)
+static uint64_t update_bytes (watcher_t *self, const context_t *ctx, watched_t *task, bool is_time)
 {
     bool is_exact = false;
     const uint64_t files = measure_files (self, task);
     uint64_t bound = files + memory_usage_bound (&self->processes, task->shim, &is_exact);
     uint64_t estimate = task->bytes + (bound > task->bound ? bound - task->bound : 0);
-    if (!is_exact && bound <= task->peak && !task->is_sampled)
-        return bound;
+    estimate = estimate < bound ? estimate : bound;
+    if (!is_exact && !is_time && bound <= task->peak && !task->is_sampled)
+        return estimate;
     /*  The bound does not show pages that are copied on write, so time alone is a reason, too. */
     int64_t factor = URGENT_REST_FACTOR;
     if (!crosses_limit (task, estimate)) /* many tasks must leave time for an urgent one */
         factor = (task->limit || estimate > task->peak ? REST_FACTOR : CALM_REST_FACTOR) +
                  URGENT_REST_FACTOR * (int64_t)self->tasks.count;
-    if (!is_exact && context_now (ctx) < task->measured_ns + factor * task->cost_ns)
+    if (!is_exact && !is_time && context_now (ctx) < task->measured_ns + factor * task->cost_ns)
         return estimate;
     task->bytes = is_exact ? bound : measure (self, task, files);
     task->bound = bound;
@@ -127,15 +135,21 @@ static uint64_t update_bytes (watcher_t *self, const context_t *ctx, watched_t *
     return task->bytes;
 }
 
+/*  Returns the pause, or the time in which the limit can be reached if that is shorter. */
+static int64_t shorten_pause_ms (int64_t pause_ms, uint64_t bytes, uint64_t limit)
+{
+    const int64_t safe_ms = bytes < limit ? (int64_t)((limit - bytes) / GROWTH_PER_MS) : 0;
+    return safe_ms < pause_ms ? safe_ms : pause_ms;
+}
+
 /*  A young task is looked at often, so that a short one has a peak, too. */
-static int64_t choose_pause_ms (const watched_t *task, uint64_t bytes, int64_t now_ns)
+static int64_t choose_pause_ms (const watcher_t *self, const watched_t *task, int64_t now_ns)
 {
     int64_t pause_ms = NS_TO_MS (now_ns - task->started_ns) / 4;
-    if (task->limit && task->peak <= task->limit) {
-        int64_t safe_ms =
-            bytes < task->limit ? (int64_t)((task->limit - bytes) / GROWTH_PER_MS) : 0;
-        pause_ms = safe_ms < pause_ms ? safe_ms : pause_ms;
-    }
+    if (task->limit && task->peak <= task->limit)
+        pause_ms = shorten_pause_ms (pause_ms, task->estimate, task->limit);
+    if (self->args->limits_total)
+        pause_ms = shorten_pause_ms (pause_ms, self->total, self->args->offer);
     if (pause_ms < PAUSE_MIN_MS)
         return PAUSE_MIN_MS;
     return pause_ms < PAUSE_MAX_MS ? pause_ms : PAUSE_MAX_MS;
@@ -144,10 +158,13 @@ static int64_t choose_pause_ms (const watched_t *task, uint64_t bytes, int64_t n
 static void look_at (watcher_t *self, context_t *ctx, watched_t *task)
 {
     address_t executor = address_local ("executor", 0);
-    uint64_t estimate = update_bytes (self, ctx, task);
-    if (task->bytes > task->peak) {
-        bool must_end = self->args->tasks->memory_limit == MEMORY_LIMIT_ENFORCE &&
+    task->estimate = update_bytes (self, ctx, task, false);
+    if (task->bytes > task->peak && task->prepares)
+        task->peak = task->bytes;
+    else if (task->bytes > task->peak) {
+        bool must_end = self->args->tasks->memory_limit != MEMORY_LIMIT_WARN &&
                         crosses_limit (task, task->bytes);
+        task->is_judged |= must_end;
         task->peak = task->bytes;
         if (!task->wants_gpu && gpu_names_has_usable (self->args->gpus))
             task->wants_gpu = memory_usage_has_library (&self->processes, task->shim, "libtorch_cpu.so");
@@ -160,7 +177,52 @@ static void look_at (watcher_t *self, context_t *ctx, watched_t *task)
     int64_t now_ns = context_now (ctx);
     if (!task->cpu.read_ns)
         cpu_meter_advance (&task->cpu, cpu_usage_of_task (&self->processes, task->shim), now_ns);
-    task->due_ns = now_ns + MS_TO_NS (choose_pause_ms (task, estimate, now_ns));
+    task->due_ns = now_ns + MS_TO_NS (choose_pause_ms (self, task, now_ns));
+}
+
+static uint64_t measure_own (const watcher_t *self)
+{
+    return self->args->is_embedded ? 0 : memory_usage_of_self ();
+}
+
+/*  Updates self->total from the estimates. Returns the task that must go, or NULL. */
+static watched_t *find_excess (watcher_t *self)
+{
+    const size_t count = self->tasks.count;
+    memory_user_t *users = memory_new ((count + 1) * sizeof (*users));
+    for (size_t i = 0; i < count; i++)
+        if (!self->tasks.items[i].is_judged)
+            users[i] = (memory_user_t){self->tasks.items[i].estimate, self->tasks.items[i].claim};
+    const size_t chosen =
+        memory_offer_choose (self->args->offer, measure_own (self), users, count, &self->total);
+    free (users);
+    return chosen < count ? &self->tasks.items[chosen] : NULL;
+}
+
+/*  Only exact figures decide, and these twice, because a process that ends meanwhile can count twice. */
+static void check_total (watcher_t *self, context_t *ctx)
+{
+    watched_t *task = find_excess (self);
+    if (!task || context_now (ctx) < self->total_due_ns)
+        return;
+    const int64_t before_ns = processor_ns ();
+    for (int round = 0; task && round < 2; round++) {
+        process_list_update (&self->processes);
+        for (size_t i = 0; i < self->tasks.count; i++)
+            self->tasks.items[i].estimate = update_bytes (self, ctx, &self->tasks.items[i], true);
+        task = find_excess (self);
+    }
+    self->total_due_ns = context_now (ctx) + URGENT_REST_FACTOR * (processor_ns () - before_ns);
+    if (!task)
+        return;
+    const address_t executor = address_local ("executor", 0);
+    task->is_judged = true;
+    context_send (ctx, &executor, &memory_excess_record,
+                  &(memory_excess_t){.id = task->shim,
+                                     .bytes = task->bytes,
+                                     .total = self->total,
+                                     .offer = self->args->offer,
+                                     .must_end = self->args->limits_total});
 }
 
 static void schedule (watcher_t *self, context_t *ctx)
@@ -195,8 +257,9 @@ static void send_sample (watcher_t *self, context_t *ctx)
                                         cpu_usage_of_task (&self->processes, task->shim), now_ns);
         used.memory = task->bytes ? (int64_t)task->bytes : USAGE_UNKNOWN;
         task->is_sampled = true;
-        sample.ranks.items[sample.ranks.count++] =
-            (rank_sample_t){task->job_id, task->rank, task->attempt, used};
+        if (!task->prepares)
+            sample.ranks.items[sample.ranks.count++] =
+                (rank_sample_t){task->job_id, task->rank, task->attempt, used};
     }
     const address_t agent = address_local ("agent", 0);
     context_send (ctx, &agent, &usage_sample_record, &sample);
@@ -223,6 +286,7 @@ static void memory_watch_timer (void *state, context_t *ctx, uint64_t timer, uin
     for (size_t i = 0; i < self->tasks.count; i++)
         if (self->tasks.items[i].due_ns <= context_now (ctx) + MS_TO_NS (PAUSE_MIN_MS / 2))
             look_at (self, ctx, &self->tasks.items[i]);
+    check_total (self, ctx);
     schedule (self, ctx);
 }
 
@@ -247,7 +311,9 @@ static void memory_watch_receive (void *state, context_t *ctx, const message_t *
         watched_t *task = array_add (&self->tasks);
         *task =
             (watched_t){.shim = (pid_t)watch->id,
-                        .limit = watch->limit,
+                        .claim = watch->limit,
+                        .limit = watch->prepares ? 0 : watch->limit,
+                        .prepares = watch->prepares,
                         .scratch = (int)watch->scratch,
                         .device = scratch.st_dev,
                         .sharers = 1,

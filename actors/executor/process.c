@@ -196,8 +196,6 @@ static void tell_memory_watch (const process_t *self, context_t *ctx, const task
                                       .rank = task->rank,
                                       .is_isolated = is_isolated (task),
                                       .secrets = {task->secrets.data, task->secrets.size}});
-    if (task->prepares)
-        return;
     const bool has_scratch = on && task->enclosure && task->enclosure->init;
     const memory_watch_t body = {
         .id = task->shim,
@@ -206,6 +204,7 @@ static void tell_memory_watch (const process_t *self, context_t *ctx, const task
         .job_id = task->job_id,
         .rank = task->rank,
         .attempt = task->attempt,
+        .prepares = task->prepares,
         .scratch =
             has_scratch ? fcntl (task->enclosure->fds[ENCLOSURE_SCRATCH], F_DUPFD_CLOEXEC, 3) : 0};
     context_send (ctx, &watch, &memory_watch_record, &body);

@@ -329,9 +329,9 @@ static void choose_memory_limits (worker_node_t *self, log_t *log)
 {
     nexus_error_t why = {.text = "another program embeds the worker"};
     self->process.measures = true;
-    self->cgroups = cgroup_tree_adopt (self->adoption,
-                                       self->config->tasks.memory_limit == MEMORY_LIMIT_ENFORCE);
-    if (self->config->tasks.memory_limit != MEMORY_LIMIT_ENFORCE) {
+    const bool enforces = self->config->tasks.memory_limit != MEMORY_LIMIT_WARN;
+    self->cgroups = cgroup_tree_adopt (self->adoption, enforces);
+    if (!enforces) {
         log_info (log, "tasks that exceed their memory only get a warning. To kill them, set "
                        "tasks.memory_limit: enforce");
         return;
@@ -409,7 +409,12 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                                .names = gpu_names_new (),
                                .part = config->gpu_part,
                                .parts = config->gpu_parts};
-    self->memory_watch = (memory_watch_args_t){.tasks = &config->tasks, .gpus = self->gpus.names};
+    const bool limits_total = config->tasks.memory_limit == MEMORY_LIMIT_TOTAL;
+    self->memory_watch = (memory_watch_args_t){.tasks = &config->tasks,
+                                               .gpus = self->gpus.names,
+                                               .offer = self->agent.resources.memory,
+                                               .limits_total = limits_total,
+                                               .is_embedded = !self->process.alone};
     char interface[IF_NAMESIZE];
     bool found = own_address_interface (self->agent.addresses.address, interface);
     /*  Second copies and relays idle much, and 16 parts have up to 48 actors on a worker. */
@@ -437,6 +442,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
                           .domain = CONTROL_DOMAIN,
                           .sandbox = self->sandbox,
                           .cgroups = self->cgroups,
+                          .memory_max = limits_total ? self->agent.resources.memory : 0,
                           .gpu_names = self->gpus.names,
                           .is_revocable = config->ephemeral,
                           .limits_cpu = config->tasks.limit_cpu,

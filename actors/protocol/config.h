@@ -90,14 +90,14 @@ RECORD_DECLARE (master_config, MASTER_CONFIG)
     F (STRING, advertise, _, .max = 200, .doc = "A further tcp://HOST:PORT at which others reach it, such as a port that a router forwards.")
 RECORD_DECLARE (lane_config, LANE_CONFIG)
 
-#define MEMORY_LIMITS(E) E (MEMORY_LIMIT_WARN, "warn") E (MEMORY_LIMIT_ENFORCE, "enforce")
+#define MEMORY_LIMITS(E) E (MEMORY_LIMIT_WARN, "warn") E (MEMORY_LIMIT_ENFORCE, "enforce") E (MEMORY_LIMIT_TOTAL, "total")
 RECORD_ENUM (memory_limit, MEMORY_LIMITS)
 
 #define TASKS_CONFIG(F) \
     F (STRING, user, _, .max = 63, .doc = "User that tasks run as. The worker must be started by root. Empty: the worker's own user.") \
     F (BOOL, sandbox, _, .def = "true", .doc = "Keep tasks from the files and processes of nodes. false: tasks may do whatever their user may.") \
     F (STRINGS, hide, _, .max = 64, .doc = "Files and directories to hide from tasks, in addition to the directory of the worker, its token file, /etc/nexus, ~/.config/nexus and ~/.local/share/nexus. List the directories of other nodes on this machine.") \
-    F (ENUM, memory_limit, memory_limit, .def = "warn", .since = 2, .doc = "What happens to a rank that uses more than its resources.memory. enforce: it is killed. warn: it continues, with a warning. nexus up and nexus worker --master write enforce for a new worker.") \
+    F (ENUM, memory_limit, memory_limit, .def = "warn", .since = 2, .doc = "What happens to a rank that uses more than its resources.memory. enforce: it is killed. warn: it continues, with a warning. total: as enforce, and all jobs together get no more than the worker offers. nexus up and nexus worker --master write total for a new worker.") \
     F (BOOL, isolate, _, .since = 3, .doc = "Each job gets a home, /tmp, /dev/shm and processes of its own. It sees only the system, the worker's Python, its GPUs and the shared folders.") \
     F (STRINGS, share, _, .since = 3, .max = 64, .doc = "Absolute paths that jobs may read in spite of isolate, and in an image. With :rw at its end, they may also write there.") \
     F (BOOL, allow_unprotected, _, .since = 3, .doc = "If the system has neither namespaces nor Landlock, run the jobs of one user at a time. Without it, a worker with isolate does not start there.") \

@@ -30,6 +30,20 @@ task_memory_text_t task_memory_explain_kill (uint64_t peak, uint64_t limit)
     return describe ("out of memory: ", peak, limit, "raise resources.memory (--memory)");
 }
 
+task_memory_text_t task_memory_explain_excess (uint64_t bytes, uint64_t total, uint64_t offer)
+{
+    task_memory_text_t out;
+    char use[64] = "needed more";
+    if (total)
+        snprintf (use, sizeof (use), "used %.12s, and all work there %.12s",
+                  figure_bytes (bytes).text, figure_bytes (total).text);
+    snprintf (out.text, sizeof (out.text),
+              "its worker offers %.12s, but it %s; set resources.memory (--memory) to get a worker "
+              "with room",
+              figure_bytes (offer).text, use);
+    return out;
+}
+
 task_memory_text_t task_memory_warn (uint64_t peak, uint64_t limit)
 {
     return describe ("", peak, limit, "raise resources.memory, or a worker may kill it");

@@ -11,10 +11,13 @@ enum { TASK_MEMORY_CLUSTER_VERSION = 4 }; /* from which all masters store peaks 
 uint64_t task_memory_peak (const task_t *task);
 
 typedef struct {
-    char text[160];
+    char text[180];
 } task_memory_text_t;
 
 /*  Says why a rank was killed. A peak that is not above the limit means that the kernel did it. */
 task_memory_text_t task_memory_explain_kill (uint64_t peak, uint64_t limit);
+/*  Says that all work on a worker uses more than it offers; bytes is the part of this rank. total 0: the kernel
+    has killed the rank at that offer. */
+task_memory_text_t task_memory_explain_excess (uint64_t bytes, uint64_t total, uint64_t offer);
 /*  Says that a rank has exceeded its limit and was not killed. */
 task_memory_text_t task_memory_warn (uint64_t peak, uint64_t limit);

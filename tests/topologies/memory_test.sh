@@ -76,7 +76,7 @@ start_and_stop() {
     [ $found = 0 ] || fail "$(cat "$work/own.log")"
     rm "$work/own.log"
 }
-expect 65 "expected enforce or warn" "$nexus" worker --master "$endpoint" --dir "$work/own" --memory-limit on
+expect 65 "expected total, enforce or warn" "$nexus" worker --master "$endpoint" --dir "$work/own" --memory-limit on
 start_and_stop "memory are killed"
 sed -i '/memory_limit/d' "$work/own/worker.yaml"
 start_and_stop "only get a warning"

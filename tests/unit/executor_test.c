@@ -1144,6 +1144,39 @@ static void test_a_kill_by_the_cgroup_is_explained (void **state)
     assert_non_null (strstr (failed.reason, "out of memory: needed more than the 64"));
 }
 
+static void test_a_kill_at_the_workers_offer_is_explained (void **state)
+{
+    (void)state;
+    list.capacity.memory = 200 * MIB;
+    for (uint64_t rank = 0; rank < 2; rank++) {
+        add ("a-1", rank, 0);
+        give ();
+        start (rank, 0, 70 + (int64_t)rank);
+        harness_clear (harness);
+    }
+    memory_excess_t excess = {.id = 70, .bytes = 150 * MIB, .total = 210 * MIB, .offer = 200 * MIB};
+    harness_deliver (harness, NULL, &memory_excess_record, &excess);
+    assert_int_equal (harness_count (harness, &process_signal_record), 0);
+    assert_int_equal (harness_count (harness, &rank_notice_record), 1);
+    harness_clear (harness);
+    excess.must_end = true;
+    harness_deliver (harness, NULL, &memory_excess_record, &excess);
+    expect_signal (70, "KILL");
+    ended (70, 0);
+    task_state_t failed = expect_state (0, 0, TASK_FAILED);
+    assert_true (failed.out_of_memory);
+    assert_int_equal (failed.memory_peak, 150 * MIB);
+    assert_string_equal (failed.reason,
+                         "out of memory: its worker offers 200 MiB, but it used 150 MiB, and all "
+                         "work there 210 MiB; set resources.memory (--memory) to get a worker with "
+                         "room");
+
+    harness_deliver (harness, NULL, &process_ended_record,
+                     &(process_ended_t){.id = 71, .exit_code = 137, .out_of_memory = true});
+    assert_non_null (
+        strstr (expect_state (1, 0, TASK_FAILED).reason, "offers 200 MiB, but it needed more"));
+}
+
 static void test_peaks_are_reported_in_steps (void **state)
 {
     (void)state;
@@ -1249,6 +1282,8 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_task_waits_for_the_resources_of_one_that_stops,
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_memory_and_gpus_count_too, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_a_kill_at_the_workers_offer_is_explained, setup,
+                                         teardown),
         cmocka_unit_test_setup_teardown (test_a_task_above_its_memory_is_killed_without_grace,
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_kill_by_the_cgroup_is_explained, setup, teardown),
