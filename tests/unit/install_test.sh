@@ -49,7 +49,8 @@ expect 0 '^nexus [0-9]' "$env/bin/nexus" version
 printf 'libone.so.1 libone1 /no/libone.so.1\nlibtwo.so.2 libtwo2 /no/libtwo.so.2\n' >>"$site/nexus/lib/libraries.txt"
 patchelf --add-needed libone.so.1 "$site/nexus/lib/libnexus.so.0"
 expect 72 'sudo apt-get install libone1 libtwo2$' "$env/bin/nexus" version
-expect 1 'sudo apt-get install libone1 libtwo2$' env PYTHONPATH="$site" /usr/bin/python3 -c 'import nexus._library'
+expect 1 'sudo apt-get install libone1 libtwo2$' env PYTHONPATH="$site" /usr/bin/python3 -c \
+    'from nexus._library import library; library.nexus_version_text()'
 
 rm -r "$site/nexus"
 expect 72 'install it again' "$env/bin/nexus" version

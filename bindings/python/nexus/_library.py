@@ -9,9 +9,10 @@ from __future__ import annotations
 import ctypes as c
 import os
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import nexus
+from nexus import _system
 from nexus.errors import Error, from_code
 
 SONAME = "libnexus.so.0"
@@ -227,6 +228,8 @@ def _open(path: str) -> c.CDLL:
 
 
 def _load() -> c.CDLL:
+    if not _system.LINUX:
+        raise Error(_system.explain_absent("libnexus"))
     candidates = _candidates()
     reasons = []
     for path in candidates:
@@ -240,14 +243,31 @@ def _load() -> c.CDLL:
     raise Error(f"can't load libnexus ({reasons[0]}): {_advise(Path(candidates[0]))}")
 
 
-library = _load()
-for _name, _result, *_arguments in _PLAIN:
-    _function = getattr(library, _name)
-    _function.restype, _function.argtypes = _result, _arguments
-for _name, _result, *_arguments in _FAILING:
-    _function = getattr(library, _name)
-    _function.restype = _result
-    _function.argtypes = [*_arguments, c.POINTER(ErrorRecord)]
+class _Missing:
+    """Stands for a library that cannot be loaded. Only its use fails, because a script that trains alone needs none."""
+
+    def __init__(self, reason: str):
+        self._reason = reason
+
+    def __getattr__(self, name: str) -> Any:
+        raise AttributeError(name) if name.startswith("__") else Error(self._reason)
+
+
+def _bind() -> c.CDLL:
+    try:
+        loaded = _load()
+    except Error as error:
+        return cast(c.CDLL, _Missing(str(error)))
+    for name, result, *arguments in _PLAIN:
+        function = getattr(loaded, name)
+        function.restype, function.argtypes = result, arguments
+    for name, result, *arguments in _FAILING:
+        function = getattr(loaded, name)
+        function.restype, function.argtypes = result, [*arguments, c.POINTER(ErrorRecord)]
+    return loaded
+
+
+library = _bind()
 
 
 def call(name: str, *arguments: Any) -> Any:

@@ -7,13 +7,23 @@
 
 from __future__ import annotations
 
-from nexus.torch import backend as _backend
+from typing import TYPE_CHECKING
+
+from torch import distributed as _distributed
+
 from nexus.torch.auto.entry import diloco
 from nexus.torch.core.rank import Refusal
 from nexus.torch.core.run import Run
-from nexus.torch.ddp import DistributedDataParallel
 from nexus.torch.explicit import DiLoCo
 
 __all__ = ["DiLoCo", "DistributedDataParallel", "Refusal", "Run", "diloco"]
 
-_backend.register()
+if TYPE_CHECKING or _distributed.is_available():
+    from nexus.torch import backend as _backend
+    from nexus.torch.ddp import DistributedDataParallel
+
+    _backend.register()
+else:
+    def DistributedDataParallel(*_, **__):
+        raise Refusal("this build of PyTorch lacks torch.distributed, which DistributedDataParallel needs: install "
+                      "another one, or use nexus.torch.diloco")

@@ -15,10 +15,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from nexus._system import find_c_function
+
 _CLOCKS = {"time": time.time, "monotonic": time.monotonic}  # perf_counter is the second one
 _STARTS = {name: read() for name, read in _CLOCKS.items()}
 _CHANCE_MAX = 1000  # in a container, threads and children have IDs that small counts reach
-_libc = ctypes.CDLL(None)
 
 
 def list_descriptors() -> dict[int, str]:
@@ -30,9 +31,9 @@ def list_descriptors() -> dict[int, str]:
     return {number: target for number, target in found.items() if number > 2}
 
 
-def _read_address(function: Any, descriptor: int) -> bytes:
+def _read_address(function: str, descriptor: int) -> bytes:
     address, size = ctypes.create_string_buffer(128), ctypes.c_uint(128)
-    return b"" if function(descriptor, address, ctypes.byref(size)) else address.raw[:size.value]
+    return b"" if find_c_function(function)(descriptor, address, ctypes.byref(size)) else address.raw[:size.value]
 
 
 def _find_open() -> dict[int, list[str]]:
@@ -43,9 +44,9 @@ def _find_open() -> dict[int, list[str]]:
         if target.startswith("/"):  # the script may have begun the next file, or have moved to another worker
             names = [f"file {os.path.basename(target)}", f"file in {os.path.relpath(os.path.dirname(target))}"]
         elif target.startswith("socket:"):
-            address = _read_address(_libc.getsockname, number)
+            address = _read_address("getsockname", number)
             family = ctypes.c_ushort.from_buffer_copy(address.ljust(2)).value
-            names = [f"socket {family} to {_read_address(_libc.getpeername, number).hex()}"]
+            names = [f"socket {family} to {_read_address('getpeername', number).hex()}"]
             if family in (socket.AF_INET, socket.AF_INET6) and (port := int.from_bytes(address[2:4], "big")):
                 roles[port].append("port")
         else:

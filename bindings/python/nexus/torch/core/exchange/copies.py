@@ -14,14 +14,13 @@ from typing import NamedTuple
 
 import torch
 
+from nexus._system import find_c_function
 from nexus.torch.core.model import Tensors, as_real, differ, record_events, sample, shards
 from nexus.torch.core.rank import Place, Refusal, replica
 from nexus.torch.core.state import Background
 
 _PIECE, _GPU_PIECE = 1 << 17, 1 << 22  # elements: they fit into a processor's cache; they are worth a kernel
 _pinned: dict[int, torch.Tensor] = {}  # by address. The driver knows them, so they must not be freed.
-_memcmp = ctypes.CDLL(None).memcmp
-_memcmp.argtypes = ctypes.c_void_p, ctypes.c_void_p, ctypes.c_size_t
 
 
 class Span(NamedTuple):
@@ -42,7 +41,8 @@ def _write(piece: torch.Tensor, values: torch.Tensor) -> None:
 
 def _has_same_bytes(one: torch.Tensor, other: torch.Tensor) -> bool:
     """Both tensors must be contiguous. memcmp is faster than the comparison of PyTorch."""
-    return type(one) is torch.Tensor and not _memcmp(one.data_ptr(), other.data_ptr(), one.numel() * one.element_size())
+    memcmp = find_c_function("memcmp", ctypes.c_void_p, ctypes.c_void_p, ctypes.c_size_t)
+    return type(one) is torch.Tensor and not memcmp(one.data_ptr(), other.data_ptr(), one.numel() * one.element_size())
 
 
 def _apply(piece: torch.Tensor, sent: torch.Tensor, base: torch.Tensor, compares: bool = False) -> torch.Tensor | None:

@@ -22,6 +22,7 @@ from typing import Any
 import torch
 
 from nexus import _durable_file
+from nexus._system import find_c_function
 from nexus.errors import Corrupt, Invalid
 from nexus.torch.core.model import cut, shards
 from nexus.torch.core.rank import log, replica
@@ -33,8 +34,6 @@ _HEADER = struct.Struct("<8sIIQQ")  # magic, version, CRC-32 of the rest, bytes 
 _ALIGNMENT = 64
 _PIECE_BYTES = 1 << 20
 
-_madvise = ctypes.CDLL(None).madvise
-_madvise.argtypes = ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int
 _CONSTANTS = (torch.dtype, torch.device, Enum, range, PurePath)
 _warned: set[str] = set()  # of these kinds of values
 
@@ -105,7 +104,7 @@ def drop_pages(tensor: torch.Tensor) -> None:
     start = -(-tensor.data_ptr() // mmap.PAGESIZE) * mmap.PAGESIZE
     end = (tensor.data_ptr() + tensor.numel() * tensor.element_size()) // mmap.PAGESIZE * mmap.PAGESIZE
     if start < end:
-        _madvise(start, end - start, mmap.MADV_DONTNEED)
+        find_c_function("madvise", ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)(start, end - start, mmap.MADV_DONTNEED)
 
 
 def _pad(size: int) -> int:
