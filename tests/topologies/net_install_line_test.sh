@@ -75,7 +75,12 @@ pack first
 
 echo "== a download that breaks again and again"
 through cut
-expect 0 "^Usage: nexus worker" run "${line//7443/8443} --help" NEXUS_INSTALL_DIR="$work/it's there"
+mkdir "$work/snap" # a double of Ubuntu's snap of curl, which this machine lacks: it writes to no file
+printf '#!/bin/sh\nulimit -f 0; exec %s "$@"\n' "$(type -P curl)" >"$work/snap/curl"
+chmod +x "$work/snap/curl"
+run "${line//7443/8443} --help" NEXUS_INSTALL_DIR="$work/it's there" PATH="$work/snap:$PATH" 2>&1 | cat >"$work/said"
+expect 0 "^Usage: nexus worker" cat "$work/said"
+expect 0 "^Usage: nexus worker pause" run "$(sed -n 's/.*for a while, run: //p' "$work/said") --help"
 
 echo "== another processor with the same folder"
 mkdir "$work/arm"

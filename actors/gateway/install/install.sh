@@ -40,14 +40,15 @@ check_machine() {
 }
 
 # The checksum has come over a checked connection, so this one needs no check. A master closes the connection of an
-# unknown client after a while. So it continues for as long as bytes arrive.
+# unknown client after a while. So it continues for as long as bytes arrive. Ubuntu's snap of curl may not write to a
+# file in a hidden folder.
 download() {
     echo "nexus: downloading version $version ($(((bytes + 500000) / 1000000)) MB)" >&2
     size=0 failures=0
     : >"$stage/archive"
     while [ "$size" -lt "$bytes" ]; do
-        problem=$(curl -fsSkg --connect-timeout 30 --speed-time 30 --continue-at - --output "$stage/archive" \
-            "${master%/}/install/$sha256" 2>&1) || true
+        problem=$({ curl -fsSkg --connect-timeout 30 --speed-time 30 --continue-at "$size" "${master%/}/install/$sha256" |
+            cat >>"$stage/archive"; } 2>&1) || true
         before=$size size=$(wc -c <"$stage/archive")
         if [ "$size" -gt "$before" ]; then failures=0; else failures=$((failures + 1)) && sleep 1; fi
         [ $failures -lt 5 ] ||
@@ -97,6 +98,9 @@ main() {
     case $folder in *:*) fail 64 "Python cannot use $folder, because of its colon. NEXUS_INSTALL_DIR names another folder" ;; esac
     build=$version-$(echo "$sha256" | cut -c 1-12)
     [ "$folder/current" -ef "$folder/$build" ] || (install_build) # -ef: dash and BusyBox have it
+    command=$folder/current
+    case $command in *[!A-Za-z0-9_./-]*) command="'$(printf %s "$command" | sed "s/'/'\\\\''/g")'" ;; esac
+    printf 'nexus: if you need this machine for a while, run: %s/nexus worker pause\n' "$command" >&2
     exec "$folder/current/nexus" worker --upgrade "$@"
 }
 
