@@ -550,6 +550,8 @@ def test_a_late_rank_does_not_prolong_a_loop_over_steps(cluster, tmp_path, how):
 def share_a_stream(folder, accumulation, is_late):
     """The stream has no length, and is equal on all ranks."""
     model, optimizer, _ = make()  # the first optimizer takes seconds, in which the other rank could finish
+    mark(folder, f"started {RANK}")
+    wait_for(folder, f"started {1 - RANK}")
     if RANK and is_late:
         wait_for(folder, "middle")
     loader = DataLoader(type("Same", (IterableDataset,), {"__iter__": lambda _: iter(NUMBERED)})(), 4)
