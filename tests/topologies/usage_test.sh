@@ -41,7 +41,8 @@ until_true 120 "the idle GPU is named" \
 
 # The killed master returns without its series, and gets those of another one.
 killed_ms=$(date +%s%3N)
-kill -9 "$(pid_of "$(leader)")"
+killed=$(leader)
+kill -9 "$(pid_of "$killed")"
 has_history() {
     local first_ms
     first_ms=$("$nexus" api get-job-usage "$job" --history --endpoint "$1" | field first_ms)
@@ -53,7 +54,10 @@ for endpoint in "${endpoints[@]}"; do
     until_true 60 "the whole run at $endpoint" has_history "$endpoint"
 done
 
-expect 0 ' 1 +0\.[1-9][0-9] +0\.(0[3-9]|[12].) +-' "$nexus" user list --since 1h
+# A restarted master continues from the clock in the ledger, which can be 30 s behind. The others lose no time.
+has_hours() { expect 0 ' 1 +0\.[1-9][0-9] +0\.(0[3-9]|[12].) +-' "$nexus" user list --since 1h --endpoint "${endpoints[${1#m} - 1]}"; }
+for master in m1 m2 m3; do [ $master = "$killed" ] || has_hours $master; done
+until_true 30 "the hours at $killed" has_hours "$killed"
 expect 0 "No job has run" "$nexus" user list --until 1h
 expect 65 "since must be before until" "$nexus" user list --since 1h --until 2h
 expect 65 'until: "soon" is not a time' "$nexus" user list --until soon
