@@ -65,7 +65,15 @@ start_cluster() { "$nexus" up --dir "$dir" --port 0 --detach "$@"; }
 
 # Prints the first value of a field in a JSON document on standard input.
 field() { grep -oE "\"$1\": ?(\"[^\"]*\"|-?[0-9.]+|true|false)" | head -1 | sed -E 's/^"[^"]*": ?//; s/"//g'; }
-leader() { "$nexus" status --json | field leader; }
+# During an election, nexus status names no leader, or fails.
+leader() {
+    local name end=$((SECONDS + 60))
+    until name=$("$nexus" status --json | field leader) && [ -n "$name" ]; do
+        [ $SECONDS -lt $end ] || fail "waited in vain for: a leader"
+        sleep 0.1
+    done
+    echo "$name"
+}
 phase() { "$nexus" job show "$1" --json | field phase; }
 pid_of() { cat "$dir/$1/node.lock"; }
 
