@@ -99,8 +99,12 @@ strays_moved() { [ "$(strays_on)" != "$on" ] && left_on "$(strays_on)"; }
 until_true 60 "strays-8 leaves $on" strays_moved
 "$nexus" worker undrain "$on" >/dev/null
 on=$(strays_on)
+supervisor=$(cat "$dir/supervisor.pid")
+at_exit "kill -CONT $supervisor"
+kill -STOP "$supervisor" # it would start the worker again, which may get the rank again
 kill -9 "$(pid_of "$on")"
 until_true 60 "nothing of strays-8 outlives $on" none_left_on "$on"
+kill -CONT "$supervisor"
 "$nexus" job stop strays-8 >/dev/null
 
 # An empty job file is an error, and does not stop the master.
