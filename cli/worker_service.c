@@ -1,6 +1,7 @@
 /*  worker_service - nexus worker --service: installs a systemd unit for the current user */
 #include "cli/worker_service.h"
 
+#include "actors/executor/settings/settings.h"
 #include "cli/client/files.h"
 #include "cli/worker_restart.h"
 #include "runtime/buffer.h"
@@ -17,18 +18,21 @@ enum { LOOKS = 60, LOOK_US = 500000 };
 #define UNIT                                                                                 \
     "[Unit]\nDescription=Nexus worker %s\n"                                                  \
     "Wants=network-online.target\nAfter=network-online.target\nStartLimitIntervalSec=0\n\n"  \
-    "[Service]\nEnvironmentFile=%s/service.env\n"                                            \
-    "ExecStart=\"%s\" worker --dir \"%s\"\nExecReload=\"%s\" worker reload \"%s\"\n"         \
+    "[Service]\n%s"                                                                          \
     "Restart=always\nRestartPreventExitStatus=64 79 80\nRestartSec=5\n"                      \
     "LimitNOFILE=65536\nLimitCORE=0\nLimitMEMLOCK=infinity\nKillMode=mixed\nTimeoutStopSec=" \
     "10min\n"                                                                                \
     "Delegate=cpu memory\nOOMPolicy=continue\n\n[Install]\nWantedBy=%s.target\n"
 
-/*  What the worker and its ranks would have had in this shell. */
-static const char *const variables[] = {
-    "HOME",       "PATH",        "LD_LIBRARY_PATH", "CUDA_VISIBLE_DEVICES",
-    "http_proxy", "https_proxy", "HTTPS_PROXY",     "all_proxy",
-    "ALL_PROXY",  "no_proxy",    "NO_PROXY"};
+#define COMMANDS                       \
+    "EnvironmentFile=%s/service.env\n" \
+    "ExecStart=\"%s\" worker --dir \"%s\"\nExecReload=\"%s\" worker reload \"%s\"\n"
+/*  SELinux lets the system's systemd neither read nor run a file in a home. A shell that it starts may do both. */
+#define COMMANDS_IN_SHELL                                                               \
+    "ExecStart=/bin/sh -ac '. \"%s/service.env\" && exec \"%s\" worker --dir \"%s\"'\n" \
+    "ExecReload=/bin/sh -c 'exec \"%s\" worker reload \"%s\"'\n"
+
+#define OWN_LINES "# The next --service replaces the lines above, and keeps those below.\n"
 
 static const char *scope (void)
 {
@@ -88,18 +92,38 @@ bool worker_service_exists (const char *name)
     return exists;
 }
 
-static int write_variables (const char *path, nexus_error_t *error)
+/*  The file of a former release has no mark. There, each line stays that this shell does not replace. */
+static void keep_own_lines (const char *path, arena_t *arena, buffer_t *text)
+{
+    buffer_t old = {0};
+    (void)file_read (path, 1 << 20, &old, NULL);
+    buffer_append (&old, "", 1);
+    const char *mark = strstr ((char *)old.data, OWN_LINES);
+    for (const char *at = mark ? mark + strlen (OWN_LINES) : (char *)old.data; *at;) {
+        const size_t size = strcspn (at, "\n");
+        const char *name = arena_strndup (arena, at, strcspn (at, "=\n"));
+        if (mark || !getenv (name) || setting_find_kind (name) < SETTING_OF_WORKER)
+            buffer_printf (text, "%.*s\n", (int)size, at);
+        at += size + (at[size] != 0);
+    }
+    buffer_free (&old);
+}
+
+/*  Writes what the worker and its tasks would have had in this shell. systemd and sh read it alike. */
+static int write_variables (const char *path, arena_t *arena, nexus_error_t *error)
 {
     buffer_t text = {0};
-    for (size_t i = 0; i < sizeof (variables) / sizeof (*variables); i++) {
-        const char *value = getenv (variables[i]);
-        if (!value)
+    const settings_t settings = settings_read (NULL, arena);
+    for (size_t i = 0; i < settings.count; i++) {
+        if (settings.items[i].kind < SETTING_OF_WORKER)
             continue;
-        buffer_printf (&text, "%s=\"", variables[i]);
-        for (; *value; value++)
-            buffer_printf (&text, "%s%c", strchr ("\\\"$`", *value) ? "\\" : "", *value);
+        buffer_printf (&text, "%s=\"", settings.items[i].name);
+        for (const char *at = settings.items[i].value; *at; at++)
+            buffer_printf (&text, "%s%c", strchr ("\\\"$`", *at) ? "\\" : "", *at);
         buffer_printf (&text, "\"\n");
     }
+    buffer_printf (&text, OWN_LINES);
+    keep_own_lines (path, arena, &text);
     const int rc = file_write (path, text.data, text.size, error);
     buffer_free (&text);
     return rc;
@@ -124,9 +148,12 @@ static int write_files (const char *name, const char *dir, const char *program, 
                                 "--service: the paths of nexus and of --dir must have none of "
                                 "\" ' \\ $ %% * ? [");
     const char *unit = find_unit (name, arena);
-    const char *text = arena_printf (arena, UNIT, name, dir, program, dir, program, dir,
-                                     geteuid () ? "default" : "multi-user");
-    return write_variables (arena_printf (arena, "%s/service.env", dir), error) ||
+    const bool needs_shell = !geteuid () && !access ("/sys/fs/selinux/enforce", F_OK);
+    const char *commands = arena_printf (arena, needs_shell ? COMMANDS_IN_SHELL : COMMANDS, dir,
+                                         program, dir, program, dir);
+    const char *text =
+        arena_printf (arena, UNIT, name, commands, geteuid () ? "default" : "multi-user");
+    return write_variables (arena_printf (arena, "%s/service.env", dir), arena, error) ||
                    file_make_dirs (find_folder (arena), error) ||
                    file_replace_shared (unit, text, strlen (text), error)
                ? -1
@@ -156,6 +183,11 @@ int worker_service_install (const char *name, const char *dir, const char *progr
                               "the worker does not start, so its service is turned off. This says "
                               "why: journalctl%s -u nexus-worker-%s",
                               scope (), name);
+    }
+    if (!rc) { /* the service lacks the variables that this names */
+        log_t *log = log_new (STDERR_FILENO, false, LOG_LEVEL_INFO, name);
+        settings_log (NULL, log);
+        log_destroy (&log);
     }
     if (!rc)
         printf ("The worker %s runs as a service.\n"
