@@ -2,12 +2,14 @@
 #include "actors/executor/setup/cache.h"
 
 #include "runtime/array.h"
+#include "storage/beneath.h"
 #include "storage/boot_id.h"
 #include "storage/chunk_name.h"
 #include "storage/tree.h"
 
 #include <errno.h>
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <limits.h>
 #include <sodium.h>
 #include <stdio.h>
@@ -100,6 +102,8 @@ static bool has_file (int folder, const char *name)
 
 typedef struct {
     char *path;
+    size_t
+        part; /* where the name of a part of a ~/.cache begins in path; 0: it is a whole folder */
     struct timespec used;
     uint64_t bytes;
 } item_t;
@@ -149,6 +153,71 @@ static int add_size (void *bytes, const tree_entry_t *entry)
     return 0;
 }
 
+/*  These folders of a ~/.cache have models and data sets that do not depend on each other. Any other one, such as
+    that of uv, must stay whole. The hub has large files in blobs/, and downloads one again if its link is broken. */
+static bool is_divisible (const char *path)
+{
+    return !fnmatch ("@(huggingface?(/datasets|/hub?(/blobs?(/?[0-9a-f])))|torch?(/hub?(/checkpoints)))",
+                     path, FNM_EXTMATCH);
+}
+
+typedef struct {
+    survey_t *survey;
+    const char *folder;
+    char part[TREE_PATH_MAX]; /* that of the last item, with a slash */
+} parts_t;
+
+/*  A part was last used when one of its files was read or written. */
+static int survey_part (void *argument, const tree_entry_t *entry)
+{
+    parts_t *self = argument;
+    survey_t *survey = self->survey;
+    const struct stat *status = entry->status;
+    char path[PATH_MAX];
+    if (!*self->part || strncmp (entry->path, self->part, strlen (self->part))) {
+        const bool is_marker =
+            *entry->name == '.' && status->st_size < 100 && S_ISREG (status->st_mode);
+        if (is_marker || (S_ISDIR (status->st_mode) && is_divisible (entry->path)))
+            return 0;
+        if (snprintf (path, sizeof (path), "%s/%s", self->folder, entry->path) >= PATH_MAX)
+            return TREE_SKIP;
+        snprintf (self->part, sizeof (self->part), "%s/", entry->path);
+        *array_add (&survey->items) =
+            (item_t){.path = memory_copy_text (path), .part = strlen (self->folder) + 1};
+    }
+    item_t *item = &survey->items.items[survey->items.count - 1];
+    const struct timespec used =
+        status->st_atime > status->st_mtime ? status->st_atim : status->st_mtim;
+    if (S_ISREG (status->st_mode) && used.tv_sec > item->used.tv_sec)
+        item->used = used;
+    add_size (&item->bytes, entry);
+    return add_size (&survey->bytes, entry);
+}
+
+/*  As evict. Tasks can replace each folder on the way by a link. */
+static bool evict_part (const item_t *item)
+{
+    char folder[PATH_MAX], trash[PATH_MAX + sizeof (TRASH)];
+    const char *name;
+    snprintf (folder, sizeof (folder), "%.*s", (int)item->part - 1, item->path);
+    snprintf (trash, sizeof (trash), "%s" TRASH, folder);
+    const int fd = open (folder, FOLDER_FLAGS);
+    if (fd < 0)
+        return false;
+    const bool is_free = !flock (fd, LOCK_EX | LOCK_NB);
+    const int from = is_free ? beneath_open_parent (fd, item->path + item->part, false, &name) : -1;
+    const int to = from < 0 || mkdir (trash, 0700) ? -1 : open (trash, FOLDER_FLAGS);
+    const bool has_moved = to >= 0 && !renameat (from, name, to, "part");
+    flock (fd, LOCK_UN);
+    close (fd);
+    if (from >= 0)
+        close (from);
+    if (to >= 0)
+        close (to);
+    /*  A folder that is read-only cannot move by itself. */
+    return is_free && !tree_remove (trash, NULL) && (has_moved || evict (folder, true));
+}
+
 static int survey_entry (void *argument, const tree_entry_t *entry)
 {
     survey_t *self = argument;
@@ -170,6 +239,10 @@ static int survey_entry (void *argument, const tree_entry_t *entry)
     if (snprintf (path, sizeof (path), "%s/%s", self->root, entry->path) >= PATH_MAX ||
         evict (path, false))
         return TREE_SKIP;
+    if (!strcmp (entry->name, CACHE_OF_HOMES)) {
+        tree_walk (path, survey_part, &(parts_t){.survey = self, .folder = path}, NULL);
+        return TREE_SKIP;
+    }
     item_t item = {.path = memory_copy_text (path), .used = entry->status->st_mtim};
     tree_walk (path, add_size, &item.bytes, NULL);
     self->bytes += item.bytes;
@@ -211,6 +284,27 @@ static bool flush_entry (const char *path)
     return waits;
 }
 
+/*  A part that is in use goes when its job has ended. So nothing that is worth more goes in its place. */
+static void evict_oldest (survey_t *self, uint64_t bytes_max, cache_trimmed_t *result)
+{
+    for (size_t i = 0; i < self->items.count; i++)
+        if (self->items.items[i].bytes > bytes_max)
+            self->items.items[i].used = (struct timespec){.tv_sec = -1};
+    if (self->items.count)
+        qsort (self->items.items, self->items.count, sizeof (item_t), compare_use);
+    uint64_t bytes = self->bytes;
+    for (size_t i = 0; i < self->items.count && bytes > bytes_max; i++) {
+        const item_t *item = &self->items.items[i];
+        const bool is_gone = item->part ? evict_part (item) : evict (item->path, true);
+        const size_t size = strlen (result->names);
+        bytes -= is_gone || item->part ? item->bytes : 0;
+        result->evicted += is_gone;
+        if (is_gone)
+            snprintf (result->names + size, sizeof (result->names) - size, "%s%s", size ? " " : "",
+                      item->path + strlen (self->root) + 1);
+    }
+}
+
 cache_trimmed_t cache_trim (const char *dir, uint64_t bytes_max)
 {
     survey_t self = {.bytes = 0};
@@ -221,17 +315,11 @@ cache_trimmed_t cache_trim (const char *dir, uint64_t bytes_max)
         unsigned before = result.evicted;
         forget_items (&self);
         tree_walk (self.root, survey_entry, &self, NULL);
-        if (self.items.count)
-            qsort (self.items.items, self.items.count, sizeof (item_t), compare_use);
-        for (size_t i = 0; i < self.items.count && self.bytes > bytes_max; i++)
-            if (evict (self.items.items[i].path, true)) {
-                self.bytes -= self.items.items[i].bytes;
-                result.evicted++;
-            }
+        evict_oldest (&self, bytes_max, &result);
         again = result.evicted > before;
     }
     for (size_t i = 0; i < self.items.count; i++)
-        result.has_fresh |= flush_entry (self.items.items[i].path);
+        result.has_fresh |= !self.items.items[i].part && flush_entry (self.items.items[i].path);
     result.bytes = self.bytes;
     forget_items (&self);
     array_free (&self.items);

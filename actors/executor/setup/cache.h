@@ -5,7 +5,8 @@
             KEY.log                        its output, for ranks that wait (console.h)
             downloads/                     the caches of uv and pip
             home-RANDOM/                   the home of an isolated job; it goes when it is not in use
-            user-cache/                    the ~/.cache of all these
+            user-cache/                    the ~/.cache of all these; it is deleted in parts
+            KEY.tag                        a link: when a job was submitted, and the digest that its tag had
             image-DIGEST/                  an entry with rootfs/; its manifest has the image's variables
             KEY-RANDOM/                    an entry
                 venv/                      the virtual environment
@@ -54,10 +55,11 @@ enum { CACHE_FRESH_S = 60 };
 
 typedef struct {
     uint64_t bytes;   /* that are left */
-    unsigned evicted; /* complete entries and caches of downloads */
+    unsigned evicted; /* complete entries, caches of downloads, and parts of a ~/.cache */
+    char names[1000]; /* of the first of them, below CACHE_FOLDER */
     bool has_fresh;   /* an entry is too young to be flushed */
 } cache_trimmed_t;
 
 /*  Deletes what is incomplete, and then what was unused for longest, until all fits into bytes_max.
-    Deletes nothing that is in use. Flushes entries. It is slow, and follows no link. */
+    What is larger than that by itself goes first. Deletes nothing that is in use. Flushes entries. It is slow, and follows no link. */
 cache_trimmed_t cache_trim (const char *dir, uint64_t bytes_max);

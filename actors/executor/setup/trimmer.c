@@ -51,8 +51,11 @@ static void end_trim (void *state, context_t *ctx, void *socket, int fd, short e
     cache_trimmed_t result = self->trim->result;
     bool too_large = result.bytes > self->trim->bytes_max;
     if (result.evicted)
-        log_info (context_log (ctx), "deleted old environments of jobs",
-                  LOG_UINT ("count", result.evicted), LOG_UINT ("bytes_left", result.bytes));
+        log_info (
+            context_log (ctx),
+            "deleted old environments and downloads of jobs, to stay within files.environments",
+            LOG_UINT ("count", result.evicted), LOG_UINT ("bytes_left", result.bytes),
+            LOG_TEXT ("names", result.names));
     if (too_large && !self->too_large)
         log_warning (context_log (ctx),
                      "the environments in use are larger than files.environments, so later jobs "

@@ -102,6 +102,39 @@ static void test_a_linked_file_counts_once (void **state)
     assert_int_equal (cache_trim (dir, 2 * SIZE - SIZE / 4).evicted, 2);
 }
 
+static void add_part (const char *name, off_t size, time_t read_s)
+{
+    const char *path = path_of ("ann", arena_printf (&arena, CACHE_OF_HOMES "/%s", name));
+    for (const char *at = path + 1; (at = strchr (at, '/')); at++)
+        (void)mkdir (arena_strndup (&arena, path, (size_t)(at - path)), 0700);
+    const int file = open (path, O_WRONLY | O_CREAT, 0600);
+    assert_int_equal (posix_fallocate (file, 0, size), 0);
+    futimens (file, (struct timespec[]){{.tv_sec = read_s}, {.tv_sec = 1}});
+    close (file);
+}
+
+static void test_the_cache_of_a_home_goes_in_parts (void **state)
+{
+    (void)state;
+    add_part ("huggingface/hub/models--old/blobs/a", SIZE, 2);
+    add_part ("uv/old", SIZE, 1);
+    add_part ("uv/new", SIZE, 4);
+    add_part ("huggingface/hub/blobs/ab/new", SIZE, 5);
+    add_part ("huggingface/hub/blobs/ab/huge", (off_t)6 * SIZE, 6);
+    close (add ("bob", "image", true, 3));
+    const int busy = cache_use (path_of ("ann", CACHE_OF_HOMES), false);
+    assert_int_equal (cache_trim (dir, 4 * SIZE + SIZE / 2).evicted, 0);
+    close (busy);
+    const cache_trimmed_t trimmed = cache_trim (dir, 4 * SIZE + SIZE / 2);
+    assert_int_equal (trimmed.evicted, 2);
+    assert_non_null (strstr (trimmed.names, "/huge "));
+    assert_non_null (strstr (trimmed.names, "/models--old"));
+    assert_true (exists ("bob", "image") && exists ("ann", CACHE_OF_HOMES "/uv/old"));
+    assert_int_equal (cache_trim (dir, 2 * SIZE + SIZE / 2).evicted, 2);
+    assert_false (exists ("ann", CACHE_OF_HOMES "/uv"));
+    assert_true (exists ("ann", CACHE_OF_HOMES "/huggingface/hub/blobs/ab/new"));
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -110,6 +143,7 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_an_incomplete_entry_stays_only_while_it_is_built,
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_linked_file_counts_once, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_the_cache_of_a_home_goes_in_parts, setup, teardown),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
