@@ -13,6 +13,7 @@ tar -chP --exclude test --exclude 'config-3*' --hard-dereference --transform 's,
     $(ldd "${programs[@]}" "$stdlib"/lib-dynload/{_ctypes,_ssl}.*.so | grep -oP '/\S+(?= \()' | sort -u) | tar -x -C "$work/base"
 add_layer "$work/base" /
 set_variable "GREETING=from the image"
+umoci config --image "$image" --config.entrypoint /activate
 publish() { echo "$1" >"$work/top/version" && add_layer "$work/top" / && push "${@:2}"; }
 start_registry alice s3cret:x
 private=$registry
@@ -32,6 +33,11 @@ expect 0 succeeded timeout 300 "$nexus" job watch "$id"
 expect 0 "from the image" "$nexus" job logs "$id" --rank 1
 digest=$(skopeo inspect --tls-verify=false --format '{{.Digest}}' "docker://$registry/team/base:v1")
 expect 0 "$digest" "$nexus" job show "$id"
+expect 0 "ENTRYPOINT does not run: .*/activate" "$nexus" job logs "$id" --rank 1
+asked=$(cat "$work"/registry-*.log | grep -c '"GET /v2/team/base/manifests/v1 ')
+write_job true
+expect 0 "" timeout 120 "$nexus" job submit job.yaml "${base[@]}" --array 0-2 --wait
+[ "$(cat "$work"/registry-*.log | grep -c '"GET /v2/team/base/manifests/v1 ')" = $((asked + 1)) ] || fail "an array must ask once for its tag"
 
 echo "== requirements, a setup command, processes and GPUs"
 wheel wheels helper 1

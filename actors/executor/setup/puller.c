@@ -5,9 +5,11 @@
 #include "actors/executor/setup/console.h"
 #include "actors/protocol/job_image.h"
 #include "actors/executor/setup/preparer.h"
+#include "actors/executor/setup/pull_errors.h"
 #include "actors/executor/setup/report.h"
 #include "actors/executor/shorten.h"
 #include "runtime/record/units.h"
+#include "storage/chunk_name.h"
 #include "storage/tree.h"
 
 #include <errno.h>
@@ -42,6 +44,7 @@ typedef struct {
         *grows; /* for the progress: what it does, and the folder that grows by that */
     uint64_t bytes;
     unsigned retries;
+    const char *fallback; /* the digest that its tag had before, if the cache has that image */
     console_header_t result;
     arena_t arena;
     console_t console;
@@ -77,31 +80,13 @@ static int fail_disk (puller_t *self)
                  arena_printf (&self->arena, "%s in the worker's directory", strerror (errno)));
 }
 
-static bool is_unreachable (const char *output)
-{
-    return strstr (output, "dial tcp") || strstr (output, "status: 50") ||
-           strstr (output, "toomanyrequests");
-}
-
 /*  The tools put what they were doing before the cause, so the end of their error says most. */
 static int fail_command (puller_t *self)
 {
-    /*  The errors of the OCI distribution specification that no other attempt can mend. */
-    static const char *const denials[] = {"unauthorized", "denied:", "authentication required",
-                                          "invalid username", "403 (Forbidden)"};
-    static const char *const unknowns[] = {"manifest unknown", "name unknown", "StatusCode: 404",
-                                           "invalid reference"};
     char line[2000];
-    console_last_lines (&self->console, line, sizeof (line));
-    bool is_denied = false, is_unknown = false;
-    for (size_t i = 0; i < sizeof (denials) / sizeof (*denials); i++)
-        is_denied |= strstr (line, denials[i]) && !strstr (line, "permission denied");
-    for (size_t i = 0; i < sizeof (unknowns) / sizeof (*unknowns); i++)
-        is_unknown |= strstr (line, unknowns[i]) != NULL;
-    const char *advice = is_denied               ? "; check its name, and the secret " PULLER_SECRET
-                         : is_unknown            ? "; check its name and tag"
-                         : is_unreachable (line) ? "; check that the worker reaches the registry"
-                                                 : "";
+    const pull_error_t *error =
+        pull_error_find (console_last_lines (&self->console, line, sizeof (line)));
+    const char *advice = error->advice;
     char *end = line;
     for (const char *at = line; *at; at++)
         if (!strchr ("\\\"", *at))
@@ -112,8 +97,8 @@ static int fail_command (puller_t *self)
         cause = strstr (cause, ": ") + 2;
     /*  If another worker has pulled it, the job may be running: an expired login must not end it. */
     return fail (self,
-                 (is_denied || is_unknown) && !*self->argv[ARG_DIGEST] ? JOB_IMAGE_EXIT_REFUSED
-                                                                       : PREPARER_WORKER_LACKS,
+                 error->outlook == PULL_REFUSED && !*self->argv[ARG_DIGEST] ? JOB_IMAGE_EXIT_REFUSED
+                                                                            : PREPARER_WORKER_LACKS,
                  arena_printf (&self->arena, "%s%s", cause, advice));
 }
 
@@ -138,7 +123,8 @@ static int run (puller_t *self, const char *const words[WORDS_MAX])
         .tick = self->grows ? show_progress : NULL, .argument = self};
     int code = console_run (&self->console, &command);
     /*  With a digest in the order, the name is right, and a training may depend on this rank. */
-    while (code > 0 && *self->argv[ARG_DIGEST] && is_unreachable (self->console.tail) &&
+    while (code > 0 && *self->argv[ARG_DIGEST] && strcmp (words[0], "umoci") != 0 &&
+           pull_error_find (self->console.tail)->outlook == PULL_MAY_RECOVER &&
            self->retries++ < RETRIES_MAX) {
         console_set_phase (&self->console,
                            "waits for the registry of its image, which does not answer");
@@ -149,6 +135,15 @@ static int run (puller_t *self, const char *const words[WORDS_MAX])
         return fail (self, PREPARER_WORKER_LACKS,
                      arena_printf (&self->arena, "%s: %s", words[0],
                                    code < 0 ? strerror (errno) : "it has ended without a reason"));
+    if (code && self->fallback &&
+        strstr (pull_error_find (self->console.tail)->advice, "limits pulls")) {
+        console_say (
+            &self->console,
+            "the registry limits pulls, so the job gets the image that this tag had before: %s",
+            self->fallback);
+        self->name.digest = self->fallback;
+        return -1;
+    }
     return code ? fail_command (self) : 0;
 }
 
@@ -188,14 +183,15 @@ static int inspect (puller_t *self, const char *option, char sign, const char *v
 }
 
 /*  A digest is the hash of the manifest. That of a list of platforms serves all workers. */
-static int resolve_tag (puller_t *self)
+static int ask_for_tag (puller_t *self)
 {
     uint8_t piece[4096], hash[crypto_hash_sha256_BYTES];
     char hex[2 * sizeof (hash) + 1];
     crypto_hash_sha256_state state;
     const int manifest = inspect (self, "--raw", ':', self->name.tag);
+    self->fallback = NULL;
     if (manifest < 0)
-        return -1;
+        return *self->name.digest ? 0 : -1;
     crypto_hash_sha256_init (&state);
     for (ssize_t size; (size = read (manifest, piece, sizeof (piece))) > 0;)
         crypto_hash_sha256_update (&state, piece, (size_t)size);
@@ -203,6 +199,53 @@ static int resolve_tag (puller_t *self)
     self->name.digest = arena_printf (&self->arena, IMAGE_DIGEST_PREFIX "%s",
                                       sodium_bin2hex (hex, sizeof (hex), hash, sizeof (hash)));
     return 0;
+}
+
+static bool is_complete (int entry)
+{
+    const int manifest = cache_open_manifest (entry);
+    return manifest >= 0 && !close (manifest);
+}
+
+/*  Registries count these questions as pulls. So an answer serves all ranks of a job, and all members of an array,
+    which have one time of submission. A later job asks again, because its user may have pushed a new image. */
+static int resolve_tag (puller_t *self)
+{
+    const char *cache = self->argv[ARG_CACHE], *time = strrchr (self->argv[ARG_JOB], '.');
+    char known[200] = "";
+    uint64_t key;
+    memcpy (&key, chunk_name (self->argv[ARG_IMAGE], strlen (self->argv[ARG_IMAGE])).bytes,
+            sizeof (key));
+    const char *link = arena_printf (&self->arena, "%s/%016" PRIx64 ".tag", cache, key);
+    const char *log = arena_printf (&self->arena, "%s.log", link);
+    const int lock = console_await_turn (&self->console, cache, key >> 2, log, self->argv[ARG_JOB],
+                                         &self->result);
+    if (lock < 0)
+        return self->result.status ? -1 : fail_disk (self);
+    (void)!readlink (link, known, sizeof (known) - 1);
+    const char *prefix = arena_printf (&self->arena, "%s ", time ? time + 1 : "");
+    const char *digest =
+        arena_strdup (&self->arena, known + strcspn (known, " ") + (strchr (known, ' ') != NULL));
+    int rc = 0;
+    if (job_image_is_digest (digest) && !strncmp (known, prefix, strlen (prefix)))
+        self->name.digest = digest;
+    else {
+        const int entry = job_image_is_digest (digest)
+                              ? cache_use (cache_image_folder (cache, digest, &self->arena), false)
+                              : -1;
+        self->fallback = is_complete (entry) ? digest : NULL;
+        if (entry >= 0)
+            close (entry);
+        console_share (&self->console, log);
+        rc = ask_for_tag (self);
+        if (!rc) {
+            unlink (link);
+            (void)!symlink (arena_printf (&self->arena, "%s%s", prefix, self->name.digest), link);
+        }
+        console_unshare (&self->console, log, &self->result);
+    }
+    close (lock);
+    return rc;
 }
 
 static int run_step (puller_t *self, const char *step, const char *grows,
@@ -270,6 +313,9 @@ static int fetch_config (puller_t *self, const char *path)
     close (answer);
     if (!config)
         return fail (self, JOB_IMAGE_EXIT_REFUSED, "it has no configuration");
+    const json_t *entrypoint = json_object_get (json_object_get (config, "config"), "Entrypoint");
+    if (json_array_size (entrypoint))
+        json_dump_file (entrypoint, "entrypoint", 0);
     const int rc = check_architecture (self, config) ? -1 : write_variables (self, config, path);
     json_decref (config);
     return rc;
@@ -306,19 +352,13 @@ static int fill_entry (puller_t *self)
     return cache_complete (self->entry_fd, "unfinished") ? fail_disk (self) : 0;
 }
 
-static bool is_complete (const puller_t *self)
-{
-    const int manifest = cache_open_manifest (self->entry_fd);
-    return manifest >= 0 && !close (manifest);
-}
-
 static int obtain_entry (puller_t *self)
 {
     const char *cache = self->argv[ARG_CACHE];
     self->entry = cache_image_folder (cache, self->name.digest, &self->arena);
     if ((self->entry_fd = cache_use (self->entry, true)) < 0)
         return fail_disk (self);
-    if (is_complete (self))
+    if (is_complete (self->entry_fd))
         return 0;
     const uint64_t key = strtoull (self->name.digest + IMAGE_DIGEST_SIZE - 16, NULL, 16);
     const char *log = arena_printf (&self->arena, "%s.log", self->entry);
@@ -327,10 +367,26 @@ static int obtain_entry (puller_t *self)
     if (lock < 0)
         return self->result.status ? -1 : fail_disk (self);
     console_share (&self->console, log);
-    const int rc = is_complete (self) ? 0 : fill_entry (self);
+    const int rc = is_complete (self->entry_fd) ? 0 : fill_entry (self);
     console_unshare (&self->console, log, &self->result);
     close (lock);
     return rc;
+}
+
+/*  It may activate an environment, without which the job has another Python. */
+static void name_entrypoint (puller_t *self)
+{
+    char text[300] = "";
+    const int fd =
+        openat (self->entry_fd, "entrypoint", O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
+    if (fd < 0)
+        return;
+    if (read (fd, text, sizeof (text) - 1) > 0)
+        console_say (&self->console,
+                     "the image's ENTRYPOINT does not run: %s; if the job needs it, begin its "
+                     "command with it",
+                     text);
+    close (fd);
 }
 
 static int pull (puller_t *self)
@@ -356,8 +412,10 @@ int puller_main (int argc, char **argv)
     self->console.shared = -1;
     if (pull (self))
         report_send (REPORT_FAILURE, self->result.failure, -1);
-    else
+    else {
+        name_entrypoint (self);
         report_send (REPORT_IMAGE, self->name.digest, self->entry_fd);
+    }
     const int status = self->result.status;
     arena_reset (&self->arena);
     free (self);
