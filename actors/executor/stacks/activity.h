@@ -19,7 +19,7 @@ enum { ACTIVITY_SPIN_MS = 1200000, ACTIVITY_SPIN_FACTOR = 4 };
 /*  Sums over the processes of a rank, without the threads of libnexus. */
 typedef struct {
     int64_t processor_ms;
-    int64_t bytes;   /* read, written, and of page faults */
+    int64_t bytes;   /* read, written, downloaded, and of page faults */
     int64_t written; /* by the main threads of Python: any byte counts */
     int64_t pids;
     bool is_runnable; /* a main thread is; on a loaded machine it may get little time */

@@ -3,6 +3,7 @@
 
 #include "actors/executor/kernel_file.h"
 #include "actors/executor/session/server.h"
+#include "actors/executor/stacks/downloads.h"
 #include "runtime/memory.h"
 
 #include <dirent.h>
@@ -171,6 +172,7 @@ void process_state_sample (pid_t pid, activity_sample_t *sample)
     sample->is_traced |= state.is_traced;
     sample->processor_ms += ticks_to_ms (stat.ticks + stat.child_ticks);
     sample->bytes += count_bytes (pid, 0, stat.faults + stat.child_faults);
+    sample->bytes += downloads_count_bytes (pid);
     if (state.catches)
         sample->written += (int64_t)kernel_file_number (read_proc (pid, pid, "io", text), "wchar:");
     subtract_libnexus (pid, sample);
