@@ -495,6 +495,7 @@ static int plan_preparer (const launch_config_t *config, const task_order_t *ord
     environment_make_for_preparer (config, &seen, file, arena, &plan->environment);
     if (request->setup->pulls)
         plan->environment.notes = NULL;
+    environment_activate (&plan->environment, preparer_make_wishes (&order->spec, arena), arena);
     plan->argv = request->setup->pulls ? puller_make_arguments (order, cache, arena)
                                        : preparer_make_arguments (order, cache, home, arena);
     plan->input = request->setup->reports;

@@ -40,6 +40,7 @@ EXPORT int nvmlDeviceGetHandleByIndex_v2 (unsigned index, device_t **device);
 EXPORT int nvmlDeviceGetName (const device_t *device, char *text, unsigned size);
 EXPORT int nvmlDeviceGetUUID (const device_t *device, char *text, unsigned size);
 EXPORT int nvmlDeviceGetMinorNumber (const device_t *device, unsigned *minor);
+EXPORT int nvmlDeviceGetCudaComputeCapability (const device_t *device, int *major, int *minor);
 EXPORT int nvmlDeviceGetMemoryInfo (const device_t *device, memory_info_t *info);
 EXPORT int nvmlDeviceGetMemoryInfo_v2 (const device_t *device, memory_info_v2_t *info);
 EXPORT int nvmlDeviceGetUtilizationRates (const device_t *device, unsigned percent[2]);
@@ -122,6 +123,13 @@ int nvmlDeviceGetMinorNumber (const device_t *device, unsigned *minor)
 {
     *minor = (unsigned)gpus.items[device->gpu].id ^ 1U;
     return device->instance || double_gpu_is (&gpus, device->gpu, "old") ? NOT_SUPPORTED : 0;
+}
+
+int nvmlDeviceGetCudaComputeCapability (const device_t *device, int *major, int *minor)
+{
+    *major = 7;
+    *minor = double_gpu_is (&gpus, device->gpu, "old") ? 0 : 5;
+    return 0;
 }
 
 int nvmlDeviceGetMemoryInfo (const device_t *device, memory_info_t *info)

@@ -1,13 +1,18 @@
 """The script that builds the environment of a job, without a cluster. Packages, index and proxy are local doubles."""
 
 import functools
+import hashlib
 import http.server
 import importlib.util
+import json
+import os
+import platform
 import select
 import socket
 import ssl
 import subprocess
 import sys
+import tarfile
 import threading
 import zipfile
 from pathlib import Path
@@ -15,8 +20,12 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-SCRIPT = ROOT / "actors/executor/setup/virtual_env.py"
+SCRIPT = ROOT / "actors/executor/setup/virtual_env"
 sys.path.append(str(ROOT / "tests/topologies"))
+sys.path.append(str(SCRIPT))
+import progress
+import torch_build
+from fetching import choose_wheel
 from wheels import write_wheel
 
 
@@ -28,17 +37,24 @@ def uv():
     return found.stdout.strip() + "/bin"
 
 
-def build(folder, python, requirements, **variables):
+def build(folder, python, requirements, wishes="", venv="venv", **variables):
     (folder / "requirements.txt").write_text(requirements)
-    return subprocess.run([python, "-I", SCRIPT, "build", "requirements.txt", folder / "venv"], cwd=folder,
+    return subprocess.run([python, "-IBu", SCRIPT, "build", "requirements.txt", wishes, folder / venv, folder / "downloads"],
+                          cwd=folder,
                           env={"HOME": str(folder), "PATH": "/usr/bin:/bin", "PIP_CONFIG_FILE": "/dev/null",
-                               "UV_NO_CONFIG": "1", **variables},
+                               "UV_NO_CONFIG": "1", "UV_HTTP_RETRIES": "0", **variables},
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
 def make_python(folder):
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", folder], check=True)
     return folder / "bin/python", next(folder.glob("lib/python*/site-packages"))
+
+
+def add_pip(packages):
+    pip = Path((importlib.util.find_spec("pip") or pytest.skip("the machine has no pip")).origin).parent
+    for path in (pip, *pip.parent.glob("pip-*-info")):
+        (packages / path.name).symlink_to(path)
 
 
 # ---- another PyTorch ----
@@ -67,9 +83,7 @@ def test_another_pytorch_hides_what_is_bound_to_the_workers(tmp_path, installer,
         variables = {"PATH": request.getfixturevalue("uv")}
     else:
         variables = {"NEXUS_INSTALLER": "pip"}
-        pip = Path((importlib.util.find_spec("pip") or pytest.skip("the machine has no pip")).origin).parent
-        for path in (pip, *pip.parent.glob("pip-*-info")):
-            (packages / path.name).symlink_to(path)
+        add_pip(packages)
 
     def find_versions(name, requirements):
         folder = tmp_path / name
@@ -117,7 +131,7 @@ def index(tmp_path_factory):
 
 def install_tool(folder, uv, url, **variables):
     python, _ = make_python(folder / "python")
-    return build(folder, python, "tool\n", PATH=uv, PIP_INDEX_URL=url, UV_HTTP_RETRIES="0", **variables)
+    return build(folder, python, "tool\n", PATH=uv, PIP_INDEX_URL=url, **variables)
 
 
 def test_uv_refuses_an_unknown_authority(tmp_path, uv, index):
@@ -152,3 +166,201 @@ def test_uv_follows_cert_and_proxy_of_pip_conf(tmp_path, uv, index):
         proxy.shutdown()
     assert built.returncode == 0, built.stdout
     assert set(tunnels) == {url}
+
+
+# ---- indexes, and a worker without uv ----
+
+
+@pytest.fixture
+def mirror(tmp_path):
+    """Serves the folder tmp_path/mirror as indexes. As a proxy, it answers for every host from that folder, too."""
+    asked = []
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    subprocess.run("openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=any -keyout key -out pem".split(),
+                   cwd=tmp_path, check=True, capture_output=True)
+    context.load_cert_chain(tmp_path / "pem", tmp_path / "key")
+
+    class Handler(http.server.SimpleHTTPRequestHandler):
+        def __init__(self, *arguments):
+            super().__init__(*arguments, directory=tmp_path / "mirror")
+
+        def log_request(self, code="-", size="-"):
+            asked.append((self.command, self.path, code, self.headers["Authorization"]))
+
+        def do_CONNECT(self):
+            self.send_response(200)
+            self.end_headers()
+            with context.wrap_socket(self.connection, server_side=True) as inner:
+                Handler(inner, self.client_address, self.server)
+
+    with serve(Handler) as server:
+        server.url, server.folder, server.asked = f"http://127.0.0.1:{server.server_port}", tmp_path / "mirror", asked
+        server.variables = {"PIP_INDEX_URL": server.url + "/usual", "HTTPS_PROXY": server.url, "UV_INSECURE_HOST": "*"}
+        yield server
+        server.shutdown()
+
+
+def offer(index, name, version):
+    write_wheel(index / name, name, version, {f"{name}.py": f"print({str(version)!r})"})
+
+
+def offer_uv(index, program):
+    """Its program starts the real one."""
+    name = write_wheel(index / "uv", "uv", "0.12.1", {"uv-0.12.1.data/scripts/uv": f"#!/bin/sh\n{program}\n"})
+    (index / "uv" / name).rename(index / "uv" / name.replace("any", f"musllinux_1_1_{platform.machine()}"))
+
+
+def find_version(folder, name):
+    return subprocess.check_output([folder / "venv/bin/python", "-Im", name], text=True).strip()
+
+
+def test_uv_is_fetched_once_and_a_new_line_downloads_only_what_is_new(tmp_path, uv, mirror):
+    python, packages = make_python(tmp_path / "python")
+    (packages / "as_debian.pth").write_text('import sys; sys.modules["ensurepip"] = None')  # no python3-venv
+    offer_uv(mirror.folder / "usual", f'exec {uv}/uv "$@"')
+    for name in ("large", "small"):
+        offer(mirror.folder / "usual", name, 1)
+    variables = {**mirror.variables, "PIP_INDEX_URL": mirror.url.replace("//", "//me:p%40ss@") + "/usual"}
+    first = build(tmp_path, python, "large\n", venv="first", **variables)
+    assert first.returncode == 0 and "using uv" in first.stdout, first.stdout
+    assert {login for _, path, _, login in mirror.asked if "/uv/" in path} == {"Basic bWU6cEBzcw=="}
+    mirror.asked.clear()
+    second = build(tmp_path, python, "large\nsmall\n", **variables)
+    assert second.returncode == 0, second.stdout
+    assert {path.split("/")[2] for verb, path, code, _ in mirror.asked
+            if (verb, code) == ("GET", 200) and path.endswith(".whl")} == {"small"}
+    assert find_version(tmp_path, "large") == "1"
+
+
+@pytest.mark.parametrize(("program", "said"), [(None, "cannot fetch uv from 127.0.0.1: HTTP Error 404"),
+                                               ('[ "$1" = --version ]', "using uv")])
+def test_pip_installs_if_the_fetched_uv_does_not(tmp_path, mirror, program, said):
+    python, packages = make_python(tmp_path / "python")
+    add_pip(packages)
+    offer(mirror.folder / "usual", "tool", 1)
+    if program:
+        offer_uv(mirror.folder / "usual", program)
+    built = build(tmp_path, python, "tool\n", **mirror.variables)
+    assert built.returncode == 0 and said in built.stdout and "using pip" in built.stdout, built.stdout
+    assert find_version(tmp_path, "tool") == "1"
+
+
+def test_the_newest_tested_uv_for_this_machine_is_chosen():
+    def page(*names):
+        return "".join(f'<a href="../f/uv-{name}.whl#sha256=1" {rest}>x</a>' for name, _, rest in (x.partition(" ") for x in names))
+
+    names = ["0.9.30-py3-none-musllinux_1_1_x86_64", "0.12.3-py3-none-manylinux_2_17_x86_64.manylinux2014_x86_64",
+             "0.12.3-py3-none-musllinux_1_1_x86_64", "0.12.4-py3-none-musllinux_1_1_x86_64 data-yanked=''",
+             "0.12.5-py3-none-macosx_10_12_x86_64", "0.13.0-py3-none-musllinux_1_1_x86_64",
+             "0.14.0-py3-none-manylinux_2_17_aarch64.manylinux2014_aarch64.musllinux_1_1_aarch64"]
+    assert choose_wheel(page(*names), "x86_64") == f"../f/uv-{names[2]}.whl#sha256=1"
+    assert choose_wheel(page(*names), "aarch64") == f"../f/uv-{names[-1]}.whl#sha256=1"
+    assert choose_wheel(page(*names), "riscv64") is None
+
+
+@pytest.mark.parametrize("variable", ["PIP_INDEX_URL", "UV_DEFAULT_INDEX"])
+def test_the_index_in_the_file_overrules_the_workers_mirror(tmp_path, uv, mirror, variable):
+    python, _ = make_python(tmp_path / "python")
+    offer(mirror.folder / "usual", "tool", 2)
+    offer(mirror.folder / "own", "tool", "2+cu126")
+    (tmp_path / "more.txt").write_bytes(f"# -i nowhere\r\n--index-url={mirror.url}/own\r\n".encode("utf-16"))
+    built = build(tmp_path, python, "-r more.txt\ntool\n", PATH=uv, **{variable: mirror.url + "/usual"})
+    assert built.returncode == 0, built.stdout
+    assert find_version(tmp_path, "tool") == "2+cu126"
+
+
+# ---- the build of PyTorch ----
+
+
+@pytest.mark.parametrize(("driver", "card", "machine", "choices"), [
+    (580, (9, 0), "x86_64", []),
+    (570, (9, 0), "x86_64", ["auto", "torch<2.11"]),
+    (580, (7, 0), "x86_64", ["cu126", "torch<2.11"]),
+    (535, (6, 1), "x86_64", ["cu126", "torch<2.8"]),
+    (470, (7, 0), "x86_64", ["auto"]),
+    (580, None, "aarch64", ["auto"])])
+def test_the_choices_follow_driver_and_card(driver, card, machine, choices):
+    assert torch_build.choose_for_cuda(driver, card, machine) == choices
+
+
+@pytest.mark.skipif(platform.machine() != "x86_64" or bool(torch_build.describe_driver()), reason="it pretends other GPUs")
+@pytest.mark.parametrize(("gpus", "driver", "builds", "lines", "variables", "version"), [
+    ("", "", "cpu cu126", "torch", {}, "2.14+cpu"),
+    ("", "", "", "torch", {}, "2.14"),
+    ("", "", "cpu", "torch", {"UV_TORCH_BACKEND": "none"}, "2.14"),
+    ("", "", "cpu", "-f .\ntorch", {}, "2.14"),
+    ("ok", "580.1", "cpu cu126", "torch", {}, "2.14"),
+    ("ok old", "580.1", "cpu cu126", "torch", {}, "2.14+cu126"),
+    ("ok", "550.1", "cpu cu126", "torch", {}, "2.14+cu126"),
+    ("ok", "550.1", "cpu", "torch", {}, "2.10")])
+def test_pytorch_suits_the_worker(tmp_path, uv, mirror, gpus, driver, builds, lines, variables, version):
+    """NVML is the test double of tests/doubles."""
+    python, _ = make_python(tmp_path / "python")
+    for usual in ("2.10", "2.14"):
+        offer(mirror.folder / "usual", "torch", usual)
+    for name in builds.split():
+        offer(mirror.folder / "whl" / name, "torch", f"2.14+{name}")
+    (tmp_path / "gpus").write_text(gpus)
+    if gpus:
+        variables = {"UV_CUDA_DRIVER_VERSION": driver, "NEXUS_TEST_GPUS": str(tmp_path / "gpus"),
+                     "LD_LIBRARY_PATH": os.environ["NEXUS_BUILD"] + "/tests/doubles"}
+    built = build(tmp_path, python, lines, "gpus" * bool(gpus), PATH=uv, **mirror.variables, **variables)
+    assert built.returncode == 0, built.stdout
+    assert find_version(tmp_path, "torch") == version, built.stdout
+    assert (f"choosing PyTorch {version} for" in built.stdout) == (version != "2.14")
+
+
+# ---- progress ----
+
+
+@pytest.mark.parametrize(("lines", "phase"), [
+    ([], ""),
+    (["Resolved 31 packages in 1s", "Downloading torch (502.3MiB)", "Downloading nvidia-cudnn (1.2GiB)",
+      "Downloading numpy (16.0MiB)", " Downloaded nvidia-cudnn"], ": 31 packages, 1.50 GiB so far; downloads torch (502 MiB) and 1 more"),
+    (["Resolved 1 package in 1s", "Downloading torch (502.3MiB)", "Prepared 1 package in 9s"], ": 1 package, 1.50 GiB so far; compiles them"),
+    (["Collecting torch", "  Downloading https://host/p/torch-2.14-cp311-linux.whl (530.0 MB)"],
+     ": 1 package, 1.50 GiB so far; downloads torch (530 MiB)")])
+def test_the_phase_has_packages_and_bytes(lines, phase):
+    state = progress.Progress()
+    for line in lines:
+        state.take(line)
+    assert state.describe(3 << 29) == "installs its requirements" + phase
+
+
+# ---- an old Python ----
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("old", "wishes", "lines", "is_offered", "version"), [
+    ("3.6", "", "tool", True, "new"),
+    ("3.6", "", "tool", False, None),
+    ("3.6", "named", "tool", True, None),
+    ("3.9", "nexus", "tool", True, "new"),
+    ("3.9", "nexus", "tool", False, "old"),
+    ("3.9", "", "tool", True, "old"),
+    ("3.9", "", "tool\nmissing; python_version < '3.10'", True, "new")])
+def test_a_newer_python_is_fetched_if_the_job_needs_it(tmp_path, uv, mirror, old, wishes, lines, is_offered, version):
+    """What uv downloads is a test double: a copy of Debian's python3."""
+    found = subprocess.run([ROOT / "tests/conda", f"python{old}"], capture_output=True, text=True)
+    if found.returncode:
+        pytest.skip("the machine has no old Python")
+    offer_uv(mirror.folder / "usual", f'exec {uv}/uv "$@"')
+    offer(mirror.folder / "usual", "tool", 1)
+    with tarfile.open(tmp_path / "python.tar.gz", "w:gz", compresslevel=1, dereference=True) as archive:
+        for name in ("bin/python3", "bin/python3.12"):
+            archive.add("/usr/bin/python3", f"python/{name}")
+        archive.add(next(Path("/usr/lib").glob("python3*/_sysconfigdata__*")).resolve(),
+                    "python/lib/python3.12/_sysconfigdata__x.py")
+    download = {"name": "cpython", "arch": {"family": platform.machine(), "variant": None}, "os": "linux", "libc": "gnu",
+                "major": 3, "minor": 12, "patch": 1, "prerelease": "", "variant": None, "url": f"{mirror.url}/python.tar.gz",
+                "sha256": hashlib.sha256((tmp_path / "python.tar.gz").read_bytes()).hexdigest()}
+    (tmp_path / "pythons.json").write_text(json.dumps({"cpython-3.12.1": download}))
+    if is_offered:
+        (tmp_path / "python.tar.gz").rename(mirror.folder / "python.tar.gz")
+    built = build(tmp_path, found.stdout.strip() + "/bin/python3", lines, wishes, PATH="/nowhere",
+                  UV_PYTHON_DOWNLOADS_JSON_URL=str(tmp_path / "pythons.json"), **mirror.variables)
+    if not version:
+        assert built.returncode == 69 and "Python 3." in built.stdout.splitlines()[-1], built.stdout
+        return
+    assert built.returncode == 0 and find_version(tmp_path, "tool") == "1", built.stdout
+    assert (tmp_path / "python" in (tmp_path / "venv/bin/python").resolve().parents) == (version == "new"), built.stdout

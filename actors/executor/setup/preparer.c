@@ -1,6 +1,7 @@
 /*  preparer - gives a rank its environment: the job's requirements, then its setup command */
 #include "actors/executor/setup/preparer.h"
 
+#include "actors/executor/kernel_file.h"
 #include "actors/executor/setup/cache.h"
 #include "actors/executor/setup/console.h"
 #include "actors/executor/setup/copy.h"
@@ -44,13 +45,17 @@ enum {
     ARG_SETUP
 };
 
+enum { PYTHON_ARGUMENTS = 5 };
+
 #define NO_REQUIREMENTS "/dev/null"
+#define WISHES_VARIABLE "NEXUS_SETUP_WISHES"
 
 typedef struct {
     char **argv;
     record_strings_t setup;
     char cache[PATH_MAX], dir[PATH_MAX]; /* real paths; dir is the current directory */
     job_python_t python;
+    const char *wishes; /* see virtual_env/__main__.py */
     const char *requirements; /* NULL: no virtual environment; NO_REQUIREMENTS: an empty one */
     uint64_t key;
     const char *entry; /* its path */
@@ -103,6 +108,12 @@ char **preparer_make_arguments (const task_order_t *order, const char *cache, co
     for (size_t i = 0; argv && i < ARG_SETUP + spec->setup.count; i++)
         argv[i] = arena_strdup (arena, i < ARG_SETUP ? fixed[i] : spec->setup.items[i - ARG_SETUP]);
     return argv;
+}
+
+const char *preparer_make_wishes (const job_spec_t *spec, arena_t *arena)
+{
+    return arena_printf (arena, WISHES_VARIABLE "=%s%s", spec->aggregation.shards ? " nexus" : "",
+                         spec->resources.gpus ? " gpus" : "");
 }
 
 /*  ---- failures ------------------------------------------------------------------------------- */
@@ -164,22 +175,33 @@ static char *in_entry (preparer_t *self, const char *name)
     return arena_printf (&self->arena, "%s/%s", self->entry, name);
 }
 
-/*  Runs virtual_env.py. Its arguments end with the first NULL. */
+/*  virtual_env/progress.py writes the file. */
+static void show_progress (void *argument)
+{
+    preparer_t *self = argument;
+    char text[KERNEL_FILE_MAX];
+    kernel_file_read (self->entry_fd, "phase", text);
+    if (*text && strcmp (text, self->console.phase) != 0)
+        console_set_phase (&self->console, "%s", text);
+}
+
+/*  Runs virtual_env/. Its arguments end with the first NULL. */
 static int call_python (preparer_t *self, const char *python, const char *dir,
-                        const char *const arguments[4])
+                        const char *const arguments[PYTHON_ARGUMENTS])
 {
     const char *start[] = {python, "-Iu", "-"};
-    char *words[3 + 4 + 1] = {NULL};
-    for (size_t i = 0; i < 3 + 4; i++)
+    char *words[3 + PYTHON_ARGUMENTS + 1] = {NULL};
+    for (size_t i = 0; i < 3 + PYTHON_ARGUMENTS; i++)
         words[i] = arena_strdup (&self->arena, i < 3 ? start[i] : arguments[i - 3]);
-    console_command_t command = {words, dir, virtual_env_py,
-                                 .quiet = strcmp (arguments[0], "build") != 0};
+    const bool builds = !strcmp (arguments[0], "build");
+    console_command_t command = {words, dir, virtual_env_py, .quiet = !builds,
+                                 .tick = builds ? show_progress : NULL, .argument = self};
     return console_run (&self->console, &command);
 }
 
 /*  The same, where a failure of it is a failure of the set-up. */
 static int run_python (preparer_t *self, const char *python, const char *dir,
-                       const char *const arguments[4])
+                       const char *const arguments[PYTHON_ARGUMENTS])
 {
     int code = call_python (self, python, dir, arguments);
     if (code < 0 && *self->argv[ARG_IMAGE])
@@ -232,7 +254,8 @@ static int describe_requirements (preparer_t *self, buffer_t *facts)
         console_say (&self->console, "%s", self->result.failure);
         return -1;
     }
-    const char *arguments[4] = {"identify", file, own ? "tracked" : "", self->argv[ARG_SECRETS]};
+    const char *arguments[PYTHON_ARGUMENTS] = {"identify", file, self->wishes,
+                                               self->argv[ARG_SECRETS]};
     if (run_python (self, self->python.base, NULL, arguments))
         return -1;
     char line[70];
@@ -246,14 +269,15 @@ static int describe_requirements (preparer_t *self, buffer_t *facts)
 static void describe_python (preparer_t *self, buffer_t *facts)
 {
     char line[70];
-    const char *arguments[4] = {"identify", NO_REQUIREMENTS, "tracked", self->argv[ARG_SECRETS]};
+    const char *arguments[PYTHON_ARGUMENTS] = {"identify", NO_REQUIREMENTS, "tracked",
+                                               self->argv[ARG_SECRETS]};
     if (call_python (self, self->python.base, NULL, arguments))
         return;
     buffer_printf (facts, "%s", console_last_lines (&self->console, line, sizeof (line)));
     self->requirements = NO_REQUIREMENTS;
 }
 
-/*  A setup command may read any variable. For requirements, virtual_env.py knows which matter. */
+/*  A setup command may read any variable. For requirements, virtual_env/ knows which matter. */
 static int compute_key (preparer_t *self)
 {
     buffer_t facts = {0};
@@ -350,7 +374,8 @@ static int relocate (preparer_t *self, const char *prefix, const char *work)
     const char *python = arena_printf (&self->arena, "%s/bin/python3", prefix);
     return !work || access (python, X_OK)
                ? 0
-               : run_python (self, python, work, (const char *[4]){"relocate", prefix});
+               : run_python (self, python, work,
+                             (const char *[PYTHON_ARGUMENTS]){"relocate", prefix});
 }
 
 static int run_steps (preparer_t *self, const char *work)
@@ -363,7 +388,10 @@ static int run_steps (preparer_t *self, const char *work)
         console_say (&self->console, "installing the requirements in %s", file);
     }
     if (file) {
-        if (run_python (self, self->python.base, work, (const char *[4]){"build", file, venv}))
+        const char *arguments[PYTHON_ARGUMENTS] = {
+            "build", file, self->wishes, venv,
+            arena_printf (&self->arena, "%s/" CACHE_DOWNLOADS, self->cache)};
+        if (run_python (self, self->python.base, work, arguments))
             return -1;
         activate (self, false, venv);
     }
@@ -542,6 +570,12 @@ int preparer_main (int argc, char **argv)
     self->setup.items =
         arena_copy (&self->arena, argv + ARG_SETUP, (self->setup.count + 1) * sizeof (char *));
     self->python = job_python_find (argv[ARG_PROGRAM], &self->arena);
+    const char *wishes = getenv (WISHES_VARIABLE);
+    self->wishes = arena_printf (&self->arena, "%s%s%s%s", wishes ? wishes : "",
+                                 *argv[ARG_WORKDIR] ? "" : " tracked",
+                                 *argv[ARG_IMAGE] ? " image" : "",
+                                 strcmp (self->python.base, "python3") ? " named" : "");
+    unsetenv (WISHES_VARIABLE);
     inputs_init (&self->inputs, &self->setup, &self->arena);
     self->console.mask = make_mask (self);
     prepare (self);

@@ -17,7 +17,7 @@
     copy.h           copies files in and out
     console.h        runs commands, and shows phase and output
     job_python.h     which Python the job asks for
-    virtual_env.py   builds the virtual environment
+    virtual_env/     builds the virtual environment
 */
 #pragma once
 
@@ -37,6 +37,9 @@ static inline bool preparer_is_needed (const job_spec_t *spec)
     that of its enclosure. */
 char **preparer_make_arguments (const task_order_t *order, const char *cache, const char *home,
                                 arena_t *arena);
+/*  Returns a "NAME=value" with further facts of the job. They are no arguments, because a worker that has not
+    restarted since an upgrade starts the new program with the former ones. */
+const char *preparer_make_wishes (const job_spec_t *spec, arena_t *arena);
 
 /*  Is the preparer, and returns its exit status. The arguments are those of main. */
 int preparer_main (int argc, char **argv);

@@ -1,0 +1,106 @@
+"""Builds the virtual environment of a job. The preparer runs this folder with the worker's Python.
+
+    identify FILE WISHES SECRETS         prints a digest of all that decides the result
+    build FILE WISHES VENV DOWNLOADS     builds it, empty for /dev/null; the current folder has the job's files
+    relocate ENVIRONMENT                 makes its editable installs follow NEXUS_PROJECT_DIR
+
+WISHES has some of these words:
+
+    tracked    the preparer notices changes below the current folder by itself
+    named      the job has named this Python
+    nexus      the job uses the package nexus
+    gpus       it has GPUs
+    image      it runs in an image
+
+Python 3.6 must be able to fetch a newer one. So the modules that are imported here quote their annotations.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+from contextlib import suppress
+from importlib.machinery import ModuleSpec
+from pathlib import Path
+from types import ModuleType
+
+MODULES: "dict[str, str]" = {}  # cmake/embed.cmake puts the other files here, in hex
+
+
+class Embedded:
+    def find_spec(self, name: str, *_: object) -> "ModuleSpec | None":
+        return ModuleSpec(name, self) if name in MODULES else None  # type: ignore[arg-type]
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        pass
+
+    def exec_module(self, module: ModuleType) -> None:
+        code = compile(bytes.fromhex(MODULES[module.__name__]), module.__name__ + ".py", "exec")
+        exec(code, vars(module))  # noqa: S102
+
+
+sys.meta_path.insert(0, Embedded())
+
+from basics import WORKER_LACKS, fail, say
+
+OLDEST, OLDEST_FOR_NEXUS = (3, 8), (3, 10)
+THIS_PYTHON = f"{sys.executable} is Python {sys.version_info[0]}.{sys.version_info[1]}"
+
+
+def build_with(python: str, file: str, wishes: "list[str]", folder: str, downloads: str) -> int:
+    shutil.rmtree(folder, ignore_errors=True)
+    with suppress(OSError):
+        os.lseek(0, 0, os.SEEK_SET)  # this program may be the standard input
+    words = [sys.argv[0], "build", file, " ".join([*wishes, "named"]), folder, downloads]
+    return subprocess.call([python, "-Iu", *words])
+
+
+def build_with_old_python(file: str, wishes: "list[str]", folder: str, downloads: str) -> int:
+    """A job that can do with the old Python keeps it, and with it the worker's packages."""
+    from fetching import find_newer_python
+
+    is_usable = sys.version_info >= OLDEST
+    status = None
+    if is_usable and "nexus" not in wishes:
+        status = build_with(sys.executable, file, wishes, folder, downloads)
+        if not status:
+            return 0
+    say(f"{THIS_PYTHON}; looking for a newer one")
+    python = find_newer_python(Path(file), Path(folder).parent / "python", Path(downloads))
+    if python:
+        say(f"the job gets {python}, and so it does not see the packages of {sys.executable}")
+        return build_with(python, file, wishes, folder, downloads)
+    if is_usable and not status:
+        return build_with(sys.executable, file, wishes, folder, downloads)
+    if is_usable:
+        print(f"{THIS_PYTHON}, and the requirements fail with it, as the log shows. A newer one cannot be fetched.")
+    else:
+        print(f"{THIS_PYTHON}, and a newer one cannot be fetched: install Python 3.10 or newer")
+    return status or WORKER_LACKS
+
+
+def main(action: str, path: str, wish_list: str = "", *rest: str) -> None:
+    wishes = wish_list.split()
+    may_change = sys.version_info < OLDEST_FOR_NEXUS and "named" not in wishes and path != os.devnull
+    if sys.version_info < OLDEST and not may_change:
+        fail(f"{sys.executable} is older than Python 3.8", WORKER_LACKS)
+    if action == "identify":
+        from identity import identify
+
+        identify(Path(path), [x for x in wishes if may_change or x not in ("nexus", "named")], rest[0].split())
+    elif action == "build" and may_change:
+        sys.exit(build_with_old_python(path, wishes, *rest))
+    elif action == "build":
+        from building import build
+
+        build(Path(path), wishes, *map(Path, rest))
+    else:
+        from building import relocate
+
+        relocate(Path(path))
+
+
+try:
+    main(*sys.argv[1:])
+except OSError as error:
+    fail(str(error), WORKER_LACKS)

@@ -1,0 +1,240 @@
+"""Builds the virtual environment of a job.
+
+The environment sees the packages of the worker's Python after its own. So a package that is there
+already is not installed again, unless FILE asks for another version. If that replaces PyTorch, the
+packages that work only with the worker's PyTorch are hidden.
+"""
+
+from __future__ import annotations
+
+import importlib
+import mmap
+import os
+import re
+import shutil
+import sys
+import sysconfig
+import venv
+from importlib.metadata import Distribution, distributions
+from pathlib import Path
+from typing import Any
+
+from basics import WORKER_LACKS, fail, read_text, say, worker_folders
+from installers import Installer, InstallerFailed, Uv, list_installers
+
+PROJECT = '__import__("os").environ.get("NEXUS_PROJECT_DIR", "/nonexistent")'
+
+
+# ---- the worker's Python ----
+
+
+def worker_packages() -> dict[str, Distribution]:
+    packages: dict[str, Distribution] = {}
+    for package in distributions(path=worker_folders()):
+        name = re.sub(r"[-_.]+", "_", package.metadata["Name"] or "").lower()
+        if re.fullmatch(r"[a-z0-9]\w*", name):
+            packages.setdefault(name, package)
+    return packages
+
+
+def top_level_names(package: Distribution) -> set[str]:
+    """Returns what a package has in its folder. Those of Debian have no list of files."""
+    names = {file.parts[0] for file in package.files or ()} - {"..", "__pycache__"}
+    return names | set((package.read_text("top_level.txt") or "").split())
+
+
+def links_torch(library: Path) -> bool:
+    if not library.is_file() or not library.stat().st_size:
+        return False
+    with library.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as data:
+        return data.find(b"libc10.so") >= 0
+
+
+def is_bound_to_torch(package: Distribution) -> bool:
+    """PyTorch finds NVIDIA's libraries only in its own folder, and an extension suits only one build."""
+    names = top_level_names(package)
+    if "nvidia" in names:
+        return True
+    if not any(re.match(r"torch(?![\w.-])", needed) for needed in package.requires or ()):
+        return False
+    paths = [Path(str(package.locate_file(name))) for name in names]
+    libraries = [file for path in paths for file in (path, *path.glob("**/*.so")) if file.suffix == ".so"]
+    return any(map(links_torch, libraries))
+
+
+# ---- build ----
+
+
+class Environment:
+    def __init__(self, folder: Path) -> None:
+        # This needs no ensurepip, which Debian ships separately.
+        venv.EnvBuilder(symlinks=True).create(folder)
+        self.folder = folder
+        self.python = str(folder / "bin/python")
+        self.packages = folder / "lib" / Path(sysconfig.get_path("stdlib")).name / "site-packages"
+        self.inherited = worker_packages()
+        self.inherit(worker_folders())
+
+    def inherit(self, folders: list[str]) -> None:
+        # Python reads these files in the order of their names, so editable installs come first.
+        lines = [f"import site; site.addsitedir({path!a})\n" for path in folders]
+        (self.packages / "~worker.pth").write_text("".join(lines))
+
+    def replaces(self, name: str) -> bool:
+        installed = self.packages.glob(f"{name}-*.dist-info")
+        return name in self.inherited and any(not (info / "NEXUS_STUB").exists() for info in installed)
+
+    def hide(self, names: list[str]) -> None:
+        """Replaces the worker's folders by folders of links, without these packages."""
+        hidden = set()
+        for name in names:
+            hidden |= top_level_names(self.inherited.pop(name))
+            for marker in list(self.packages.glob(f"{name}-*.dist-info/NEXUS_STUB")):
+                shutil.rmtree(marker.parent)
+        views = {str(self.folder / "worker" / str(i)): folder for i, folder in enumerate(worker_folders())}
+        for view, folder in views.items():
+            os.makedirs(view)
+            for entry in os.listdir(folder):
+                is_info = entry.endswith("-info") and entry.split("-")[0].lower() in names
+                if entry not in hidden and not is_info:
+                    os.symlink(os.path.join(folder, entry), os.path.join(view, entry))
+        self.inherit(list(views))
+
+    def add_stub(self, name: str, package: Distribution) -> None:
+        """Lets uv count a package of the worker as installed: uv looks only into the environment.
+
+        If it needs another version, it deletes the stub and nothing else.
+        """
+        version = package.version or ""
+        if not re.fullmatch(r"\d+(\.\d+)*((a|b|rc)\d+)?(\.post\d+)?(\.dev\d+)?(\+[\w.]+)?", version):
+            return
+        lines = ["Metadata-Version: 2.1", f"Name: {name}", f"Version: {version}"]
+        lines += [f"Provides-Extra: {x}" for x in package.metadata.get_all("Provides-Extra") or []]
+        lines += [f"Requires-Dist: {x}" for x in package.requires or []]
+        stub = self.packages / f"{name}-{version}.dist-info"
+        files = {
+            "METADATA": "\n".join(lines) + "\n",
+            "entry_points.txt": package.read_text("entry_points.txt") or "",
+            "NEXUS_STUB": "",
+        }
+        files["RECORD"] = "".join(f"{stub.name}/{file},,\n" for file in [*files, "RECORD"])
+        stub.mkdir()
+        for file, text in files.items():
+            (stub / file).write_text(text, "utf-8")
+
+    def remove_stubs(self) -> None:
+        for marker in list(self.packages.glob("*.dist-info/NEXUS_STUB")):
+            shutil.rmtree(marker.parent)
+
+    def finish(self) -> None:
+        # The worker's own torchrun would start the worker's Python, without the requirements.
+        for package in self.inherited.values():
+            for entry in package.entry_points:
+                script = self.folder / "bin" / os.path.basename(entry.name)
+                if entry.group == "console_scripts" and entry.name != "nexus" and not script.exists():
+                    self.add_script(script, entry.value)
+
+    def add_script(self, script: Path, target: str) -> None:
+        plain = len(self.python) < 120 and " " not in self.python  # limits of Linux
+        script.write_text(
+            f"#!{self.python if plain else '/usr/bin/env python3'}\n"
+            "import sys\n"
+            "from importlib.metadata import EntryPoint\n"
+            "if __name__ == '__main__':\n"
+            f"    sys.exit(EntryPoint('', {target!a}, 'console_scripts').load()())\n"
+        )
+        script.chmod(0o755)
+
+
+def read_toml(file: Path) -> dict[str, Any]:
+    sys.path += worker_folders()
+    for name in ("tomllib", "tomli", "pip._vendor.tomli"):
+        try:
+            return dict(importlib.import_module(name).loads(read_text(file)))
+        except ImportError:
+            continue
+        except ValueError as error:
+            fail(f"{file} is not valid TOML: {error}")
+    fail(f"{sys.executable} cannot read {file}: install tomli or pip for it", WORKER_LACKS)
+
+
+def install_project(environment: Environment, installer: Installer, file: Path) -> None:
+    document = read_toml(file)
+    root = file.parent.resolve()
+    project, tools = document.get("project", {}), document.get("tool", {})
+    dependencies = project.get("dependencies", [])
+    if not isinstance(dependencies, list) or not all(isinstance(x, str) for x in dependencies):
+        fail(f'{file}: project.dependencies must be a list of texts, such as ["numpy>=2"]')
+    is_package = tools.get("uv", {}).get(
+        "package",
+        ("build-system" in document and tools.get("poetry", {}).get("package-mode", True))
+        or "dependencies" in project.get("dynamic", [])
+        or (root / "setup.py").exists(),
+    )
+    if not project and not is_package:
+        fail(f"{file} has neither [project] nor [build-system]: list project.dependencies in it")
+    if dependencies and isinstance(installer, Uv) and file.name == "pyproject.toml" and "uv" in tools:
+        installer.install("-r", str(file))  # with tool.uv.sources
+    elif dependencies:
+        installer.install("--", *dependencies)
+    if is_package:
+        installer.install("-e", str(root))
+    else:
+        (environment.packages / "_project.pth").write_text(f"{root}/src\n{root}\n", "utf-8")
+
+
+def install_file(environment: Environment, installer: Installer, file: Path) -> None:
+    if file.suffix.lower() == ".toml" and not file.name.startswith("pylock"):
+        install_project(environment, installer, file)
+    else:
+        installer.install("-r", str(file))
+
+
+def fill(environment: Environment, installer: Installer, file: Path) -> None:
+    version = ".".join(map(str, sys.version_info[:3]))
+    say(f"using {installer.name} and Python {version} ({sys.executable})")
+    for name, package in environment.inherited.items() if isinstance(installer, Uv) else ():
+        environment.add_stub(name, package)
+    install_file(environment, installer, file)
+    inherited = environment.inherited.items() if environment.replaces("torch") else ()
+    bound = sorted(name for name, package in inherited if is_bound_to_torch(package))
+    if bound:
+        say(f"the job has its own PyTorch, so it does not see these packages of the worker: {', '.join(bound)}")
+        environment.hide(bound)
+        install_file(environment, installer, file)  # those of them that it needs
+
+
+def build(file: Path, wishes: list[str], folder: Path, downloads: Path) -> None:
+    for name in ("PYTHONPATH", "VIRTUAL_ENV"):
+        os.environ.pop(name, None)
+    environment = Environment(folder)
+    if str(file) != os.devnull:  # a setup command may need no installer
+        for installer in list_installers(file, wishes, folder, downloads, "pip" in environment.inherited):
+            try:
+                fill(environment, installer, file)
+                break
+            except InstallerFailed:
+                continue
+            finally:
+                environment.remove_stubs()
+        else:
+            sys.exit(1)
+    environment.finish()
+
+
+# ---- relocate ----
+
+
+def relocate(folder: Path) -> None:
+    """An editable install names the folder in which it was made. Each rank has another one."""
+    here = os.getcwd()
+    line = re.compile(rf"^{re.escape(here)}(/.*|)$", re.MULTILINE)
+    literal = re.compile(rf"([\"']){re.escape(here)}(?=[/\"'])")
+    for pattern in ("*.pth", "*editable*.py"):
+        for file in list(folder.glob(f"lib/python*/site-packages/{pattern}")):
+            old = file.read_text("utf-8", "surrogateescape")
+            new = literal.sub(lambda m: f"{PROJECT} + {m[1]}", old)
+            new = line.sub(lambda m: f"import sys; sys.path.append({PROJECT} + {m[1]!a})", new)
+            if new != old:
+                file.unlink()  # it may be a hard link into uv's cache
+                file.write_text(new, "utf-8", "surrogateescape")

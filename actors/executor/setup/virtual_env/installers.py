@@ -1,0 +1,110 @@
+"""Installs packages into an environment: with uv wherever it can be had, and else with pip."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import torch_build
+from basics import WORKER_LACKS, fail, say
+from fetching import find_fetched_uv, find_installed_uv
+from indexes import Sources
+from progress import run_installer
+
+NO_BUILD_TOOLS = re.compile(r"subprocess to install build dependencies|resolve requirements from")
+
+
+class InstallerFailed(Exception):
+    pass
+
+
+class Installer:
+    name: str
+    command: list[str]
+
+    def __init__(self, folder: Path, variables: dict[str, str]) -> None:
+        self.folder, self.variables = folder, variables
+
+    def install(self, *arguments: str) -> None:
+        status, output = run_installer([*self.command, *arguments], self.variables, self.folder.parent / "phase")
+        if status and NO_BUILD_TOOLS.search(output) and "--no-build-isolation" not in arguments:
+            say("the build tools cannot be fetched; trying those that are installed")
+            self.install("--no-build-isolation", *arguments)
+        elif status < 0:
+            fail(f"the installer was killed by signal {-status}", WORKER_LACKS)
+        elif status:
+            raise InstallerFailed
+
+
+class Pip(Installer):
+    name = "pip"
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder, {**os.environ, "PIP_USER": "0"})
+        options = ["--disable-pip-version-check", "--no-input", "--no-warn-script-location"]
+        self.command = [str(folder / "bin/python"), "-Ium", "pip", "install", *options]
+
+
+class Uv(Installer):
+    name = "uv"
+
+    def __init__(self, folder: Path, program: str, sources: Sources, has_gpus: bool) -> None:
+        super().__init__(folder, dict(sources.variables))
+        self.command = [program, "pip", "install", "--python", str(folder / "bin/python"), "--compile-bytecode",
+                        *sources.options]
+        self.has_gpus = has_gpus
+        self.may_choose = not (sources.is_offline or "UV_TORCH_BACKEND" in self.variables or
+                               torch_build.OWN_CHOICE.search(sources.text))
+        if self.variables.get("UV_TORCH_BACKEND") in ("", "none"):
+            del self.variables["UV_TORCH_BACKEND"]
+
+    def install(self, *arguments: str) -> None:
+        if self.may_choose and self.plan_torch(arguments):
+            self.may_choose = False
+            self.choose_torch(arguments)
+        super().install(*arguments)
+
+    def plan_torch(self, arguments: tuple[str, ...], **variables: str) -> str | None:
+        """Returns the version of PyTorch that these arguments would install."""
+        plan = subprocess.run([*self.command, "--dry-run", *arguments], env={**self.variables, **variables},
+                              stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        found = re.search(rb"^ \+ torch==(\S+)", plan.stdout, re.MULTILINE)
+        return found[1].decode() if found and not plan.returncode else None
+
+    def choose_torch(self, arguments: tuple[str, ...]) -> None:
+        worker, choices = torch_build.choose(self.has_gpus)
+        for choice in choices:
+            options = [f"--torch-backend={choice}"]
+            if "<" in choice:
+                (self.folder / "torch.txt").write_text(choice)
+                # As an option it would replace the worker's constraints.
+                named = self.variables.get("UV_CONSTRAINT", "").split()
+                options = [f"--constraint={path}" for path in (*named, self.folder / "torch.txt")]
+            version = self.plan_torch((*options, *arguments), UV_HTTP_RETRIES="1")
+            if version and (choice == "cpu" or not version.endswith("+cpu")):  # the last resort of auto
+                say(f"choosing PyTorch {version} for {worker}")
+                self.command += options
+                return
+        if choices:
+            say(f"no index that this worker reaches has the wanted PyTorch for {worker}; taking the usual build")
+
+
+def list_installers(file: Path, wishes: list[str], folder: Path, downloads: Path, has_pip: bool) -> list[Installer]:
+    """Returns those to try. What pip can install must not fail because Nexus has fetched uv by itself."""
+    sources = Sources(file)
+    wants_pip = os.environ.get("NEXUS_INSTALLER") == "pip"
+    installed = None if wants_pip else find_installed_uv()
+    uv = installed or (None if wants_pip else find_fetched_uv(sources, downloads))
+    installers: list[Installer] = [Uv(folder, uv, sources, "gpus" in wishes)] if uv else []
+    ensurepip = [str(folder / "bin/python"), "-Im", "ensurepip", "--default-pip"]
+    if not installed and (has_pip or not subprocess.run(ensurepip, capture_output=True).returncode):
+        installers.append(Pip(folder))
+    if not installers and "image" in wishes:
+        fail(f"{sys.executable} of the job's image has no pip, and uv cannot be had: add one of them to the image", WORKER_LACKS)
+    if not installers:
+        fail(f"{sys.executable} has no pip, and uv cannot be had: install uv there, or run `apt install python3-venv`",
+             WORKER_LACKS)
+    return installers
