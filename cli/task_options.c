@@ -1,10 +1,13 @@
 /*  task_options - the options with which the owner of a machine limits the jobs on it */
 #include "cli/task_options.h"
 
+#include "actors/executor/sandbox/view.h"
+
 #include <errno.h>
 #include <limits.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 enum { SHARES_MAX = 64, USERS_MAX = 256 }; /* as in tasks_config */
 
@@ -17,21 +20,33 @@ static bool cut_ending (char *text, const char *ending)
     return true;
 }
 
-/*  A plain absolute path keeps its links, because jobs know the folder by that name. */
+/*  Returns an absolute path without ".", ".." and double slashes. It keeps the links after the last "..",
+    because jobs know the folder by that name. */
+static char *make_plain (const char *path, arena_t *arena)
+{
+    char real[PATH_MAX], *here = *path == '/' ? NULL : get_current_dir_name ();
+    char *rest = arena_printf (arena, "%s/%s", here ? here : "", path), *plain = NULL;
+    free (here);
+    for (const char *name; (name = strsep (&rest, "/"));) {
+        if (*name && strcmp (name, ".") != 0)
+            plain = arena_printf (arena, "%s/%s", plain ? plain : "", name);
+        if (!strcmp (name, "..") && realpath (plain, real))
+            plain = strcmp (real, "/") != 0 ? arena_strdup (arena, real) : NULL;
+    }
+    return plain ? plain : arena_strdup (arena, "/");
+}
+
 static int read_share (const char *text, arena_t *arena, const char **ret_share,
                        nexus_error_t *error)
 {
-    char real[PATH_MAX], *path = arena_strdup (arena, text);
+    char real[PATH_MAX], *path = path_expand_home (text, arena);
     const bool writes = !cut_ending (path, ":ro") && cut_ending (path, ":rw");
     if (!realpath (path, real))
         return nexus_error_set (error, errno == ENOENT ? NEXUS_NOT_FOUND : NEXUS_IO,
                                 "--share: cannot use %.300s: %s. Name a folder or file of this machine, as "
                                 "PATH or PATH:rw",
                                 path, strerror (errno));
-    (void)cut_ending (path, "/");
-    const char *closed = arena_printf (arena, "%s/", path);
-    if (*path != '/' || strstr (closed, "//") || strstr (closed, "/./") || strstr (closed, "/../"))
-        path = real;
+    path = make_plain (path, arena);
     if (!writes && cut_ending (path, ":rw"))
         return nexus_error_set (
             error, NEXUS_INVALID,

@@ -94,6 +94,12 @@ static void set_names (const gpus_t *self, arena_t *arena)
         memcpy (names[i].uuid, entry->device.uuid, sizeof (names[i].uuid));
         memcpy (names[i].device, entry->device.file, sizeof (names[i].device));
     }
+    bool has_lost = false;
+    for (size_t i = 0; i < self->devices.count; i++) {
+        const nvml_device_t *device = &self->devices.items[i];
+        has_lost |= device->fault[0] && !device->file[0] && !device->is_forbidden;
+    }
+    gpu_names_set_lost (self->args->names, has_lost);
     gpu_names_set (self->args->names, names, self->table.count);
     gpu_names_set_usable (self->args->names, self->has_driver
                                                  ? gpu_table_count_usable (&self->table) > 0

@@ -93,7 +93,7 @@ static void put_isolation (arena_t *arena, environment_t *self)
     put (self, arena, "HOME", task->enclosure->home);
     if (*task->enclosure->tmp)
         put (self, arena, "TMPDIR", task->enclosure->tmp);
-    if (task->python.user_base)
+    if (task->python.user_base && !environment_get (self, "PYTHONUSERBASE")) /* the image's own */
         put (self, arena, "PYTHONUSERBASE", task->python.user_base);
     if (task->python.path)
         environment_activate (self, arena_printf (arena, "PATH=%s", task->python.path), arena);

@@ -5,6 +5,7 @@
 #include "actors/executor/error_file.h"
 #include "actors/executor/join_file.h"
 #include "actors/executor/launcher.h"
+#include "actors/executor/sandbox/image_files.h"
 #include "actors/executor/sandbox/unshared.h"
 #include "actors/executor/session/entrance.h"
 #include "actors/executor/session/server.h"
@@ -56,8 +57,18 @@ typedef struct {
 
 /*  ---- program --------------------------------------------------------------------------- */
 
+/*  As access and stat. For an isolated task, what it does not see is missing: errors go to the job's submitter. */
+static bool find_file (const plan_t *plan, const char *path, int mode, struct stat *ret_status)
+{
+    char real[PATH_MAX];
+    if (!plan->confined.is_isolated)
+        return !access (path, mode) && !stat (path, ret_status);
+    const view_entry_t *entry = sandbox_find (&plan->confined, path, real);
+    return entry && entry->kind != VIEW_HIDDEN && !access (real, mode) && !stat (real, ret_status);
+}
+
 /*  Finds the program. A path is used as it is; a name is searched in the task's PATH. In an image, only
-    the task itself can search. One that the task does not see comes last, so that the failure names it. */
+    the task itself can search. */
 static int find_program (plan_t *plan, const char *name, const task_order_t *order, arena_t *arena,
                          nexus_error_t *error)
 {
@@ -66,21 +77,16 @@ static int find_program (plan_t *plan, const char *name, const task_order_t *ord
         return 0;
     }
     const char *path = environment_get (&plan->environment, "PATH");
-    plan->program = NULL;
     while (path && *path) {
         size_t size = strcspn (path, ":");
         char *program = size ? arena_printf (arena, "%.*s/%s", (int)size, path, name) : NULL;
         struct stat status;
-        if (program && !access (program, X_OK) && !stat (program, &status) &&
-            S_ISREG (status.st_mode)) {
+        if (program && find_file (plan, program, X_OK, &status) && S_ISREG (status.st_mode)) {
             plan->program = program;
-            if (!plan->confined.is_isolated || view_shows (&plan->confined.view, program))
-                return 0;
+            return 0;
         }
         path += size + (path[size] == ':');
     }
-    if (plan->program)
-        return 0;
     for (size_t i = 0; i < order->spec.env.count; i++)
         if (!strcmp (order->spec.env.items[i].key, "PATH"))
             return nexus_error_set (error, NEXUS_NOT_FOUND,
@@ -89,8 +95,10 @@ static int find_program (plan_t *plan, const char *name, const task_order_t *ord
                                     name, order->spec.env.items[i].value);
     return nexus_error_set (error, NEXUS_NOT_FOUND,
                             "command \"%s\" is not on this worker's PATH: install it there, or "
-                            "give its path; searched: %s",
-                            name, environment_get (&plan->environment, "PATH"));
+                            "give its path%s; searched: %s",
+                            name,
+                            plan->confined.is_isolated ? " (a folder in a home needs --share)" : "",
+                            environment_get (&plan->environment, "PATH"));
 }
 
 /*  ---- files ----------------------------------------------------------------------------- */
@@ -279,10 +287,11 @@ static int await_exec (int status, int control, pid_t *ret_pid)
 static int fail_exec (const plan_t *plan, int reason, nexus_error_t *error)
 {
     struct stat status;
-    int dir = open (plan->workdir, O_PATH | O_DIRECTORY | O_CLOEXEC);
-    bool exists = dir >= 0 && !fstatat (dir, plan->program, &status, 0);
-    if (dir >= 0)
-        close (dir);
+    char path[2 * PATH_MAX];
+    snprintf (path, sizeof (path), "%s/%s", *plan->program == '/' ? "" : plan->workdir,
+              plan->program);
+    const bool has_dir = find_file (plan, plan->workdir, F_OK, &status) && S_ISDIR (status.st_mode);
+    const bool exists = has_dir && find_file (plan, path, F_OK, &status);
     if (reason < 0)
         return nexus_error_set (
             error, NEXUS_IO,
@@ -296,8 +305,11 @@ static int fail_exec (const plan_t *plan, int reason, nexus_error_t *error)
         return nexus_error_set (error, NEXUS_IO, "cannot run %s in its image: %s%s", plan->program,
                                 strerror (reason),
                                 reason == ENOENT ? ": the image lacks it, or its interpreter" : "");
-    const char *hint = reason != ENOENT && reason != ENOTDIR ? ""
-                       : dir < 0 ? ": the job's workdir does not exist on this worker"
+    const view_t *machine = sandbox_view (plan->sandbox);
+    const bool is_noexec = machine && machine->is_noexec && !plan->confined.is_isolated;
+    const char *hint = reason == EACCES && is_noexec           ? ": " UNSHARED_NOEXEC
+                       : reason != ENOENT && reason != ENOTDIR ? ""
+                       : !has_dir ? ": the job's workdir does not exist on this worker"
                        : exists ? ": the interpreter in its first line (#!) does not exist, or the "
                                   "sandbox hides the program or the directory"
                        : strstr (plan->program, "\xc2\xa0")
@@ -363,7 +375,8 @@ static int spawn (const launch_config_t *config, plan_t *plan, launched_t *task,
         shim_reap (task->shim, REAP_TIMEOUT_MS);
     fail_exec (plan, reason, error);
     char paths[2400];
-    snprintf (paths, sizeof (paths), "'%s' '%s'", plan->program, plan->workdir);
+    snprintf (paths, sizeof (paths), "%s: '%s' '%s'", strerror (abs (reason)), plan->program,
+              plan->workdir);
     if (plan->confined.is_isolated && reason > 0)
         unshared_explain (sandbox_view (config->sandbox),
                           (record_bytes_t){(uint8_t *)paths, strlen (paths)}, error->text, 200);
@@ -426,6 +439,15 @@ static int plan_nexus (const launch_config_t *config, const task_order_t *order,
     }
     plan->program = IMAGE_HOST "/ld.so";
     plan->argv = prepend (loader, sizeof (loader) / sizeof (*loader), plan->argv + 1, arena);
+    return check_size (arena, error);
+}
+
+/*  Only a process in the image can try whether the image's driver works. */
+static int plan_cuda_compat (plan_t *plan, arena_t *arena, nexus_error_t *error)
+{
+    plan->argv = prepend (&plan->confined.cuda_compat, 1, plan->argv, arena);
+    plan->argv = prepend (image_compat_words, IMAGE_COMPAT_WORDS, plan->argv, arena);
+    plan->program = image_compat_words[0];
     return check_size (arena, error);
 }
 
@@ -506,7 +528,8 @@ static int plan_preparer (const launch_config_t *config, const task_order_t *ord
 static int check_shared (const task_order_t *order, const plan_t *plan, nexus_error_t *error)
 {
     const char *folder = order->spec.checkpoint.dir;
-    const view_entry_t *entry = folder ? view_find (&plan->confined.view, folder) : NULL;
+    char real[PATH_MAX];
+    const view_entry_t *entry = folder ? sandbox_find (&plan->confined, folder, real) : NULL;
     if (folder && *folder == '/' && !(entry && entry->kind == VIEW_WRITE))
         return nexus_error_set (
             error, NEXUS_DENIED,
@@ -528,6 +551,7 @@ static int confine (const launch_config_t *config, const task_order_t *order,
         gpu_names_devices (config->gpu_names, &request->job_gpus, arena, &knows_devices);
     if (knows_devices || !request->job_gpus.count)
         confined->gpus = arena_copy (arena, &devices, sizeof (devices));
+    confined->has_lost_gpu = request->job_gpus.count && gpu_names_has_lost (config->gpu_names);
     if (setup)
         confined->cache =
             cache_owner_folder (config->dir, order->owner, sandbox_user (config->sandbox), arena);
@@ -544,10 +568,10 @@ static int confine (const launch_config_t *config, const task_order_t *order,
     if (reason)
         return nexus_error_set (error, NEXUS_IO, "cannot plan the sandbox of the task: %s",
                                 strerror (reason));
+    plan->environment.visible_gpus = confined->sees_only_own_gpus ? &request->job_gpus : NULL;
     if (!confined->is_isolated)
         return 0;
     plan->environment.isolation = confined;
-    plan->environment.visible_gpus = confined->gpus ? &request->job_gpus : NULL;
     return check_shared (order, plan, error);
 }
 
@@ -608,6 +632,8 @@ static int launch (const launch_config_t *config, const task_order_t *order,
     keypair_wipe (&key); /* before the fork copies the key */
     if (!rc && !prepares)
         plan_entrance (config, order, request->nexus, &plan, arena);
+    if (!rc && !prepares && plan.confined.cuda_compat)
+        rc = plan_cuda_compat (&plan, arena, error);
     if (!rc && !prepares && job_has_processes (&order->spec))
         rc = plan_launcher (config, order, request->nexus, &plan, arena, error);
     if (!rc)

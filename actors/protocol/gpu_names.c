@@ -14,7 +14,7 @@ struct gpu_names {
     pthread_mutex_t lock;
     pthread_cond_t changed;
     bool is_set;
-    atomic_bool has_usable;
+    atomic_bool has_usable, has_lost;
     ARRAY (gpu_name_t) names;
 };
 
@@ -155,4 +155,14 @@ void gpu_names_set_usable (gpu_names_t *self, bool any)
 bool gpu_names_has_usable (const gpu_names_t *self)
 {
     return atomic_load (&self->has_usable);
+}
+
+void gpu_names_set_lost (gpu_names_t *self, bool any)
+{
+    atomic_store (&self->has_lost, any);
+}
+
+bool gpu_names_has_lost (const gpu_names_t *self)
+{
+    return self && atomic_load (&self->has_lost);
 }

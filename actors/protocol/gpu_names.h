@@ -43,3 +43,6 @@ record_strings_t gpu_names_devices (gpu_names_t *self, const record_ints_t *gpus
 /*  These say whether a job could get a GPU of this machine, also from another worker on it. At first: no. */
 void gpu_names_set_usable (gpu_names_t *self, bool any);
 bool gpu_names_has_usable (const gpu_names_t *self);
+/*  These say whether the driver counts a GPU that does not answer. The second one accepts NULL. */
+void gpu_names_set_lost (gpu_names_t *self, bool any);
+bool gpu_names_has_lost (const gpu_names_t *self);

@@ -11,7 +11,13 @@ mkdir -p "$work"/base/etc "$work/top"
 # shellcheck disable=SC2046 # a list of files
 tar -chP --exclude test --exclude 'config-3*' --hard-dereference --transform 's,^/,,' "${programs[@]}" "$stdlib" /usr/share/python-wheels \
     $(ldd "${programs[@]}" "$stdlib"/lib-dynload/{_ctypes,_ssl}.*.so | grep -oP '/\S+(?= \()' | sort -u) | tar -x -C "$work/base"
+# The image has a folder where the machine has a link, a read-only folder, and a package from `pip install --user`.
+packages=$work/base/root/.local/lib/${stdlib##*/}/site-packages
+mkdir -p "$packages" "$work/base/mnt/data"
+touch "$packages/of_root.py"
+chmod 555 "$work/base/bin"
 add_layer "$work/base" /
+chmod 755 "$work/base/bin"
 set_variable "GREETING=from the image"
 umoci config --image "$image" --config.entrypoint /activate
 publish() { echo "$1" >"$work/top/version" && add_layer "$work/top" / && push "${@:2}"; }
@@ -25,10 +31,10 @@ base=(--image "$registry/team/base:v1")
 echo "== a job waits for a worker that can run images"
 lend none --isolate --allow-unprotected
 begin 'cat /version; echo $GREETING; whoami; no touch /new; no cat /etc/debian_version; no cat '"$home/letter; cat $home/data/set
-       python3 -c 'import nexus'" "${base[@]}" --ranks 2
+       cat /mnt/data/set; no touch /mnt/data/set; python3 -c 'import nexus, of_root'" "${base[@]}" --ranks 2
 until_true 60 "the reason" expect 0 "forbids user namespaces" "$nexus" job show "$id"
 take_back
-lend namespaces --share "$home/data"
+LENT_MOUNTS="mount -t tmpfs none /mnt; ln -s $home/data /mnt/data" lend namespaces --share /mnt/data
 expect 0 succeeded timeout 300 "$nexus" job watch "$id"
 expect 0 "from the image" "$nexus" job logs "$id" --rank 1
 digest=$(skopeo inspect --tls-verify=false --format '{{.Digest}}' "docker://$registry/team/base:v1")
@@ -38,6 +44,7 @@ asked=$(cat "$work"/registry-*.log | grep -c '"GET /v2/team/base/manifests/v1 ')
 write_job true
 expect 0 "" timeout 120 "$nexus" job submit job.yaml "${base[@]}" --array 0-2 --wait
 [ "$(cat "$work"/registry-*.log | grep -c '"GET /v2/team/base/manifests/v1 ')" = $((asked + 1)) ] || fail "an array must ask once for its tag"
+expect 0 755 stat -c %a "$home/.local/share/nexus/$name"/environments/*/image-*/rootfs/bin
 
 echo "== requirements, a setup command, processes and GPUs"
 wheel wheels helper 1

@@ -2,7 +2,7 @@
 
     lent_machine.py SANDBOX COMMAND...
 
-Its /dev has plain files as doubles of the device files of three GPUs.
+Its /dev has plain files as doubles of the device files of three GPUs. The line of the shell in $LENT_MOUNTS may mount more.
 """
 
 import ctypes
@@ -38,7 +38,7 @@ def forbid_landlock():
 
 
 become(0, 0x20000)  # with mounts of its own
-subprocess.run(["sh", "-ec", DEVICES], check=True)
+subprocess.run(["sh", "-ec", DEVICES + os.environ.get("LENT_MOUNTS", "")], check=True)
 become(1000)
 if sys.argv[1] != "namespaces":
     Path("/proc/sys/user/max_user_namespaces").write_text("0")

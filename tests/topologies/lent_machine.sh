@@ -11,7 +11,7 @@ join=(--master "$(grep -o -m1 'https://[^", ]*' "$dir/client.yaml")" --token "$(
 
 # worker_with SANDBOX OPTION...: replaces this shell. lend: runs that in the background, as the worker $name.
 worker_with() {
-    exec env -u NEXUS_DIR HOME="$home" LD_LIBRARY_PATH="$build/tests/doubles" NEXUS_TEST_GPUS="$work/gpus" \
+    exec env -u NEXUS_DIR HOME="$home" LD_LIBRARY_PATH="$build/tests/doubles${lent_libraries:+:$lent_libraries}" NEXUS_TEST_GPUS="$work/gpus" \
         /usr/bin/python3 -IS "$root/tests/topologies/lent_machine.py" "$1" "${lent_nexus:-$nexus}" worker "${join[@]}" \
         --name "${name:-pc}" --cpu 8 "${@:2}"
 }
@@ -21,6 +21,11 @@ lend() {
     worker_with "$@" >"$dir/$name/node.log" 2>&1 &
     worker=$!
     until_true 60 "the worker $name" expect 0 " 3 GPUs" "$nexus" worker show "$name"
+}
+# mount_later FOLDER: prints a line for LENT_MOUNTS. When FOLDER.go exists, a disk with the file "marker" is mounted there.
+mount_later() {
+    mkdir -p "$1"
+    echo "mount --make-rshared /; (until [ -e $1.go ]; do [ -d $1 ]; sleep .2; done; mount -t tmpfs none $1; echo original >$1/marker; : >$1.done) &"
 }
 take_back() {
     "$nexus" worker remove "$name"

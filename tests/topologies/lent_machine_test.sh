@@ -50,7 +50,7 @@ check_isolation() {
     says reusing
 
     job 1 "cat $home/letter"
-    says "do not see $home/letter: its owner can add it with --share"
+    says "do not see $home/letter: if it exists, its owner can add it with --share"
     job 1 "touch $home/data/new"
     says "cannot write in $home/data: .*:rw"
 
@@ -75,8 +75,13 @@ stop_neighbour
 take_back
 
 echo "== namespaces"
-lend namespaces "${isolate[@]}" --limit-cpu
+LENT_MOUNTS=$(mount_later "$home/data/disk") lend namespaces "${isolate[@]}" --limit-cpu
 check_isolation
+expect 0 "read +share +$home/data$" cat "$home/.local/share/nexus/$name/reach.txt"
+begin "echo begun; until [ -e $home/data/disk.done ]; do sleep .1; done; no touch $home/data/disk/marker"
+await_log "$id" begun
+touch "$home/data/disk.go"
+expect 0 succeeded timeout 120 "$nexus" job watch "$id"
 job 0 'no "grep -s slee[p] /proc/*/cmdline"; unset OMP_NUM_THREADS; test $(nproc) = 1; python3 -c "import os; os.openpty()"' --cpu 1
 job 1 'head -c 15M /dev/zero | tee /tmp/left >/dev/shm/left; sleep 600' --memory 20MiB
 says OutOfMemory
@@ -101,7 +106,8 @@ if [ "$landlock" -ge 2 ]; then
     echo "== Landlock"
     lend landlock "${isolate[@]}"
     check_isolation
-    expect 0 "forbids user namespaces" "$nexus" worker show "$name"
+    expect 0 "user namespaces" "$nexus" worker show "$name"
+    expect 0 "command lines of all processes" "$nexus" worker show "$name"
     stop_neighbour
     until_true 60 "the homes to go" has_no_homes
     take_back

@@ -109,10 +109,10 @@ echo "# mine" >>"$dir/w1/worker.yaml"
 mv "$dir/cluster.yaml" .
 expect 73 "cluster.yaml is missing" start_cluster
 mv cluster.yaml "$dir"
-start_cluster --cpu 0.05 --isolate --share data
+start_cluster --cpu 0.05 --isolate --share ./out/../link/
 shows w1 '"cpu": ?0.05'
 expect 0 "# mine" cat "$dir/w1/worker.yaml"
-for text in isolate:true "share:.$(pwd -P)/data"; do expect 0 "$text" tasks "$dir/w1"; done
+for text in isolate:true "share:.$(pwd -P)/link[^/]"; do expect 0 "$text" tasks "$dir/w1"; done
 expect 0 "isolate: true" cat "$dir/cluster.yaml"
 
 # nexus doctor shows that, but uses the login only at its own address.

@@ -10,6 +10,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <poll.h>
 #include <sched.h>
 #include <signal.h>
 #include <sodium.h>
@@ -20,7 +21,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-enum { END_LOOKS = 5000, END_PAUSE_US = 200 };
+enum { END_LOOKS = 5000, END_PAUSE_US = 200, RESOLVER_MS = 1000 };
 
 /*  ---- init: system calls only ------------------------------------------------------------ */
 
@@ -39,6 +40,21 @@ static bool mount_own_files (const char *scratch)
            !mkdir ("rootfs", 0755) && !mkdir ("stage", 0755);
 }
 
+/*  Changes the copy in place, because tasks have mounted it. */
+static void copy_resolver (void)
+{
+    char text[KERNEL_FILE_MAX], copy[KERNEL_FILE_MAX];
+    if (!kernel_file_read (AT_FDCWD, "/etc/resolv.conf", text) ||
+        (kernel_file_read (AT_FDCWD, ENCLOSURE_RESOLVER, copy) && !strcmp (text, copy)))
+        return;
+    const int fd = open (ENCLOSURE_RESOLVER, O_WRONLY | O_CREAT | O_CLOEXEC, 0644);
+    const ssize_t size = fd < 0 ? -1 : write (fd, text, strlen (text));
+    if (size >= 0)
+        (void)!ftruncate (fd, size);
+    if (fd >= 0)
+        close (fd);
+}
+
 /*  The worker sends a byte when it has written the maps of IDs, and one when it has opened the namespaces. */
 static void run_init (const void *argument)
 {
@@ -50,12 +66,15 @@ static void run_init (const void *argument)
     signal (SIGCHLD, SIG_IGN); /* so the kernel reaps its children */
     dup2 (init->socket, 0);
     shim_close_from (1);
-    const int reason =
-        read (0, &byte, 1) == 1 && init->scratch && !mount_own_files (init->scratch) ? errno : 0;
+    const bool is_told = read (0, &byte, 1) == 1;
+    const int reason = is_told && init->scratch && !mount_own_files (init->scratch) ? errno : 0;
+    if (init->scratch && !reason && is_told)
+        copy_resolver ();
     if (write (0, &reason, sizeof (reason)) > 0 && read (0, &byte, 1) == 1) {
         prctl (PR_SET_DUMPABLE, 0);
         shim_forget_worker ("init");
-        (void)!read (0, &byte, 1);
+        while (poll (&(struct pollfd){.events = POLLIN}, 1, RESOLVER_MS) <= 0)
+            copy_resolver ();
     }
     _exit (0);
 }
@@ -172,7 +191,7 @@ int enclosure_make_home (enclosure_t *self, const char *owner)
 /*  It is not in the home, because the path of a Unix socket must be short. */
 int enclosure_make_tmp (enclosure_t *self)
 {
-    char path[] = "/tmp/nexus-job-XXXXXX", real[PATH_MAX];
+    char path[] = JOB_TMP "XXXXXX", real[PATH_MAX];
     if (!mkdtemp (path) || !realpath (path, real))
         return -1;
     snprintf (self->tmp, sizeof (self->tmp), "%.1199s", real);

@@ -3,7 +3,8 @@
     That of a user has a Landlock domain and a user namespace, as far as the system allows. That of an isolated
     job also has a home, and either a folder in the machine's /tmp, or:
 
-    - a PID namespace with its /proc. Its first process, init, only waits for the end of the worker's socket.
+    - a PID namespace with its /proc. Its first process, init, waits for the end of the worker's socket, and
+      keeps a copy of /etc/resolv.conf up to date: a mount of that file would not follow a replacement.
       The kernel kills all others with it. The shims are inside too, or orphans would not come to them.
     - an IPC namespace, and one tmpfs for /tmp and /dev/shm.
 
@@ -15,6 +16,9 @@
 #include "actors/protocol/adopted.h"
 
 #define ENCLOSURE_FOLDER "sandbox" /* in the worker's directory; the tmpfs is mounted there */
+
+#define ENCLOSURE_RESOLVER "resolv.conf" /* in the tmpfs; that of an earlier release lacks it */
+#define JOB_TMP            "/tmp/nexus-job-"
 
 /*  The order is that of adopted_enclosure. */
 enum {

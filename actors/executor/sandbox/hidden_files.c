@@ -51,7 +51,7 @@ int hidden_files_init (hidden_files_t *self, const char *dir, const char *token,
               error))
         return -1;
     for (size_t i = 0; i < configured->count; i++)
-        if (hide (self, configured->items[i], error))
+        if (hide (self, path_expand_home (configured->items[i], &self->arena), error))
             return -1;
     return 0;
 }

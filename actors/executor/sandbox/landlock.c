@@ -107,11 +107,33 @@ int landlock_make_scope (bool has_rules)
     return fd;
 }
 
+bool landlock_guards_size (void)
+{
+    return has_abi (ABI_TRUNCATE);
+}
+
+int landlock_make_guard (const view_t *view)
+{
+    const ruleset_t set = {.handled_access_fs = ACCESS_ALL - ACCESS_READ - ACCESS_LIST -
+                                                (has_abi (ABI_TRUNCATE) ? 0 : ACCESS_TRUNCATE)};
+    const rules_t rules = {
+        has_abi (ABI_REFER) ? (int)syscall (CREATE_RULESET, &set, SIZE_BEFORE_NET, 0) : -1, view};
+    if (rules.fd < 0)
+        return -1;
+    allow (&rules, "/dev", set.handled_access_fs);
+    allow (&rules, "/proc", set.handled_access_fs);
+    for (size_t i = 0; i < view->entries.count; i++)
+        if (view->entries.items[i].kind == VIEW_WRITE)
+            allow (&rules, view->entries.items[i].path, set.handled_access_fs);
+    return rules.fd;
+}
+
 int landlock_make_rules (const view_t *view)
 {
     static const uint64_t rights[VIEW_LINK + 1] = {[VIEW_READ] = ACCESS_READ | ACCESS_LIST,
                                                    [VIEW_WRITE] = ACCESS_ALL,
-                                                   [VIEW_UNLISTED] = ACCESS_ALL - ACCESS_LIST};
+                                                   [VIEW_UNLISTED] = ACCESS_ALL - ACCESS_LIST,
+                                                   [VIEW_LISTED] = ACCESS_LIST};
     const ruleset_t set = {.handled_access_fs =
                                has_abi (ABI_TRUNCATE) ? ACCESS_ALL : ACCESS_ALL - ACCESS_TRUNCATE};
     const rules_t rules = {
@@ -119,7 +141,10 @@ int landlock_make_rules (const view_t *view)
     for (size_t i = 0; rules.fd >= 0 && i < view->entries.count; i++) {
         const view_entry_t *entry = &view->entries.items[i];
         const uint64_t access = rights[entry->kind] & set.handled_access_fs;
-        const int reason = access ? allow_others (&rules, entry->source, entry->kind, access) : 0;
+        const int reason = !access ? 0
+                           : entry->kind == VIEW_LISTED
+                               ? allow (&rules, entry->source, access)
+                               : allow_others (&rules, entry->source, entry->kind, access);
         if (reason) {
             close (rules.fd);
             errno = reason;

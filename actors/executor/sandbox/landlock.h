@@ -21,5 +21,11 @@ int landlock_make_scope (bool has_rules);
     are created later directly in a directory above a hidden one can't be opened either. */
 int landlock_make_rules (const view_t *view);
 
+/*  This one permits changes only in the writable entries of a view that mounts.h has made, in /dev and in
+    /proc. It uses system calls only. */
+int landlock_make_guard (const view_t *view);
+/*  Returns whether rules can also keep a task from cutting a file short. That needs Linux 6.2. */
+bool landlock_guards_size (void);
+
 /*  Sets no_new_privs, and restricts this thread unless ruleset is -1. Returns 0 or an errno. */
 int landlock_restrict (int ruleset);

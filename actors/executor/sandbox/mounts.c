@@ -27,13 +27,18 @@ static int mount_empty (const char *path)
 }
 
 /*  In a user namespace, a mount must keep the restrictions that it has. */
-static int make_read_only (const char *path)
+static int restrict_mount (const char *path, unsigned long flag)
 {
     struct statfs status;
     if (statfs (path, &status))
         return -1;
     const unsigned long kept = (unsigned long)status.f_flags & (MS_NOSUID | MS_NODEV | MS_NOEXEC);
-    return mount (NULL, path, NULL, MS_REMOUNT | MS_BIND | MS_RDONLY | kept, NULL);
+    return mount (NULL, path, NULL, MS_REMOUNT | MS_BIND | flag | kept, NULL);
+}
+
+static int make_read_only (const char *path)
+{
+    return restrict_mount (path, MS_RDONLY);
 }
 
 static int make_all_read_only (const char *path)
@@ -72,7 +77,12 @@ static int attach (const char *old, int source, const view_entry_t *entry)
     snprintf (name, sizeof (name), "%s/proc/self/fd/%d", old, source);
     if (mount (name, entry->path, NULL, MS_BIND | MS_REC, NULL) || close (source))
         return -1;
-    return entry->kind == VIEW_READ ? make_all_read_only (entry->path) : 0;
+    if (entry->kind != VIEW_READ)
+        return 0;
+    /*  What the machine mounts there later would arrive writable. */
+    if (!entry->is_automounted && mount (NULL, entry->path, NULL, MS_REC | MS_PRIVATE, NULL))
+        return -1;
+    return make_all_read_only (entry->path);
 }
 
 /*  A path that this user cannot reach needs no cover. */
@@ -83,7 +93,11 @@ static int cover (const char *old, const char *path)
     snprintf (null, sizeof (null), "%s/dev/null", old);
     if (stat (path, &status))
         return 0;
-    return S_ISDIR (status.st_mode) ? mount_empty (path) : mount (null, path, NULL, MS_BIND, NULL);
+    if (S_ISDIR (status.st_mode))
+        return mount_empty (path);
+    if (mount (null, path, NULL, MS_BIND, NULL))
+        return -1;
+    return path_is_beneath (path, "/dev") ? restrict_mount (path, MS_NODEV) : 0; /* it must not open */
 }
 
 static int close_covers (const view_t *view)
@@ -141,6 +155,8 @@ static int apply (const char *old, const view_entry_t *entry)
     char path[PATH_MAX + 80];
     if (entry->kind == VIEW_HIDDEN)
         return cover (old, entry->path);
+    if (entry->kind == VIEW_ALIAS) /* it comes later */
+        return 0;
     if (entry->kind >= VIEW_FOLDER) { /* it may be there already */
         make_parents (entry->path);
         (void)!(entry->kind == VIEW_LINK ? symlink (entry->source, entry->path)
@@ -152,14 +168,34 @@ static int apply (const char *old, const view_entry_t *entry)
     return source < 0 && (errno == ENOENT || errno == EACCES) ? 0 : attach (old, source, entry);
 }
 
+/*  Call it before any file of the machine is mounted, so that it deletes only the image's own. */
+static void remove_dead_links (const view_t *view)
+{
+    for (size_t i = 0; i < view->entries.count; i++)
+        if (view->entries.items[i].kind == VIEW_ALIAS && access (view->entries.items[i].path, F_OK))
+            unlink (view->entries.items[i].path);
+}
+
+/*  Call it when the entry's source is complete, with its covers. Other links may lead there already. */
+static int add_alias (const view_entry_t *entry)
+{
+    struct stat source, there;
+    make_parents (entry->path);
+    if (stat (entry->source, &source) || !symlink (entry->source, entry->path) ||
+        stat (entry->path, &there) ||
+        (source.st_dev == there.st_dev && source.st_ino == there.st_ino))
+        return 0;
+    return mount (entry->source, entry->path, NULL, MS_BIND | MS_REC, NULL);
+}
+
 /*  No link of an image must lead to the machine's files meanwhile. So the old root gets a name that
     nobody can guess, and /proc comes last. A task that runs as root could write to its other two entries. */
 static int make_root (const view_t *view, const char *stage, const char *image)
 {
     static const view_entry_t last[] = {
-        {VIEW_WRITE, "/proc", "/proc", false},
-        {VIEW_READ, "/proc/sys", "/proc/sys", false},
-        {VIEW_READ, "/proc/sysrq-trigger", "/proc/sysrq-trigger", false}};
+        {VIEW_WRITE, "/proc", .path = "/proc"},
+        {VIEW_READ, "/proc/sys", .path = "/proc/sys"},
+        {VIEW_READ, "/proc/sysrq-trigger", .path = "/proc/sysrq-trigger"}};
     char old[40];
     uint64_t random = 0;
     syscall (SYS_getrandom, &random, sizeof (random), 0);
@@ -168,6 +204,7 @@ static int make_root (const view_t *view, const char *stage, const char *image)
         (image && enter_image (image)) || mkdir (old + 1, 0700) ||
         syscall (SYS_pivot_root, ".", old + 1) || chdir ("/"))
         return -1;
+    remove_dead_links (view);
     make_parents ("/dev/");
     if (mount_empty ("/dev") || mkdir ("/dev/pts", 0755) ||
         mount ("devpts", "/dev/pts", "devpts", MS_NOSUID | MS_NOEXEC, "newinstance,ptmxmode=666"))
@@ -175,11 +212,15 @@ static int make_root (const view_t *view, const char *stage, const char *image)
     for (size_t i = 0; i < view->entries.count; i++)
         if (apply (old, &view->entries.items[i]))
             return -1;
+    if (close_covers (view))
+        return -1;
+    for (size_t i = 0; i < view->entries.count; i++)
+        if (view->entries.items[i].kind == VIEW_ALIAS && add_alias (&view->entries.items[i]))
+            return -1;
     for (size_t i = 0; i < sizeof (last) / sizeof (*last); i++)
         if (apply (old, &last[i]))
             return -1;
-    return umount2 (old, MNT_DETACH) || rmdir (old) || close_covers (view) ||
-                   make_read_only ("/dev")
+    return umount2 (old, MNT_DETACH) || rmdir (old) || make_read_only ("/dev")
                ? -1
                : make_read_only ("/");
 }

@@ -1,22 +1,31 @@
 /*  sandbox - keeps tasks away from nodes, from other users' jobs, and from the files of the machine's owner */
 #include "actors/executor/sandbox/sandbox.h"
 
+#include "actors/executor/sandbox/apparmor.h"
 #include "actors/executor/sandbox/hidden_files.h"
+#include "actors/executor/sandbox/image_files.h"
 #include "actors/executor/sandbox/landlock.h"
 #include "actors/executor/sandbox/mounts.h"
+#include "actors/executor/sandbox/reach.h"
+#include "actors/executor/sandbox/unshared.h"
 #include "actors/executor/settings/settings.h"
 #include "actors/executor/setup/cache.h"
+#include "runtime/durable_file.h"
 #include "runtime/memory.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <pwd.h>
 #include <sched.h>
 #include <signal.h>
 #include <stdio.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <sys/wait.h>
 #include <unistd.h>
+
+#define MOUNTS "/proc/self/mounts"
 
 struct sandbox {
     sandbox_args_t args;
@@ -29,6 +38,7 @@ struct sandbox {
     const char *scratch, *stage;
     view_t view; /* of all isolated tasks without an image */
     python_places_t python;
+    const char *apparmor; /* the remedy, if AppArmor forbids namespaces; or NULL */
 };
 
 static bool uses (const sandbox_t *self, sandbox_kind_t kind)
@@ -119,6 +129,7 @@ int sandbox_enclose (const sandbox_t *self, enclosures_t *enclosures, const task
 
 static void add_hidden (const sandbox_t *self, view_t *view)
 {
+    view->why = VIEW_FOR_OWNER;
     for (size_t i = 0; i < self->files.hidden_count; i++)
         view_put (view, VIEW_HIDDEN, self->files.hidden[i], self->files.hidden[i]);
 }
@@ -155,12 +166,25 @@ static void add_enclosure (const sandbox_t *self, view_t *view, const enclosure_
         view_add (view, VIEW_WRITE, "/proc");
         view_add (view, VIEW_UNLISTED, "/dev/shm");
     }
+    if (enclosure->init &&
+        !faccessat (enclosure->fds[ENCLOSURE_SCRATCH], ENCLOSURE_RESOLVER, F_OK, 0))
+        shown_files_use_resolver (
+            view, arena_printf (view->arena, "%s/" ENCLOSURE_RESOLVER, self->scratch));
     if (*home) {
         const char *cache = arena_printf (view->arena, "%.*s/" CACHE_OF_HOMES,
                                           (int)(strrchr (home, '/') - home), home);
         view_put (view, VIEW_WRITE, home, home);
         view_put (view, VIEW_WRITE, cache, cache);
     }
+}
+
+static void inspect_image (confinement_t *task)
+{
+    const image_facts_t facts = image_files_inspect (task->image, &task->view);
+    task->python.user_base = facts.user_base;
+    task->cuda_compat = facts.cuda_compat;
+    if (!facts.has_nccl_conf)
+        shown_files_add_nccl_conf (&task->view);
 }
 
 int sandbox_plan (const sandbox_t *self, confinement_t *task)
@@ -183,11 +207,19 @@ int sandbox_plan (const sandbox_t *self, confinement_t *task)
         add_enclosure (self, view, task->enclosure);
     } else if (self && self->hides)
         add_hidden (self, view);
+    if (task->is_isolated && task->image)
+        inspect_image (task);
+    task->sees_only_own_gpus =
+        task->gpus &&
+        (task->is_isolated || (task->has_lost_gpu && self && !uses (self, SANDBOX_NONE) &&
+                               shown_files_hide_gpus (view, task->gpus)));
     if (self && self->hides) {
         add_own (self, view, VIEW_WRITE, task->dir);
         if (task->cache)
             add_own (self, view, task->writes_cache ? VIEW_WRITE : VIEW_READ, task->cache);
     }
+    task->is_guarded =
+        task->is_isolated && task->enclosure->init && view_mark_automounted (view, MOUNTS);
     return uses (self, SANDBOX_LANDLOCK) && (task->ruleset = landlock_make_rules (view)) < 0 ? errno
                                                                                              : 0;
 }
@@ -200,6 +232,16 @@ void sandbox_end_plan (confinement_t *task)
     arena_reset (&task->arena);
 }
 
+/*  Landlock does not hide whether a file exists, and follows all links. */
+const view_entry_t *sandbox_find (const confinement_t *task, const char *path,
+                                  char ret_real[PATH_MAX])
+{
+    if (task->is_isolated && task->enclosure->init)
+        return view_look (&task->view, path, ret_real);
+    snprintf (ret_real, PATH_MAX, "%s", path);
+    return view_find (&task->view, path);
+}
+
 pid_t sandbox_fork (const sandbox_t *self, const confinement_t *task,
                     void (*run) (const void *argument), const void *argument)
 {
@@ -209,6 +251,9 @@ pid_t sandbox_fork (const sandbox_t *self, const confinement_t *task,
     enclosure_t *enclosure = task->enclosure;
     request.namespaces = enclosure->fds;
     request.namespace_count = enclosure->init ? ENCLOSURE_MOUNTS + 1 : 0;
+    /*  Below the forker's domain, a guard would let no file move. The PID namespace stops signals, too. */
+    if (task->is_guarded)
+        return forker_fork (NULL, &request);
     if (!enclosure->forker)
         enclosure->forker = forker_new (uses (self, SANDBOX_LANDLOCK));
     return enclosure->forker ? forker_fork (enclosure->forker, &request) : -1;
@@ -219,8 +264,11 @@ int sandbox_enter (const sandbox_t *self, const confinement_t *task)
     if (!self)
         return 0;
     const int user_namespace = task->enclosure->fds[ENCLOSURE_USER];
-    if (task->enclosure->init)
-        return mounts_make_root (&task->view, self->stage, task->image);
+    if (task->enclosure->init) {
+        const int reason = mounts_make_root (&task->view, self->stage, task->image);
+        return reason || !task->is_guarded ? reason
+                                           : landlock_restrict (landlock_make_guard (&task->view));
+    }
     if (!uses (self, SANDBOX_NAMESPACES))
         return task->ruleset < 0 ? 0 : landlock_restrict (task->ruleset);
     return user_namespace >= 0 && setns (user_namespace, 0) ? errno : mounts_hide (&task->view);
@@ -320,8 +368,9 @@ static const char *explain_no_images (sandbox_t *self)
     if (self->args.is_embedded)
         return "another program embeds the worker";
     if (!uses (self, SANDBOX_NAMESPACES))
-        return self->args.config->sandbox ? "its system forbids user namespaces"
-                                          : "it has tasks.sandbox: false";
+        return !self->args.config->sandbox ? "it has tasks.sandbox: false"
+               : self->apparmor            ? self->apparmor
+                                           : "its system forbids user namespaces";
     if (!shown_files_add_program (&self->view, "skopeo") ||
         !shown_files_add_program (&self->view, "umoci"))
         return "install skopeo and umoci there, and restart the worker";
@@ -330,15 +379,26 @@ static const char *explain_no_images (sandbox_t *self)
     if (!reason)
         return "";
     self->has_user_namespaces = had_user_namespaces;
+    if ((self->apparmor = apparmor_find_remedy (self->files.real_dir, &self->arena)))
+        return self->apparmor; /* it permits a namespace, but no mount by the process that makes it */
     return arena_printf (&self->arena, "it cannot mount an overlay (%s); that needs Linux 5.11",
                          strerror (reason));
 }
 
 /*  Returns the largest one. */
-static const char *explain_gap (const sandbox_t *self)
+static const char *explain_gap (sandbox_t *self)
 {
     const bool isolated = self->protection.isolated, is_root = !geteuid () && !self->user.name;
     const bool has_scopes = close_if_open (landlock_make_scope (false));
+    const bool is_automounted = view_mark_automounted (&self->view, MOUNTS);
+    for (size_t i = 0; i < self->view.entries.count; i++)
+        self->view.entries.items[i].is_automounted = false; /* each task looks again */
+    const char *landlock = arena_printf (
+        &self->arena,
+        "jobs share /dev/shm, read the command lines of all processes, %s: %s",
+        has_scopes ? "and reach the Unix sockets of their user"
+                   : "reach the Unix sockets of their user, and can signal its processes",
+        self->apparmor ? self->apparmor : "permit user namespaces");
     /* clang-format off */
     const struct { bool holds; const char *text; } gaps[] = {
         {!self->args.config->sandbox, "jobs reach each other, and all files of their user: remove tasks.sandbox: false"},
@@ -346,8 +406,8 @@ static const char *explain_gap (const sandbox_t *self)
         {!self->hides, "jobs reach all files of their user, also those of other jobs: start the worker with --isolate"},
         {!isolated && !has_scopes, "jobs reach the home, /tmp and GPUs of the machine, and can signal its processes: start the worker with --isolate"},
         {!isolated, "jobs reach the home, /tmp and GPUs of the machine: start the worker with --isolate"},
-        {uses (self, SANDBOX_LANDLOCK) && !has_scopes, "jobs share /dev/shm, reach the Unix sockets of their user, and can signal its processes: permit user namespaces"},
-        {uses (self, SANDBOX_LANDLOCK), "jobs share /dev/shm, and reach the Unix sockets of their user: permit user namespaces"},
+        {uses (self, SANDBOX_LANDLOCK), landlock},
+        {is_automounted && !landlock_guards_size (), "jobs can write to what an automounter mounts in a read-only folder: use Linux 6.2 with Landlock, or let it mount read-only"},
         {is_root, "jobs run as root, and read all of /etc: set tasks.user"},
         {true, ""}};
     /* clang-format on */
@@ -375,6 +435,29 @@ static void log_protection (const sandbox_t *self, log_t *log, int reason)
         log_warning (
             log, "tasks run as root, which can reach the files of nodes although they are hidden: "
                  "set tasks.user");
+}
+
+/*  The owner's shell may have another PATH, so only the worker knows the list. It starts without it, too. */
+static void tell_owner (sandbox_t *self, log_t *log)
+{
+    struct passwd entry, *found = NULL;
+    char room[4096];
+    nexus_error_t error;
+    buffer_t text = {0};
+    getpwuid_r (geteuid (), &entry, room, sizeof (room), &found);
+    const char *own = found ? found->pw_name : arena_printf (&self->arena, "%u", geteuid ());
+    reach_describe (&self->view, &self->protection, self->hides,
+                    self->user.name ? self->user.name : own, &text);
+    if (file_replace (arena_printf (&self->arena, "%s/" REACH_FILE, self->args.dir), text.data,
+                    text.size, 0600, &error))
+        log_warning (log, "cannot list what jobs reach", LOG_TEXT ("reason", error.text));
+    buffer_free (&text);
+    if (self->apparmor)
+        log_warning (log, "jobs get no namespaces of their own, and no images",
+                     LOG_TEXT ("reason", self->apparmor), LOG_TEXT ("dir", self->args.dir));
+    if (self->view.is_noexec)
+        log_warning (log, "jobs can run no program or library that they bring or install",
+                     LOG_TEXT ("reason", UNSHARED_NOEXEC), LOG_TEXT ("dir", self->args.dir));
 }
 
 /*  Allows the user of tasks to pass through the worker's directories. The files in them stay private. */
@@ -429,6 +512,13 @@ static int prepare (sandbox_t *self, log_t *log, nexus_error_t *error)
     if (config->isolate)
         self->python = shown_files_add_python (&self->view, log);
     const int reason = choose_kind (self);
+    struct statvfs disk;
+    self->view.is_noexec = !statvfs (args->dir, &disk) && disk.f_flag & ST_NOEXEC;
+    self->view.lacks_tmp = uses (self, SANDBOX_LANDLOCK);
+    if (uses (self, SANDBOX_LANDLOCK))
+        shown_files_add_resolver_folder (&self->view);
+    if (reason && config->sandbox)
+        self->apparmor = apparmor_find_remedy (self->files.real_dir, &self->arena);
     if (config->isolate && !self->protection.isolated && !config->allow_unprotected)
         return nexus_error_set (
             error, NEXUS_DENIED,
@@ -436,7 +526,7 @@ static int prepare (sandbox_t *self, log_t *log, nexus_error_t *error)
             "nor Landlock. If jobs may read and change all files of this user, "
             "add --allow-unprotected (tasks.allow_unprotected). The worker then "
             "runs the jobs of one user at a time",
-            explain_no_namespaces (reason));
+            self->apparmor ? self->apparmor : explain_no_namespaces (reason));
     if (reason && self->user.name && open_path (self, error))
         return -1;
     const char *home = getenv ("HOME");
@@ -447,6 +537,7 @@ static int prepare (sandbox_t *self, log_t *log, nexus_error_t *error)
     self->protection.gaps = explain_gap (self);
     log_protection (self, log, reason);
     settings_log (self->protection.isolated ? &self->view : NULL, log);
+    tell_owner (self, log);
     return 0;
 }
 

@@ -14,7 +14,10 @@
     view.h            a list of files, from hidden_files.h and shown_files.h
     mounts.h          enforces a view; else landlock.h does
     task_user.h       the user of tasks
+    image_files.h     what an image has
     unshared.h        says why a task has missed a folder
+    reach.h           lists the view for the machine's owner
+    apparmor.h        says how to permit namespaces
 */
 #pragma once
 
@@ -64,9 +67,13 @@ typedef struct {
     bool writes_cache;
     const char *image;            /* the entry of the cache in which it runs; or NULL */
     const record_strings_t *gpus; /* as for shown_files_add_devices */
+    bool has_lost_gpu;            /* the machine has one: NCCL fails if it can see that */
 
     /*  sandbox_plan sets the rest. */
     bool is_isolated;
+    bool sees_only_own_gpus;
+    bool is_guarded;         /* Landlock keeps it from writing to what is mounted later */
+    const char *cuda_compat; /* as in image_facts_t */
     python_places_t python;
     arena_t arena;
     view_t view;
@@ -76,6 +83,10 @@ typedef struct {
 /*  Returns 0 or an errno. Call sandbox_end_plan in both cases. */
 int sandbox_plan (const sandbox_t *self, confinement_t *task);
 void sandbox_end_plan (confinement_t *task);
+/*  Returns the entry that decides about a path that the job has named, or NULL; ret_real gets its name on
+    the machine. Tells nothing about files that the task cannot look for by itself. */
+const view_entry_t *sandbox_find (const confinement_t *task, const char *path,
+                                  char ret_real[PATH_MAX]);
 /*  Forks. The child calls run, which must not return and may only use system calls. */
 pid_t sandbox_fork (const sandbox_t *self, const confinement_t *task,
                     void (*run) (const void *argument), const void *argument);

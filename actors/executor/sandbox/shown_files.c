@@ -1,9 +1,12 @@
 /*  shown_files - which files of its machine an isolated task needs */
 #include "actors/executor/sandbox/shown_files.h"
 
+#include "actors/executor/kernel_file.h"
 #include "actors/executor/settings/settings.h"
 
 #include <errno.h>
+#include <fcntl.h>
+#include <glob.h>
 #include <limits.h>
 #include <link.h>
 #include <stdio.h>
@@ -11,15 +14,11 @@
 #include <unistd.h>
 
 #define COUNT(table) (sizeof (table) / sizeof (*(table)))
+#define NCCL_CONF    "/etc/nccl.conf"
 
-/*  It prints the two fields of python_places_t, and then a path in each line. */
-static const char ask_python[] = "cd / && python3 -E -c 'import os, shutil, site, sys\n"
-                                 "folder = os.path.dirname(sys.executable)\n"
-                                 "base = site.USER_BASE if site.USER_SITE in sys.path else \"\"\n"
-                                 "print(folder, base, sys.prefix, sys.base_prefix, folder, "
-                                 "sys.executable, base and base + \"/bin\",\n"
-                                 "      *sys.path, *map(shutil.which, (\"uv\", \"micromamba\")), "
-                                 "sep=\"\\n\")' 2>/dev/null </dev/null";
+static const char python_files_py[] = {
+#include "python_files.inc"
+    0};
 
 /*  Returns true for a folder with the owner's own files, such as a prefix that is ~ or ~/.local. */
 static bool is_personal (const view_t *view, const char *path)
@@ -31,13 +30,18 @@ static bool is_personal (const view_t *view, const char *path)
             path_is_beneath (arena_printf (view->arena, "%s/.local/share", home), real));
 }
 
-static void add_needed (view_t *view, const char *path)
+static void add_as (view_t *view, view_kind_t kind, const char *path)
 {
     if (!path || *path != '/' || is_personal (view, path))
         return;
     const view_entry_t *decided = view_find (view, path);
     if (!decided || decided->kind != VIEW_HIDDEN)
-        view_add (view, decided ? VIEW_FOLDER : VIEW_READ, path); /* the former adds only links */
+        view_add (view, decided ? VIEW_FOLDER : kind, path); /* the former adds only links */
+}
+
+static void add_needed (view_t *view, const char *path)
+{
+    add_as (view, VIEW_READ, path);
 }
 
 /*  Returns the folders in a variable such as PATH, and NULL after them. */
@@ -63,13 +67,14 @@ int shown_files_add_shares (view_t *view, const record_strings_t *shares, nexus_
 {
     char real[PATH_MAX];
     int rc = 0;
+    view->why = VIEW_FOR_SHARE;
     for (size_t i = 0; i < shares->count; i++) {
-        char *path = arena_strdup (view->arena, shares->items[i]), *colon = strrchr (path, ':');
+        char *path = path_expand_home (shares->items[i], view->arena), *colon = strrchr (path, ':');
         const bool writes = colon && !strcmp (colon, ":rw");
         if (writes || (colon && !strcmp (colon, ":ro")))
             *colon = 0;
         const view_entry_t *above = view_find (view, path);
-        const char *fault = *path != '/'             ? "the path must begin with /"
+        const char *fault = *path != '/'             ? "the path must begin with / or ~/"
                             : !realpath (path, real) ? strerror (errno)
                             : !strcmp (real, "/")    ? "name the folders in it"
                             : above && above->kind == VIEW_HIDDEN
@@ -81,8 +86,6 @@ int shown_files_add_shares (view_t *view, const record_strings_t *shares, nexus_
         else
             view_add (view, writes ? VIEW_WRITE : VIEW_READ, path);
     }
-    for (size_t i = 0; i < view->entries.count; i++)
-        view->entries.items[i].is_shared = view->entries.items[i].kind != VIEW_HIDDEN;
     return rc;
 }
 
@@ -117,6 +120,7 @@ static void add_nexus (view_t *view, const installation_t *nexus)
     static const char *const folders[] = {"../lib64", "../lib/x86_64-linux-gnu",
                                           "../lib/aarch64-linux-gnu", "../lib", "."};
     const char *place = view->is_image ? IMAGE_NEXUS : NULL;
+    view->why = VIEW_FOR_NEXUS;
     if (!place) {
         add_needed (view, nexus->program_dir);
         add_needed (view, nexus->python);
@@ -131,6 +135,47 @@ static void add_nexus (view_t *view, const installation_t *nexus)
     dl_iterate_phdr (add_library, view);
 }
 
+/*  The systems of clouds name their topology in such a file. */
+static void add_files_of_nccl (view_t *view, const char *conf)
+{
+    static const char *const keys[] = {"NCCL_TOPO_FILE=", "NCCL_GRAPH_FILE="};
+    char text[KERNEL_FILE_MAX];
+    for (size_t i = 0; conf && i < COUNT (keys) && kernel_file_read (AT_FDCWD, conf, text); i++) {
+        const char *path = kernel_file_find (text, keys[i]);
+        if (path)
+            add_needed (view, arena_strndup (view->arena, path, strcspn (path, "\r\n")));
+    }
+}
+
+void shown_files_add_nccl_conf (view_t *view)
+{
+    view_add_matches (view, VIEW_READ, NCCL_CONF, "/etc");
+}
+
+void shown_files_add_resolver_folder (view_t *view)
+{
+    char real[PATH_MAX];
+    view->why = VIEW_FOR_SYSTEM;
+    if (!realpath ("/etc/resolv.conf", real))
+        return;
+    *strrchr (real, '/') = 0;
+    if (path_is_beneath (real, "/run"))
+        add_needed (view, real);
+}
+
+void shown_files_use_resolver (view_t *view, const char *copy)
+{
+    char real[PATH_MAX];
+    if (!realpath ("/etc/resolv.conf", real))
+        return;
+    if (!view->is_image) /* the link may have changed since the worker's start */
+        add_needed (view, "/etc/resolv.conf");
+    for (size_t i = 0; i < view->entries.count; i++)
+        if (view->entries.items[i].kind == VIEW_READ &&
+            !strcmp (view->entries.items[i].source, real))
+            view->entries.items[i].source = copy;
+}
+
 void shown_files_add_system (view_t *view, const installation_t *nexus)
 {
     /* clang-format off */
@@ -138,6 +183,7 @@ void shown_files_add_system (view_t *view, const installation_t *nexus)
         "/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/etc", "/opt", "/nix/store",
         "/etc/resolv.conf", "/var/lib/ca-certificates", "/var/run/nscd", "/var/lib/sss/pipes"};
     /* clang-format on */
+    view->why = VIEW_FOR_SYSTEM;
     add_needed (view, "/sys");
     if (view->is_image)
         view_add_matches (view, VIEW_READ, "/etc/{resolv.conf,hosts}", "/etc");
@@ -147,13 +193,17 @@ void shown_files_add_system (view_t *view, const installation_t *nexus)
                 view_add (view, VIEW_READ, system[i]);
             else
                 add_needed (view, system[i]);
-        for (const char **folder = split (view, "LD_LIBRARY_PATH"); *folder; folder++)
-            add_needed (view, *folder);
     }
+    view->why = VIEW_FOR_SETTING;
+    for (const char **folder = split (view, "LD_LIBRARY_PATH"); !view->is_image && *folder; folder++)
+        add_needed (view, *folder);
     const settings_t settings = settings_read (view, view->arena);
     for (size_t i = 0; i < settings.count; i++)
         if (settings.items[i].kind == SETTING_FILE)
             add_needed (view, settings.items[i].value);
+    add_files_of_nccl (view, NCCL_CONF);
+    add_files_of_nccl (view, getenv ("NCCL_CONF_FILE"));
+    add_needed (view, "/var/run/nvidia-topologyd/virtualTopology.xml"); /* NCCL's default */
     add_nexus (view, nexus);
 }
 
@@ -162,29 +212,39 @@ void shown_files_add_system (view_t *view, const installation_t *nexus)
 python_places_t shown_files_add_python (view_t *view, log_t *log)
 {
     char line[PATH_MAX];
-    const char *first[2] = {NULL}, *found = find_folder_of (view, "python3");
-    FILE *answer = popen (ask_python, "re"); /* NOLINT(cert-env33-c): the command is a constant */
-    for (size_t i = 0; answer && fgets (line, sizeof (line), answer); i++) {
+    python_places_t places = {NULL};
+    const char *found = find_folder_of (view, "python3");
+    const char *command = arena_printf (
+        view->arena, "cd / && python3 -E - 2>/dev/null <<'END'\n%sEND\n", python_files_py);
+    FILE *answer = popen (command, "re"); /* NOLINT(cert-env33-c): the command is a constant */
+    view->why = VIEW_FOR_PYTHON;
+    while (answer && fgets (line, sizeof (line), answer)) {
+        char *path = line;
         line[strcspn (line, "\n")] = 0;
-        if (i >= COUNT (first))
-            add_needed (view, line);
-        else if (*line)
-            first[i] = arena_strdup (view->arena, line);
+        const char *word = strsep (&path, " ");
+        if (!strcmp (word, "path"))
+            places.path = arena_strdup (view->arena, path);
+        else if (!strcmp (word, "user_base"))
+            places.user_base = arena_strdup (view->arena, path);
+        else if (!strcmp (word, "read") || !strcmp (word, "list"))
+            add_as (view, *word == 'r' ? VIEW_READ : VIEW_LISTED, path);
     }
     if (answer)
         pclose (answer);
-    if (found && !first[0])
+    if (found && !places.path)
         log_warning (log,
                      "python3 on the PATH gives no answer, so isolated jobs may get another Python "
                      "or none: make `cd / && python3 -E -c pass` work, and restart the worker",
                      LOG_TEXT ("folder", found));
-    return (python_places_t){found && !view_shows (view, found) ? first[0] : NULL, first[1]};
+    return (python_places_t){found && !view_shows (view, found) ? places.path : NULL,
+                             places.user_base};
 }
 
 /*  One of conda has its libraries and settings beside its folder. */
 bool shown_files_add_program (view_t *view, const char *name)
 {
     const char *folder = find_folder_of (view, name);
+    view->why = VIEW_FOR_IMAGES;
     if (folder && !access (arena_printf (view->arena, "%s/../conda-meta", folder), F_OK))
         add_at (view, folder, "..", NULL);
     add_at (view, folder, name, NULL);
@@ -196,7 +256,15 @@ bool shown_files_add_program (view_t *view, const char *name)
 /*  These must have the version of the kernel's module, so no image can bring them. */
 static void add_driver (view_t *view)
 {
-#define DRIVER "/lib{cuda,cudadebugger,nvidia-*,nvcuvid,dxcore}.so*"
+#define DRIVER "/lib{cuda,cudadebugger,nvidia-*,nvcuvid,nvoptix,*GL*_nvidia,dxcore}.so*"
+    /*  Through these, EGL, Vulkan, OpenCL and OptiX find the driver. */
+    static const char *const lists[] = {"/usr/share/glvnd/egl_vendor.d", "/usr/share/vulkan/icd.d",
+                                        "/etc/vulkan/icd.d", "/etc/OpenCL/vendors",
+                                        "/usr/share/nvidia"};
+    for (size_t i = 0; i < COUNT (lists); i++)
+        view_add_matches (view, VIEW_READ,
+                          arena_printf (view->arena, "%s/{*nvidia*.{json,icd},nvoptix.bin}", lists[i]),
+                          lists[i]);
     view_add_matches (view, VIEW_READ, "/usr/{lib,lib64,lib/*-linux-gnu,lib/wsl/lib}" DRIVER,
                       IMAGE_DRIVER);
     for (const char **folder = split (view, "LD_LIBRARY_PATH"); *folder; folder++)
@@ -228,4 +296,21 @@ void shown_files_add_devices (view_t *view, const record_strings_t *gpus)
         view_add_matches (view, VIEW_WRITE, "/dev/{nvidia[0-9]*,kfd,dri/renderD*}", NULL);
     if (view->is_image)
         add_driver (view);
+}
+
+bool shown_files_hide_gpus (view_t *view, const record_strings_t *gpus)
+{
+    glob_t found = {0};
+    const size_t before = view->entries.count;
+    if (glob ("/dev/nvidia[0-9]*", 0, NULL, &found))
+        return false;
+    for (char **path = found.gl_pathv; *path; path++) {
+        bool is_own = false;
+        for (size_t i = 0; i < gpus->count; i++)
+            is_own |= !strcmp (gpus->items[i], *path);
+        if (!is_own)
+            view_add (view, VIEW_HIDDEN, *path);
+    }
+    globfree (&found);
+    return view->entries.count > before;
 }

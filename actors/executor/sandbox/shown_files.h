@@ -29,9 +29,18 @@ typedef struct {
 int shown_files_add_shares (view_t *view, const record_strings_t *shares, nexus_error_t *error);
 /*  Adds the system's folders and Nexus, or what an image lacks of them. */
 void shown_files_add_system (view_t *view, const installation_t *nexus);
+/*  Gives an image the machine's nccl.conf. */
+void shown_files_add_nccl_conf (view_t *view);
+/*  /etc/resolv.conf may be a link to a file that is replaced when the network changes. For Landlock, the first
+    function adds the folder of that file, if a service has one in /run. For mounts, the second one puts a
+    copy in its place. */
+void shown_files_add_resolver_folder (view_t *view);
+void shown_files_use_resolver (view_t *view, const char *copy);
 /*  Runs the python3 of the PATH to find its files, and warns if it fails. The texts are in the view's arena. */
 python_places_t shown_files_add_python (view_t *view, log_t *log);
 /*  Adds a program of the PATH. Returns false if it is missing. */
 bool shown_files_add_program (view_t *view, const char *name);
 /*  gpus: the device files of the job's GPUs; NULL: they are not known, so it gets all. */
 void shown_files_add_devices (view_t *view, const record_strings_t *gpus);
+/*  For a task that sees all else: hides the device files of other GPUs. Returns false if there are none. */
+bool shown_files_hide_gpus (view_t *view, const record_strings_t *gpus);

@@ -56,6 +56,13 @@ static void resize (const server_t *self, uint64_t rows, uint64_t columns)
            &(struct winsize){.ws_row = (unsigned short)rows, .ws_col = (unsigned short)columns});
 }
 
+/*  The rules of a rank are fixed before the worker opens a terminal for it. */
+static bool can_open_stdout (void)
+{
+    const int fd = open ("/proc/self/fd/1", O_WRONLY | O_NOCTTY | O_CLOEXEC);
+    return fd >= 0 && !close (fd);
+}
+
 static void run_command (const void *argument)
 {
     const server_t *self = argument;
@@ -76,8 +83,11 @@ static void run_command (const void *argument)
     pthread_sigmask (SIG_SETMASK, &none, NULL);
     if (exec->command.count)
         memcpy (argv, exec->command.items, exec->command.count * sizeof *argv);
-    else
+    else {
+        if (*exec->terminal && !can_open_stdout ())
+            dprintf (2, "nexus: Landlock lets this shell open no /dev/stdout: use /dev/tty or >&1\n");
         execlp ("bash", "bash", (char *)NULL);
+    }
     execvp (*argv, (char **)argv);
     const int reason = errno;
     dprintf (2, "nexus: cannot run \"%s\" in the rank: %s%s\n", *argv, strerror (reason),

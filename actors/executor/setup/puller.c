@@ -1,6 +1,7 @@
 /*  puller - brings the image of a job into the cache of its owner */
 #include "actors/executor/setup/puller.h"
 
+#include "actors/executor/sandbox/image_files.h"
 #include "actors/executor/setup/cache.h"
 #include "actors/executor/setup/console.h"
 #include "actors/protocol/job_image.h"
@@ -347,6 +348,7 @@ static int fill_entry (puller_t *self)
     if (fetch_config (self, "unfinished") || download (self) ||
         run_step (self, "unpacks", "rootfs", unpack))
         return -1;
+    image_files_unlock ("rootfs");
     add_user ();
     tree_remove (arena_printf (&self->arena, "%s/layers", self->entry), NULL);
     return cache_complete (self->entry_fd, "unfinished") ? fail_disk (self) : 0;

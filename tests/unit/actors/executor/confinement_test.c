@@ -1,5 +1,7 @@
 /*  confinement_test - the files, image and cores that a task gets, and what it is told about the rest */
 #include "actors/executor/cores.h"
+#include "actors/executor/sandbox/image_files.h"
+#include "actors/executor/sandbox/reach.h"
 #include "actors/executor/sandbox/shown_files.h"
 #include "actors/executor/sandbox/unshared.h"
 #include "actors/protocol/job_image.h"
@@ -7,12 +9,13 @@
 
 #include <setjmp.h>
 #include <stdarg.h>
+#include <stdio.h>
 #include <unistd.h>
 #include <cmocka.h>
 
 static char root[64];
 static arena_t arena;
-static view_t view = {.arena = &arena};
+static view_t view = {.arena = &arena, .lacks_tmp = true};
 
 /*  Puts the test's folder in the place of @. */
 static const char *at (const char *text)
@@ -26,6 +29,19 @@ static int share (const char *text, nexus_error_t *error)
 {
     const char *path = at (text);
     return shown_files_add_shares (&view, &(record_strings_t){&path, 1}, error);
+}
+
+/*  Also makes the folders above it. With a target, it is a link. */
+static void make_file (const char *name, const char *text, const char *target)
+{
+    char *path = arena_strdup (&arena, at (name));
+    for (char *slash = path; (slash = strchr (slash + 1, '/')); *slash = '/') {
+        *slash = 0;
+        mkdir (path, 0700);
+    }
+    FILE *file = target ? NULL : fopen (path, "we");
+    assert_true (target ? !symlink (at (target), path)
+                        : file && fputs (at (text), file) >= 0 && !fclose (file));
 }
 
 static int setup (void **state)
@@ -62,6 +78,106 @@ static void test_the_deepest_entry_decides (void **state)
     assert_false (view_shows (&view, at ("@/disk/back/data")));
 }
 
+static void test_a_job_learns_nothing_about_files_that_it_does_not_see (void **state)
+{
+    static const char *const cases[][2] = {{"@/home/link/./out//new", "@/disk/out/new"},
+                                           {"@/home/data/../../disk", "@/disk"},
+                                           {"@/home/none/../../disk", "@/disk"},
+                                           {"@/home/link/../home/link/a", "@/disk/a"},
+                                           {"@/home/unshared-link/a", NULL},
+                                           {"@/disk/back/data", NULL},
+                                           {"@/disk/loop", NULL},
+                                           {"disk", NULL}};
+    char real[PATH_MAX];
+    (void)state;
+    make_file ("@/home/unshared-link", NULL, "@/disk");
+    make_file ("@/disk/loop", NULL, "loop");
+    for (size_t i = 0; i < sizeof (cases) / sizeof (*cases); i++)
+        assert_string_equal (view_look (&view, at (cases[i][0]), real) ? real : "unseen",
+                             cases[i][1] ? at (cases[i][1]) : "unseen");
+}
+
+static void test_only_an_automounter_adds_mounts_to_a_read_only_folder (void **state)
+{
+    static const struct {
+        const char *path;
+        view_kind_t kind;
+        bool is_automounted;
+    } cases[] = {{"/a", VIEW_READ, true},          {"/a/net/key", VIEW_READ, true},
+                 {"/a/net/key/x", VIEW_READ, false}, {"/usb", VIEW_READ, false},
+                 {"/w", VIEW_WRITE, false},        {"/w/net", VIEW_READ, false}};
+    view_t own = {.arena = &arena};
+    char real[PATH_MAX];
+    (void)state;
+    make_file ("@/mounts", "m /a/net autofs rw 0 0\nm /w/net autofs rw 0 0\nm /usb/d vfat rw 0 0\n",
+               NULL);
+    for (size_t i = 0; i < sizeof (cases) / sizeof (*cases); i++)
+        view_put (&own, cases[i].kind, cases[i].path, cases[i].path);
+    assert_true (view_mark_automounted (&own, at ("@/mounts")));
+    for (size_t i = 0; i < sizeof (cases) / sizeof (*cases); i++)
+        assert_int_equal (view_look (&own, cases[i].path, real)->is_automounted,
+                          cases[i].is_automounted);
+    array_free (&own.entries);
+}
+
+static void test_the_owner_gets_a_list (void **state)
+{
+    view_t own = {.arena = &arena};
+    const char *shares[] = {"~/data", "~/lib:rw"};
+    buffer_t text = {0};
+    (void)state;
+    assert_int_equal (shown_files_add_shares (&own, &(record_strings_t){shares, 2}, NULL), 0);
+    shown_files_add_system (&own, &(installation_t){NULL});
+    reach_describe (&own, &(protection_t){.isolated = true, .gaps = "some", .no_images = ""}, true,
+                    "ann", &text);
+    const char *list = arena_strndup (&arena, (const char *)text.data, text.size);
+    assert_non_null (strstr (list, at ("\nwrite   share    @/home/lib\n")));
+    assert_non_null (strstr (list, at ("\nread    share    @/home/data\n")));
+    assert_true (strstr (list, "\nread    system   /usr\n") && strstr (list, "\nGaps: some\n"));
+    buffer_free (&text);
+    array_free (&own.entries);
+}
+
+static void test_nccl_gets_its_files (void **state)
+{
+    view_t own = {.arena = &arena};
+    (void)state;
+    setenv ("NCCL_CONF_FILE", at ("@/nccl.conf"), 1);
+    make_file ("@/nccl.conf", "NCCL_DEBUG=WARN\nNCCL_TOPO_FILE=@/cloud/topology.xml\n", NULL);
+    make_file ("@/cloud/topology.xml", "", NULL);
+    shown_files_add_system (&own, &(installation_t){NULL});
+    assert_true (view_shows (&own, at ("@/nccl.conf")));
+    assert_true (view_shows (&own, at ("@/cloud/topology.xml")));
+    assert_false (view_shows (&own, at ("@/cloud")));
+    array_free (&own.entries);
+}
+
+static void test_what_an_image_has (void **state)
+{
+    view_t own = {.arena = &arena};
+    (void)state;
+    make_file ("@/image/rootfs/bin/sh", "", NULL);
+    make_file ("@/image/rootfs/usr/local/cuda", NULL, "/cuda-13");
+    make_file ("@/image/rootfs/cuda-13/compat/lib.real/libcuda.so.580.82.07", "", NULL);
+    make_file ("@/home/.local/lib/python3.12/site-packages/a", "", NULL);
+    make_file ("@/image/rootfs/home/out", NULL, "@/home");
+    image_facts_t facts = image_files_inspect (at ("@/image"), &own);
+    assert_true (!facts.user_base && !facts.cuda_compat && !facts.has_nccl_conf);
+
+    make_file ("@/image/rootfs/root/.local/lib/python3.12/site-packages/a", "", NULL);
+    view_put (&own, VIEW_READ, "/lib/libcuda.so.580.65.06", IMAGE_DRIVER "/libcuda.so.1");
+    facts = image_files_inspect (at ("@/image"), &own);
+    assert_string_equal (facts.user_base, "/root/.local");
+    assert_null (facts.cuda_compat);
+
+    make_file ("@/image/rootfs/home/user/.local/lib/python3.12/site-packages/a", "", NULL);
+    own.entries.items[0].source = "/lib/libcuda.so.535.274.02";
+    facts = image_files_inspect (at ("@/image"), &own);
+    assert_string_equal (facts.user_base, "/home/user/.local");
+    assert_string_equal (facts.cuda_compat, "/usr/local/cuda/compat/lib.real");
+    array_free (&own.entries);
+}
+
 static void test_wrong_shares_are_refused (void **state)
 {
     static const char *const cases[][2] = {{"data", "must begin with /"},
@@ -92,19 +208,24 @@ static void test_a_failure_names_the_folder_that_is_not_shared (void **state)
 {
     static const char *const cases[][2] = {
         {"FileNotFoundError: [Errno 2] No such file or directory: '@/my letters/a'\n",
-         "see @/my letters: "},
-        {"cat: @/diskette/a: No such file or directory", "see @/diskette: "},
-        {"mkdir: cannot create \xe2\x80\x98@/diskette/a\xe2\x80\x99: Read-only",
-         "see @/diskette: "},
+         "see @/my letters/a: "},
+        {"cat: @/diskette/a: No such file or directory\nbye", "see @/diskette/a: "},
+        {"ls: cannot open \xe2\x80\x98@/diskette/a\xe2\x80\x99", "see @/diskette/a: "},
         {"Dataset not found in @/diskette/.", "see @/diskette: "},
+        {"no such file: @/disk/back/data", "see @/home/data: "},
+        {"no such file: @/home/misspelt", "see @/home/misspelt: "},
         {"OSError: Read-only file system: '@/home/link/a'", "write in @/disk: "},
+        {"Read-only file system: /usr/lib/a", "an image and the system are read-only"},
+        {"OSError: Read-only file system: 'out.txt'", "an image and the system are read-only"},
         {"no such file: /w/environments/12/home-34/data", "write @/home/data, "},
+        {"no such file: /w/environments/12/home-34/none", "write @/home/none, "},
+        {"sh: 1: cannot create /tmp/my.log: Permission denied", "/tmp: write to $TMPDIR"},
+        {"results go to @/diskette\nNo such file: 'a'", NULL},
+        {"@/diskette/run.sh: 3: make: not found", NULL},
         {"no such file: @/disk/misspelt", NULL},
-        {"no such file: @/nowhere/a", NULL},
-        {"no such file: @/home/misspelt", NULL},
+        {"no such file: /nexus-never-made/a", NULL},
         {"no such file: @/disk/node/key", NULL},
-        {"Read-only file system: /usr/lib/a", NULL},
-        {"3 / 4 of https://host/var failed in /tmp/nexus-never-made, /proc/self and /dev/null",
+        {"3 / 4 of https://host/var not found in /tmp/nexus-never-made, /proc/self and /dev/null",
          NULL}};
     (void)state;
     for (size_t i = 0; i < sizeof (cases) / sizeof (*cases); i++) {
@@ -156,6 +277,11 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_the_deepest_entry_decides),
+        cmocka_unit_test (test_a_job_learns_nothing_about_files_that_it_does_not_see),
+        cmocka_unit_test (test_only_an_automounter_adds_mounts_to_a_read_only_folder),
+        cmocka_unit_test (test_the_owner_gets_a_list),
+        cmocka_unit_test (test_nccl_gets_its_files),
+        cmocka_unit_test (test_what_an_image_has),
         cmocka_unit_test (test_wrong_shares_are_refused),
         cmocka_unit_test (test_no_setting_of_the_worker_shows_the_home),
         cmocka_unit_test (test_a_failure_names_the_folder_that_is_not_shared),
