@@ -8,7 +8,7 @@ set (quick "(unit|simulation|fuzz)\\..*" quick.lint python.killed_rank
 set (killed_rank "test_diloco_failures.py::test_killed_ranks_return_with_the_same_bits[3]")
 
 # These need the processor for long. They start first, in this order, so that no core is idle at the end.
-set (slow "nightly\\.(seeds|install_pip|install_debian|old_libraries|net_portable|portable_image|dependencies|three_sites|total_loss|preemption|gigabytes)_test"
+set (slow "nightly\\.(seeds|install_pip|install_debian|old_libraries|source_.*|aarch64_units|net_portable|portable_image|dependencies|three_sites|total_loss|preemption|gigabytes)_test"
      "nightly\\.(torch2|python|conda|newest)\\..*" "(conda|newest)\\..*" "(nightly\\.)?lint"
      "(torch2|python)\\.test_assumptions" ".*\\.torchrun_test" "torch2\\.test_trainer.*"
      "(torch2|python)\\.test_(diloco.*|ddp.*|elastic|torch_distributed|checkpoints|compile)"

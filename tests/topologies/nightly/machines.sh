@@ -2,7 +2,7 @@
 # What the tests of the portable build share: a cluster whose master is that build, Slurm, and the recipes of the manual.
 # Source it in place of internet.sh. tests/run prepares what it needs. Sets $line and $nexus.
 portable=$(dirname "${BASH_SOURCE[0]}")/../../../build/portable
-if [ "$(id -u)" != 0 ] || ! command -v sbatch >/dev/null || ! compgen -G "$portable/nexus-*.tar.gz" >/dev/null; then
+if [ "$(id -u)" != 0 ] || ! command -v sbatch >/dev/null || ! compgen -G "$portable/nexus-*-x86_64.tar.gz" >/dev/null; then
     echo "skipped: needs root, cmake/packages machines, and cmake/portable/build"
     exit 77
 fi
@@ -12,7 +12,7 @@ INTERNET_USERS=yes . "$(dirname "${BASH_SOURCE[0]}")/../internet.sh"
 chmod 755 "$work"
 build=$work/master
 mkdir "$build"
-tar -xf "$portable"/nexus-*.tar.gz -C "$build" --strip-components=1
+tar -xf "$portable"/nexus-*-x86_64.tar.gz -C "$build" --strip-components=1
 # shellcheck source=tests/topologies/printed.sh
 . "$root/tests/topologies/printed.sh"
 

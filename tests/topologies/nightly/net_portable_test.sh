@@ -6,13 +6,13 @@
 torch=$("$root/tests/conda" torch)
 
 echo "== the files"
-[ "$(stat -c %s "$portable"/nexus-*.tar.gz)" -lt 15000000 ] || fail "the archive has more than 15 MB"
+[ "$(stat -c %s "$portable"/nexus-*-x86_64.tar.gz)" -lt 15000000 ] || fail "the archive has more than 15 MB"
 foreign=$(objdump -p "$build"/{nexus,libnexus.so.0,libnexus-cuda.so} | awk '$1 == "NEEDED" { print $2 }' |
     grep -vE '^(lib(c|m|dl|rt|pthread)|ld-linux-x86-64)\.so') || true
 foreign+=$(nm --dynamic --defined-only "$build/libnexus.so.0" | grep -viE ' nexus_') || true
 [ -z "$foreign" ] || fail "these could clash with the libraries of Python: $foreign"
 ls "$build"/licenses/{nexus,curl,gnutls28,zeromq3,cuda-runtime,LGPL-2.1} "$portable"/*-manylinux_2_28_x86_64.whl
-cmp "$portable"/nexus-*.tar.gz "$(master_dir server)"/portable/nexus-*.tar.gz
+cmp "$portable"/nexus-*-x86_64.tar.gz "$(master_dir server)"/portable/nexus-*.tar.gz
 expect 0 '<script' at server curl -sk --compressed https://localhost:7443/
 
 echo "== a PC with Debian 11"
@@ -21,7 +21,7 @@ add_private home pc 192.168.1.10
 old=$work/debian11 shared=$work/shared
 mkdir -p "$old" "$work/layers"/{upper,work} "$shared/steps"
 chmod 777 "$shared/steps"
-mount -t overlay overlay -o "lowerdir=$("$root/tests/debian11" bare),upperdir=$work/layers/upper,workdir=$work/layers/work" "$old"
+mount -t overlay overlay -o "lowerdir=$("$root/tests/system" bare),upperdir=$work/layers/upper,workdir=$work/layers/work" "$old"
 at_exit "umount --lazy '$old'"
 mkdir -p "$old"/{opt/env,"$shared",home/alice}
 mount --bind "$torch" "$old/opt/env"
@@ -39,7 +39,7 @@ until_true 60 "the PC" sees_worker server pc
 echo "from the line to a worker that is alive: $(awk "BEGIN { print $EPOCHREALTIME - $began }") s"
 
 echo "== the wheel there"
-cp "$portable"/*.whl "$shared"
+cp "$portable"/*_x86_64.whl "$shared"
 "${as_alice[@]}" sh -c "python3 -m pip install -q --no-index --no-deps --target ~/wheel $shared/*.whl"
 expect 0 '^nexus [0-9]' "${as_alice[@]}" /home/alice/wheel/bin/nexus version
 expect 0 '^/home/alice/wheel/' "${as_alice[@]}" PYTHONPATH=/home/alice/wheel python3 -c \

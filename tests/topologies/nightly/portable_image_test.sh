@@ -3,7 +3,7 @@
 # if a rank is killed and the worker restarts. tests/run prepares what it needs.
 # shellcheck disable=SC1091,SC2154,SC2119
 . "$(dirname "$0")/../setup_lib.sh"
-if [ "$(id -u)" != 0 ] || ! compgen -G "$root/build/portable/nexus-*.tar.gz" >/dev/null; then
+if [ "$(id -u)" != 0 ] || ! compgen -G "$root/build/portable/nexus-*-x86_64.tar.gz" >/dev/null; then
     echo "skipped: needs root, and cmake/portable/build"
     exit 77
 fi
@@ -11,12 +11,12 @@ fi
 . "$root/tests/topologies/lent_machine.sh"
 
 start_registry
-add_layer "$("$root/tests/debian11" bare)" /
+add_layer "$("$root/tests/system" bare)" /
 add_layer "$("$root/tests/conda" python3.14)" /opt/env
 set_variable PATH=/opt/env/bin:/usr/bin:/bin
 push debian11-torch
 mkdir "$home/nexus"
-tar -xf "$root"/build/portable/nexus-*.tar.gz -C "$home/nexus" --strip-components=1
+tar -xf "$root"/build/portable/nexus-*-x86_64.tar.gz -C "$home/nexus" --strip-components=1
 lent_nexus=$home/nexus/nexus lend namespaces --isolate --share "$home/data"
 
 cat >train.py <<'P'
