@@ -11,7 +11,6 @@ from pathlib import Path, PurePosixPath
 
 from nexus._client import ignore
 from nexus._client.ignore import Rule
-from nexus._client.names import for_workers
 from nexus.errors import Invalid, NotFound
 
 IGNORE, GIT_IGNORE = ".nexusignore", ".gitignore"
@@ -132,7 +131,7 @@ class _Search:
             found.others[path] = entry
 
     def add_link(self, source: Path, place: PurePosixPath) -> None:
-        target = for_workers(os.readlink(source))
+        target = os.readlink(source)
         if self.root and target.startswith(f"{self.root}/") and ".." not in target.split("/"):
             target = posixpath.relpath(target, self.root / place.parent)
         if link_is_inside(str(place), target):
@@ -205,9 +204,9 @@ def find(*wanted: tuple[Path, Iterable[str | os.PathLike[str]]]) -> Found:
     """
     search = _Search()
     pairs = [(base, Path(name)) for base, names in wanted for name in names]
-    search.named = {base / name for base, name in pairs if not name.anchor and ".." not in name.parts}
+    search.named = {base / name for base, name in pairs if not name.is_absolute() and ".." not in name.parts}
     for base, name in pairs:
-        inside = not name.anchor and ".." not in name.parts
+        inside = not name.is_absolute() and ".." not in name.parts
         source = base / name
         if not source.exists():
             raise NotFound(f"cannot read {source}: it does not exist")
