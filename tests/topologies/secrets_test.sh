@@ -21,8 +21,8 @@ gets() { submit "$1" '[ "$(printf %s "$HF_TOKEN" | cksum)" = "$SUM" ]' --env "SU
 # files_with TEXT: lists the files that contain it. grep would read the holes of LMDB's files: gigabytes.
 files_with() {
     TEXT=$1 python3 - "$work" <<'END'
-import errno, os, pathlib, sys
-for path in filter(pathlib.Path.is_file, pathlib.Path(sys.argv[1]).rglob("*")):
+import errno, os, sys
+for path in filter(os.path.isfile, (f"{folder}/{name}" for folder, _, names in os.walk(sys.argv[1]) for name in names)):
     try:
         with open(path, "rb") as file:
             end = 0
