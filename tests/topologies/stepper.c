@@ -5,7 +5,8 @@
     Trains with momentum: a lost or repeated step, or lost momentum, changes the result. The output
     says at which version the parameters were at the start ("version 12"), what they were at the end
     ("hash 1a2b..."), and how long the slowest step took ("slowest 120 ms"). The pause follows each
-    step, until FILE exists. */
+    step, until FILE exists. In the last fifth of the steps it is ten times as long, so that the
+    training does not end before a slow test has made FILE. */
 #include "nexus.h"
 
 #include <stdio.h>
@@ -73,8 +74,9 @@ int main (int argc, char **argv)
             slowest_ms = now_ms () - begun_ms;
         if (rank == 0 && version % 10 == 0)
             nexus_report (group, "version", version, (double)version, NULL);
+        useconds_t pauses = argc > 4 && 5 * version >= 4 * steps ? 10 : 1;
         if (argc == 4 || access (argv[4], F_OK) != 0)
-            usleep ((useconds_t)strtoul (argv[3], NULL, 10) * 1000);
+            usleep (pauses * (useconds_t)strtoul (argv[3], NULL, 10) * 1000);
     }
     if (version == steps)
         printf ("hash %016llx\n", (unsigned long long)hash (parameters, count));
