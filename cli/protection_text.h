@@ -2,6 +2,7 @@
 #pragma once
 
 #include "actors/protocol/cluster.h"
+#include "actors/protocol/worker_terms.h"
 
 #include <stdio.h>
 
@@ -11,3 +12,8 @@ const char *protection_text_short (const protection_t *protection, arena_t *aren
 const char *protection_text_long (const protection_t *protection, arena_t *arena);
 /*  Prints the lines of nexus worker show. */
 void protection_text_print (FILE *file, const worker_t *worker);
+/*  Prints the lines that follow those. */
+void protection_text_print_terms (FILE *file, const worker_terms_t *terms);
+/*  Each prints one of these lines. */
+void protection_text_print_users (FILE *file, const record_strings_t *users);
+void protection_text_print_sessions (FILE *file, bool no_exec, bool no_forward);

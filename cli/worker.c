@@ -166,9 +166,8 @@ static void print_mark (const worker_t *worker)
                      "", figure_date (worker->mark.until_ms).text, worker->name);
 }
 
-static void print_worker (const void *value)
+static void print_worker (const worker_status_t *status, const worker_terms_t *terms)
 {
-    const worker_status_t *status = value;
     const worker_t *worker = &status->worker;
     const resources_t *offer = &worker->resources;
     const char *reason = *status->suspended ? status->suspended : worker->reason;
@@ -197,8 +196,25 @@ static void print_worker (const void *value)
     for (size_t i = 0; i < status->keeps.count; i++)
         printable_print (stdout, "%-11s%s\n", i ? "" : "Outputs", status->keeps.items[i]);
     protection_text_print (stdout, worker);
+    protection_text_print_terms (stdout, terms);
     print_key (worker);
     print_gpus (worker);
+}
+
+static int show_worker (client_t *client, const char *name, arena_t *arena, nexus_error_t *error)
+{
+    worker_status_t status;
+    worker_terms_t terms;
+    if (client_fetch (client, client_path (client, "/api/v1/workers/{}", name), NULL,
+                      &worker_status_record, arena, &status, error))
+        return -1;
+    if (client_fetch (client, client_path (client, "/api/v1/workers/{}/terms", name), NULL,
+                      &worker_terms_record, arena, &terms, error))
+        terms = (worker_terms_t){.known = false}; /* as from a master of an earlier release */
+    print_worker (&status, &terms);
+    const usage_report_t usage = usage_fetch (client, "workers", name, arena);
+    usage_print_tables (&usage, SIZE_MAX);
+    return 0;
 }
 
 static int run_show (options_t *options)
@@ -208,15 +224,14 @@ static int run_show (options_t *options)
     client_t *client = client_new (options, &error);
     if (!client)
         return command_fail (&error);
-    int rc = client_print (client, options, client_path (client, "/api/v1/workers/{}", name), NULL,
-                           &worker_status_record, print_worker);
-    if (!rc && !options_flag (options, "json")) {
-        arena_t arena;
-        arena_init (&arena, 0, NULL, 0);
-        const usage_report_t usage = usage_fetch (client, "workers", name, &arena);
-        usage_print_tables (&usage, SIZE_MAX);
-        arena_reset (&arena);
-    }
+    arena_t arena = {.limit = 0};
+    int rc = 0;
+    if (options_flag (options, "json"))
+        rc = client_print (client, options, client_path (client, "/api/v1/workers/{}", name), NULL,
+                           &worker_status_record, NULL);
+    else if (show_worker (client, name, &arena, &error))
+        rc = command_fail (&error);
+    arena_reset (&arena);
     client_destroy (&client);
     return rc;
 }
@@ -305,7 +320,7 @@ const command_t command_worker_list = {
 const command_t command_worker_show = {
     .name = "worker show",
     .arguments = "NAME",
-    .summary = "Show a worker and its GPUs",
+    .summary = "Show a worker, its shares and its GPUs",
     .example = "nexus worker show w1",
     .options = list_options,
     .run = run_show,

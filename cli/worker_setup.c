@@ -270,6 +270,30 @@ static void choose_site (setup_t *self, const enrolment_t *enrolment)
     }
 }
 
+/*  Its owner reads this output, and would not see the failures of other people's jobs. */
+static void check_python (void)
+{
+    char text[32] = "", *rest;
+    /* NOLINTNEXTLINE(cert-env33-c): the command is a constant */
+    FILE *answer = popen ("cd / && python3 -E -c 'import sys; print(*sys.version_info[:2])' "
+                          "2>/dev/null </dev/null",
+                          "re");
+    if (!answer)
+        return;
+    const bool has_answered = fgets (text, sizeof (text), answer);
+    pclose (answer);
+    const long major = strtol (text, &rest, 10), minor = strtol (rest, NULL, 10);
+    if (!has_answered)
+        fprintf (stderr, "nexus: warning: this machine has no python3, so jobs in Python need an "
+                         "image: install python3\n");
+    else if (major == 3 && minor < 10)
+        fprintf (stderr,
+                 "nexus: warning: the python3 of this machine is 3.%ld, and Nexus needs 3.10. Only "
+                 "jobs with an image can use Nexus here, and those with --requirements, which "
+                 "fetch a newer one\n",
+                 minor);
+}
+
 static int join (setup_t *self, nexus_error_t *error)
 {
     join_token_t token;
@@ -288,6 +312,7 @@ static int join (setup_t *self, nexus_error_t *error)
         self->config.masters.items = enrolment.masters.items;
         self->config.masters.count = enrolment.masters.count;
         choose_site (self, &enrolment);
+        check_python ();
         rc = save_token (self, &token, error);
     }
     join_token_wipe (&token);

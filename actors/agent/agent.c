@@ -15,6 +15,7 @@
 #include "actors/protocol/profile.h"
 #include "actors/protocol/restart.h"
 #include "actors/protocol/usage_sample.h"
+#include "actors/protocol/worker_terms.h"
 #include "runtime/array.h"
 #include "transport/pace/pacer.h"
 
@@ -241,7 +242,8 @@ static bool send_report (agent_t *self, context_t *ctx)
                     WORKER_FEATURE_PROCESSES | WORKER_FEATURE_SIZING | WORKER_FEATURE_COLLECTIONS |
                     WORKER_FEATURE_METER | WORKER_FEATURE_RESTART | WORKER_FEATURE_SETUP_TIMEOUT |
                     WORKER_FEATURE_STACKS | WORKER_FEATURE_DILOCO | WORKER_FEATURE_MODELS |
-                    WORKER_FEATURE_CHANGES | (args->runs_images ? WORKER_FEATURE_IMAGES : 0U),
+                    WORKER_FEATURE_CHANGES | WORKER_FEATURE_TERMS |
+                    (args->runs_images ? WORKER_FEATURE_IMAGES : 0U),
         .protection = args->protection,
         .unsent_logs = self->unsent_logs,
         .leaving = (int)(args->is_ephemeral ? leaving_stage (&leaving) : LEAVING_NOT),

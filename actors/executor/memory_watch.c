@@ -3,7 +3,8 @@
 
 #include "actors/executor/cpu_usage.h"
 #include "actors/executor/memory_offer.h"
-#include "actors/protocol/usage_sample.h"
+#include "actors/protocol/machine_status.h"
+#include "actors/protocol/worker_terms.h"
 
 #include <stdio.h>
 #include <sys/stat.h>
@@ -49,6 +50,7 @@ typedef struct {
     char job_id[64];
     uint64_t rank, attempt;
     cpu_meter_t cpu;
+    usage_figures_t used; /* at the last sample */
     bool is_sampled; /* since the last exact measurement; the next sample needs another one */
 } watched_t;
 
@@ -58,6 +60,7 @@ typedef struct {
     process_list_t processes;
     int64_t list_due_ns, total_due_ns;
     uint64_t total; /* bytes of all work, at the last look */
+    uint64_t told_bytes; /* of the worker itself, as "owner" knows them */
     uint64_t timer;
     cpu_meter_t cpu; /* of the machine */
     message_t *gpus; /* the last gpu_samples, retained; or NULL */
@@ -236,17 +239,39 @@ static void schedule (watcher_t *self, context_t *ctx)
                       : 0;
 }
 
+/*  Returns none if the driver's last answer is old. */
+static gpu_samples_t find_gpus (const watcher_t *self, const context_t *ctx)
+{
+    return self->gpus && context_now (ctx) - self->gpus_ns < MS_TO_NS (USAGE_STALE_MS)
+               ? *(const gpu_samples_t *)self->gpus->body
+               : (gpu_samples_t){0};
+}
+
+static void tell_owner (watcher_t *self, context_t *ctx)
+{
+    const address_t owner = address_local (OWNER_ACTOR, 0);
+    const gpu_samples_t gpus = find_gpus (self, ctx);
+    const size_t count = self->tasks.count;
+    machine_use_t use = {.tasks = {memory_new ((count + 1) * sizeof (task_use_t)), count},
+                         .worker_memory = self->told_bytes = measure_own (self),
+                         .gpus = {gpus.gpus.items, count ? gpus.gpus.count : 0}};
+    for (size_t i = 0; i < count; i++) {
+        const watched_t *task = &self->tasks.items[i];
+        use.tasks.items[i] = (task_use_t){task->job_id, task->rank, task->prepares, task->used};
+    }
+    context_send (ctx, &owner, &machine_use_record, &use);
+    free (use.tasks.items);
+}
+
 static void send_sample (watcher_t *self, context_t *ctx)
 {
     const int64_t now_ns = context_now (ctx);
     usage_sample_t sample = {.machine = usage_unknown};
     sample.machine.cores = cpu_meter_advance (&self->cpu, cpu_usage_of_machine (), now_ns);
     sample.machine.memory = memory_usage_of_machine (&sample.memory_total);
-    if (self->gpus && now_ns - self->gpus_ns < MS_TO_NS (USAGE_STALE_MS)) {
-        const gpu_samples_t *gpus = self->gpus->body;
-        sample.gpus.items = gpus->gpus.items;
-        sample.gpus.count = gpus->gpus.count;
-    }
+    const gpu_samples_t gpus = find_gpus (self, ctx);
+    sample.gpus.items = gpus.gpus.items;
+    sample.gpus.count = gpus.gpus.count;
     if (self->tasks.count)
         process_list_update (&self->processes);
     sample.ranks.items = memory_new ((self->tasks.count + 1) * sizeof (rank_sample_t));
@@ -256,6 +281,7 @@ static void send_sample (watcher_t *self, context_t *ctx)
         used.cores = cpu_meter_advance (&task->cpu,
                                         cpu_usage_of_task (&self->processes, task->shim), now_ns);
         used.memory = task->bytes ? (int64_t)task->bytes : USAGE_UNKNOWN;
+        task->used = used;
         task->is_sampled = true;
         if (!task->prepares)
             sample.ranks.items[sample.ranks.count++] =
@@ -264,6 +290,10 @@ static void send_sample (watcher_t *self, context_t *ctx)
     const address_t agent = address_local ("agent", 0);
     context_send (ctx, &agent, &usage_sample_record, &sample);
     free (sample.ranks.items);
+    /*  An idle worker lets its disk sleep. */
+    if (self->tasks.count ||
+        llabs ((int64_t)(measure_own (self) - self->told_bytes)) > (int64_t)self->told_bytes / 8)
+        tell_owner (self, ctx);
     context_after (ctx, MS_TO_NS (USAGE_PERIOD_MS), TIMER_SAMPLE);
 }
 
@@ -317,12 +347,14 @@ static void memory_watch_receive (void *state, context_t *ctx, const message_t *
                         .scratch = (int)watch->scratch,
                         .device = scratch.st_dev,
                         .sharers = 1,
+                        .used = usage_unknown,
                         .rank = watch->rank,
                         .attempt = watch->attempt,
                         .started_ns = context_now (ctx),
                         .due_ns = context_now (ctx) + MS_TO_NS (PAUSE_MIN_MS)};
         snprintf (task->job_id, sizeof (task->job_id), "%s", watch->job_id);
     }
+    tell_owner (self, ctx);
     schedule (self, ctx);
 }
 

@@ -15,7 +15,7 @@
 
     It knows the processes of each task, so it also makes the worker's samples (usage_sample.h).
 
-    Sends: memory_peak, memory_excess to "executor"; usage_sample to "agent".
+    Sends: memory_peak, memory_excess to "executor"; usage_sample to "agent"; machine_use to "owner".
     Takes: memory_watch from "process"; gpu_samples from "gpus".
 */
 #pragma once

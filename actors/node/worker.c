@@ -26,12 +26,14 @@
 #include "actors/node/masters_file.h"
 #include "actors/node/program_dir.h"
 #include "actors/node/restarter.h"
+#include "actors/owner/owner.h"
 #include "actors/paths/paths.h"
 #include "actors/protocol/adopted.h"
 #include "actors/protocol/aggregator_memory.h"
 #include "actors/protocol/catalog.h"
 #include "actors/protocol/consent.h"
 #include "actors/protocol/restart.h"
+#include "actors/protocol/worker_terms.h"
 #include "actors/roots/membership_file.h"
 #include "actors/rotation/keys.h"
 #include "runtime/memory.h"
@@ -100,6 +102,7 @@ struct worker_node {
     agent_args_t agent;
     gpus_args_t gpus;
     memory_watch_args_t memory_watch;
+    owner_args_t owner;
     aggregator_args_t aggregator;
     shared_memory_t *memory;
     state_store_t *states;
@@ -361,6 +364,17 @@ static int note_ports (worker_node_t *self, nexus_error_t *error)
     return 0;
 }
 
+static void compose_owner (worker_node_t *self)
+{
+    self->owner = (owner_args_t){.status = {.name = self->config->name,
+                                            .dir = self->config->dir,
+                                            .offer = self->agent.resources,
+                                            .tasks = self->config->tasks,
+                                            .protection = self->agent.protection},
+                                 .masters = self->masters.masters.items,
+                                 .master_count = self->masters.masters.count};
+}
+
 static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *error)
 {
     const worker_config_t *config = self->config;
@@ -466,7 +480,9 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
     self->auditor = (auditor_args_t){.path = path_in (self, "audit"),
                                      .masters = self->masters.masters.items,
                                      .master_count = self->masters.masters.count};
+    compose_owner (self);
     const child_t children[] = {
+        {.behaviour = &owner_behaviour, .name = OWNER_ACTOR, .args = &self->owner, .thread = true},
         {.behaviour = &paths_behaviour, .name = "paths", .args = &self->paths, .thread = true},
         {.behaviour = &logs_behaviour, .name = "logs", .args = &self->logs, .thread = true},
         {.behaviour = &trimmer_behaviour, .name = "trimmer", .args = &self->trimmer},

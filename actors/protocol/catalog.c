@@ -37,6 +37,7 @@
 #include "actors/protocol/traffic.h"
 #include "actors/protocol/usage.h"
 #include "actors/protocol/user.h"
+#include "actors/protocol/worker_terms.h"
 #include "transport/pace/pacer.h"
 #include "transport/paths/path.h"
 #include "transport/paths/probe.h"
@@ -182,6 +183,10 @@ static const catalog_entry_t entries[] = {
     {&usage_get_record, MASTER},
     {&usage_report_record, MASTER},
     {&assignment_change_record, MASTER},
+    {&terms_get_record, MASTER},
+    {&worker_terms_record, WORKER},
+    {&users_check_record, WORKER},
+    {&unknown_users_record, MASTER},
 };
 
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};

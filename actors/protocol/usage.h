@@ -33,13 +33,15 @@ RECORD_DECLARE (usage_point, USAGE_POINT)
     F (RECORD, mean, usage_figures, .doc = "Over all runs of the rank, or over a worker's last week.") \
     F (UINT, samples, _, .doc = "How many that mean has.") \
     F (UINT, idle_ms, _, .unit = "ms", .doc = "For how long the GPU has been less than 5 % busy, until its last sample.") \
-    F (RECORDS, points, usage_point, .max = USAGE_POINTS_MAX, .doc = "With history: oldest first. Older points have more samples.")
+    F (RECORDS, points, usage_point, .max = USAGE_POINTS_MAX, .doc = "With history: oldest first. Older points have more samples.") \
+    F (BOOL, of_ranks, _, .since = 4, .doc = "Without job_id: it is the sum of the ranks on the worker, not the whole machine.")
 RECORD_DECLARE (usage_series, USAGE_SERIES)
 
 #define USAGE_REPORT(F) \
     F (RECORDS, series, usage_series, .max = USAGE_SERIES_MAX, .doc = "By rank and GPU. None: no sample has come, or they have expired.") \
     F (RECORDS, workers, usage_series, .max = USAGE_SERIES_MAX, .doc = "Of a job: the machines on which it runs now, without points.") \
-    F (STRING, idle_gpus, _, .max = 300, .doc = "Says that the job leaves GPUs idle; else empty.")
+    F (STRING, idle_gpus, _, .max = 300, .doc = "Says that the job leaves GPUs idle; else empty.") \
+    F (RECORDS, sums, usage_series, .since = 4, .max = 1, .doc = "Of a worker: the cores and the memory of all its ranks together.")
 RECORD_DECLARE (usage_report, USAGE_REPORT)
 
 /*  A request to "usage" on any master. The reply is a usage_report. */
@@ -48,7 +50,8 @@ RECORD_DECLARE (usage_report, USAGE_REPORT)
     F (STRING, worker, _, .max = 63, .doc = "Its name.") \
     F (BOOL, history, _, .doc = "As of a job_usage_query.") \
     F (UINT, from_rank, _, .doc = "As of a job_usage_query.") \
-    F (UINT, samples_min, _, .doc = "If all series together have fewer samples, the answer is empty.")
+    F (UINT, samples_min, _, .doc = "If all series together have fewer samples, the answer is empty.") \
+    F (INT, joined_ms, _, .since = 4, .unit = "ms since 1970", .doc = "When the worker has joined. Earlier samples are of another one with its name.")
 RECORD_DECLARE (usage_get, USAGE_GET)
 
 #define JOB_USAGE_QUERY(F) \

@@ -7,6 +7,7 @@
 #include "actors/usage/usage_table.h"
 #include "runtime/durable_file.h"
 
+#include <math.h>
 #include <stdio.h>
 
 enum {
@@ -46,6 +47,20 @@ static void add_gpu (const intake_t *self, usage_series_t series, int64_t positi
     usage_table_add (self->table, &series, self->now_ms);
 }
 
+/*  Keeps the limits of the record, whatever a worker sends. */
+static usage_figures_t add_up_ranks (const usage_sample_t *sample)
+{
+    usage_figures_t sum = usage_unknown;
+    double cores = 0, memory = 0;
+    for (size_t i = 0; i < sample->ranks.count; i++) {
+        cores += fmax (sample->ranks.items[i].used.cores, 0);
+        memory += fmax ((double)sample->ranks.items[i].used.memory, 0);
+    }
+    sum.cores = fmin (cores, 65536);
+    sum.memory = (int64_t)fmin (memory, 1e15);
+    return sum;
+}
+
 static void add_machine (const intake_t *self)
 {
     const usage_series_t series = {.job_id = "",
@@ -54,7 +69,12 @@ static void add_machine (const intake_t *self)
                                    .gpu_index = -1,
                                    .memory_total = self->sample->memory_total,
                                    .now = self->sample->machine};
+    usage_series_t sum = series;
+    sum.of_ranks = true;
+    sum.now = add_up_ranks (self->sample);
+    usage_table_forget_former (self->table, series.worker, self->worker.joined_ms, self->now_ms);
     usage_table_add (self->table, &series, self->now_ms);
+    usage_table_add (self->table, &sum, self->now_ms);
     for (size_t i = 0; i < self->worker.gpus.count; i++) {
         const int64_t index = (int64_t)self->worker.gpus.items[i].index;
         add_gpu (self, series, index, index);
@@ -157,7 +177,9 @@ static void collector_receive (void *state, context_t *ctx, const message_t *mes
     if (message_body (message, usage_sample)) {
         take_sample (self, message, now_ms, &arena);
     } else if (message_body (message, usage_get)) {
-        usage_report_t report = usage_table_query (&self->table, message->body, now_ms, &arena);
+        const usage_get_t *get = message->body;
+        usage_table_forget_former (&self->table, get->worker, get->joined_ms, now_ms);
+        usage_report_t report = usage_table_query (&self->table, get, now_ms, &arena);
         if (message->role != ROLE_LOCAL && report.series.count > REMOTE_SERIES_MAX)
             report = (usage_report_t){0};
         context_reply (ctx, message, &usage_report_record, &report);

@@ -59,7 +59,8 @@ static void write_family (const usage_report_t *all, const gauge_t *gauge, bool 
     for (size_t i = 0, written = 0; i < all->series.count; i++) {
         const usage_series_t *series = &all->series.items[i];
         const double value = read_figure (series, gauge->kind);
-        if (value < 0 || (*series->job_id != 0) != of_ranks || (series->gpu >= 0) != gauge->of_gpu)
+        if (value < 0 || series->of_ranks || (*series->job_id != 0) != of_ranks ||
+            (series->gpu >= 0) != gauge->of_gpu)
             continue;
         if (!written++)
             buffer_printf (out, "# HELP %s%s %s\n# TYPE %s%s gauge\n", prefix, gauge->name,

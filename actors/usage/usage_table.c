@@ -55,6 +55,8 @@ static int compare (const usage_series_t *a, const usage_series_t *b)
     const int order = compare_subjects (a, b);
     if (order)
         return order;
+    if (a->of_ranks != b->of_ranks)
+        return a->of_ranks ? 1 : -1;
     return a->rank != b->rank ? (int)a->rank - (int)b->rank : (int)(a->gpu - b->gpu);
 }
 
@@ -139,6 +141,28 @@ void usage_table_restore (usage_table_t *self, const usage_series_t *series)
         *array_add (&row->points) = series->points.items[i];
 }
 
+void usage_table_forget_former (usage_table_t *self, const char *worker, int64_t joined_ms,
+                                int64_t now_ms)
+{
+    const usage_series_t key = {.job_id = "", .worker = worker, .gpu = -1};
+    size_t at = 0;
+    if (joined_ms > now_ms) /* a clock was wrong */
+        return;
+    (void)find (self, &key, &at);
+    while (at < self->rows.count && !compare_subjects (&self->rows.items[at]->series, &key)) {
+        row_t *row = self->rows.items[at];
+        while (row->points.count && row->points.items[0].first_ms < joined_ms)
+            array_remove (&row->points, 0);
+        if (row->points.count)
+            at++;
+        else {
+            free_row (row);
+            /* NOLINTNEXTLINE(bugprone-sizeof-expression): the items are pointers */
+            array_remove (&self->rows, at);
+        }
+    }
+}
+
 /*  ---- limits ---------------------------------------------------------------------------- */
 
 typedef struct {
@@ -218,7 +242,8 @@ usage_report_t usage_table_query (const usage_table_t *self, const usage_get_t *
         end++;
     const size_t size = (end - first + 1) * sizeof (usage_series_t);
     usage_report_t out = {.series.items = arena_alloc (arena, size),
-                          .workers.items = arena_alloc (arena, size)};
+                          .workers.items = arena_alloc (arena, size),
+                          .sums.items = arena_alloc (arena, sizeof (usage_series_t))};
     bool *is_listed = memory_new (self->rows.count + 1);
     for (size_t i = first, curves = 0; !arena->failed && i < end; i++) {
         const row_t *row = self->rows.items[i];
@@ -226,7 +251,11 @@ usage_report_t usage_table_query (const usage_table_t *self, const usage_get_t *
         const bool with_points =
             query->history && row->series.rank >= query->from_rank && curves++ < USAGE_CURVES_MAX;
         size_t at = 0;
-        out.series.items[out.series.count++] = summarize (row, now_ms, with_points);
+        if (row->series.of_ranks)
+            out.sums.items[0] = summarize (row, now_ms, query->history);
+        else
+            out.series.items[out.series.count++] = summarize (row, now_ms, with_points);
+        out.sums.count |= row->series.of_ranks;
         if (*row->job_id && is_live (row, now_ms) && find (self, &machine, &at) && !is_listed[at]) {
             is_listed[at] = true;
             out.workers.items[out.workers.count++] =

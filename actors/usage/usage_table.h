@@ -25,6 +25,9 @@ void usage_table_free (usage_table_t *self);
 void usage_table_add (usage_table_t *self, const usage_series_t *sample, int64_t now_ms);
 /*  Adds a whole series, unless it exists or has no points. */
 void usage_table_restore (usage_table_t *self, const usage_series_t *series);
+/*  Removes what a former worker of this name has used. */
+void usage_table_forget_former (usage_table_t *self, const char *worker, int64_t joined_ms,
+                                int64_t now_ms);
 /*  Removes what exceeds the limits. Call it every minute. */
 void usage_table_trim (usage_table_t *self, int64_t now_ms);
 

@@ -74,6 +74,7 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
     ("list_workers", lambda _: {}, lambda a, _: [w.worker.name for w in a.workers] == ["w1", "w2"]),
     ("get_worker_usage", lambda _: dict(worker_id="w2", history=True),
      lambda a, _: all(s.worker == "w2" and s.points for s in a.series)),
+    ("get_worker_terms", lambda _: dict(worker_id="w2"), lambda a, _: a.shares == [] and not a.no_exec),
     ("get_worker", lambda _: dict(worker_id="w2"), lambda a, _: a.worker.name == "w2"),
     ("list_paths", lambda _: dict(worker="w2"), lambda a, _: a.paths == [] and a.note),
     ("get_scaling", lambda _: {}, lambda a, _: a.omitted_jobs == 0),

@@ -4,6 +4,7 @@
 #include "actors/gateway/api/calls.h"
 #include "actors/gateway/api/checkpoints.h"
 #include "actors/gateway/api/master_reports.h"
+#include "actors/gateway/api/terms.h"
 #include "actors/protocol/cluster_version.h"
 
 /*  The data of timers. */
@@ -73,6 +74,8 @@ static void gateway_receive (void *state, context_t *ctx, const message_t *messa
         calls_start (&self->calls, ctx, message);
     else if (message_body (message, audit_proof_get))
         checkpoints_prove (&self->checkpoints, ctx, self->args->tables, &self->recorder, message);
+    else if (message_body (message, users_check))
+        terms_check_users (ctx, self->args->tables, message);
     else if (message->role == ROLE_MASTER && calls_may_pass (message))
         calls_start (&self->calls, ctx, message);
     else if (message->role == ROLE_LOCAL && message_body (message, audit_entry))

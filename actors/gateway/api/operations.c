@@ -12,6 +12,7 @@
 #include "actors/gateway/api/sites.h"
 #include "actors/gateway/api/stacks.h"
 #include "actors/gateway/api/storage.h"
+#include "actors/gateway/api/terms.h"
 #include "actors/gateway/api/usage.h"
 #include "actors/gateway/api/users.h"
 #include "actors/protocol/anomaly.h"
@@ -119,6 +120,8 @@ const operation_t operations[] = {
       &scaling_query_record, &scaling_record, READS, "List what waits for which resources, and which workers are idle; with wait: as soon as that has changed" },
     { "getWorkerUsage", "GET /api/v1/workers/{worker_id}/usage", "workers", API_VIEWER, api_get_worker_usage,
       &worker_usage_query_record, &usage_report_record, READS, "Show the use of the cores, the memory and the GPUs of a worker, now and over time" },
+    { "getWorkerTerms", "GET /api/v1/workers/{worker_id}/terms", "workers", API_VIEWER, api_get_worker_terms,
+      &worker_terms_query_record, &worker_terms_record, READS, "Ask a worker which folders it shares, and whether it refuses sessions" },
     { "drainWorker", "POST /api/v1/workers/{worker_id}/drain", "workers", API_OPERATOR, api_drain_worker,
       &drain_request_record, &worker_record, CONTINUES | AT_SITES, "Take a worker out of service: its work moves to other workers; with wait: its jobs may finish first" },
     { "undrainWorker", "POST /api/v1/workers/{worker_id}/undrain", "workers", API_OPERATOR, api_undrain_worker,

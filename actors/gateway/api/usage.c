@@ -84,6 +84,9 @@ int api_get_worker_usage (call_t *call)
     worker_t worker;
     if (call_find_worker (call, query->worker_id, &worker))
         return -1;
-    const usage_get_t get = {.job_id = "", .worker = worker.name, .history = query->history};
+    const usage_get_t get = {.job_id = "",
+                             .worker = worker.name,
+                             .history = query->history,
+                             .joined_ms = worker.joined_ms};
     return ask_own (call, &(reading_t){.get = get});
 }

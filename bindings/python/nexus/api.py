@@ -1640,6 +1640,8 @@ class UsageSeries(Record):
     """For how long the GPU has been less than 5 % busy, until its last sample. (ms)"""
     points: list[UsagePoint] = field(default_factory=list)
     """With history: oldest first. Older points have more samples."""
+    of_ranks: bool = False
+    """Without job_id: it is the sum of the ranks on the worker, not the whole machine."""
 
     _converters = dict(now=UsageFigures.from_json, mean=UsageFigures.from_json,
                        points=UsagePoint.from_json)
@@ -1655,8 +1657,11 @@ class UsageReport(Record):
     """Of a job: the machines on which it runs now, without points."""
     idle_gpus: str = ""
     """Says that the job leaves GPUs idle; else empty."""
+    sums: list[UsageSeries] = field(default_factory=list)
+    """Of a worker: the cores and the memory of all its ranks together."""
 
-    _converters = dict(series=UsageSeries.from_json, workers=UsageSeries.from_json)
+    _converters = dict(series=UsageSeries.from_json, workers=UsageSeries.from_json,
+                       sums=UsageSeries.from_json)
 
 
 @dataclass
@@ -2141,6 +2146,25 @@ class Scaling(Record):
     """Further idle workers, for which idle has no room."""
 
     _converters = dict(demand=Demand.from_json, idle=IdleWorker.from_json)
+
+
+@dataclass
+class WorkerTerms(Record):
+    """What the owner of a worker permits."""
+
+    known: bool = False
+    """The worker has answered. False: it is silent or of an earlier release, and only
+    unknown_users is set."""
+    shares: list[str] = field(default_factory=list)
+    """The paths that isolated jobs may read. With :rw at its end, they may also write there."""
+    shares_hidden: bool = False
+    """It has shares, but the caller may run no job there, and is no admin."""
+    no_exec: bool = False
+    """It refuses nexus job exec."""
+    no_forward: bool = False
+    """It refuses nexus job forward."""
+    unknown_users: list[str] = field(default_factory=list)
+    """The names in its tasks.users that no token of the cluster has."""
 
 
 @dataclass

@@ -19,7 +19,7 @@ from nexus.api import (Accounting, AnomalyList, ApiTokenList, AuditCheckpoints, 
                        PluginList, PurgeResult, RaftOverview, RestartResult, RootStatus,
                        RotationList, Scaling, SecretInfo, SecretList, SessionTicket, SiteInfo,
                        SiteList, StorageReport, TransferResult, UsageReport, UserInfo, UserList,
-                       Worker, WorkerList, WorkerPaths, WorkerStatus)
+                       Worker, WorkerList, WorkerPaths, WorkerStatus, WorkerTerms)
 
 T = TypeVar("T")
 
@@ -636,6 +636,14 @@ class Operations:
         """
         return self._call(UsageReport.read, "GET", f"/api/v1/workers/{quote(worker_id)}/usage",
                           stale=stale, history=history)
+
+    def get_worker_terms(self, worker_id: str, *, stale: bool | None = None) -> WorkerTerms:
+        """Ask a worker which folders it shares, and whether it refuses sessions.
+
+        stale: Answer with what this master has, even if other masters know more.
+        """
+        return self._call(WorkerTerms.read, "GET", f"/api/v1/workers/{quote(worker_id)}/terms",
+                          stale=stale)
 
     def drain_worker(self, worker_id: str, *, reason: str | None = None, force: bool | None = None,
                      wait: bool | None = None, deadline: int | str | None = None) -> Worker:
@@ -1710,6 +1718,14 @@ class AsyncOperations:
         return await self._call(UsageReport.read, "GET",
                                 f"/api/v1/workers/{quote(worker_id)}/usage", stale=stale,
                                 history=history)
+
+    async def get_worker_terms(self, worker_id: str, *, stale: bool | None = None) -> WorkerTerms:
+        """Ask a worker which folders it shares, and whether it refuses sessions.
+
+        stale: Answer with what this master has, even if other masters know more.
+        """
+        return await self._call(WorkerTerms.read, "GET",
+                                f"/api/v1/workers/{quote(worker_id)}/terms", stale=stale)
 
     async def drain_worker(self, worker_id: str, *, reason: str | None = None,
                            force: bool | None = None, wait: bool | None = None,

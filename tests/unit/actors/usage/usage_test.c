@@ -125,6 +125,34 @@ static void test_gauges_have_only_what_is_known_now (void **state)
     buffer_free (&text);
 }
 
+static void test_a_worker_has_a_sum_of_its_ranks_and_no_past_of_its_name (void **state)
+{
+    (void)state;
+    const usage_series_t machine = {"", 0, -1, "w1", -1, .now = {4, 900, -1, -1}};
+    const usage_series_t sum = {"", 0, -1, "w1", -1, .now = {1, 200, -1, -1}, .of_ranks = true};
+    run ("", MINUTE_MS, 90); /* only the former worker has a GPU */
+    for (int i = 0; i < 3; i++) {
+        usage_table_add (&table, &machine, now_ms += USAGE_PERIOD_MS);
+        usage_table_add (&table, &sum, now_ms);
+    }
+    usage_table_forget_former (&table, "w1", now_ms + DAY_MS, now_ms);
+    assert_int_equal (query ("").series.count, 2);
+    usage_table_forget_former (&table, "w1", now_ms - USAGE_PERIOD_MS, now_ms);
+    const usage_report_t report = query ("");
+    assert_int_equal (report.series.count, 1);
+    assert_int_equal (report.series.items[0].samples, 2);
+    assert_int_equal (report.series.items[0].now.memory, 900);
+    assert_int_equal (report.sums.count, 1);
+    assert_int_equal (report.sums.items[0].now.memory, 200);
+
+    const usage_report_t all = usage_table_list (&table, now_ms, &ledger.arena);
+    buffer_t text = {0};
+    gauges_render (&all, &text);
+    buffer_append (&text, "", 1);
+    assert_null (strstr ((const char *)text.data, " 200\n"));
+    buffer_free (&text);
+}
+
 static void test_the_oldest_jobs_make_room (void **state)
 {
     (void)state;
@@ -198,6 +226,7 @@ int main (void)
         TEST (test_a_week_fits_with_its_mean_and_its_gap),
         TEST (test_time_jumps),
         TEST (test_idle_gpus),
+        TEST (test_a_worker_has_a_sum_of_its_ranks_and_no_past_of_its_name),
         TEST (test_gauges_have_only_what_is_known_now),
         TEST (test_the_oldest_jobs_make_room),
         TEST (test_samples_of_the_ranks_own_worker_are_saved),
