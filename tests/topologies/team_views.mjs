@@ -1,7 +1,7 @@
 // A worker, arrays, users, comparisons, searches and downloads. For team_views_test.sh:
 //   node team_views.mjs CHROMIUM NEXUS FOLDER_FOR_DOWNLOADS
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -57,6 +57,9 @@ async function seeWorkerAndUsers() {
   await page.click("Workers", "nav a");
   await page.click("w1", "[aria-label=Workers] a");
   for (const text of [`disk=${TEXT}`, "hold-2", "all users"]) await page.shows(text, ".facts dd");
+  for (const text of [/^Runs images\s*(yes|no)/, /^Shares\s*none/, /^job exec\s*permitted/])
+    await page.until(text, (wanted) => [...document.querySelectorAll(".facts div")].some((e) => RegExp(wanted).test(e.textContent)), text.source);
+  await page.shows("ranks of jobs", ".usage .controls");
   await page.hasRow("GPUs", { Model: "A100", Memory: "32 GiB", Fault: TEXT });
   await page.hasRow("Events", { What: "w1" });
   await fitsPhone();
@@ -92,6 +95,14 @@ async function compare() {
   await page.click("Compare 2");
   await hasTexts("[data-metric=loss] b", "2,3");
   await hasTexts("[data-metric=reward] b", "–,0");
+  await hasTexts(".legend .state", "succeeded,running");
+  await page.hasRow("Differences", { Setting: "command", "hold-2": "sleep 600" });
+  await page.hasRow("Differences", { Setting: "resources.cpu", "write-1": 1, "hold-2": 0.5 });
+  assert(!(await page.run(() => document.querySelector(".differences").innerText.includes("stop.signal"))));
+  await hasTexts(".chart .axis", "step,step");
+  await page.run(() => Object.assign(document.querySelector(".controls select"), { value: "time" }).dispatchEvent(new Event("change")));
+  await hasTexts(".chart .axis", "time since the start,time since the start");
+  await hasTexts("[data-metric=loss] b", "2,3");
   await page.click("Logarithmic", "label");
   await fitsPhone();
   await type("[type=range]", 0.5);
@@ -130,6 +141,33 @@ async function searchAndDownload() {
   assert(model.replace(/^.*\]\}\} */s, "") === "abc".repeat(1000000), "the model differs");
 }
 
+async function seePurge() {
+  execFileSync(nexus, ["job", "purge", "write-1"]);
+  await page.shows("This job was purged", ".why");
+  await page.click("Jobs", "nav a");
+  await page.hasRow("Jobs", { Job: "write-1", Why: "purged" });
+}
+
+// The masters know the peak of a running rank late. Here they never do.
+async function lookInside() {
+  await page.run(() => {
+    const real = window.fetch;
+    window.fetch = async (address, options) => {
+      const response = await real(address, options);
+      if (!/jobs\/hold-2$/.test(address) || !response.ok) return response;
+      const answer = await response.json();
+      answer.tasks[0].runs[0].memory_peak = 1;
+      return Response.json(answer);
+    };
+    location.hash = "#/jobs/hold-2";
+  });
+  await page.shows("nexus job exec hold-2", ".inside");
+  await page.click("Read the stacks");
+  await page.shows("sleep 600", ".inside .stack");
+  await page.hasRow("Ranks", { "Peak memory": "[0-9.]+ [KM]iB" });
+  await fitsPhone();
+}
+
 try {
   await browser.send("Browser.setDownloadBehavior", { behavior: "allow", downloadPath: folder });
   await page.shows("Running jobs");
@@ -138,6 +176,8 @@ try {
   await seeArray();
   await compare();
   await searchAndDownload();
+  await seePurge();
+  await lookInside();
   assert.deepEqual(page.faults.filter((fault) => !/status of 50[34]/.test(fault)), []); // the page repeats these requests
 } finally {
   tunnel.kill();

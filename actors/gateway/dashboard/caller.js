@@ -12,3 +12,4 @@ const covers = ({ sites }, names) => !sites.length || (names.length > 0 && names
 export const mayManage = (caller, { site }) => may(caller, "drainWorker") && covers(caller, [site]);
 export const mayStop = (caller, { owner, spec }) =>
   may(caller, "stopJob") && (owner === caller.name || (caller.role !== "submitter" && covers(caller, spec.sites)));
+export const mayLookInside = (caller, { owner }) => may(caller, "readJobStacks") && (owner === caller.name || caller.role === "admin");

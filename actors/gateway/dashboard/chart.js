@@ -1,7 +1,7 @@
 // Curves: a large one that shows the value under the pointer, and a small one for lists.
 import uPlot from "uplot";
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { date, number, words } from "./format.js";
+import { date, duration, number, words } from "./format.js";
 import { html } from "./ui.js";
 
 const scheme = matchMedia("(prefers-color-scheme: dark)");
@@ -13,7 +13,23 @@ function timeLabels(plot, all, axis, space, step) {
   return all.map((seconds) => new Date(seconds * 1000).toLocaleString("en-GB", parts));
 }
 
-function options(width, height, curves, logarithmic, unit, onCursor) {
+const elapsed = (seconds) => duration(seconds * 1000).replace(/ 0 \w+$/, "");
+const TIME_TICKS = [1, 2, 5, 10, 15, 30, ...[1, 2, 5, 10, 15, 30].map((n) => n * 60), ...[1, 2, 6, 12, 24, 48, 168, 720, 8760].map((n) => n * 3600)];
+
+// The kinds of x axes. write describes the place under the pointer.
+const AXES = {
+  step: { name: "step", write: (x) => `step ${x}`, space: 60, values: (_, all) => all.map((v) => (Number.isInteger(v) ? short(v) : "")) },
+  time: { name: "time since the start", write: (x) => `after ${elapsed(x)}`, space: 80, incrs: TIME_TICKS, values: (_, all) => all.map(elapsed) },
+  date: { write: (x) => date(x * 1000), space: 70, values: timeLabels },
+};
+
+// Returns the curve over seconds since the start. They rise, also if a clock was set back.
+function overTime({ times, values }, start) {
+  let last = -1;
+  return { steps: times.map((ms) => (last = Math.max(last + 1e-6, (ms - start) / 1000, 0))), values };
+}
+
+function options(width, height, curves, logarithmic, unit, { space, incrs, values }, onCursor) {
   const axis = {
     stroke: () => colour("--quiet"),
     font: "11px system-ui",
@@ -25,7 +41,7 @@ function options(width, height, curves, logarithmic, unit, onCursor) {
     width,
     height,
     legend: { show: false },
-    padding: [8, 10, 0, 0],
+    padding: [8, 30, 0, 0], // room for half of the last label
     cursor: { y: false, drag: { setScale: false }, points: { size: 6 } },
     scales: {
       x: { time: !!unit },
@@ -36,8 +52,9 @@ function options(width, height, curves, logarithmic, unit, onCursor) {
         ...axis,
         size: 22,
         grid: { show: false },
-        space: unit ? 70 : 60,
-        values: unit ? timeLabels : (_, all) => all.map((v) => (Number.isInteger(v) ? short(v) : "")),
+        space,
+        values,
+        ...(incrs && { incrs }),
       },
       {
         ...axis,
@@ -76,7 +93,7 @@ export const Swatch = ({ index }) => html`<i class="swatch" style=${{ background
 
 // curves has one entry for each run: { steps, values }, or undefined if the run lacks this metric.
 // With a unit, { write, top, ticks }, the steps are seconds since 1970, and the value null is a gap.
-export function Chart({ title, curves, weight = 0, logarithmic, unit }) {
+export function Chart({ title, curves, weight = 0, logarithmic, unit, axis = unit ? AXES.date : AXES.step }) {
   const box = useRef(),
     plot = useRef();
   const [at, setAt] = useState();
@@ -88,7 +105,7 @@ export function Chart({ title, curves, weight = 0, logarithmic, unit }) {
     return [smoothed, uPlot.join(smoothed.map(([steps, values]) => [steps, values.map(drawn)]))];
   }, [...curves, weight]);
   useEffect(() => {
-    plot.current = new uPlot(options(box.current.clientWidth, height, curves, logarithmic, unit, setAt), data, box.current);
+    plot.current = new uPlot(options(box.current.clientWidth, height, curves, logarithmic, unit, axis, setAt), data, box.current);
     const sizes = new ResizeObserver(([entry]) => plot.current.setSize({ width: entry.contentRect.width, height }));
     const redraw = () => plot.current.redraw();
     sizes.observe(box.current);
@@ -107,26 +124,33 @@ export function Chart({ title, curves, weight = 0, logarithmic, unit }) {
       <figcaption>
         <span>${title}</span>
         ${shown.map((value, i) => html`<b>${several && html`<${Swatch} index=${i} />`}${value == null ? "–" : (unit?.write ?? number)(value)}</b>`)}
-        <small>${at == null ? "" : unit ? date(step * 1000) : `step ${step}`}</small>
+        <small>${at == null ? "" : axis.write(step)}</small>
       </figcaption>
       <div ref=${box}></div>
+      ${axis.name && html`<small class="axis">${axis.name}</small>`}
     </figure>`;
 }
 
-// Draws a chart for each metric. runs has the curves of each job.
-export function Charts({ runs }) {
+// Draws a chart for each metric. runs has the curves of each job, and starts its start in ms since 1970.
+export function Charts({ runs, starts }) {
+  const [x, setX] = useState("step");
+  const drawn = useMemo(
+    () => (x === "step" ? runs : runs.map((curves, i) => curves.map((curve) => ({ name: curve.name, ...overTime(curve, starts[i]) })))),
+    [x, ...runs, ...starts],
+  );
   const [weight, setWeight] = useState(0);
   const [logarithmic, setLogarithmic] = useState(false);
   const names = [...new Set(runs.flat().map((curve) => curve.name))];
   return html`
     <div class="controls">
+      <label>X axis <select onChange=${(event) => setX(event.target.value)}><option>step</option><option>time</option></select></label>
       <label>Smoothing <input type="range" max="0.99" step="0.01" value=${weight} onInput=${(event) => setWeight(Number(event.target.value))} /> ${weight.toFixed(2)}</label>
       <label><input type="checkbox" onChange=${(event) => setLogarithmic(event.target.checked)} /> Logarithmic</label>
     </div>
     <div class="charts">
       ${names.map((name) => html`
-        <${Chart} key=${name + logarithmic} title=${words(name)} weight=${weight} logarithmic=${logarithmic}
-          curves=${runs.map((curves) => curves.find((curve) => curve.name === name))} />`)}
+        <${Chart} key=${name + logarithmic + x} title=${words(name)} axis=${AXES[x]} weight=${weight} logarithmic=${logarithmic}
+          curves=${drawn.map((curves) => curves.find((curve) => curve.name === name))} />`)}
     </div>`;
 }
 

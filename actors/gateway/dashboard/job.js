@@ -1,8 +1,9 @@
 // A job: what it does, why it waits, its curves, ranks and output.
 import { post } from "./api.js";
-import { mayStop, useCaller } from "./caller.js";
+import { mayLookInside, mayStop, useCaller } from "./caller.js";
 import { Charts } from "./chart.js";
 import { bytes, clock, date, duration, plural, price } from "./format.js";
+import { Inside } from "./inside.js";
 import { useResource } from "./live.js";
 import { Log } from "./log.js";
 import { hasRun, ranksOf, Shares } from "./membership.js";
@@ -12,7 +13,7 @@ import { isZero, Outputs, storedRuns } from "./outputs.js";
 import { Paths } from "./paths.js";
 import { Profile } from "./profile.js";
 import { Ago, AskButton, Cut, Duration, Empty, Facts, Fault, html, Section, State, Table, Tabs } from "./ui.js";
-import { Usage } from "./usage.js";
+import { Usage, useHistory } from "./usage.js";
 
 export const JobLinks = ({ ids }) => ids.map((id, i) => html`${i ? ", " : ""}<a href=${`#/jobs/${encodeURIComponent(id)}`}>${id}</a>`);
 
@@ -48,8 +49,14 @@ function StopButton({ job }) {
     <//>`;
 }
 
-function Ranks({ detail }) {
+// Returns the most memory that the curve of each rank shows.
+const findTops = (usage) =>
+  new Map(usage?.series.filter(({ gpu }) => gpu < 0).map(({ rank, now, points }) => [rank, Math.max(now.memory, ...points.map(({ mean }) => mean.memory))]));
+
+function Ranks({ detail, path }) {
   const { tasks, workers } = detail;
+  const tops = findTops(useHistory(path)); // the peak of a running rank is reported only in steps
+  const peak = (task) => Math.max(0, tops.get(task.rank) ?? 0, ...task.runs.map((run) => run.memory_peak));
   const names = new Map(workers.map((worker) => [worker.key, worker]));
   const last = (task) => task.runs.at(-1);
   const gpus = (task) => last(task)?.gpus; // only with a range of GPUs
@@ -62,7 +69,7 @@ function Ranks({ detail }) {
       show: (task) => (isZero(task.worker) ? (last(task)?.worker_name ?? "–") : names.get(task.worker)?.name),
     },
     ...(tasks.some(gpus) ? [{ title: "GPUs", class: "slim right", show: (task) => gpus(task) ?? "–" }] : []),
-    { title: "Peak memory", class: "slim right wide", show: (task) => (last(task)?.memory_peak ? bytes(last(task).memory_peak) : "–") },
+    { title: "Peak memory", class: "slim right wide", show: (task) => (peak(task) ? bytes(peak(task)) : "–") },
     { title: "Runs", class: "slim right wide", show: (task) => Math.max(task.runs.length, task.attempt) },
     {
       title: "What happened last",
@@ -71,7 +78,7 @@ function Ranks({ detail }) {
     },
   ];
   return html`
-    <${Section} title="Ranks" more=${html`<small>${summary(tasks)}</small>`}>
+    <${Section} title="Ranks" class="ranks" more=${html`<small>${summary(tasks)}</small>`}>
       <${Table} label="Ranks" columns=${columns} rows=${tasks.filter(hasRun)} id=${(task) => task.rank} empty="It has no ranks yet" />
     <//>`;
 }
@@ -162,6 +169,7 @@ export function Job({ id, part }) {
     </div>
     <${Fault} error=${error} />
     ${whyOf(job) && html`<p class=${`why ${phase}`}>${whyOf(job)}</p>`}
+    ${job.purged_ms > 0 && html`<p class="why">This job was purged on ${date(job.purged_ms)}: its files, outputs and models are deleted.</p>`}
     ${tasks.filter(hasRun).map((task) => html`<${Kept} key=${task.rank} task=${task} />`)}
     <${Facts} items=${[
       ["Submitted", html`<${Ago} at=${job.submitted_ms} />${job.owner && ` by ${job.owner}`}`],
@@ -187,11 +195,10 @@ export function Job({ id, part }) {
       job.restarts > 0 && ["Restarts", job.restarts],
     ]} />
     ${tasks.filter((task) => task.hang?.found).slice(0, HANGS_SHOWN).map((task) => html`<${Hang} key=${task.rank} task=${task} />`)}
-    ${curves.length > 0 && html`<${Charts} runs=${[curves]} />`}
-    <div class="halves">
-      <${Ranks} detail=${data} />
-      <${Log} job=${id} ranks=${[...tasks, ...(data.retired ?? [])].filter(hasRun).map((task) => task.rank)} />
-    </div>
+    ${curves.length > 0 && html`<${Charts} runs=${[curves]} starts=${[job.started_ms]} />`}
+    <${Ranks} detail=${data} path=${path} />
+    <${Log} job=${id} ranks=${[...tasks, ...(data.retired ?? [])].filter(hasRun).map((task) => task.rank)} />
+    ${!over && tasks.some((task) => task.phase === "running") && mayLookInside(caller, job) && html`<${Inside} job=${id} />`}
     <${Usage} path=${path} />
     <section class="panel">
       <${Tabs} items=${hasShares ? [["shares", "Shares"], ...PARTS] : PARTS} chosen=${chosen} address=${address} label="Details" />

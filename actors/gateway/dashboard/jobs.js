@@ -22,7 +22,7 @@ const columns = [
   {
     title: "Why",
     class: "grows wide",
-    show: (job) => html`<${Cut}>${job.detail ? describeMembers(job.detail) : whyOf(job)}<//>`,
+    show: (job) => html`<${Cut}>${job.detail ? describeMembers(job.detail) : [job.purged_ms > 0 && "purged", whyOf(job)].filter(Boolean).join("; ")}<//>`,
   },
   { title: "Owner", class: "slim wide", show: (job) => job.owner || "–" },
   { title: "Ranks", class: "slim right wide", show: (job) => range(job.spec.gang) },

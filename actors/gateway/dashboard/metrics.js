@@ -29,10 +29,11 @@ function add(curves, points) {
 function speed(curves) {
   const dense = [...curves.values()].reduce((a, b) => (b.steps.length > a.steps.length ? b : a), { steps: [] });
   const { steps, times } = dense;
-  const result = { steps: [], values: [] };
+  const result = { steps: [], values: [], times: [] };
   for (let i = 1, from = 0; i < steps.length; i++) {
     if (times[i] - times[from] < 250) continue;
     result.steps.push(steps[i]);
+    result.times.push(times[i]);
     result.values.push(((steps[i] - steps[from]) * 1000) / (times[i] - times[from]));
     from = i;
   }
@@ -46,7 +47,7 @@ function list(curves) {
   const all = [...curves].filter(
     ([, curve]) => curve.steps.length && !curve.steps.every((step, i) => step === curve.values[i]),
   );
-  const named = all.map(([name, { steps, values }]) => ({ name, steps: [...steps], values: [...values] }));
+  const named = all.map(([name, { steps, values, times }]) => ({ name, steps: [...steps], values: [...values], times: [...times] }));
   named.sort((a, b) => order(a.name) - order(b.name) || a.name.localeCompare(b.name));
   const rate = speed(curves);
   if (rate.steps.length > 1 && !named.some(({ name }) => order(name) === 2))
@@ -54,7 +55,7 @@ function list(curves) {
   return named;
 }
 
-// Returns [{ name, steps, values }], and keeps them up to date as long as the job runs.
+// Returns [{ name, steps, values, times }], and keeps them up to date as long as the job runs.
 export function useCurves(job, runs) {
   const [shown, setShown] = useState([]);
   useEffect(() => {

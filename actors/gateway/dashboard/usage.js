@@ -24,21 +24,24 @@ function curveOf({ points }, field) {
   return { steps: pairs.map(([ms]) => ms / 1000), values: pairs.map(([, value]) => (value < 0 ? null : value)) };
 }
 
-function nameOf({ job_id, rank, worker, gpu_index }) {
+const listSeries = (report) => [...(report?.sums ?? []), ...(report?.series ?? [])];
+
+function nameOf({ job_id, rank, worker, gpu_index, of_ranks }) {
+  if (of_ranks) return "ranks of jobs";
   if (!job_id) return gpu_index < 0 ? "whole machine" : `GPU ${gpu_index}`;
   return `rank ${rank}, ${gpu_index < 0 ? "" : `GPU ${gpu_index} of `}${worker}`;
 }
 
-function useHistory(path, rank) {
+export function useHistory(path, rank) {
   return useResource(`${path}/usage?history=true${rank ? `&from_rank=${rank}` : ""}`, { matches: () => false }).data;
 }
 
 // Draws the series of one kind, a page at a time. An answer has the points of only some ranks.
 function Group({ path, all, ofGpus }) {
   const [first, setFirst] = useState(0);
-  const choose = (series = []) => series.filter(({ gpu }) => gpu >= 0 === ofGpus);
+  const choose = (series) => series.filter(({ gpu }) => gpu >= 0 === ofGpus);
   const own = choose(all);
-  const shown = choose(useHistory(path, own[first]?.rank)?.series).slice(first, first + COLOURS);
+  const shown = choose(listSeries(useHistory(path, own[first]?.rank))).slice(first, first + COLOURS);
   const units = Object.entries(ofGpus ? OF_GPUS : OF_HOSTS).filter(([, { field }]) => shown.some(({ mean }) => mean[field] >= 0));
   return own.length > 0 && html`
     <div class="controls">
@@ -61,7 +64,7 @@ export function Usage({ path }) {
     <${Section} title="Use over time">
       <div class="usage">
         ${data.idle_gpus && html`<p class="why idle">${data.idle_gpus}</p>`}
-        ${[false, true].map((ofGpus) => html`<${Group} key=${path + ofGpus} path=${path} all=${data.series} ofGpus=${ofGpus} />`)}
+        ${[false, true].map((ofGpus) => html`<${Group} key=${path + ofGpus} path=${path} all=${listSeries(data)} ofGpus=${ofGpus} />`)}
       </div>
     <//>`;
 }

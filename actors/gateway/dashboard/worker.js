@@ -9,6 +9,7 @@ import { Usage } from "./usage.js";
 import { Drain, stateOf, whyOf } from "./workers.js";
 
 const JOBS_MAX = 16; // that the API names
+const FEATURE_IMAGES = 32768;
 
 const gpuColumns = [
   { title: "GPU", class: "slim", show: (gpu) => gpu.index },
@@ -17,13 +18,22 @@ const gpuColumns = [
   { title: "Fault", class: "grows", show: (gpu) => html`<${Cut}>${gpu.fault || gpu.lacks}<//>` },
 ];
 
-const describeProtection = ({ sandbox = "unknown", isolated, gaps, no_images, users, one_user, paused } = {}) => [
+const describeProtection = ({ sandbox = "unknown", isolated, gaps, users, one_user, paused } = {}) => [
   ["Sandbox", sandbox],
   ["Isolated", isolated ? "yes" : "no"],
   ["Accepts jobs of", `${users?.join(", ") || "all users"}${one_user ? ", one at a time" : ""}`],
   paused && ["Paused", "by its owner"],
   gaps && ["Gaps", gaps],
-  no_images && ["No images", no_images],
+];
+
+const describeImages = ({ features, protection }) =>
+  features & FEATURE_IMAGES ? "yes" : ["no", protection?.no_images].filter(Boolean).join(": ");
+
+const describeTerms = ({ known, shares, shares_hidden, no_exec, no_forward, unknown_users } = {}) => [
+  unknown_users?.length > 0 && ["Accepted names that no token has", unknown_users.join("; ")],
+  known && ["Shares", shares_hidden ? "shown only to users who may run jobs there" : shares.join(", ") || "none"],
+  known && ["job exec", no_exec ? "refused" : "permitted"],
+  known && ["job forward", no_forward ? "refused" : "permitted"],
 ];
 
 export function Worker({ name }) {
@@ -33,6 +43,7 @@ export function Worker({ name }) {
     matches: (event) => event.name === name,
     every: 30000,
   });
+  const { data: terms } = useResource(`/api/v1/workers/${id}/terms`, { matches: (event) => event.name === name, every: 30000 });
   const caller = useCaller();
   if (!data) return error ? html`<${Fault} error=${error} />` : html`<${Empty}>Loading…<//>`;
   const { worker, jobs, keeps } = data;
@@ -49,6 +60,7 @@ export function Worker({ name }) {
       ["Joined", html`<${Ago} at=${worker.joined_ms} />`],
       ["Offers", resources(worker.resources)],
       ["Free", resources(data.free)],
+      ["Runs images", describeImages(worker)],
       ["Load", data.load.toFixed(1)],
       ["Labels", Object.entries(worker.labels).map((pair) => pair.join("=")).join(", ") || "–"],
     ]} />
@@ -62,6 +74,6 @@ export function Worker({ name }) {
     <//>
     ${worker.gpus.length > 0 && html`<${Section} title="GPUs"><${Table} label="GPUs" columns=${gpuColumns} rows=${worker.gpus} id=${(gpu) => gpu.index} /><//>`}
     <${Usage} path=${`/api/v1/workers/${id}`} />
-    <${Section} title="Protection"><${Facts} items=${describeProtection(worker.protection)} /><//>
+    <${Section} title="Protection"><${Facts} items=${[...describeProtection(worker.protection), ...describeTerms(terms)]} /><//>
     <${Section} title="Events"><${EventTable} events=${history?.events.toReversed()} /><//>`;
 }
