@@ -2,7 +2,7 @@
 #include "actors/executor/memory_watch.h"
 
 #include "actors/executor/cpu_usage.h"
-#include "actors/executor/memory_offer.h"
+#include "actors/executor/memory_sum.h"
 #include "actors/protocol/machine_status.h"
 #include "actors/protocol/worker_terms.h"
 
@@ -197,7 +197,7 @@ static watched_t *find_excess (watcher_t *self)
         if (!self->tasks.items[i].is_judged)
             users[i] = (memory_user_t){self->tasks.items[i].estimate, self->tasks.items[i].claim};
     const size_t chosen =
-        memory_offer_choose (self->args->offer, measure_own (self), users, count, &self->total);
+        memory_sum_choose (self->args->offer, measure_own (self), users, count, &self->total);
     free (users);
     return chosen < count ? &self->tasks.items[chosen] : NULL;
 }

@@ -9,7 +9,7 @@
 
     The files in the /tmp and /dev/shm of an isolated job count for its ranks on this worker, in equal parts.
 
-    It also compares the sum of all tasks, set-ups and aggregators with what the worker offers (memory_offer.h).
+    It also compares the sum of all tasks, set-ups and aggregators with what the worker offers (memory_sum.h).
 
     On a machine with GPUs, it also looks whether a task that has grown has loaded PyTorch.
 

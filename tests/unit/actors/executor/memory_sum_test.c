@@ -1,5 +1,5 @@
-/*  memory_offer_test - which task must go if a worker uses more than it offers */
-#include "actors/executor/memory_offer.h"
+/*  memory_sum_test - which task must go if a worker uses more than it offers */
+#include "actors/executor/memory_sum.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -24,7 +24,7 @@ static void test_the_task_furthest_above_its_claim_goes (void **state)
     (void)state;
     for (size_t i = 0; i < sizeof (cases) / sizeof (*cases); i++) {
         uint64_t total = 0;
-        assert_int_equal (memory_offer_choose (OFFER, cases[i].own, cases[i].tasks, NONE, &total),
+        assert_int_equal (memory_sum_choose (OFFER, cases[i].own, cases[i].tasks, NONE, &total),
                           cases[i].chosen);
         assert_int_equal (total, cases[i].total);
     }
