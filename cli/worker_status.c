@@ -84,6 +84,18 @@ static void print_settings (const own_worker_t *worker, const machine_status_t *
             tasks->memory_limit == MEMORY_LIMIT_TOTAL ? "" : " (against that: --memory-limit total)");
 }
 
+static void print_reach (const char *path)
+{
+    nexus_error_t error;
+    buffer_t text = {0};
+    printf ("\nWhat jobs can read and write\n");
+    if (file_read (path, FILE_BYTES_MAX, &text, &error))
+        printable_print (stdout, "Unknown: %s\n", error.text);
+    else
+        printable_write (stdout, (const char *)text.data, text.size);
+    buffer_free (&text);
+}
+
 static void print_use (const machine_use_t *use, const char *dir)
 {
     uint64_t bytes = use->worker_memory;
@@ -122,18 +134,10 @@ static int show_worker (const own_worker_t *worker, nexus_error_t *error)
     machine_status_t status;
     if (read_status (worker, &status, error))
         return -1;
-    buffer_t reach = {0};
-    if (file_read (arena_printf (worker->arena, "%s/" REACH_FILE, worker->dir), FILE_BYTES_MAX,
-                   &reach, error)) {
-        buffer_free (&reach);
-        return -1;
-    }
     if (worker->index)
         putchar ('\n');
     print_settings (worker, &status);
-    printf ("\nWhat jobs can read and write\n");
-    printable_write (stdout, (const char *)reach.data, reach.size);
-    buffer_free (&reach);
+    print_reach (arena_printf (worker->arena, "%s/" REACH_FILE, worker->dir));
     print_use (worker->runs ? &status.use : &(machine_use_t){0}, worker->dir);
     return 0;
 }
