@@ -3,7 +3,7 @@
     It prints the files that the worker keeps (machine_status.h, reach.h), and not the configuration: what jobs
     see also depends on the system and on the worker's environment.
 */
-#define REACH_FILE "reach.txt"
+#include "actors/executor/sandbox/reach.h"
 #include "actors/protocol/consent.h"
 #include "actors/protocol/machine_status.h"
 #include "cli/client/files.h"

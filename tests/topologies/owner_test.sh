@@ -47,6 +47,7 @@ echo "== neither job is above the offer by itself"
 small=$(hold small 150)
 await "^ +$small +0 +runs +[0-9.]+ +1[5-9][0-9.]+ MiB$" as_owner status
 expect 0 "600 MiB of memory; jobs get no more" as_owner status
+expect 0 "^write +system +all that this user can" as_owner status
 large=$(hold large 480)
 await "OutOfMemory: rank 0: out of memory: its worker offers 600 MiB" "$nexus" job show "$large"
 preparing=$(hold preparing 480 setup)
