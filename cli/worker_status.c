@@ -35,11 +35,10 @@ static int read_status (const own_worker_t *worker, machine_status_t *status, ne
     buffer_free (&bytes);
     if (lock >= 0)
         close (lock);
-    return fails ? nexus_error_prefix (error,
-                                       "worker %s has left no status; %s it with this version of "
-                                       "Nexus: ",
-                                       worker->name, worker->runs ? "restart" : "start")
-                 : 0;
+    if (fails)
+        nexus_error_prefix (error, "worker %s has left no status; %s it with this version: ",
+                            worker->name, worker->runs ? "restart" : "start");
+    return fails ? -1 : 0;
 }
 
 /*  A file with several names counts once, if all of them are in the directory. */
