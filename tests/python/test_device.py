@@ -7,6 +7,7 @@ import os
 import re
 import shutil
 import signal
+import threading
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,8 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
+from nexus import _staging
+from nexus.torch.core.exchange.fragments import Fragments
 from nexus.torch.core.state import generators, reseed
 from nexus.torch.core.model.tensors import Tensors
 
@@ -82,6 +85,40 @@ def check_alone():
 
 def test_checksums_and_generators(on_device):
     on_device(check_alone)
+
+
+def use_the_second_gpu():
+    import standin
+
+    def on_new_thread(function, *arguments):
+        thread = threading.Thread(target=function, args=arguments)
+        thread.start()
+        thread.join()
+
+    torch.cuda.set_device(1)
+    weights = torch.ones(5, device="cuda")
+    fragments = Fragments({"weights": weights}, {})
+    [fragment] = fragments.trained
+    assert fragments.apply(fragment, fragments.take(fragment), compares=True).result() and standin.contexts() == [1]
+    on_new_thread(_staging.copy_back, weights, torch.zeros(5), _staging.current_stream(weights))
+    assert weights.tolist() == [0] * 5 and standin.contexts() == [1]
+    on_new_thread(torch.cuda.current_stream().record_event().synchronize)
+    assert standin.contexts() == [0, 1], "the stand-in does not show this mistake"
+
+
+def test_no_thread_makes_a_context_on_the_first_gpu(on_device, tmp_path, monkeypatch):
+    (tmp_path / "gpus").write_text("ok ok")
+    monkeypatch.setenv("NEXUS_TEST_GPUS", str(tmp_path / "gpus"))
+    on_device(use_the_second_gpu)
+
+
+def test_a_fork_shares_the_arrays_that_are_pinned():
+    """It would copy private ones. Only ``nexus doctor --gpus`` pins them."""
+    base = Fragments({"weights": torch.zeros(5)}, {}).base.numpy()
+    if not (child := os.fork()):
+        base[:] = 1
+        os._exit(0)
+    assert os.waitpid(child, 0)[1] == 0 and base.tolist() == [1] * 5
 
 
 # ---- jobs ----------------------------------------------------------------------------------------------------

@@ -40,17 +40,22 @@ def make(inside, batch=4, device="cpu", dropout=0.0):
         sampler = DistributedSampler(data, shuffle=False)
         torch.manual_seed(PROCESS)
     if inside == "fsdp":
-        from torch.distributed.fsdp import fully_shard
-        fully_shard(model[4])
-        fully_shard(model)
+        from torch.distributed.fsdp import CPUOffloadPolicy, fully_shard
+        options = {"offload_policy": CPUOffloadPolicy()} if "OFFLOADS" in os.environ else {}
+        fully_shard(model[4], **options)
+        fully_shard(model, **options)
     elif inside == "ddp":
         model = nn.parallel.DistributedDataParallel(model)
     optimizer = torch.optim.AdamW([one for one in model.parameters() if one.requires_grad], 0.003, eps=1e-3)
     return model, optimizer, DataLoader(data, batch, sampler=sampler)
 
 
+def find_device(model):
+    return "cuda" if "OFFLOADS" in os.environ else next(model.parameters()).device
+
+
 def step(model, optimizer, batch):
-    device = next(model.parameters()).device
+    device = find_device(model)
     optimizer.zero_grad()
     (model(batch[0].to(device)) - batch[1].to(device)).square().mean().backward()
     optimizer.step()
@@ -65,7 +70,7 @@ def show_model(run, model, loader):
     """The file must have the model that all processes compute with, as one that has never seen FSDP2 reads it."""
     inputs, targets, _ = loader.dataset.tensors
     with torch.no_grad():
-        outputs = model(inputs.to(next(model.parameters()).device)).cpu()
+        outputs = model(inputs.to(find_device(model))).cpu()
     run.save("model.pt")
     if not PROCESS:
         plain = make(None)[0]
@@ -129,6 +134,31 @@ def test_a_killed_follower_changes_no_bit(cluster, inside, form):
 def test_a_replica_on_the_device_gets_the_bits_of_the_processor(cluster, device_cluster):
     on_device = device_cluster.run(train, "fsdp", "class", 4, 20, 0.0, "cuda", processes=2, restart=RESTART)
     assert read_model(on_device[1]) == read_model(cluster.run(train, "fsdp", "class", processes=2)[1])
+
+
+def train_with_offload():
+    """The GPU has no room for moments, not even for a moment. Each process has a GPU of its own."""
+    import standin
+
+    def load(optimizer, state, usual=torch.optim.AdamW.load_state_dict):
+        moments = [value for one in state["state"].values() for value in one.values()]
+        print("loads on", {(one.to_local() if one.dim() else one).device.type for one in moments})
+        usual(optimizer, state)
+
+    torch.optim.Optimizer.load_state_dict = load
+    torch.cuda.set_device(PROCESS)
+    train("fsdp", "class", 4, 20, 0.0, "cuda")
+    assert standin.contexts() == [PROCESS]
+
+
+@needs_fsdp
+@pytest.mark.nightly
+def test_a_restart_keeps_offloaded_moments_in_main_memory(cluster, device_cluster, tmp_path):
+    (tmp_path / "gpus").write_text("ok ok")
+    printed = device_cluster.run(train_with_offload, processes=2, restart=RESTART,
+                                 env={"OFFLOADS": "1", "NEXUS_TEST_GPUS": str(tmp_path / "gpus")})
+    assert "rank 1 continues at step" in printed[1] and set(re.findall("loads on (.*)", printed[1])) == {"{'cpu'}"}
+    assert read_model(printed[1]) == read_model(cluster.run(train, "fsdp", "class", processes=2)[1])
 
 
 # ---- elastic jobs --------------------------------------------------------------------------------------------

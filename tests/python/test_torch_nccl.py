@@ -5,6 +5,7 @@ import os
 import warnings
 from datetime import timedelta
 from pathlib import Path
+from types import SimpleNamespace
 from unittest import mock
 
 import pytest
@@ -40,6 +41,24 @@ def test_nccl_gets_only_what_it_computes_alike():
     for types, op in (([torch.int32], "mean"), ([torch.int32], "xor"), ([torch.bool], "sum"), ([torch.int16], None),
                       ([torch.complex64], None), ([torch.float32, torch.float64], "sum"), ([], None)):
         assert not nccl.can_compute(types, op)
+
+
+@pytest.mark.parametrize("version", [(2, 7), (2, 8)])
+def test_the_store_suits_the_version(monkeypatch, version):
+    monkeypatch.setattr(nccl, "TORCH_VERSION", version)
+    first = nccl._open_store(SimpleNamespace(rank=0, broadcast=lambda port, _: port))()
+    second = nccl._open_store(SimpleNamespace(rank=1, broadcast=lambda *_: [first.port]))()
+    first.set("key", "value")
+    assert second.get("key") == b"value" and first.libuvBackend == (version > (2, 7))
+
+
+def test_no_rank_waits_for_a_store_that_has_failed(monkeypatch):
+    monkeypatch.setattr(dist, "TCPStore", mock.Mock(side_effect=NotImplementedError("no listen fd")))
+    for rank, text in ((0, "no listen fd"), (1, "cannot open a store")):
+        connect = nccl._open_store(SimpleNamespace(rank=rank, broadcast=lambda port, _: port))
+        with pytest.raises(RuntimeError, match=text):
+            connect()
+    assert dist.TCPStore.call_count == 1
 
 
 # ---- a job of three ranks on two workers ---------------------------------------------------------------------

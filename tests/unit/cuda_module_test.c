@@ -5,6 +5,7 @@
 #include "tests/doubles/cuda/cuda_runtime.h"
 
 #include <dlfcn.h>
+#include <pthread.h>
 #include <semaphore.h>
 #include <setjmp.h>
 #include <signal.h>
@@ -111,6 +112,62 @@ static void load_real (void)
         return;
     dlopen ("./libnexus-cuda.so", RTLD_NOW);
     fail_to_load ("no NVIDIA driver");
+}
+
+/*  Each of these calls can come from a thread that has never used a GPU. */
+enum { FIND, ALLOCATE, MARK, COPY, PIN, UNPIN, DROP_MARK, FREE, DESTROY, CALLS };
+static struct {
+    void *data, *mark;
+    cuda_stream_t *stream;
+    int (*get_gpu) (int *gpu);
+} second;
+
+static void *call_on_second_gpu (void *call)
+{
+    static char host[8];
+    int gpu = 0;
+    /* clang-format off */
+    switch (*(int *)call) {
+    case FIND: assert_int_equal (module->find_gpu (second.data, NULL), 1); break;
+    case ALLOCATE: assert_non_null (module->alloc (1, SIZE)); break;
+    case MARK: second.mark = module->mark (1, NULL, NULL); break;
+    case COPY: assert_int_equal (module->copy_now (1, NULL, host, second.data, sizeof (host), NULL), 0); break;
+    case PIN: assert_int_equal (module->pin (host, sizeof (host)), 0); break;
+    case UNPIN: module->unpin (host); break;
+    case DROP_MARK: module->wait_for_mark (NULL, second.mark, NULL); break;
+    case FREE: module->free (second.data); break;
+    default: module->stream_destroy (&second.stream); return NULL;
+    }
+    /* clang-format on */
+    second.get_gpu (&gpu);
+    assert_int_equal (gpu, 0); /* the program's choice stays */
+    return NULL;
+}
+
+static void use_second_gpu (void)
+{
+    unsigned (*contexts) (void);
+    setenv ("CMOCKA_TEST_ABORT", "1", 1);
+    library = dlopen ("tests/doubles/libnexus-cuda.so", RTLD_NOW);
+    set_gpus ("ok ok");
+    module = cuda_load (NULL);
+    find ("double_contexts", &contexts);
+    find ("cudaGetDevice", &second.get_gpu);
+    second.stream = module->stream_new (1, NULL);
+    second.data = module->alloc (1, SIZE);
+    for (int call = 0; call < CALLS; call++) {
+        pthread_t thread;
+        assert_int_equal (pthread_create (&thread, NULL, call_on_second_gpu, &call), 0);
+        pthread_join (thread, NULL);
+        if (contexts () != 2)
+            fail_msg ("call %d has made a context on GPU 0", call);
+    }
+}
+
+static void test_no_thread_makes_a_second_context (void **unused)
+{
+    (void)unused;
+    in_process (use_second_gpu);
 }
 
 static void test_load (void **unused)
@@ -329,7 +386,8 @@ int main (void)
     const int file = mkstemp (path);
     if (file < 0 || close (file) != 0 || setenv ("NEXUS_TEST_GPUS", path, 1) != 0)
         return 1;
-    const struct CMUnitTest load[] = {cmocka_unit_test (test_load)};
+    const struct CMUnitTest load[] = {cmocka_unit_test (test_load),
+                                      cmocka_unit_test (test_no_thread_makes_a_second_context)};
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_memory),      cmocka_unit_test (test_marks),
         cmocka_unit_test (test_uploads),     cmocka_unit_test (test_old_gpu),

@@ -4,6 +4,7 @@
 #include "runtime/array.h"
 
 #include <pthread.h>
+#include <sys/mman.h>
 
 enum { PAGE = 4096 };
 
@@ -31,7 +32,7 @@ static void free_block (pinned_t *block)
     if (block->is_shared)
         memory_client_free (block->pool->memory, block->memory);
     else
-        free (block->memory);
+        munmap (block->memory, block->size);
     free (block);
 }
 
@@ -59,6 +60,16 @@ void pinned_return (void *context)
     pinned_pool_release (pool);
 }
 
+/*  They are shared, because a fork would copy pinned private pages at once: for each worker of a data loader. */
+static void *map_pages (size_t size)
+{
+    for (;; memory_refused (size)) {
+        void *pages = mmap (NULL, size, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+        if (pages != MAP_FAILED)
+            return pages;
+    }
+}
+
 static pinned_t *make_block (pinned_pool_t *pool, size_t size)
 {
     pinned_t *block = memory_new (sizeof (*block));
@@ -66,7 +77,7 @@ static pinned_t *make_block (pinned_pool_t *pool, size_t size)
     block->memory = pool->memory ? memory_client_alloc (pool->memory, size + PAGE) : NULL;
     block->is_shared = block->memory;
     if (!block->memory)
-        block->memory = memory_new_aligned (PAGE, size);
+        block->memory = map_pages (size);
     uintptr_t start = ((uintptr_t)block->memory + PAGE - 1) / PAGE * PAGE;
     block->data = (uint8_t *)start;
     (void)pool->cuda->pin (block->data, size); /* without it, copies are only slower */

@@ -5,6 +5,7 @@
     only on GPUs that lack that allocator, such as some virtual ones. */
 #include "actors/aggregator/cuda/private.h"
 
+#include <dlfcn.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -23,6 +24,54 @@ int cuda_result (cudaError_t code, const char *what, nexus_error_t *error)
         snprintf (error->text, sizeof error->text, "%s: %s", what, cudaGetErrorString (code));
     }
     return -1;
+}
+
+/*  ---- contexts ------------------------------------------------------------------------------- */
+
+/*  A context takes some hundred MiB of a GPU. cudaSetDevice makes one, and most other calls make one on the
+    thread's GPU. That is GPU 0 in a new thread, which the process may not use at all. Only the driver can
+    tell where contexts are, and can leave a thread without one. */
+static struct {
+    int (*get_current) (void **context);
+    int (*set_current) (void *context);
+    int (*get_state) (int gpu, unsigned *flags, int *is_active);
+} driver;
+
+static void find_driver (void)
+{
+    FIND_IN_DRIVER (driver.get_current, cuCtxGetCurrent);
+    FIND_IN_DRIVER (driver.set_current, cuCtxSetCurrent);
+    FIND_IN_DRIVER (driver.get_state, cuDevicePrimaryCtxGetState);
+}
+
+/*  Returns that of this thread, or NULL. */
+static void *get_context (void)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    void *context = NULL;
+    pthread_once (&once, find_driver);
+    return driver.get_current && driver.get_current (&context) == 0 ? context : NULL;
+}
+
+/*  context: of get_context. */
+static void set_context (void *context)
+{
+    if (driver.set_current)
+        driver.set_current (context);
+}
+
+/*  For calls that name no GPU: gives the thread a context that exists. Returns the former one. */
+static void *borrow_context (void)
+{
+    void *before = get_context ();
+    unsigned flags = 0;
+    int count = 0, is_active = 0;
+    if (before || !driver.get_state || cudaGetDeviceCount (&count) != cudaSuccess)
+        return before;
+    for (int gpu = 0; gpu < count && !is_active; gpu++)
+        if (driver.get_state (gpu, &flags, &is_active) == 0 && is_active)
+            cudaSetDevice (gpu);
+    return NULL;
 }
 
 /*  ---- GPUs ----------------------------------------------------------------------------------- */
@@ -77,8 +126,10 @@ static int check_gpu (int gpu, nexus_error_t *error)
 static int find_gpu (const void *data, nexus_error_t *error)
 {
     cudaPointerAttributes attributes;
-    if (cuda_result (cudaPointerGetAttributes (&attributes, data),
-                     "cannot find the GPU of a tensor", error) != 0)
+    void *before = borrow_context ();
+    const cudaError_t code = cudaPointerGetAttributes (&attributes, data);
+    set_context (before);
+    if (cuda_result (code, "cannot find the GPU of a tensor", error) != 0)
         return -1;
     if (attributes.type == cudaMemoryTypeDevice || attributes.type == cudaMemoryTypeManaged ||
         (attributes.type == cudaMemoryTypeHost && attributes.devicePointer == data))
@@ -86,21 +137,14 @@ static int find_gpu (const void *data, nexus_error_t *error)
     return cuda_result (cudaErrorInvalidValue, "this address is not memory of a GPU", error);
 }
 
-/*  Selects a GPU for this thread. Returns the one that was selected, or -1. Functions for a stream leave
-    its GPU selected: the other one may be unused so far, and selecting it would take memory there. */
+/*  Selects a GPU for this thread. Returns 0 or -1. Functions for a stream leave its GPU selected. */
 static int select_gpu (int gpu, nexus_error_t *error)
 {
     int before = 0;
     cudaError_t code = cudaGetDevice (&before);
     if (code == cudaSuccess && before != gpu)
         code = cudaSetDevice (gpu);
-    return cuda_result (code, "cannot select the GPU", error) == 0 ? before : -1;
-}
-
-static void select_again (int gpu, int before)
-{
-    if (gpu != before && before >= 0)
-        cudaSetDevice (before);
+    return cuda_result (code, "cannot select the GPU", error);
 }
 
 /*  ---- streams -------------------------------------------------------------------------------- */
@@ -177,6 +221,7 @@ static void stream_destroy (cuda_stream_t **self_p)
     if (!self)
         return;
     *self_p = NULL;
+    select_gpu (self->gpu, NULL);
     if (self->stream && self->calls && wait_for (self->stream) == cudaSuccess)
         wait_for (self->calls);
     if (self->scratch)
@@ -222,27 +267,28 @@ int cuda_reserve (cuda_stream_t *self, size_t size, nexus_error_t *error)
 static void *mark (int gpu, void *program_stream, nexus_error_t *error)
 {
     cudaEvent_t event = NULL;
-    const int before = select_gpu (gpu, error);
-    if (before < 0)
+    void *before = get_context ();
+    if (select_gpu (gpu, error) < 0)
         return NULL;
     cudaError_t code = cudaEventCreateWithFlags (&event, cudaEventDisableTiming);
     if (code == cudaSuccess)
         code = cudaEventRecord (event, (cudaStream_t)program_stream);
-    select_again (gpu, before);
-    if (cuda_result (code, "cannot follow the program's stream on the GPU", error) == 0)
-        return event;
-    if (event)
+    if (code != cudaSuccess && event)
         cudaEventDestroy (event);
-    return NULL;
+    set_context (before);
+    return cuda_result (code, "cannot follow the program's stream on the GPU", error) == 0 ? event
+                                                                                           : NULL;
 }
 
 static int wait_for_mark (cuda_stream_t *self, void *mark, nexus_error_t *error)
 {
     if (!mark)
         return 0;
+    void *before = borrow_context ();
     const cudaError_t code =
         self ? cudaStreamWaitEvent (self->stream, (cudaEvent_t)mark, 0) : cudaSuccess;
     cudaEventDestroy ((cudaEvent_t)mark);
+    set_context (before);
     return cuda_result (code, "cannot wait for the program's stream on the GPU", error);
 }
 
@@ -339,8 +385,8 @@ static void *alloc (int gpu, size_t size)
 {
     void *data = NULL;
     cudaStream_t stream = NULL;
-    const int before = select_gpu (gpu, NULL);
-    if (before < 0)
+    void *before = get_context ();
+    if (select_gpu (gpu, NULL) < 0)
         return NULL;
     cudaError_t code = create (&stream);
     if (code == cudaSuccess)
@@ -355,7 +401,7 @@ static void *alloc (int gpu, size_t size)
     }
     if (stream)
         cudaStreamDestroy (stream);
-    select_again (gpu, before);
+    set_context (before);
     cudaGetLastError ();
     return data;
 }
@@ -363,21 +409,26 @@ static void *alloc (int gpu, size_t size)
 static void free_memory (void *data)
 {
     const int gpu = data ? find_gpu (data, NULL) : -1;
-    const int before = gpu < 0 ? -1 : select_gpu (gpu, NULL);
-    if (before < 0)
+    void *before = get_context ();
+    if (gpu < 0 || select_gpu (gpu, NULL) < 0)
         return;
     deallocate (gpu, NULL, data);
-    select_again (gpu, before);
+    set_context (before);
 }
 
 static int pin (void *data, size_t size)
 {
-    return cuda_result (cudaHostRegister (data, size, cudaHostRegisterPortable), "", NULL);
+    void *before = borrow_context ();
+    const cudaError_t code = cudaHostRegister (data, size, cudaHostRegisterPortable);
+    set_context (before);
+    return cuda_result (code, "", NULL);
 }
 
 static void unpin (void *data)
 {
+    void *before = borrow_context ();
     cuda_result (cudaHostUnregister (data), "", NULL);
+    set_context (before);
 }
 
 static int copy (cuda_stream_t *self, void *to, const void *from, size_t size, nexus_error_t *error)
@@ -394,14 +445,14 @@ static int copy (cuda_stream_t *self, void *to, const void *from, size_t size, n
 static int copy_now (int gpu, void *program_stream, void *to, const void *from, size_t size,
                      nexus_error_t *error)
 {
-    const int before = select_gpu (gpu, error);
-    if (before < 0)
+    void *before = get_context ();
+    if (select_gpu (gpu, error) < 0)
         return -1;
     cudaError_t code =
         cudaMemcpyAsync (to, from, size, cudaMemcpyDefault, (cudaStream_t)program_stream);
     if (code == cudaSuccess) /* on the program's thread, and for its own work: no deadline */
         code = cudaStreamSynchronize ((cudaStream_t)program_stream);
-    select_again (gpu, before);
+    set_context (before);
     return cuda_result (code, "cannot copy to or from the GPU", error);
 }
 

@@ -14,6 +14,9 @@
 #define DEVICE    static __device__ __forceinline__
 #define SHARED    __shared__
 #define FULL_WARP 0xffffffffu
+/*  Sets a pointer to a function of the driver, or to NULL. Linking it would make the module need a driver. */
+#define FIND_IN_DRIVER(pointer, name) \
+    (*(void **)&(pointer) = dlsym (dlopen ("libcuda.so.1", RTLD_LAZY), #name))
 /*  Defines a kernel. It gets a struct of this type, named with. */
 #define KERNEL(name, type) static __global__ void __launch_bounds__ (1024) name (const type with)
 /*  Starts a kernel. with: pointer to its struct. */

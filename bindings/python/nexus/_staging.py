@@ -6,7 +6,7 @@ import contextlib
 import ctypes
 import functools
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from nexus import _gpu
@@ -46,12 +46,19 @@ def _kind_of_dtype(dtype: Any) -> Kind:
     return Kind(str(dtype).removeprefix("torch."), sys.modules["torch"].empty(0, dtype=dtype).element_size())
 
 
+@contextlib.contextmanager
+def _use_stream(cuda: Any, stream: Any) -> Iterator[None]:
+    """At its end, ``cuda.stream`` alone would select the thread's former GPU, and so make a context there."""
+    with cuda.device(stream.device), cuda.stream(stream):
+        yield
+
+
 def current_stream(tensor: Any) -> Callable[[], Any]:
     """Returns a function that makes a context. In it, any thread uses the CUDA stream that this one uses now."""
     if not tensor.is_cuda:
         return contextlib.nullcontext
     cuda = sys.modules["torch"].cuda
-    return functools.partial(cuda.stream, cuda.current_stream(tensor.device))
+    return functools.partial(_use_stream, cuda, cuda.current_stream(tensor.device))
 
 
 def copy_back(tensor: Any, copy: Any, stream: Callable[[], Any]) -> None:

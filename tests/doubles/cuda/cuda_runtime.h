@@ -10,6 +10,8 @@
     - Memory of the GPU can be accessed only while a stream works. Otherwise a program that reads it
       gets a SIGSEGV.
     - Waiting for a thread that has already returned from the kernel ends the program with a message.
+    - A new thread has GPU 0. cudaSetDevice makes a context on its GPU, and each call about memory, streams or
+      events makes one on the thread's GPU. Which calls of the real runtime do so is not documented.
     - If the variable CUDA_DOUBLE_WRONG is set, large copies lose a part of their data, and report no error.
 
     Its GPUs are those of tests/doubles/gpus.h. */
@@ -107,6 +109,17 @@ DOUBLE_EXPORT cudaError_t cudaMemsetAsync (void *to, int value, size_t size, cud
 DOUBLE_EXPORT cudaError_t cudaFuncGetAttributes (struct cudaFuncAttributes *attributes, const void *kernel);
 DOUBLE_EXPORT cudaError_t cudaLaunchHostFunc (cudaStream_t stream, cudaHostFn_t function, void *context);
 /* clang-format on */
+
+/*  Functions of the driver. The module finds the real ones with dlsym. */
+DOUBLE_EXPORT int double_cuCtxGetCurrent (void **context);
+DOUBLE_EXPORT int double_cuCtxSetCurrent (void *context);
+DOUBLE_EXPORT int double_cuDevicePrimaryCtxGetState (int gpu, unsigned *flags, int *is_active);
+#define FIND_IN_DRIVER(pointer, name) ((pointer) = double_##name)
+
+/*  Returns a bit for each GPU on which this process has a context. */
+DOUBLE_EXPORT unsigned double_contexts (void);
+/*  Selects a GPU for this thread without making a context, as the guards of PyTorch do. */
+DOUBLE_EXPORT void double_select (int gpu);
 
 /*  For the double of NCCL: copies to and from any memory without waiting. */
 DOUBLE_EXPORT cudaError_t double_copy (void *to, const void *from, size_t size,

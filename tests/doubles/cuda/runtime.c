@@ -5,6 +5,7 @@
 #include "kernels.h"
 
 #include <pthread.h>
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -19,7 +20,49 @@ static pthread_cond_t changed = PTHREAD_COND_INITIALIZER;
 /*  ---- GPUs ----------------------------------------------------------------------------------- */
 
 static _Thread_local int current;
+static _Thread_local bool is_bound; /* to the context of that GPU */
 static _Thread_local cudaError_t last_error;
+static atomic_uint contexts;
+
+static void bind_context (void)
+{
+    contexts |= 1U << current;
+    is_bound = true;
+}
+
+unsigned double_contexts (void)
+{
+    return contexts;
+}
+
+void double_select (int gpu)
+{
+    current = gpu;
+    is_bound = contexts >> gpu & 1;
+}
+
+/*  A context is the place of its GPU in this array. */
+static char context_names[DOUBLE_GPUS_MAX];
+
+int double_cuCtxGetCurrent (void **context)
+{
+    *context = is_bound ? &context_names[current] : NULL;
+    return 0;
+}
+
+int double_cuCtxSetCurrent (void *context)
+{
+    current = context ? (int)((char *)context - context_names) : 0;
+    is_bound = context;
+    return 0;
+}
+
+int double_cuDevicePrimaryCtxGetState (int gpu, unsigned *flags, int *is_active)
+{
+    *flags = 0;
+    *is_active = contexts >> gpu & 1;
+    return 0;
+}
 
 static cudaError_t result (cudaError_t code)
 {
@@ -91,8 +134,10 @@ cudaError_t cudaGetDevice (int *gpu)
 cudaError_t cudaSetDevice (int gpu)
 {
     const cudaError_t code = check_gpu (gpu);
-    if (code == cudaSuccess)
+    if (code == cudaSuccess) {
         current = gpu;
+        bind_context ();
+    }
     return result (code);
 }
 
@@ -168,6 +213,7 @@ static void protect (int protection)
 
 cudaError_t cudaPointerGetAttributes (cudaPointerAttributes *attributes, const void *data)
 {
+    bind_context ();
     pthread_mutex_lock (&lock);
     const area_t *area = *find_area (data);
     memset (attributes, 0, sizeof *attributes);
@@ -185,6 +231,7 @@ cudaError_t cudaPointerGetAttributes (cudaPointerAttributes *attributes, const v
 
 cudaError_t cudaHostRegister (void *data, size_t size, unsigned flags)
 {
+    bind_context ();
     (void)flags;
     if (!data || !size)
         return result (cudaErrorInvalidValue);
@@ -205,6 +252,7 @@ cudaError_t cudaHostAlloc (void **data, size_t size, unsigned flags)
 
 cudaError_t cudaHostUnregister (void *data)
 {
+    bind_context ();
     pthread_mutex_lock (&lock);
     area_t **at = find_area (data);
     const bool is_known = *at && (*at)->gpu < 0;
@@ -229,6 +277,7 @@ static void release (cudaEvent_t event)
 
 cudaError_t cudaEventCreateWithFlags (cudaEvent_t *event, unsigned flags)
 {
+    bind_context ();
     (void)flags;
     *event = calloc (1, sizeof **event);
     (*event)->users = 1;
@@ -237,6 +286,7 @@ cudaError_t cudaEventCreateWithFlags (cudaEvent_t *event, unsigned flags)
 
 cudaError_t cudaEventQuery (cudaEvent_t event)
 {
+    bind_context ();
     pthread_mutex_lock (&lock);
     const bool has_ended = event->ended == event->recorded;
     pthread_mutex_unlock (&lock);
@@ -245,6 +295,7 @@ cudaError_t cudaEventQuery (cudaEvent_t event)
 
 cudaError_t cudaEventDestroy (cudaEvent_t event)
 {
+    bind_context ();
     pthread_mutex_lock (&lock);
     release (event);
     pthread_mutex_unlock (&lock);
@@ -329,6 +380,7 @@ static cudaError_t new_stream (cudaStream_t *stream, int gpu)
 
 cudaError_t cudaStreamCreateWithPriority (cudaStream_t *stream, unsigned flags, int priority)
 {
+    bind_context ();
     (void)priority;
     if (flags !=
         cudaStreamNonBlocking) /* others wait for the default stream, which this double has not */
@@ -345,6 +397,7 @@ cudaError_t cudaThreadExchangeStreamCaptureMode (cudaStreamCaptureMode *mode)
 
 cudaError_t cudaStreamDestroy (cudaStream_t stream)
 {
+    bind_context ();
     pthread_mutex_lock (&lock);
     stream->is_ending = true;
     pthread_cond_broadcast (&changed);
@@ -355,6 +408,7 @@ cudaError_t cudaStreamDestroy (cudaStream_t stream)
 /*  Returns the stream, or the default one of this GPU, and locks. NULL: the GPU is lost. */
 static cudaStream_t enter (cudaStream_t stream, cudaError_t *ret_code)
 {
+    bind_context ();
     pthread_mutex_lock (&lock);
     *ret_code = cudaSuccess;
     if ((uintptr_t)stream <= STREAM_PER_THREAD) /* the names of the default streams */

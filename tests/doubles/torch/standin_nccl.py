@@ -84,7 +84,7 @@ def _call(run, op, *arguments):
         calls[op.__name__.partition(".")[0]] += 1
     stream = _own_stream(backend) if named.get("async_op", True) else torch.cuda.current_stream()
     stream.wait_stream(torch.cuda.current_stream())
-    future = torch.futures.Future(devices=["cuda:0"])  # a wait for it makes the current stream wait
+    future = torch.futures.Future(devices=[stream.device])  # a wait for it makes the current stream wait
     with torch.cuda.stream(stream), torch.no_grad():
         result = run(on_copies, {**named, "process_group": _on_processor(backend)})
         if op is torch.ops.c10d.send.default:

@@ -67,11 +67,27 @@ def _gather_gpus(communicator: Communicator, device: torch.device) -> list[str]:
 
 def _open_store(communicator: Communicator) -> Callable[[], Any]:
     """Returns a function that connects to a new store. Threads of NCCL's group poll their store until the process ends,
-    so it should not need the interpreter. Left to itself, a ``TCPStore`` would listen on all interfaces."""
-    listener = socket.create_server(("127.0.0.1", 0)) if communicator.rank == 0 else None
-    port = communicator.broadcast(array.array("i", [listener.getsockname()[1] if listener else 0]), 0)[0]
-    return functools.partial(dist.TCPStore, "127.0.0.1", port, is_master=bool(listener), timeout=_STORE_TIMEOUT,
-                             wait_for_workers=False, master_listen_fd=listener and listener.detach())
+    so it should not need the interpreter. Left to itself, a ``TCPStore`` would listen on all interfaces.
+
+    The first rank opens it before it tells the port. So if that fails, the others do not wait for it."""
+    make = functools.partial(dist.TCPStore, "127.0.0.1", timeout=_STORE_TIMEOUT, wait_for_workers=False,
+                             use_libuv=TORCH_VERSION >= (2, 8))  # before that, libuv refuses master_listen_fd
+    port, store, fault = 0, None, "the first of them cannot open a store"
+    if communicator.rank == 0:
+        try:
+            listener = socket.create_server(("127.0.0.1", 0))
+            store = make(listener.getsockname()[1], is_master=True, master_listen_fd=listener.detach())
+            port = store.port
+        except Exception as error:
+            fault += f": {error}"
+    port = communicator.broadcast(array.array("i", [port]), 0)[0]
+
+    def connect() -> Any:
+        if not port:
+            raise RuntimeError(fault)
+        return make(port) if store is None else store
+
+    return connect
 
 
 class Nccl:

@@ -103,11 +103,10 @@ def _start(action: str, tensors: Mapping[str, torch.Tensor], spans: Sequence[Spa
                     _pin(array, piece.device)
             if not piece.is_meta:
                 equal.append(_ACTIONS[action](piece, *(array[place] for array in arrays)))
-    events = record_events(devices)
+    wait = record_events(devices)
 
     def end() -> bool:
-        for event in events:
-            event.synchronize()
+        wait()
         return all(bool(one) for one in equal if one is not None)
 
     return end

@@ -63,17 +63,25 @@ def select(target: Any, whole: torch.Tensor) -> torch.Tensor:
 
 
 def new_like(like: Any, saved: torch.Tensor) -> torch.Tensor:
-    """Returns an empty ``DTensor`` for saved values that belong to another one, such as the moments of a parameter."""
+    """Returns an empty ``DTensor`` for saved values that belong to another one, such as the moments of a parameter.
+    It is beside the shard of that one. With FSDP2's offload, that is not the device of the mesh."""
     module = sys.modules["torch.distributed.tensor"]
-    has_rows = saved.shape[:1] == like.shape[:1]
+    own, has_rows = local(like), saved.shape[:1] == like.shape[:1]
     placements = like.placements if has_rows else [module.Replicate()] * like.device_mesh.ndim
-    made: torch.Tensor = module.empty(saved.shape, dtype=saved.dtype, device_mesh=like.device_mesh, placements=placements)
-    return made
+    # from_local moves all other tensors to the device of the mesh.
+    part = torch.empty((len(own), *saved.shape[1:]) if has_rows else saved.shape, dtype=saved.dtype, device="meta")
+    outline = module.DTensor.from_local(part, like.device_mesh, placements, shape=saved.shape,
+                                        stride=torch.empty(saved.shape, device="meta").stride())
+    return torch.empty_like(outline, device=own.device)
 
 
 def whole(tensor: Any) -> torch.Tensor:
     """Returns all values of a tensor. If it is sharded, all processes must call this."""
-    return tensor.detach().full_tensor().cpu() if is_distributed(tensor) else tensor.detach()  # type: ignore[no-any-return]
+    if not is_distributed(tensor):
+        return tensor.detach()  # type: ignore[no-any-return]
+    if tensor.device.type == "cpu":  # NCCL cannot gather offloaded shards
+        tensor = tensor.detach().to(tensor.device_mesh.device_type)
+    return tensor.detach().full_tensor().cpu()  # type: ignore[no-any-return]
 
 
 def reshard() -> None:

@@ -10,7 +10,7 @@ import math
 import operator
 import random
 import zlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import groupby
 from typing import Any
@@ -39,18 +39,26 @@ class Sample:
             rows.append(values[places].float())
         self._parts = [torch.stack(list(same)).to("cpu", non_blocking=device.type == "cuda")
                        for device, same in groupby(rows, lambda row: row.device)]
-        self._events = record_events(row.device for row in rows)
+        self._wait = record_events(row.device for row in rows)
 
     def read(self) -> torch.Tensor:
-        for event in self._events:
-            event.synchronize()
+        self._wait()
         return torch.cat(self._parts) if self._parts else torch.zeros(0, _SAMPLE, device="cpu")
 
 
-def record_events(devices: Iterable[torch.device]) -> list[Any]:
-    """Returns events that tell when the GPUs among the devices have done what they have got so far."""
+def record_events(devices: Iterable[torch.device]) -> Callable[[], None]:
+    """Returns a function that waits until the GPUs among the devices have done what they have got so far. Any thread may
+    call it."""
     cuda: Any = torch.cuda
-    return [cuda.current_stream(device).record_event() for device in set(devices) if device.type == "cuda"]
+    events = {device: cuda.current_stream(device).record_event(cuda.Event(blocking=True))  # others spin on a core
+              for device in set(devices) if device.type == "cuda"}
+
+    def wait() -> None:
+        for device, event in events.items():
+            with cuda.device(device):  # otherwise CUDA makes a context on the thread's GPU, which is 0 in a new one
+                event.synchronize()
+
+    return wait
 
 
 def sample(tensors: Iterable[torch.Tensor]) -> torch.Tensor:

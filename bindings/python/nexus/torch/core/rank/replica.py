@@ -203,9 +203,14 @@ class Replica:
 
     @torch.inference_mode(False)  # type: ignore[no-untyped-call]
     def new_array(self, count: int) -> torch.Tensor:
-        """Returns float32 in main memory that the followers can use too. It has no name, so it ends with the processes."""
-        if self.size == 1 or not count:
-            return torch.empty(count, dtype=torch.float32, device="cpu")
+        """Returns float32 in main memory that the followers can use too. It has no name, so it ends with the processes.
+
+        It is shared also without followers. A fork copies private pages at once if they are pinned, so each worker of a
+        ``DataLoader`` would get a copy."""
+        if not count:
+            return torch.empty(0, dtype=torch.float32, device="cpu")
+        if self.size == 1:
+            return torch.frombuffer(mmap.mmap(-1, 4 * count), dtype=torch.float32)
         descriptor = ctypes.CDLL(None).memfd_create(b"nexus-replica", 1)  # MFD_CLOEXEC; the Python of conda lacks this call
         os.ftruncate(descriptor, 4 * count)
         self.order("map")
