@@ -403,6 +403,21 @@ static void print_missed_gpus (const job_detail_t *detail)
             }
 }
 
+/*  Returns whether a rank runs although its PyTorch cannot use its GPUs. nexus/_torch_gpus.py has these words. */
+static bool print_gpu_fault (const job_detail_t *detail)
+{
+    static const char words[] = "PyTorch cannot use ";
+    for (size_t i = 0; i < detail->tasks.count; i++) {
+        const task_t *task = &detail->tasks.items[i];
+        if (task->reason && !strncmp (task->reason, words, strlen (words))) {
+            printable_print (stdout, "%-11srank %" PRIu64 ": %s\n", "Warning", task->rank,
+                             task->reason);
+            return true;
+        }
+    }
+    return false;
+}
+
 static void print_resizing (const job_t *job)
 {
     const job_resizing_t *resizing = &job->resizing;
@@ -469,7 +484,8 @@ static void print_job (const job_detail_t *detail, const usage_report_t *usage)
     printf ("%-11s%s pushed, ", "Traffic", figure_bytes (detail->bytes_pushed).text);
     printf ("%s pulled\n", figure_bytes (detail->bytes_pulled).text);
     job_memory_print (detail);
-    usage_print_gpus (usage);
+    if (!print_gpu_fault (detail))
+        usage_print_gpus (usage);
     site_print_cost (&detail->cost, job_phase_ended ((job_phase_t)job->phase));
     print_models (detail);
     if (shows_checkpoints (detail))

@@ -15,6 +15,7 @@
 #include <unistd.h>
 
 enum { FILE_MAX = 256 << 10 };
+#define GPU_FAULT_PATH "%s.gpus"
 
 static void make_path (char path[1300], const char *task_file, unsigned process)
 {
@@ -22,13 +23,11 @@ static void make_path (char path[1300], const char *task_file, unsigned process)
               process);
 }
 
-/*  Loads the file of a process. Does not wait for a pipe, and does not follow a link. */
-static json_t *load (const char *task_file, unsigned process)
+/*  Does not wait for a pipe, and does not follow a link. */
+static json_t *load_path (const char *path)
 {
-    char path[1300];
     struct stat status;
     json_t *json = NULL;
-    make_path (path, task_file, process);
     int fd = open (path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     if (fd < 0)
         return NULL;
@@ -43,9 +42,16 @@ static json_t *load (const char *task_file, unsigned process)
     return json;
 }
 
-int error_file_read (const char *task_file, const record_bytes_t *secrets, char *text, size_t size)
+static json_t *load (const char *task_file, unsigned process)
 {
-    json_t *root = load (task_file, 0);
+    char path[1300];
+    make_path (path, task_file, process);
+    return load_path (path);
+}
+
+static void read_message (const json_t *root, const record_bytes_t *secrets, char *text,
+                          size_t size)
+{
     json_t *message = json_object_get (root, "message");
     if (json_is_object (message))
         message = json_object_get (message, "message");
@@ -53,6 +59,24 @@ int error_file_read (const char *task_file, const record_bytes_t *secrets, char 
     char *masked = mask_text (secrets, json_is_string (message) ? json_string_value (message) : "");
     shorten_to_line (masked, text, size);
     free (masked);
+}
+
+bool error_file_read_gpu_fault (const char *task_file, const record_bytes_t *secrets, char *text,
+                                size_t size)
+{
+    char path[1300];
+    (void)snprintf (path, sizeof (path), GPU_FAULT_PATH, task_file);
+    json_t *root = load_path (path);
+    read_message (root, secrets, text, size);
+    const bool is_fatal = json_is_true (json_object_get (root, "fatal"));
+    json_decref (root);
+    return is_fatal;
+}
+
+int error_file_read (const char *task_file, const record_bytes_t *secrets, char *text, size_t size)
+{
+    json_t *root = load (task_file, 0);
+    read_message (root, secrets, text, size);
     const json_t *named = json_object_get (root, "process");
     const json_int_t process = json_is_integer (named) ? json_integer_value (named) : -1;
     json_decref (root);
@@ -74,6 +98,8 @@ void error_file_name_process (const char *task_file, unsigned process)
 void error_file_remove (const char *task_file)
 {
     char path[1300];
+    (void)snprintf (path, sizeof (path), GPU_FAULT_PATH, task_file);
+    unlink (path);
     for (unsigned process = 0; process < JOB_PROCESSES_MAX; process++) {
         make_path (path, task_file, process);
         unlink (path);

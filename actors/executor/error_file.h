@@ -16,4 +16,8 @@
 int error_file_read (const char *task_file, const record_bytes_t *secrets, char *text, size_t size);
 /*  Writes the file, with the message of this process. If that fails, the reason of the rank only lacks these. */
 void error_file_name_process (const char *task_file, unsigned process);
+/*  Reads why the task's PyTorch cannot use its GPUs, as error_file_read does. nexus/_torch_gpus.py writes that while
+    the task runs. Returns true if a process has ended for this reason, and would do so again on this worker. */
+bool error_file_read_gpu_fault (const char *task_file, const record_bytes_t *secrets, char *text,
+                                size_t size);
 void error_file_remove (const char *task_file);

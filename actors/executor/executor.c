@@ -79,7 +79,7 @@ typedef struct {
     bool given_up;          /* ... and the worker no longer waits for that */
     task_phase_t ending;    /* ... and this will be its phase */
     bundle_pack_t copies;   /* the checkpoints to copy while it runs; no paths: none */
-    char left_out[200];     /* the checkpoints without which it has started */
+    char left_out[200];     /* what it runs without: checkpoints, or its GPUs */
     uint64_t copy_request;  /* request to copy them in progress */
     int64_t copy_ns;        /* when it was sent */
     uint64_t copy_timer;    /* sends the next one */
@@ -737,6 +737,10 @@ static void take_phase (executor_t *self, const preparation_phase_t *phase)
     run_t *run = find_run (self, phase->id);
     if (run && run->sets_up)
         set_phase (self, run, TASK_ASSIGNED, phase->text);
+    else if (run) {
+        snprintf (run->left_out, sizeof (run->left_out), "%s", phase->text);
+        set_phase (self, run, TASK_RUNNING, run->left_out);
+    }
 }
 
 /*  Sets the reason why the first process has ended, for the job's record. */

@@ -515,7 +515,7 @@ static void explain_end (logs_t *self, context_t *ctx, process_ended_t ended)
     if (ended.was_isolated)
         unshared_explain (self->args->view, end, reason, sizeof (reason));
     ended.error = reason;
-    ended.unrunnable = line.is_unrunnable;
+    ended.unrunnable |= line.is_unrunnable;
     context_send (ctx, &executor, &process_ended_record, &ended);
 }
 

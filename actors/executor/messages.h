@@ -42,7 +42,7 @@ RECORD_DECLARE (main_process_ended, MAIN_PROCESS_ENDED)
     F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "It was a puller, and has got this image; else empty.") \
     F (BOOL, was_isolated, _, .since = 3, .doc = "It has seen only a part of the machine's files.")
 RECORD_DECLARE (process_ended, PROCESS_ENDED)
-/*  "process" to "executor": a preparer has reached another phase. */
+/*  "process" to "executor": a preparer has reached another phase, or a program cannot use its GPUs. */
 #define PREPARATION_PHASE(F) \
     F (INT, id, _, .doc = "Number of the task.") \
     F (STRING, text, _, .max = 200, .doc = "What the rank does now.")

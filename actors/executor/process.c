@@ -36,6 +36,7 @@ enum {
     END_TIMEOUT_MS = 4000, /* for killed tasks to end when the worker stops; the host allows 5 s */
     CHECK_MS = 20,         /* until the first check of killed tasks; later ones are less frequent */
     CHECK_MAX_MS = 200,
+    GPU_FAULTS_MS = 1000, /* between two looks for them */
     TASKS_MAX = 4096
 };
 
@@ -46,6 +47,7 @@ typedef struct {
     bool left;     /* ... and other processes still run */
     bool gone;     /* no process is left */
     bool killed;   /* SIGKILL was sent */
+    bool may_lack_gpus; /* it may still say that its PyTorch cannot use them */
     record_key_t key;
     char file[1200]; /* its NEXUS_TASK_FILE */
     preparation_t *preparation; /* or NULL */
@@ -65,6 +67,7 @@ typedef struct {
     enclosures_t enclosures;          /* of both */
     int nexus; /* open, because the user of tasks may not reach it, and an upgrade may replace it */
     int64_t check_ms; /* until the next check; 0: none is needed */
+    uint64_t gpu_timer; /* of the next look for faults of GPUs; or 0 */
     bool stopping;
     bool paused; /* for a restart: it reads no report, and kills no task when it stops */
 } process_t;
@@ -179,6 +182,27 @@ static void process_end_turn (void *state, context_t *ctx)
     }
 }
 
+/*  ---- GPUs that a task cannot use ------------------------------------------------------- */
+
+static void watch_gpu_faults (process_t *self, context_t *ctx)
+{
+    const address_t executor = address_local ("executor", 0);
+    for (size_t i = 0; !self->paused && i < self->tasks.count; i++) {
+        task_process_t *task = &self->tasks.items[i];
+        char text[PREPARATION_TEXT_MAX];
+        if (!task->may_lack_gpus)
+            continue;
+        error_file_read_gpu_fault (
+            task->file, &(record_bytes_t){task->secrets.data, task->secrets.size}, text, sizeof (text));
+        task->may_lack_gpus = !*text;
+        if (*text)
+            context_send (ctx, &executor, &preparation_phase_record,
+                          &(preparation_phase_t){.id = task->shim, .text = text});
+        else if (!self->gpu_timer)
+            self->gpu_timer = context_after (ctx, MS_TO_NS (GPU_FAULTS_MS), 0);
+    }
+}
+
 /*  ---- starting -------------------------------------------------------------------------- */
 
 static void tell_memory_watch (const process_t *self, context_t *ctx, const task_process_t *task,
@@ -279,6 +303,7 @@ static int start_task (process_t *self, context_t *ctx, const message_t *message
     *task = (task_process_t){.shim = launched.shim,
                              .control = launched.control,
                              .exit_code = 128 + SIGKILL,
+                             .may_lack_gpus = !start->prepare && order->place.gpus.count,
                              .key = launched.key,
                              .enclosure = request.enclosure,
                              .cgroup = launched.cgroup,
@@ -309,6 +334,7 @@ static int start_task (process_t *self, context_t *ctx, const message_t *message
         ctx, message, &process_started_record,
         &(process_started_t){.id = launched.shim, .pid = launched.pid, .key = launched.key});
     tell_memory_watch (self, ctx, task, true);
+    watch_gpu_faults (self, ctx);
     log_info (context_log (ctx), task->prepares ? "task is being set up" : "task is running",
               LOG_TEXT ("job", order->job_id), LOG_UINT ("rank", order->rank),
               LOG_UINT ("attempt", order->attempt), LOG_INT ("pid", launched.pid));
@@ -373,11 +399,17 @@ static void end_task (process_t *self, context_t *ctx, size_t i)
     const record_bytes_t secrets = {task->secrets.data, task->secrets.size};
     const launch_setup_t *setup = task->prepares ? &task->preparation->launch : NULL;
     int process = -1;
+    bool lacks_gpus = false;
     if (task->prepares)
         end_preparer (self, ctx, task, text);
     else {
         process = error_file_read (task->file, &secrets, text, ERROR_LINE_MAX);
         task->exit_code = join_file_judge (task->file, task->exit_code, text, ERROR_LINE_MAX);
+        char fault[ERROR_LINE_MAX];
+        lacks_gpus = task->exit_code && task->exit_code < 128 &&
+                     error_file_read_gpu_fault (task->file, &secrets, fault, sizeof (fault));
+        if (lacks_gpus)
+            (void)snprintf (text, sizeof (text), "%s", fault);
     }
     char job_id[sizeof (task->job_id)];
     const process_ended_t ended = {
@@ -388,6 +420,7 @@ static void end_task (process_t *self, context_t *ctx, size_t i)
         .job_id = memcpy (job_id, task->job_id, sizeof (job_id)),
         .rank = task->rank,
         .attempt = task->attempt,
+        .unrunnable = lacks_gpus,
         .names_process = process >= 0,
         .process = process > 0 ? (uint64_t)process : 0,
         .image_digest = setup && setup->pulls && !task->exit_code ? setup->image_digest : "",
@@ -557,6 +590,7 @@ static void take_pause (process_t *self, context_t *ctx, const message_t *messag
         tell_memory_watch (self, ctx, task, !self->paused);
     }
     schedule_check (self, ctx, CHECK_MS);
+    watch_gpu_faults (self, ctx);
     context_reply (ctx, message, &done_record, &(done_t){0});
 }
 
@@ -630,6 +664,7 @@ static void adopt_task (process_t *self, const adopted_task_t *former)
                              .exit_code = (int)former->exit_code,
                              .left = former->left,
                              .killed = former->killed,
+                             .may_lack_gpus = !former->prepares,
                              .key = former->key,
                              .prepares = former->prepares,
                              .enclosure = find_enclosure (self, former->enclosure),
@@ -715,8 +750,12 @@ static void process_receive (void *state, context_t *ctx, const message_t *messa
 static void process_timer (void *state, context_t *ctx, uint64_t timer, uint64_t data)
 {
     process_t *self = state;
-    (void)timer;
     (void)data;
+    if (timer == self->gpu_timer) {
+        self->gpu_timer = 0;
+        watch_gpu_faults (self, ctx);
+        return;
+    }
     int64_t waited_ms = self->check_ms;
     self->check_ms = 0;
     if (!self->paused && check_killed (self, ctx))

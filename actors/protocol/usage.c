@@ -79,7 +79,8 @@ const char *usage_explain_idle_gpus (const usage_report_t *self, arena_t *arena)
     return arena_printf (
         arena,
         "%zu of %zu GPU%s idle: rank %" PRIu64 " has hardly used GPU %" PRIi64
-        " of %s %s%s. Check that the program computes on each GPU, or ask for fewer",
+        " of %s %s%s. Unless its log names a cause, check that the program computes on each GPU, "
+        "or ask for fewer",
         idle, gpus, gpus == 1 ? "" : "s", first->rank, first->gpu_index, first->worker,
         is_now ? "for " : "in its run",
         is_now ? figure_duration ((int64_t)first->idle_ms).text : "");

@@ -1,4 +1,5 @@
 """Lets each Python process of a rank answer ``nexus job stack``, and tells ``nexus._tools`` when it imports a trainer.
+With GPUs, it gives PyTorch to ``_torch_gpus.py``.
 
 The worker puts this folder first in PYTHONPATH. faulthandler writes the stacks from a signal handler in C, so it needs
 no GIL. actors/executor/stacks/faulthandler.h is the other side. Any Python 3 may run this. Unless the job has
@@ -15,7 +16,8 @@ if TYPE_CHECKING:
 _SIGNAL = 61
 _ENDING = ".nexus-stack"
 _open = []  # type: list[tuple[int, os.stat_result]]
-_TRAINERS = {"transformers.trainer", "lightning.pytorch.trainer.trainer", "pytorch_lightning.trainer.trainer"}
+_TRAINERS = "transformers.trainer", "lightning.pytorch.trainer.trainer", "pytorch_lightning.trainer.trainer"
+_watchers = {}  # type: dict[str, Any]  # by the name of a module: a function that gets it after its import
 _HAS_DILOCO = "NEXUS_DILOCO" in os.environ
 _MAY_LAUNCH = not (_HAS_DILOCO and "NEXUS_PROCESSES" in os.environ)
 
@@ -51,26 +53,39 @@ def _call_tools(name: str, *arguments: object) -> None:
             raise
 
 
+def _watch_gpus(torch: "Any") -> None:
+    """Loads the file by its path, because the package may not run on this Python, or the job may bring another one."""
+    try:
+        path = os.path.join(os.path.dirname(os.path.dirname(__file__)), "_torch_gpus.py")
+        util = __import__("importlib.util").util
+        spec = util.spec_from_file_location("nexus._torch_gpus", path)
+        module = util.module_from_spec(spec)
+        spec.loader.exec_module(module)
+        module.watch(torch)
+    except Exception:  # it may be no PyTorch at all
+        return
+
+
 class _Finder:
     """Finds no module itself."""
 
     def find_spec(self, name: str, *_: object) -> "Any":
         if name == "torch.distributed.run" and not _MAY_LAUNCH:
             _call_tools("refuse_launcher")
-        if name not in _TRAINERS:
+        if name not in _watchers:
             return None
-        _TRAINERS.remove(name)  # so that the other finders are asked
+        watch = _watchers.pop(name)  # so that the other finders are asked
         try:
             spec = __import__("importlib.util").util.find_spec(name)
         finally:
-            _TRAINERS.add(name)
+            _watchers[name] = watch
         if spec and hasattr(spec.loader, "exec_module"):
             execute = spec.loader.exec_module
 
             def execute_and_watch(module: "Any") -> None:
                 execute(module)
                 if module.__name__ == name:  # the loader of an archive serves all its modules
-                    _call_tools("watch_trainer", module)
+                    watch(module)
 
             spec.loader.exec_module = execute_and_watch
         return spec
@@ -86,6 +101,13 @@ _register()
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_register)
 if _HAS_DILOCO or os.environ.get("NEXUS_WORLD_SIZE", "1") != "1":
+    _watchers.update(dict.fromkeys(_TRAINERS, lambda module: _call_tools("watch_trainer", module)))
+if os.environ.get("CUDA_VISIBLE_DEVICES") and "NEXUS_RANK" in os.environ:  # a set-up has no rank
+    if "torch" in sys.modules:
+        _watch_gpus(sys.modules["torch"])
+    else:
+        _watchers["torch"] = _watch_gpus
+if _watchers:
     sys.meta_path.insert(0, _Finder())
 if _HAS_DILOCO and _MAY_LAUNCH and "TORCHELASTIC_RUN_ID" in os.environ:  # the processes of a torchrun are one replica
     os.environ.update(NEXUS_PROCESS=os.environ.get("RANK", "0"), NEXUS_PROCESSES=os.environ.get("WORLD_SIZE", "1"))
