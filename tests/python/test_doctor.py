@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 from conftest import BUILD, NEXUS, until
 
-from nexus._doctor.checks import TRAININGS
+from nexus._doctor.__main__ import Report
+from nexus._doctor.checks import TRAININGS, Finding
 
 DOUBLES = BUILD / "tests/doubles"
 
@@ -61,8 +62,29 @@ def test_two_gpus_pass_and_the_report_admits_the_doubles(tmp_path: Path) -> None
     assert {"Driver test double", "CUDA 13.0", "NCCL 2.28.9", "PyTorch none", "GPU 1 Test double, 1 GiB",
             "ok kernels each codec gives the same bits on 2 GPUs as on the processor",
             "ok NCCL 2 GPUs give the same sums as the processor",
+            "skipped PyTorch python3 cannot import PyTorch: it is hidden",
             "skipped DDP python3 cannot import PyTorch: it is hidden"} <= set(lines), lines
     assert "NOTHING HAS RUN ON A GPU" in lines[-1]
+
+
+@pytest.mark.nightly
+def test_an_isolated_job_has_a_part_of_the_gpus(tmp_path: Path) -> None:
+    found = examine(tmp_path, "ok ok ok", 0)["isolation"]
+    if found.startswith("skipped: no worker starts"):
+        pytest.skip(found)
+    assert found.startswith("ok: with ") and found.endswith("on 2 of 3 GPUs: 2 GPUs give the same sums as the processor")
+
+
+def test_quoted_errors_lose_their_secrets(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    monkeypatch.setenv("HF_TOKEN", "top-secret")
+    Report(False, "/own").add("DDP", Finding("failed", "/own/log has top-secret for http://me:word@proxy/"))
+    assert capsys.readouterr().out.endswith("$TMP/log has $HF_TOKEN for http://***@proxy/\n")
+
+
+def test_a_second_context_fails() -> None:
+    expected = {"first": [0.0], "last": [1.0]}
+    level, text = TRAININGS["replica"].judge([{**expected, "other_contexts": [0, 0]}], expected)
+    assert level == "failed" and text.endswith("a context on GPU 0")
 
 
 def test_wrong_results_are_noticed(tmp_path: Path) -> None:

@@ -23,4 +23,6 @@ def test_each_training_has_its_loop() -> None:
 def test_all_trainings(standin_path: Path, tmp_path: Path, gpus: str, fault: dict[str, str]) -> None:
     found = examine(tmp_path, gpus, len(fault), PYTHONPATH=str(FOLDER / "doctor"), **fault)
     assert all(found[name].startswith("failed: " if fault else "ok: ") for name in TRAININGS), found
+    assert found["PyTorch"].startswith("ok: ") and found["fork"].startswith("ok: "), found
+    assert fault or found["replica"].endswith("no second context") == (gpus != "ok")
     assert (found["NCCL"] == "skipped: it needs two GPUs") == (gpus == "ok")

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import re
 import signal
 import sys
 import tempfile
@@ -15,6 +17,7 @@ from nexus._doctor.cluster import Cluster, Failure
 from nexus._printable import escape
 
 DOUBLES = "Test doubles stand in for the GPUs. NOTHING HAS RUN ON A GPU, so this report says nothing about one."
+_SECRET = re.compile("TOKEN|SECRET|PASSWORD|CREDENTIAL|_KEY")
 
 
 class Report:
@@ -28,8 +31,12 @@ class Report:
         if not self._as_json:
             print(escape(line), flush=True)
 
-    def _hide_paths(self, text: str) -> str:
-        text = text.replace(self._folder, "$TMP")
+    def _hide(self, text: str) -> str:
+        """A failed check quotes logs and errors of other programs."""
+        for name, value in os.environ.items():
+            if _SECRET.search(name) and len(value) >= 8:  # shorter ones are settings, such as "false"
+                text = text.replace(value, f"${name}")
+        text = re.sub(r"://[^/\s]*@", "://***@", text).replace(self._folder, "$TMP")
         return text if Path.home() == Path("/") else text.replace(f"{Path.home()}/", "~/")
 
     def describe(self, machine: checks.Machine) -> None:
@@ -42,7 +49,7 @@ class Report:
         self._print("")
 
     def add(self, check: str, finding: Finding) -> None:
-        text = self._hide_paths(finding.text)
+        text = self._hide(finding.text)
         self._all["findings"].append({"check": check, "level": finding.level, "text": text})
         first, *rest = text.split("\n")
         self._print(f"{finding.level:9}{check:16}{first}")

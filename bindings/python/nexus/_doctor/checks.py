@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 import os
+import re
 from collections.abc import Callable
 from typing import Any, Literal, NamedTuple
 
-from nexus._doctor.cluster import Cluster
+from nexus._doctor.cluster import Cluster, Failure
 
 #: With two workers, one of the aggregators is on the other one. Only chunks for that one are encoded.
 _AGGREGATION = {"shards": 2, "replicas": 1, "chunk_size": "16KiB", "codec": "none"}
@@ -59,6 +60,12 @@ def check_gpus(machine: Machine, cluster: Cluster) -> Finding:
     return Finding("failed", f"a worker finds no GPU: {reason}")
 
 
+def check_torch(machine: Machine, cluster: Cluster) -> Finding:
+    if machine.torch_lacks:
+        return Finding("skipped" if machine.versions["PyTorch"] == "none" else "failed", machine.torch_lacks)
+    return Finding("ok", "its build suits the driver and the GPUs")
+
+
 def check_kernels(machine: Machine, cluster: Cluster) -> Finding:
     if machine.module_lacks:
         return Finding("skipped", machine.module_lacks)
@@ -70,13 +77,17 @@ def check_kernels(machine: Machine, cluster: Cluster) -> Finding:
     return Finding("ok", f"each codec gives the same bits on {_count(machine.working, 'GPU')} as on the processor")
 
 
+def _explain_no_nccl(machine: Machine) -> str:
+    reasons = ((machine.working < 2, "it needs two GPUs"),
+               (any("MIG" in gpu["name"] for gpu in machine.gpus), "NCCL does not support MIG"),
+               (bool(machine.module_lacks), machine.module_lacks),
+               (machine.versions["NCCL"] == "none", "libnccl.so.2 is not installed"))
+    return next((reason for applies, reason in reasons if applies), "")
+
+
 def check_nccl(machine: Machine, cluster: Cluster) -> Finding:
-    for applies, reason in ((machine.working < 2, "it needs two GPUs"),
-                            (any("MIG" in gpu["name"] for gpu in machine.gpus), "NCCL does not support MIG"),
-                            (bool(machine.module_lacks), machine.module_lacks),
-                            (machine.versions["NCCL"] == "none", "libnccl.so.2 is not installed")):
-        if applies:
-            return Finding("skipped", reason)
+    if reason := _explain_no_nccl(machine):
+        return Finding("skipped", reason)
     brings_nccl = [] if machine.torch_lacks else ["torch"]
     results = cluster.run("kernels", "nccl", *brings_nccl, ranks=machine.working, resources={"gpus": 1},
                           aggregation=_AGGREGATION)
@@ -85,6 +96,35 @@ def check_nccl(machine: Machine, cluster: Cluster) -> Finding:
     if (reason := cluster.find_logged("do not add their gradients with NCCL")) or not results[0]["used"]:
         return Finding("failed", f"the worker adds in main memory: {reason or 'the GPUs have not connected'}")
     return Finding("ok", f"{machine.working} GPUs give the same sums as the processor")
+
+
+def check_isolation(machine: Machine, cluster: Cluster) -> Finding:
+    """An isolated job may not open the other GPUs, but the driver and NCCL may still count them."""
+    if machine.module_lacks:
+        return Finding("skipped", machine.module_lacks)
+    has_nccl = machine.working > 2 and not _explain_no_nccl(machine)
+    part = machine._replace(gpus=[gpu for gpu in machine.gpus if not gpu["fault"]][:1 + has_nccl])
+    isolated = cluster.make_isolated()
+    try:
+        try:
+            isolated.start()
+        except Failure as failure:
+            return Finding("skipped", f"no worker starts with --isolate: {failure}")
+        isolated.list_gpus(machine.working)
+        level, text = (check_nccl if has_nccl else check_kernels)(part, isolated)
+        return Finding(level, f"with {isolated.name_protection()}, on {part.working} of {_count(machine.working, 'GPU')}: {text}")
+    finally:
+        isolated.stop()
+
+
+def check_fork(machine: Machine, cluster: Cluster) -> Finding:
+    if machine.torch_lacks:
+        return Finding("skipped", machine.torch_lacks)
+    pinned, copied = map(cluster.run("trainings", "fork", "cuda", ranks=1, resources={"gpus": 1})[0].get, ("pinned", "copied"))
+    if not pinned:
+        return Finding("failed", "the driver has not pinned an array, so DiLoCo waits for its copies")
+    return Finding("ok" if copied < pinned / 2 else "failed",
+                   f"with {pinned >> 20} MiB pinned, a worker of a DataLoader starts with {copied >> 20} MiB of its own")
 
 
 class Training(NamedTuple):
@@ -98,10 +138,13 @@ class Training(NamedTuple):
     """Returns further fields of the job."""
     is_replica: bool = False
     """One rank has all GPUs, and a process for each."""
+    oldest_torch: tuple[int, int] = (0, 0)
 
     def check(self, machine: Machine, cluster: Cluster) -> Finding:
         if machine.torch_lacks:
             return Finding("skipped", machine.torch_lacks)
+        if tuple(map(int, re.findall(r"\d+", machine.versions["PyTorch"]))) < self.oldest_torch:
+            return Finding("skipped", "it needs PyTorch {}.{}".format(*self.oldest_torch))
         ranks, cards = (1, machine.working) if self.is_replica else (max(machine.working, 2), 1)
         fields: dict[str, Any] = {"ranks": ranks, "aggregation": _AGGREGATION, **self.fields(ranks)}
         fields.update({"processes": cards} if self.is_replica else {})
@@ -110,9 +153,11 @@ class Training(NamedTuple):
                                 {"env": {"CUDA_VISIBLE_DEVICES": os.environ.get("CUDA_VISIBLE_DEVICES", "0")}})
         results = cluster.run("trainings", self.loop, "cuda", **gpus, **fields)
         expected = cluster.run("trainings", self.loop, "cpu", env={"CUDA_VISIBLE_DEVICES": ""}, **fields)[0]
-        return self.judge(results, expected)
+        sees_others = machine.working > 1 and (self.is_replica or "launch" in fields)
+        return self.judge(results, expected, sees_others)
 
-    def judge(self, results: list[dict[str, list[float]]], expected: dict[str, list[float]]) -> Finding:
+    def judge(self, results: list[dict[str, list[float]]], expected: dict[str, list[float]], sees_others: bool = False) -> Finding:
+        """sees_others: a process sees more GPUs than it uses."""
         way = math.dist(expected["first"], expected["last"])
         if not way > 0:
             return Finding("failed", "the training on the processor has not given a new model")
@@ -120,7 +165,9 @@ class Training(NamedTuple):
         worst = max(errors, key=lambda error: math.inf if math.isnan(error) else error)
         text = f"the models of {len(results)} ranks differ from the processor's by {worst:.2g} (limit {self.tolerance:g})"
         text = text.replace("models of 1 ranks differ", "model differs")
-        return Finding("ok" if worst <= self.tolerance else "failed", text)
+        if others := sorted({gpu for result in results for gpu in result.get("other_contexts", ())}):
+            return Finding("failed", f"{text}; processes of other GPUs have made a context on GPU {', '.join(map(str, others))}")
+        return Finding("ok" if worst <= self.tolerance else "failed", text + "; no second context" * sees_others)
 
 
 def _make_elastic(ranks: int) -> dict[str, Any]:
@@ -131,8 +178,10 @@ TRAININGS = {
     "fixed DiLoCo": Training("fixed", 0.001),
     "elastic DiLoCo": Training("elastic", 0.01, _make_elastic),
     "replica": Training("replica", 0.01, _make_elastic, is_replica=True),
+    "FSDP2 offload": Training("offload", 0.001, is_replica=True, oldest_torch=(2, 6)),
     "DDP": Training("ddp", 0.001),
     "backend nexus": Training("backend", 0.001, lambda ranks: {"launch": "torchrun"}),
 }
-CHECKS: dict[str, Callable[[Machine, Cluster], Finding]] = {"kernels": check_kernels, "NCCL": check_nccl}
+CHECKS: dict[str, Callable[[Machine, Cluster], Finding]] = {
+    "PyTorch": check_torch, "kernels": check_kernels, "NCCL": check_nccl, "isolation": check_isolation, "fork": check_fork}
 CHECKS.update((name, training.check) for name, training in TRAININGS.items())

@@ -7,6 +7,7 @@ import json
 import os
 import re
 import signal
+import site
 import subprocess
 import sys
 import time
@@ -33,8 +34,8 @@ def _quote(what: str, output: str) -> Failure:
 
 
 class Cluster:
-    def __init__(self, program: str, folder: Path):
-        self._program, self._folder, self._dir = program, folder, folder / "cluster"
+    def __init__(self, program: str, folder: Path, *options: str):
+        self._program, self._folder, self._dir, self._options = program, folder, folder / "cluster", options
         self._supervisor: subprocess.Popen[str] | None = None
         # The processes run in other directories.
         self._for_ranks = {name: os.pathsep.join(map(os.path.abspath, os.environ[name].split(os.pathsep)))
@@ -44,10 +45,20 @@ class Cluster:
                              **self._for_ranks, "NEXUS_DIR": str(self._dir), "no_proxy": "*", "NO_PROXY": "*",
                              **dict.fromkeys(("HOME", "TMPDIR", "XDG_CACHE_HOME", "CUDA_CACHE_PATH"), str(folder))}
 
+    def make_isolated(self) -> Cluster:
+        """Returns another cluster, whose jobs see only what they need to import the same packages."""
+        (folder := self._folder / "isolated").mkdir()
+        paths = [*self._for_ranks.get("PYTHONPATH", "").split(os.pathsep), site.getusersitepackages()]
+        return Cluster(self._program, folder, "--isolate", *[f"--share={path}" for path in paths if os.path.isdir(path)])
+
+    def name_protection(self) -> str:
+        return str(json.loads(self.nexus("worker", "show", "w1", "--json"))["worker"]["protection"]["sandbox"])
+
     def start(self) -> None:
         prctl = ctypes.CDLL(None).prctl
         self._supervisor = subprocess.Popen(
-            [self._program, "up", "--masters", "1", "--workers", "2", "--all-gpus", "--sites", "1", "--port", "0"],
+            [self._program, "up", "--masters", "1", "--workers", "2", "--all-gpus", "--sites", "1", "--port", "0",
+             *self._options],
             env=self._environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
             start_new_session=True,
             preexec_fn=lambda: prctl(_PR_SET_PDEATHSIG, signal.SIGTERM))  # noqa: PLW1509 - no threads

@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import nexus
 from nexus._doctor import print_result
+from nexus._torch_gpus import find_fault
 
 
 def read_driver() -> tuple[str, int]:
@@ -29,17 +30,17 @@ def read_number(library: str, function: str) -> int:
     return number.value
 
 
-def read_torch() -> tuple[str, str]:
-    """Returns its version, and why it cannot train on a GPU."""
+def read_torch() -> tuple[dict[str, str], str]:
+    """Returns its version and its kernels, and why it cannot train on a GPU."""
     try:
         import torch
     except Exception as error:  # a damaged installation raises all kinds
-        return "none", f"python3 cannot import PyTorch: {error}"
-    if torch.cuda.is_available():
-        return f"{torch.__version__} with CUDA {torch.version.cuda or 'of a test double'}", ""
-    if torch.version.cuda:
-        return f"{torch.__version__} with CUDA {torch.version.cuda}", "PyTorch finds no GPU: is the driver too old?"
-    return f"{torch.__version__} without CUDA", "this PyTorch was built without CUDA"
+        return {"PyTorch": "none"}, f"python3 cannot import PyTorch: {error}"
+    build = (f"with ROCm {torch.version.hip}" if torch.version.hip else f"with CUDA {torch.version.cuda}" if torch.version.cuda else
+             "with CUDA of a test double" if torch.cuda.is_available() else "without CUDA")
+    versions = {"PyTorch": f"{torch.__version__} {build}", "Kernels": " ".join(torch.cuda.get_arch_list()) or "none"}
+    fault = find_fault(torch)
+    return versions, fault and f"PyTorch cannot use the GPUs: {fault}"
 
 
 def main() -> None:
@@ -50,7 +51,7 @@ def main() -> None:
         "Nexus": nexus.__version__,
         "Linux": f"{platform.release()} {platform.machine()}",
         "Python": platform.python_version(),
-        "PyTorch": torch,
+        **torch,
         "Driver": driver,
         "CUDA": f"{cuda // 1000}.{cuda % 1000 // 10}" if cuda else "none",
         "NCCL": f"{nccl // 10000}.{nccl // 100 % 100}.{nccl % 100}" if nccl else "none"}})
