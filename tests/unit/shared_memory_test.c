@@ -1,6 +1,7 @@
 /*  shared_memory_test - a worker and tasks, which are processes of their own and may be hostile */
 #include "actors/executor/sandbox/landlock.h"
 #include "runtime/host.h"
+#include "transport/memory_constants.h"
 #include "transport/memory_knock.h"
 #include "transport/shared_memory_private.h"
 
