@@ -24,6 +24,8 @@ BUILD = ROOT / "build/setuptools"
 
 def build_wheel_files(stage: Path) -> str:
     """Writes the files of cmake/wheel.cmake into a folder. Returns why that is not possible, or ""."""
+    if sys.platform != "linux":
+        return "They run only on Linux."
     if not (ROOT / "cmake/wheel.cmake").exists():
         return "This folder is not inside the repository of Nexus."
     if not shutil.which("cmake"):
@@ -51,7 +53,7 @@ def setup_wheel(stage: Path) -> None:
     reason = build_wheel_files(stage)
     if reason:
         warn("nexus: only the Python client is installed, without libnexus and the nexus command. To get them, run "
-             f"pip install at the root of the repository.\n{reason}")
+             f"pip install at the root of the repository, on Linux.\n{reason}")
         setup(options=options)
         return
 

@@ -6,17 +6,20 @@ numpy arrays and tensors collectives, and ``nexus.Client`` submits jobs and foll
 Each part is imported when it is first used, so that ``import nexus`` is fast.
 """
 
-from __future__ import annotations
-
 import importlib
 import os
+import sys
 from typing import TYPE_CHECKING, Any
+
+if sys.version_info < (3, 10):  # any Python 3 must be able to read this file
+    raise importlib.import_module("nexus._old_python").make_error()
 
 from nexus.errors import (Cancelled, Conflict, Corrupt, Deadline, Denied, Duplicate, Error, Exhausted,
                           Exists, Invalid, IoError, NotFound, Removed, Unavailable)
 
 if TYPE_CHECKING:
     from nexus._call import Call
+    from nexus._client.login import login
     from nexus.client import AsyncClient, Client
     from nexus.communicator import Communicator
     from nexus.group import Group, Merged, in_job, join
@@ -43,12 +46,13 @@ _HOMES = {
     "Merged": "nexus.group",
     "in_job": "nexus.group",
     "join": "nexus.group",
+    "login": "nexus._client.login",
 }
 
 __all__ = ["AsyncClient", "AsyncSubmittedJob", "Call", "Cancelled", "Client", "Communicator", "Conflict", "Corrupt",
            "Deadline", "Denied", "Duplicate", "Error", "Exhausted", "Exists", "Group", "Invalid",
            "IoError", "Job", "JobFailed", "LoomOSClient", "Merged", "NotFound", "Removed", "SubmittedJob",
-           "Unavailable", "in_job", "join"]
+           "Unavailable", "in_job", "join", "login"]
 
 
 def __getattr__(name: str) -> Any:

@@ -23,8 +23,10 @@ from nexus._client import fetch as _fetch, job_resume, model as _model, module a
 from nexus._client.client import Connection, iterate, run
 from nexus._client.documents import Document, read_text
 from nexus._client.job_forward import Forward
+from nexus._client.names import for_workers, with_slashes
 from nexus._client.records import Response, check_empty
 from nexus._printable import escape_record
+from nexus._system import is_executable
 from nexus.api import JobDetail, JobInfo, JobPlan, MetricPoint, SavedModel
 from nexus.errors import Deadline, Error, Invalid, NotFound, Unavailable
 
@@ -65,7 +67,7 @@ def _check_times(fields: Mapping[str, Any]) -> None:
 
 def _listed(paths: Paths) -> list[str]:
     """Returns paths as a list. One path is not a sequence of letters."""
-    return [os.fspath(path) for path in ([paths] if isinstance(paths, (str, os.PathLike)) else paths)]
+    return [with_slashes(path) for path in ([paths] if isinstance(paths, (str, os.PathLike)) else paths)]
 
 
 def _read_range(name: str, value: Ranks) -> list[int] | None:
@@ -108,7 +110,7 @@ def _plain(value: object) -> str:
     if isinstance(value, range) and value:
         return f"{value[0]}-{value[-1]}:{value.step}"
     if isinstance(value, os.PathLike):
-        return os.fsdecode(value)
+        return with_slashes(os.fsdecode(value))
     raise TypeError(f"a job cannot contain {value!r}: write it as text, a number, a list or a dict")
 
 
@@ -194,7 +196,7 @@ class Job:
             raise NotFound(f"cannot read the program {file}: there is no such file")
         (place,) = job_files.find((Path(), [file]))
         interpreter = _program.find_interpreter(file)
-        if interpreter is None and not os.access(file, os.X_OK):
+        if interpreter is None and not is_executable(file):
             raise Invalid(f"{file} is no program: it is not executable, does not begin with #!, and its "
                           "name does not end in .py or .sh")
         command = [*(interpreter or ()), place if interpreter and not place.startswith("-") else f"./{place}"]
@@ -277,7 +279,7 @@ def _find_files(document: Document, folder: Path, files: list[str], program: Pat
     if len(requirements) > 1:
         raise Invalid("requirements: expected the path of one requirements.txt or pyproject.toml")
     if requirements:
-        named += job_needs.find_requirements(folder, requirements[0])
+        named += job_needs.find_requirements(folder, with_slashes(requirements[0]))
     elif not document.texts("image"):
         folders = [*([program.parent] if program else ()), *(folder / name for name in named), *map(Path, files)]
         job_needs.explain_unused(folders, setup + document.texts("command"))
@@ -308,6 +310,11 @@ async def _send(connection: Connection, job: Job | str | os.PathLike[str] | Mapp
                       "the job has the field array: use submit_array, which follows all its members")
     program = job._program if isinstance(job, Job) else None
     found = await transport.call(lambda: _find_files(described, folder, _listed(files), program))
+    for name in described.texts("requirements"):
+        if for_workers(name) != name:  # on Windows
+            if document:
+                raise Invalid(f"requirements: write {name} with slashes, and relative to the job file")
+            fields["requirements"] = for_workers(name)
     if found is not None:
         bundle = "" if dry_run else await upload.send(connection, found)
     if document:  # sent as it is, so that the master reads it and errors name its lines

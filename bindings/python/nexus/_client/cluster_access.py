@@ -37,7 +37,7 @@ def _variable(name: str) -> str:
     return os.environ.get(name, "")
 
 
-def _is_endpoint(text: str) -> bool:
+def is_endpoint(text: str) -> bool:
     try:
         return text.lower().startswith("https://") and bool(httpx.URL(text).host)
     except httpx.InvalidURL:
@@ -60,22 +60,29 @@ def _check_owner(folder: Path) -> None:
                      f'pass dir="{folder}"; to use another one, set NEXUS_CONTEXT')
 
 
-def _find_dir(chosen: str | None) -> Path | None:
-    named, context = chosen or _variable("NEXUS_DIR"), _variable("NEXUS_CONTEXT")
-    if named:
-        return Path(named)
-    base, local = Path.home() / ".config/nexus", Path("nexus-cluster")
+def find_context_dir() -> Path:
+    """Returns the folder of the context in use, which may not exist."""
+    base, context = Path.home() / ".config/nexus", _variable("NEXUS_CONTEXT")
     if context:
         return base if context == "default" else base / context
+    used = base / "current"  # a link that "nexus context use" writes
+    return used if used.is_symlink() else base
+
+
+def _find_dir(chosen: str | None) -> Path | None:
+    named, local = chosen or _variable("NEXUS_DIR"), Path("nexus-cluster")
+    if named:
+        return Path(named)
+    if _variable("NEXUS_CONTEXT"):
+        return find_context_dir()
     if (local / "client.yaml").exists():
         _check_owner(local)
         return local
-    used = base / "current"  # a link that "nexus context use" writes
-    folder = used if used.is_symlink() else base
+    folder = find_context_dir()
     return folder if (folder / "client.yaml").exists() else None
 
 
-def _clean_token(text: str) -> str:
+def clean_token(text: str) -> str:
     """Returns the token without the white space around it. An error does not show it."""
     token = text.removeprefix("\ufeff").strip(" \t\r\n")
     if len(token) > 255 or not token.isprintable():
@@ -99,7 +106,7 @@ def _find_caller(token: str | None, certificate: File, key: File, saved: Documen
                folder or Path())]
     for text, its_certificate, its_key, base in places:
         if text:
-            return _clean_token(text), None
+            return clean_token(text), None
         if identity := _identity(its_certificate, its_key, base):
             return USE_CERTIFICATE, identity
     return "", None
@@ -124,8 +131,8 @@ def find(endpoint: str | None, token: str | None, authority: str | os.PathLike[s
     endpoints = re.findall(r"[^,\s]+", endpoint or ",".join(saved.texts("endpoints")))
     if not endpoints:
         raise NotFound("no cluster is configured: ./nexus-cluster/client.yaml does not exist; start "
-                       "a cluster with nexus up, or name one with dir= or endpoint=")
-    wrong = [text for text in endpoints if not _is_endpoint(text)]
+                       "a cluster with nexus up, log in with nexus login, or name one with dir= or endpoint=")
+    wrong = [text for text in endpoints if not is_endpoint(text)]
     endpoints = [text for text in endpoints if text not in wrong]
     if not endpoints:
         raise Invalid(f'endpoint "{wrong[0]}": expected https://HOST:PORT')

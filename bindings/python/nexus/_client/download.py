@@ -6,21 +6,23 @@ The parts and the stamps (cli/client/stamp.h) are those of the command, so each 
 from __future__ import annotations
 
 import errno
-import fcntl
 import logging
 import os
+import shutil
 import stat
 import threading
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 
 from nexus._client.bundle import CHUNK, FOLDER, LINK, REGULAR, File, get_chunk, name_of, split_batch
+from nexus._client.names import choose_local
 from nexus._client.progress import Progress, format_bytes
 from nexus._client.transfer import Transfer
+from nexus._system import LINUX, WINDOWS, Locked, opened, read_at, write_at
 from nexus.errors import Corrupt, Error, Exhausted, Exists, Invalid, NotFound
 
 if TYPE_CHECKING:
@@ -69,17 +71,8 @@ def _write_stamp(fd: int, file: File) -> None:
                 return
 
 
-@contextmanager
-def _opened(path: str | Path, flags: int, folder: int | None = None) -> Iterator[int]:
-    fd = os.open(path, flags | os.O_NOFOLLOW, 0o666, dir_fd=folder)
-    try:
-        yield fd
-    finally:
-        os.close(fd)
-
-
 def _has_chunk(fd: int, file: File, index: int) -> bool:
-    return name_of(os.pread(fd, file.chunk_size(index), index * CHUNK)) == file.chunk_name(index)
+    return name_of(read_at(fd, file.chunk_size(index), index * CHUNK)) == file.chunk_name(index)
 
 
 def _has_content(fd: int, file: File, progress: Progress) -> bool:
@@ -129,7 +122,7 @@ def _part_of(file: File) -> str:
 def _set_time(path: str | Path, file: File, folder: int | None = None) -> None:
     if file.mtime_ms > 0:
         with suppress(OSError, OverflowError, NotImplementedError):  # not every system keeps times
-            os.utime(path, ns=(file.mtime_ms * 10**6,) * 2, dir_fd=folder, follow_symlinks=False)
+            os.utime(path, ns=(file.mtime_ms * 10**6,) * 2, dir_fd=folder, follow_symlinks=WINDOWS)  # it has no choice
 
 
 class _Download:
@@ -137,7 +130,7 @@ class _Download:
         self._connection, self._root, self._progress = connection, root, progress
         self._transfer = Transfer(connection, self._get)
         self.targets: list[_Target] = []
-        self._parts = -1  # the locked folder
+        self._parts: Locked  # the folder, while the targets are written
         self._mode = 0  # what the umask leaves of 0o777
         self._lock = threading.Lock()  # for the two above, and the targets
 
@@ -157,34 +150,25 @@ class _Download:
         self._root.mkdir(parents=True, exist_ok=True)
         with suppress(FileExistsError):
             os.mkdir(self._root / PARTS, 0o700)
-        with suppress(BlockingIOError, FileNotFoundError), _opened(self._root / PARTS, os.O_DIRECTORY) as fd:
-            try:
-                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                raise
-            except OSError:  # this file system has no locks
-                pass
-            if os.fstat(fd).st_nlink:  # another download may have removed it
-                self._parts = os.dup(fd)
-        return self._parts >= 0
+        with suppress(BlockingIOError, FileNotFoundError):
+            self._parts = Locked(str(self._root / PARTS), is_folder=True)
+            return True
+        return False
 
     def _unlock(self) -> None:
-        with suppress(OSError):
-            os.rmdir(self._root / PARTS)  # unless it has parts
-        with self._lock:
-            os.close(self._parts)
-            self._parts = -1
+        with self._lock, suppress(OSError):
+            self._parts.close(os.rmdir)  # unless it has parts
 
     def _resume(self, target: _Target) -> None:
         """Finds the chunks that an earlier download has left in the part."""
-        file, part = target.file, _part_of(target.file)
-        status = os.stat(part, dir_fd=self._parts, follow_symlinks=False)
+        file, part = target.file, self._parts.find(_part_of(target.file))
+        status = os.stat(part, dir_fd=self._parts.fd, follow_symlinks=False)
         if not stat.S_ISREG(status.st_mode) or status.st_nlink != 1:
-            os.unlink(part, dir_fd=self._parts)
+            os.unlink(part, dir_fd=self._parts.fd)
             return
-        os.chmod(part, 0o600, dir_fd=self._parts)  # a complete part has the permissions of its file
+        os.chmod(part, 0o600, dir_fd=self._parts.fd)  # a complete part has the permissions of its file
         present = []
-        with _opened(part, os.O_RDONLY, self._parts) as fd:
+        with opened(part, os.O_RDONLY, self._parts.fd) as fd:
             for index in range(file.count):
                 if _has_chunk(fd, file, index):
                     present.append(index)
@@ -194,45 +178,49 @@ class _Download:
 
     def _prepare(self) -> None:
         # Reading the umask changes it for all threads, so a new folder tells.
+        probe = self._parts.find("umask")
         with suppress(FileExistsError):
-            os.mkdir("umask", dir_fd=self._parts)
-        self._mode = stat.S_IMODE(os.stat("umask", dir_fd=self._parts).st_mode)
-        os.rmdir("umask", dir_fd=self._parts)
-        parts = set(os.listdir(self._parts))
+            os.mkdir(probe, dir_fd=self._parts.fd)
+        self._mode = stat.S_IMODE(os.stat(probe, dir_fd=self._parts.fd).st_mode)
+        os.rmdir(probe, dir_fd=self._parts.fd)
+        parts = set(os.listdir(self._parts.fd or self._parts.path))
         for target in self.targets:
             if parts and target.file.kind == REGULAR and _part_of(target.file) in parts:
                 self._resume(target)
-        disk = os.statvfs(self._parts)
+        disk = shutil.disk_usage(self._root)
         needed = sum(min(target.file.size, target.missing * CHUNK) for target in self.targets)
-        if disk.f_blocks and needed > (free := disk.f_bavail * disk.f_frsize):
+        if disk.total and needed > disk.free:
             raise Exhausted(f"the files need {format_bytes(needed)} more in {self._root}, and its disk has "
-                            f"{format_bytes(free)} free; make room, or choose another directory")
+                            f"{format_bytes(disk.free)} free; make room, or choose another directory")
 
-    def _finish(self, file: File, fd: int) -> None:
+    def _finish(self, file: File, part: str) -> None:
         """Gives a complete part its name."""
-        part, path = _part_of(file), f"{self._root}/{file.path}"
-        os.ftruncate(fd, file.size)
-        os.fchmod(fd, file.mode & self._mode)
-        _set_time(part, file, self._parts)
+        path = f"{self._root}/{file.path}"
+        _set_time(part, file, self._parts.fd)
         try:
-            os.rename(part, path, src_dir_fd=self._parts)
+            os.rename(part, path, src_dir_fd=self._parts.fd)
         except FileNotFoundError:
             os.makedirs(os.path.dirname(path), exist_ok=True)
-            os.rename(part, path, src_dir_fd=self._parts)
-        _write_stamp(fd, file)
+            os.rename(part, path, src_dir_fd=self._parts.fd)
 
     def _write(self, target: _Target, index: int, chunk: bytes) -> None:
         """Writes a chunk, unless it is empty, and finishes the part if nothing is missing then."""
+        file, part = target.file, self._parts.find(_part_of(target.file))
         with self._lock:
             self._transfer.check()  # a request may end after the download has been interrupted
-            with _opened(_part_of(target.file), os.O_WRONLY | os.O_CREAT, self._parts) as fd:
-                at = 0
-                while at < len(chunk):
-                    at += os.pwrite(fd, chunk[at:], index * CHUNK + at)
+            with opened(part, os.O_WRONLY | os.O_CREAT, self._parts.fd) as fd:
+                write_at(fd, chunk, index * CHUNK)
                 os.close(os.dup(fd))  # a network file system reports a full disk only then
                 target.missing -= bool(chunk)
-                if not target.missing:
-                    self._finish(target.file, fd)
+                if target.missing:
+                    return
+                os.ftruncate(fd, file.size)
+                if not WINDOWS:
+                    os.fchmod(fd, file.mode & self._mode)
+                    self._finish(file, part)
+                    _write_stamp(fd, file)
+                    return
+            self._finish(file, part)  # Windows renames no open file, and has neither permissions nor stamps
 
     # ---- getting the files ----------------------------------------------------------------------
 
@@ -327,6 +315,18 @@ def _describe_failure(file: File, error: Error) -> str:
     return f"cannot fetch {file.path}: {error}"
 
 
+def _adapt(files: list[File]) -> list[File]:
+    """Returns the entries as macOS or Windows can store them, and tells what differs."""
+    if WINDOWS:  # links need a privilege there, and their targets mean other things
+        if links := [f"{file.path} -> {file.text}" for file in files if file.kind == LINK]:
+            logger.warning("%d links are left out on Windows: %s", len(links), ", ".join(links[:SHOWN]))
+        files = [file for file in files if file.kind != LINK]
+    local = choose_local((file.path for file in files), WINDOWS)
+    if changed := [f"{path} as {new}" for path, new in local.items() if path != new]:
+        logger.warning("%d files arrive with names that suit this system: %s", len(changed), ", ".join(changed[:SHOWN]))
+    return [replace(file, path=local[file.path]) for file in files]
+
+
 async def download(connection: Connection, files: Sequence[File], directory: Path) -> list[Path]:
     """Writes entries into a directory, and returns the paths of the files and links.
 
@@ -335,6 +335,7 @@ async def download(connection: Connection, files: Sequence[File], directory: Pat
     """
     failures = [(file, file.keeper.error) for file in files if file.kind > LINK and file.keeper and file.keeper.error]
     files, root = [file for file in files if file.kind <= LINK], await connection.transport.call(directory.resolve)
+    files = files if LINUX else _adapt(files)
     with Progress("checking", "fetched", sum(file.size for file in files)) as progress:
         job = _Download(connection, root, progress)
         await connection.transport.call(lambda: job.find_targets(files))

@@ -1,11 +1,11 @@
 """Remembers the chunk names of large files, in the cache of the command (cli/client/hash_cache.h has the format).
 
-Nothing here fails: without the cache, files are read.
+Nothing here fails: without the cache, files are read. Only Linux has one, because it relies on how the times of
+files change there.
 """
 
 from __future__ import annotations
 
-import fcntl
 import os
 from contextlib import suppress
 from pathlib import Path
@@ -13,6 +13,7 @@ from time import time
 
 from nexus._client.bundle import NAME, name_of
 from nexus._client.job_files import IGNORE
+from nexus._system import LINUX
 
 BLOCK = 64  # names under one seal
 SMALL = 1 << 20  # bytes; smaller files are read again
@@ -23,7 +24,7 @@ SETTLED = 3  # seconds; the coarsest times of files have steps of 2 s
 
 def _find_folder() -> Path:
     for variable, below in ("XDG_CACHE_HOME", ""), ("HOME", ".cache"):
-        if (base := os.environ.get(variable, "")).startswith("/"):
+        if (base := os.environ.get(variable, "")).startswith("/") and LINUX:
             return Path(base, below, "nexus/hashes")
     raise FileNotFoundError("the user has no cache folder")
 
@@ -42,6 +43,8 @@ def _make_folder() -> None:
 
 def _is_in_memory(fd: int) -> bool:
     """Only tmpfs has seals."""
+    import fcntl
+
     with suppress(OSError, AttributeError):
         return fcntl.fcntl(fd, fcntl.F_GET_SEALS) >= 0
     return False
@@ -58,7 +61,7 @@ class Entry:
         self.writes = False
         self._file, self._status, self._fd = fd, status, -1
         # A file that has just changed could change again, and keep its times.
-        self._may_write = status.st_size >= SMALL and status.st_ctime_ns // 10**9 <= time() - SETTLED
+        self._may_write = LINUX and status.st_size >= SMALL and status.st_ctime_ns // 10**9 <= time() - SETTLED
 
     def __enter__(self) -> Entry:
         if self._status.st_size >= SMALL:

@@ -11,6 +11,7 @@ from pathlib import Path, PurePosixPath
 
 from nexus._client import ignore
 from nexus._client.ignore import Rule
+from nexus._client.names import for_workers
 from nexus.errors import Invalid, NotFound
 
 IGNORE, GIT_IGNORE = ".nexusignore", ".gitignore"
@@ -131,7 +132,7 @@ class _Search:
             found.others[path] = entry
 
     def add_link(self, source: Path, place: PurePosixPath) -> None:
-        target = os.readlink(source)
+        target = for_workers(os.readlink(source))
         if self.root and target.startswith(f"{self.root}/") and ".." not in target.split("/"):
             target = posixpath.relpath(target, self.root / place.parent)
         if link_is_inside(str(place), target):
@@ -204,9 +205,9 @@ def find(*wanted: tuple[Path, Iterable[str | os.PathLike[str]]]) -> Found:
     """
     search = _Search()
     pairs = [(base, Path(name)) for base, names in wanted for name in names]
-    search.named = {base / name for base, name in pairs if not name.is_absolute() and ".." not in name.parts}
+    search.named = {base / name for base, name in pairs if not name.anchor and ".." not in name.parts}
     for base, name in pairs:
-        inside = not name.is_absolute() and ".." not in name.parts
+        inside = not name.anchor and ".." not in name.parts
         source = base / name
         if not source.exists():
             raise NotFound(f"cannot read {source}: it does not exist")

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import select
 import socket
 import struct
 import threading
+from selectors import EVENT_READ, EVENT_WRITE
 
 from nexus._client.session import CHANNELS, CLOSE, CREDIT, DATA, END, ERROR, OPEN, PIECE, WINDOW, Session
+from nexus._system import wait_for_sockets
 from nexus.errors import Unavailable
 
 logger = logging.getLogger("nexus")
@@ -28,7 +29,7 @@ class _Channel:
         session.send(OPEN, number)
 
     def events(self) -> int:
-        return (select.POLLIN if self.sends and self.credit else 0) | (select.POLLOUT if self.waiting else 0)
+        return (EVENT_READ if self.sends and self.credit else 0) | (EVENT_WRITE if self.waiting else 0)
 
     def take(self, kind: int, content: bytes) -> None:
         if kind == DATA and not self.sent_close:
@@ -79,7 +80,8 @@ class _Channel:
 
     def close(self) -> None:
         if self.delivers:  # a reset, so that nobody takes the bytes as complete
-            self.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            with contextlib.suppress(OSError):  # macOS refuses options after a reset
+                self.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self.connection.close()
 
 
@@ -107,13 +109,8 @@ class Forward:
 
     def _turn(self) -> None:
         free = set(range(CHANNELS)) - self._channels.keys()
-        poll = select.poll()
-        poll.register(self._session.socket, select.POLLIN)
-        poll.register(self._listener, select.POLLIN if free else 0)
-        for channel in self._channels.values():
-            if channel.events():
-                poll.register(channel.connection, channel.events())
-        poll.poll(100)
+        wait_for_sockets({self._session.socket: EVENT_READ, self._listener: EVENT_READ if free else 0,
+                          **{channel.connection: channel.events() for channel in self._channels.values()}}, 0.1)
         for kind, number, content in self._session.receive(0):
             if kind == ERROR:
                 logger.warning("%s", content.decode(errors="replace"))

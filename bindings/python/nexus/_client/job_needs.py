@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable
 from pathlib import Path, PurePosixPath
 
 from nexus._client import ignore, module
+from nexus._client.names import for_workers
 from nexus._client.requirements import Kind, Named, Requirements
 from nexus.errors import Invalid, NotFound
 
@@ -35,7 +36,7 @@ def _read(path: Path) -> Requirements:
 
 def _find_place(name: str) -> str:
     """Returns where a file of the job arrives."""
-    path = PurePosixPath(name)
+    path = PurePosixPath(for_workers(name))
     return path.name if path.is_absolute() or ".." in path.parts else str(path)
 
 

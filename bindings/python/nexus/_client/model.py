@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import logging
 import math
 import os
@@ -17,6 +16,7 @@ from nexus import _durable_file
 from nexus._client.bundle import CHUNK
 from nexus._client.progress import Progress
 from nexus._client.transfer import adapt
+from nexus._system import Locked, read_at, write_at
 from nexus.errors import Conflict, Corrupt, Deadline, Exists, Invalid, NotFound, Unavailable
 
 if TYPE_CHECKING:
@@ -37,36 +37,31 @@ class _Part:
         if target.exists() and not target.is_file():
             raise Invalid(f"{target} is not a regular file; choose another name")
         self.path = f"{target}.part"
-        self._fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o666)
         try:
-            with suppress(OSError):  # some file systems have no locks
-                try:
-                    fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                except BlockingIOError:
-                    raise Conflict from None
-            status = os.fstat(self._fd)
-            if not os.path.exists(self.path) or not os.path.samestat(status, os.stat(self.path)):
-                raise Conflict
-        except Conflict:
-            os.close(self._fd)
+            self._locked = Locked(self.path)
+        except BlockingIOError:
             raise Conflict(f"another download writes {target}; wait for it, or choose another name") from None
+        assert self._locked.fd is not None
+        self._fd = self._locked.fd
+        status = os.fstat(self._fd)
         self.size = status.st_size
         self.recent = time.time() - status.st_mtime < RECENT
 
     def read_start(self) -> bytes:
-        return os.pread(self._fd, START, 0)
+        return read_at(self._fd, START, 0)
 
     def write(self, offset: int, data: bytes) -> None:
         """Replaces what follows the offset."""
         os.ftruncate(self._fd, offset)
         self.size = offset
-        while rest := memoryview(data)[self.size - offset:]:
-            self.size += os.pwrite(self._fd, rest, self.size)
+        write_at(self._fd, data, offset)
+        self.size += len(data)
+
+    def finish(self, target: Path) -> None:
+        self._locked.close(lambda path: _durable_file.replace(path, target))
 
     def close(self) -> None:
-        if not self.size:
-            os.unlink(self.path)
-        os.close(self._fd)
+        self._locked.close(None if self.size else os.unlink)
 
 
 async def read_list(connection: Connection, job_id: str) -> ModelList:
@@ -165,7 +160,7 @@ async def take(connection: Connection, job_id: str, target: Path, *, at: int | N
                 break
         else:
             model = await _take_into(patient, job_id, part, at, fresh)
-        await call(partial(_durable_file.replace, part.path, target))
+        await call(partial(part.finish, target))
     finally:
         part.close()
     return model

@@ -10,6 +10,7 @@ import os
 import re
 from pathlib import Path
 
+from nexus._system import is_executable
 from nexus.errors import Invalid
 
 SHELLS = ("sh", "bash", "dash", "ksh", "zsh")
@@ -49,7 +50,7 @@ def find_interpreter(path: Path) -> list[str] | None:
     words = _read_first_line(line)
     # Unlike the command, Job.program has always named these interpreters also for an executable file.
     named = path.suffix == ".py" or (path.suffix == ".sh" and words == ["sh"])
-    if os.access(path, os.X_OK) and not named and (start.startswith(ELF) or (words and not has_mark and not has_return)):
+    if is_executable(path) and not named and (start.startswith(ELF) or (words and not has_mark and not has_return)):
         return []
     if path.suffix == ".py":
         words = ["python3"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import os
-import select
+import selectors
 import socket
 import ssl
 import struct
@@ -15,6 +15,7 @@ import httpx
 
 from nexus._client import proxy
 from nexus._client.name_addresses import Target
+from nexus._system import wait_for_sockets
 from nexus.errors import Unavailable
 
 DATA, CREDIT, END, CLOSE, OPEN, RESIZE, SIGNAL, EXIT, ERROR = range(9)
@@ -93,9 +94,7 @@ class Session:
             self.socket.sendall(head + mask + masked.to_bytes(size, "little"))
 
     def _read(self, seconds: float) -> None:
-        poll = select.poll()
-        poll.register(self.socket, select.POLLIN)
-        poll.poll(seconds * 1000)
+        wait_for_sockets({self.socket: selectors.EVENT_READ}, seconds)
         self.socket.setblocking(False)
         self._is_open = False
         try:

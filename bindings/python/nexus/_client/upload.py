@@ -16,6 +16,7 @@ from nexus._client.bundle import CHUNK, FILES, FOLDER, LINK, NAME, File, name_of
 from nexus._client.progress import Progress, format_bytes
 from nexus._client.job_files import IGNORE, Found
 from nexus._client.transfer import Transfer
+from nexus._system import WINDOWS, is_executable, read_at
 from nexus.errors import Conflict, Exhausted, Invalid, NotFound
 
 if TYPE_CHECKING:
@@ -59,7 +60,7 @@ def read_piece(piece: Piece, checked: bool = False) -> bytes:
     if isinstance(piece.source, bytes):
         return piece.source
     with piece.source.open("rb", buffering=0) as stream:
-        chunk, version = os.pread(stream.fileno(), piece.size, piece.offset), _version(stream.fileno())
+        chunk, version = read_at(stream.fileno(), piece.size, piece.offset), _version(stream.fileno())
     if version != piece.version and version[0] <= piece.version[0]:
         raise _changed(piece.source)
     if (checked or version != piece.version) and name_of(chunk) != piece.name:
@@ -76,7 +77,7 @@ def _name_file(path: Path, fd: int, status: os.stat_result, cache: hash_cache.En
         known, names = bundle.cut(cache.get(first, len(block)), NAME), []
         for index, offset in enumerate(block):
             size = min(CHUNK, status.st_size - offset)
-            chunk = b"" if known else os.pread(fd, size, offset)
+            chunk = b"" if known else read_at(fd, size, offset)
             if (not known and len(chunk) != size) or _version(fd) != version:
                 raise _changed(path)
             names.append(known[index] if known else name_of(chunk))
@@ -99,6 +100,8 @@ def name_pieces(files: Found, base: Sequence[File] = ()) -> Iterator[Piece]:
                     yield piece
         has_grown |= cache.writes
         mode, mtime_ms = _describe(status)
+        if WINDOWS:
+            mode = 0o755 if is_executable(path) else 0o644
         entries.append(File(target, mode, status.st_size, bytes(names), mtime_ms))
     if has_grown:
         hash_cache.trim()

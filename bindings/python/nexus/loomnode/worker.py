@@ -6,7 +6,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import socket
 import struct
@@ -51,6 +50,8 @@ class WorkerConfig:
 
 def interface_address(name: str) -> str | None:
     """Returns the IPv4 address of a network interface, or None."""
+    import fcntl  # Windows lacks it
+
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
             reply = fcntl.ioctl(probe, _SIOCGIFADDR, struct.pack("256s", name.encode()[:15]))
