@@ -47,6 +47,7 @@ static int open_signals (bool is_worker, bool is_ephemeral)
         sigaddset (&set, SIGHUP); /* its terminal closes, and it has no nohup */
     sigprocmask (SIG_BLOCK, &set, NULL);
     signal (SIGPIPE, SIG_IGN);
+    signal (SIGXFSZ, SIG_IGN); /* under ulimit -f, the call fails and names its file */
     return signalfd (-1, &set, SFD_CLOEXEC);
 }
 

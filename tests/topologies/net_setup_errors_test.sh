@@ -18,6 +18,7 @@ expect 64 "cannot be combined" try --new a --config master.yaml
 expect 64 "cannot be combined" try --new a --join a
 expect 65 "nexus master invite HOST prints" try --join a
 expect 77 "may not listen on port 443.*--new a:7443" on m1 unshare --map-root-user nexus master --new a:443
+expect 75 "File too large" on m1 prlimit --fsize=1000000000 nexus master --new 198.51.100.1:8443 --dir "$work/limited"
 
 # Other programs have the usual ports.
 start_at m1 other /usr/bin/python3 -c '
