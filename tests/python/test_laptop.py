@@ -2,7 +2,9 @@
 
 import json
 import os
+import random
 import shutil
+import ssl
 import subprocess
 import sys
 from pathlib import Path, PureWindowsPath
@@ -216,3 +218,17 @@ def test_an_old_python_is_told_which_one_it_needs(tmp_path):
                           capture_output=True, text=True, env={**os.environ, "NEXUS_TASK_FILE": str(tmp_path / "task")})
     message = json.loads((tmp_path / "task.error").read_text())["message"]
     assert message.startswith("Nexus needs Python 3.10 or newer") and done.stderr.endswith(f"ImportError: {message}\n")
+
+
+def test_a_damaged_certificate_gives_an_error_or_a_fingerprint(cluster):
+    """Fuzzes the reader of DER, with a fixed seed."""
+    pem = login._fetch_authority(read_login(cluster)[0])
+    original, rng, outcomes = ssl.PEM_cert_to_DER_cert(pem), random.Random(1), set()
+    for _ in range(3000):
+        data, at = bytearray(original), rng.randrange(len(original))
+        data[at:at + rng.choice((0, 1, 1, 1, 4, 1000))] = rng.randbytes(rng.choice((0, 1, 1, 1, 4)))
+        try:
+            outcomes.add(login.find_fingerprint(ssl.DER_cert_to_PEM_cert(data)) == login.find_fingerprint(pem))
+        except nexus.Invalid:
+            outcomes.add(None)
+    assert outcomes == {True, False, None}
