@@ -245,6 +245,16 @@ def test_pip_installs_if_the_fetched_uv_does_not(tmp_path, mirror, program, said
     assert find_version(tmp_path, "tool") == "1"
 
 
+def test_a_typo_ends_at_once_and_the_environment_has_pip(tmp_path, uv, mirror):
+    pytest.importorskip("ensurepip")
+    python, _ = make_python(tmp_path / "python")
+    offer_uv(mirror.folder / "usual", f'exec {uv}/uv "$@"')
+    built = build(tmp_path, python, "tpyo\n", **mirror.variables)
+    assert built.returncode == 1 and "tpyo was not found" in built.stdout and "using pip" not in built.stdout, built.stdout
+    assert next(tmp_path.glob("venv/lib/*/site-packages/pip-*/INSTALLER")).read_text().strip() == "uv"
+    assert str(tmp_path / "venv") in subprocess.check_output([tmp_path / "venv/bin/pip", "--version"], text=True)
+
+
 def test_the_newest_tested_uv_for_this_machine_is_chosen():
     def page(*names):
         return "".join(f'<a href="../f/uv-{name}.whl#sha256=1" {rest}>x</a>' for name, _, rest in (x.partition(" ") for x in names))

@@ -209,12 +209,13 @@ def build(file: Path, wishes: list[str], folder: Path, downloads: Path) -> None:
         os.environ.pop(name, None)
     environment = Environment(folder)
     if str(file) != os.devnull:  # a setup command may need no installer
-        for installer in list_installers(file, wishes, folder, downloads, "pip" in environment.inherited):
+        for installer in list_installers(file, wishes, folder, downloads, environment.inherited):
             try:
                 fill(environment, installer, file)
                 break
-            except InstallerFailed:
-                continue
+            except InstallerFailed as failure:
+                if failure.unknown and failure.unknown not in environment.inherited:
+                    sys.exit(1)  # pip would download all again before it says the same
             finally:
                 environment.remove_stubs()
         else:

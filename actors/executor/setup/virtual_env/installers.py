@@ -6,6 +6,9 @@ import os
 import re
 import subprocess
 import sys
+import sysconfig
+from collections.abc import Container
+from importlib.util import find_spec
 from pathlib import Path
 
 import torch_build
@@ -18,7 +21,10 @@ NO_BUILD_TOOLS = re.compile(r"subprocess to install build dependencies|resolve r
 
 
 class InstallerFailed(Exception):
-    pass
+    def __init__(self, output: str) -> None:
+        found = re.search(r"(\S+) was not found in the package registry", output)
+        # The package that no index has. An index that has refused uv's login may still answer pip.
+        self.unknown = re.sub(r"[-.]", "_", found[1]) if found and "could not be queried" not in output else None
 
 
 class Installer:
@@ -36,7 +42,7 @@ class Installer:
         elif status < 0:
             fail(f"the installer was killed by signal {-status}", WORKER_LACKS)
         elif status:
-            raise InstallerFailed
+            raise InstallerFailed(output)
 
 
 class Pip(Installer):
@@ -92,15 +98,28 @@ class Uv(Installer):
             say(f"no index that this worker reaches has the wanted PyTorch for {worker}; taking the usual build")
 
 
-def list_installers(file: Path, wishes: list[str], folder: Path, downloads: Path, has_pip: bool) -> list[Installer]:
+def add_pip(python: str, uv: str | None, inherited: Container[str]) -> bool:
+    """A setup command may call pip, too. uv installs the wheels of ensurepip in a tenth of its time."""
+    module = find_spec("ensurepip")
+    if not module or not module.origin:
+        return False
+    places = [Path(module.origin).with_name("_bundled"), *map(Path, filter(None, [sysconfig.get_config_var("WHEEL_PKG_DIR")]))]
+    wheels = {name: str(wheel) for name in ("pip", "setuptools") if name not in inherited
+              for place in places for wheel in sorted(place.glob(f"{name}-*.whl"))}
+    commands = [[python, "-Im", "ensurepip", "--default-pip"]]
+    if uv and "pip" in wheels:
+        commands.insert(0, [uv, "pip", "install", "--no-config", "--offline", "--python", python, *wheels.values()])
+    return any(not subprocess.run(command, capture_output=True).returncode for command in commands)
+
+
+def list_installers(file: Path, wishes: list[str], folder: Path, downloads: Path, inherited: Container[str]) -> list[Installer]:
     """Returns those to try. What pip can install must not fail because Nexus has fetched uv by itself."""
     sources = Sources(file)
     wants_pip = os.environ.get("NEXUS_INSTALLER") == "pip"
     installed = None if wants_pip else find_installed_uv()
     uv = installed or (None if wants_pip else find_fetched_uv(sources, downloads))
     installers: list[Installer] = [Uv(folder, uv, sources, "gpus" in wishes)] if uv else []
-    ensurepip = [str(folder / "bin/python"), "-Im", "ensurepip", "--default-pip"]
-    if not installed and (has_pip or not subprocess.run(ensurepip, capture_output=True).returncode):
+    if not installed and ("pip" in inherited or add_pip(str(folder / "bin/python"), uv, inherited)):
         installers.append(Pip(folder))
     if not installers and "image" in wishes:
         fail(f"{sys.executable} of the job's image has no pip, and uv cannot be had: add one of them to the image", WORKER_LACKS)
