@@ -372,11 +372,14 @@ static void test_passwords_pass_only_in_variables (void **state)
     assert_string_equal (get ("PIP_INDEX_URL"), "unset");
     assert_string_equal (notes, "");
 
+    WRITE ("token", "hunter2");
+    setenv ("HF_HOME", in_dir ("."), 1);
     const char *text = "";
     log_t *log = log_new_sink (LOG_LEVEL_INFO, keep_log, (void *)&text);
     settings_log (&confined.view, log);
     log_destroy (&log);
     assert_has (text, "proxy in pip.conf is not used");
+    assert_has (text, "HF_HOME can read your token");
     assert_has (text, "env and secrets HF_TOKEN\n");
     assert_has (text, "unset them if that is wrong PIP_INDEX_URL");
     assert_null (strstr (text, "hunter2"));

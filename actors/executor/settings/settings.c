@@ -6,6 +6,7 @@
 #include <fnmatch.h>
 #include <glob.h>
 #include <stdio.h>
+#include <string.h>
 #include <unistd.h>
 
 /*  The first row with a matching pattern decides. */
@@ -154,6 +155,13 @@ void settings_log (const view_t *view, log_t *log)
         const setting_verdict_t verdict = setting_judge (setting, view, &arena);
         if (i && setting->key && setting->key == setting[-1].key)
             continue; /* a second spelling */
+        /*  Only the owner may learn this, so it is no part of the verdict. */
+        if (!strcmp (setting->name, "HF_HOME") &&
+            !access (arena_printf (&arena, "%s/token", setting->value), F_OK))
+            log_warning (log,
+                         "jobs that see the folder HF_HOME can read your token in it: share only "
+                         "its folder hub, and name that in HF_HUB_CACHE",
+                         LOG_TEXT ("path", setting->value));
         if (verdict.note)
             log_warning (log, "a setting of this machine does not work in isolated jobs",
                          LOG_TEXT ("reason", verdict.note),
