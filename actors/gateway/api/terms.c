@@ -40,7 +40,7 @@ void terms_check_users (context_t *ctx, tables_t *tables, const message_t *messa
     arena_reset (&arena);
 }
 
-/*  A path can name the owner and its projects. Whoever may run a job there can list the shares anyway. */
+/*  A path can name the owner and projects. Users who may run jobs there see the shares anyway. */
 static bool may_see_shares (const call_t *call, const worker_t *worker)
 {
     const api_call_t *caller = call->request;
