@@ -538,14 +538,29 @@ static int upgrade (setup_t *self, nexus_error_t *error)
     return -1;
 }
 
+/*  An owner who adds a folder may not know that the new list replaces the former one. */
+static void warn_of_dropped_shares (const record_strings_t *former, const record_strings_t *now)
+{
+    for (size_t i = 0; now->count && i < former->count; i++) {
+        size_t same = 0;
+        while (same < now->count && strcmp (now->items[same], former->items[i]) != 0)
+            same++;
+        if (same == now->count)
+            printable_print (stderr, "nexus: warning: --share %s no longer applies: name all folders together\n",
+                             former->items[i]);
+    }
+}
+
 static int configure (setup_t *self, nexus_error_t *error)
 {
+    const record_strings_t shared = self->config.tasks.share;
     if (read_cpu (self, error) || read_memory (self, error) || read_gpus (self, error) ||
         read_memory_limit (self, error) || read_labels (self, error) || set_lane (self, error) ||
         task_options_read (self->options, &self->arena, &self->config.tasks, error) ||
         find_masters (self, error) ||
         (self->joined ? continue_membership (self, error) : join (self, error)))
         return -1;
+    warn_of_dropped_shares (&shared, &self->config.tasks.share);
     keep_urls (self);
     return save_config (self, error);
 }

@@ -150,8 +150,8 @@ const command_t command_worker_status = {
     .name = "worker status",
     .summary = "Show what jobs can reach and use on this machine",
     .details = "For each of your workers on this machine, it lists what jobs can read and write, and "
-               "what they use now. The command needs no login and no master. For the Debian "
-               "package's worker, run it with sudo.",
+               "what they use, up to 5 seconds ago. The command needs no login and no master. For "
+               "the Debian package's worker, run it with sudo.",
     .example = "nexus worker status",
     .options = status_options,
     .run = run_status,

@@ -57,6 +57,9 @@ for text in "share:.$(pwd -P)/out:rw.$work/link[^/:]" users:.ann.bob; do expect 
 expect 66 "--share: cannot use nowhere: No such" worker --share nowhere:rw
 expect 65 "rename it" worker --share odd:rw:ro
 expect 65 "--users: expected" worker --users ,
+start --share "$work/link"
+stop
+expect 0 "^nexus: warning: --share $(pwd -P)/out:rw no longer applies[^/]*$" grep "no longer" pc.log
 start --share "" --users ""
 stop
 expect 0 "changed tasks.share, tasks.users in" cat pc.log
