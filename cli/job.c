@@ -403,15 +403,14 @@ static void print_missed_gpus (const job_detail_t *detail)
             }
 }
 
-/*  Returns whether a rank runs although its PyTorch cannot use its GPUs. nexus/_torch_gpus.py has these words. */
+/*  Returns whether the PyTorch of a rank's last run could not use its GPUs. */
 static bool print_gpu_fault (const job_detail_t *detail)
 {
-    static const char words[] = "PyTorch cannot use ";
     for (size_t i = 0; i < detail->tasks.count; i++) {
         const task_t *task = &detail->tasks.items[i];
-        if (task->reason && !strncmp (task->reason, words, strlen (words))) {
-            printable_print (stdout, "%-11srank %" PRIu64 ": %s\n", "Warning", task->rank,
-                             task->reason);
+        const char *fault = task->runs.count ? task->runs.items[task->runs.count - 1].gpu_fault : "";
+        if (*fault) {
+            printable_print (stdout, "%-11srank %" PRIu64 ": %s\n", "Warning", task->rank, fault);
             return true;
         }
     }

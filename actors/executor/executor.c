@@ -79,7 +79,8 @@ typedef struct {
     bool given_up;          /* ... and the worker no longer waits for that */
     task_phase_t ending;    /* ... and this will be its phase */
     bundle_pack_t copies;   /* the checkpoints to copy while it runs; no paths: none */
-    char left_out[200];     /* what it runs without: checkpoints, or its GPUs */
+    char left_out[200];     /* the checkpoints that it runs without */
+    char gpu_fault[201];    /* why its PyTorch cannot use its GPUs */
     uint64_t copy_request;  /* request to copy them in progress */
     int64_t copy_ns;        /* when it was sent */
     uint64_t copy_timer;    /* sends the next one */
@@ -178,12 +179,13 @@ static void follow (run_t *run, const task_order_t *order)
     note_gpus (run, &order->place.gpus);
     run->followed = true;
     run->sets_up = run->has_pulled = false;
-    *run->image_digest = 0;
+    *run->image_digest = *run->gpu_fault = 0;
     run->state = (task_state_t){.job_id = run->job_id,
                                 .rank = run->state.rank,
                                 .attempt = order->attempt,
                                 .reason = run->reason,
-                                .image_digest = run->image_digest};
+                                .image_digest = run->image_digest,
+                                .gpu_fault = run->gpu_fault};
     run->need = order->spec.resources;
     run->memory_peak = 0;
     run->grace_ms = (int64_t)order->spec.stop.grace_ms;
@@ -738,8 +740,8 @@ static void take_phase (executor_t *self, const preparation_phase_t *phase)
     if (run && run->sets_up)
         set_phase (self, run, TASK_ASSIGNED, phase->text);
     else if (run) {
-        snprintf (run->left_out, sizeof (run->left_out), "%s", phase->text);
-        set_phase (self, run, TASK_RUNNING, run->left_out);
+        snprintf (run->gpu_fault, sizeof (run->gpu_fault), "%s", phase->text);
+        self->changed = true;
     }
 }
 
@@ -1107,6 +1109,7 @@ static void leave_run (adoption_t *adoption, const run_t *run)
                           .setup_due_ns = run->setup_due_ns,
                           .has_pulled = run->has_pulled};
     item.state.reason = adopted_text (run->reason);
+    item.state.gpu_fault = adopted_text (run->gpu_fault);
     adoption_put (adoption, &adopted_run_record, &item);
 }
 
@@ -1135,7 +1138,9 @@ static void adopt_run (executor_t *self, context_t *ctx, const adopted_run_t *fo
     snprintf (run->signal, sizeof (run->signal), "%s", former->signal);
     snprintf (run->left_out, sizeof (run->left_out), "%s", former->left_out);
     snprintf (run->image_digest, sizeof (run->image_digest), "%s", former->state.image_digest);
+    snprintf (run->gpu_fault, sizeof (run->gpu_fault), "%s", former->state.gpu_fault);
     run->state.image_digest = run->image_digest;
+    run->state.gpu_fault = run->gpu_fault;
     run->state.job_id = run->job_id;
     run->state.reason = run->reason;
     if (record_clone (&bundle_pack_record, &former->outputs, &run->arena, &run->outputs))

@@ -400,6 +400,8 @@ static void end_task (process_t *self, context_t *ctx, size_t i)
     const launch_setup_t *setup = task->prepares ? &task->preparation->launch : NULL;
     int process = -1;
     bool lacks_gpus = false;
+    if (task->may_lack_gpus)
+        watch_gpu_faults (self, ctx);
     if (task->prepares)
         end_preparer (self, ctx, task, text);
     else {

@@ -263,11 +263,12 @@ static void note_memory (application_t *self, const job_state_t *state, task_t *
                                task_memory_warn (run->memory_peak, limit).text);
 }
 
-static void note_missed_gpus (application_t *self, task_t *task, const task_state_t *report)
+static void note_unused_gpus (application_t *self, task_t *task, const task_state_t *report)
 {
     task_run_t *run = task->runs.count ? &task->runs.items[task->runs.count - 1] : NULL;
-    if (run && report->missed_gpus && !run->missed_gpus) {
-        run->missed_gpus = true;
+    if (run && task_state_has_gpu_news (report, run)) {
+        run->missed_gpus |= report->missed_gpus;
+        run->gpu_fault = report->gpu_fault;
         application_put_task (self, task);
     }
 }
@@ -310,7 +311,7 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
     bool stopping = state->job.phase == JOB_STOPPING;
     if (is_present (command, task, report)) {
         note_memory (self, state, task, report);
-        note_missed_gpus (self, task, report);
+        note_unused_gpus (self, task, report);
     }
     const bool fixes_image = is_present (command, task, report) &&
                              job_image_takes_digest (&state->job, report->image_digest);

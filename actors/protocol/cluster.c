@@ -270,3 +270,10 @@ bool worker_is_silent (const worker_t *worker)
 {
     return worker->state == WORKER_LOST || worker->state == WORKER_UNREACHABLE;
 }
+
+bool task_state_has_gpu_news (const task_state_t *report, const task_run_t *run)
+{
+    const bool is_known = run->gpu_fault && *run->gpu_fault;
+    return report->missed_gpus > run->missed_gpus ||
+           (report->gpu_fault && *report->gpu_fault && !is_known);
+}

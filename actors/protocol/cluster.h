@@ -371,7 +371,8 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (RECORD, model, model_size, .since = 3, .doc = "With running: what it has announced.") \
     F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "Of the image that its worker has pulled; else empty.") \
     F (BOOL, sends_files, _, .since = 3, .doc = "With running: its checkpoint or its outputs are on their way to the masters.") \
-    F (RECORD, standstill, standstill, .since = 3, .doc = "With running: whether it waits, or does nothing.")
+    F (RECORD, standstill, standstill, .since = 3, .doc = "With running: whether it waits, or does nothing.") \
+    F (STRING, gpu_fault, _, .since = 4, .max = 200, .doc = "As of a task_run.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
@@ -724,3 +725,6 @@ RECORD_DECLARE (task_metrics, TASK_METRICS)
 RECORD_DECLARE (task_stop, TASK_STOP)
 
 /* clang-format on */
+
+/*  Returns true if the report says something about unused GPUs that the run does not have yet. */
+bool task_state_has_gpu_news (const task_state_t *report, const task_run_t *run);

@@ -147,7 +147,7 @@ RECORD_DECLARE (diloco_options, DILOCO_OPTIONS)
     F (UINT, setup_timeout_ms, _, .name = "setup_timeout", .def = "24h", .since = 3, .max = 31536000000, .unit = "ms", .doc = "The set-up of a rank fails if its requirements and its setup command take longer than this; 0: never.") \
     F (STRING, processes, _, .flags = RECORD_NUMERAL, .since = 3, .max = 16, .doc = "A number, or gpu for one for each GPU of the rank: the worker starts the command so many times in each rank, as torchrun --standalone does. Empty: once, without the variables of torchrun.") \
     F (UINT, max_gpus, _, .since = 3, .max = 1024, .doc = "In an elastic job: each rank takes the free GPUs of its worker, from resources.gpus up to this number. 0: it takes resources.gpus.") \
-    F (STRING, image, _, .since = 3, .max = 400, .doc = "An OCI image in which the ranks run: pytorch/pytorch:latest. The secret REGISTRY_LOGIN has USER:PASSWORD for its registry.") \
+    F (STRING, image, _, .since = 3, .max = 400, .doc = "An OCI image in which the ranks run: pytorch/pytorch:2.9.1-cuda12.8-cudnn9-runtime. The secret REGISTRY_LOGIN has USER:PASSWORD for its registry.") \
     F (UINT, hang_timeout_ms, _, .name = "hang_timeout", .def = "5m", .since = 3, .max = 31536000000, .unit = "ms", .doc = "A rank is restarted if it does nothing for so long while the others wait for it; 0: never.") \
     F (BOOL, diloco, _, .since = 4, .doc = "true: the Trainer of Hugging Face or Lightning that the command makes trains one model on all ranks, with DiLoCo. The job gets aggregators, and fails if no trainer joins.") \
     F (RECORD, diloco_options, diloco_options, .since = 4, .doc = "With diloco: the arguments of nexus.torch.diloco.") \
@@ -329,11 +329,12 @@ RECORD_DECLARE (kept_outputs, KEPT_OUTPUTS)
     F (RECORD, kept, kept_outputs, .since = 2, .doc = "The outputs that stay on its worker.") \
     F (UINT, memory_peak, _, .since = 2, .unit = "bytes", .doc = "The most memory that its processes have used together; 0: not measured. While it runs, this lags behind by some seconds and by up to an eighth.") \
     F (BOOL, out_of_memory, _, .since = 2, .doc = "It was killed because it has exceeded resources.memory.") \
-    F (BOOL, unrunnable, _, .since = 3, .doc = "Its program has reported a wrong argument, a syntax error, or a missing module or command.") \
+    F (BOOL, unrunnable, _, .since = 3, .doc = "Its program has reported a wrong argument, a syntax error, a missing module or command, or GPUs that it cannot use.") \
     F (BOOL, moved, _, .since = 3, .doc = "After this failure the rank gave up its worker, to try another one.") \
     F (BOOL, missed_gpus, _, .since = 3, .doc = "It has loaded PyTorch on a machine with GPUs, and its job has asked for none.") \
     F (UINT, gpus, _, .since = 3, .max = 1024, .doc = "How many GPUs it got, if the job has a range (max_gpus); else 0.") \
-    F (BOOL, awaits_sizing, _, .since = 3, .doc = "If it announces its model, it waits until the aggregators fit.")
+    F (BOOL, awaits_sizing, _, .since = 3, .doc = "If it announces its model, it waits until the aggregators fit.") \
+    F (STRING, gpu_fault, _, .since = 4, .max = 200, .doc = "Why its PyTorch cannot use its GPUs; empty: no such fault is known.")
 RECORD_DECLARE (task_run, TASK_RUN)
 #define TASK_MISSED_GPUS \
     "runs PyTorch without a GPU, although its machine has some: submit the job with --gpus 1 (resources.gpus)"

@@ -172,7 +172,7 @@ static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
                state->model.parameters > job->job.model.parameters ||
                (task->runs.count &&
                 (state->memory_peak > task_memory_peak (task) ||
-                 state->missed_gpus > task->runs.items[task->runs.count - 1].missed_gpus));
+                 task_state_has_gpu_news (state, &task->runs.items[task->runs.count - 1])));
     bool has_moved_on = state->phase == TASK_ASSIGNED &&
                         (task->preparing != state->preparing || task->prepared != state->prepared);
     return state->phase > TASK_RUNNING ||
@@ -258,7 +258,7 @@ static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
             state.standstill = (standstill_t){.place = "", .stack = ""};
         }
         if (cluster->version < CLUSTER_VERSION_0_4)
-            state.standstill.work = "";
+            state.standstill.work = state.gpu_fault = "";
         const cluster_job_t *job = find_job_of (worker, state.job_id);
         if (!is_new_task_state (job, peer, &state, clock_ms))
             continue;

@@ -98,6 +98,12 @@ def test_a_program_that_takes_the_processor_continues_with_a_warning(workers, tm
     workers.wait_for(job, 0, f"nexus: {CAUSE}")
 
 
+def test_the_warning_outlasts_a_short_job(workers):
+    job = submit(workers, "torch.cuda.is_available()")
+    assert workers.wait(job) == "succeeded"
+    assert f"Warning    rank 0: {CAUSE}" in workers.nexus("job", "show", job)
+
+
 @pytest.mark.parametrize("failure, moves", [("torch.cuda.init()", True), ("torch.cuda.is_available(); raise OSError('GPU')", False)])
 def test_a_program_that_needs_the_gpus_moves(workers, failure, moves):
     job = submit(workers, f"if os.environ['NEXUS_ATTEMPT'] == '0': {failure}", restart={"attempts": 5, "delay": "100ms"})

@@ -74,7 +74,7 @@ function Ranks({ detail, path }) {
     {
       title: "What happened last",
       class: "grows",
-      show: (task) => html`<${Cut}>${task.reason || last(task)?.ending || ""}<//>`,
+      show: (task) => html`<${Cut}>${task.reason || last(task)?.gpu_fault || last(task)?.ending || ""}<//>`,
     },
   ];
   return html`

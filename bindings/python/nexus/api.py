@@ -723,8 +723,8 @@ class JobSpec(Record):
     """In an elastic job: each rank takes the free GPUs of its worker, from resources.gpus up to
     this number. 0: it takes resources.gpus."""
     image: str = ""
-    """An OCI image in which the ranks run: pytorch/pytorch:latest. The secret REGISTRY_LOGIN has
-    USER:PASSWORD for its registry."""
+    """An OCI image in which the ranks run: pytorch/pytorch:2.9.1-cuda12.8-cudnn9-runtime. The
+    secret REGISTRY_LOGIN has USER:PASSWORD for its registry."""
     hang_timeout: int = 0
     """A rank is restarted if it does nothing for so long while the others wait for it; 0: never.
     (ms)"""
@@ -1045,7 +1045,8 @@ class TaskRun(Record):
     out_of_memory: bool = False
     """It was killed because it has exceeded resources.memory."""
     unrunnable: bool = False
-    """Its program has reported a wrong argument, a syntax error, or a missing module or command."""
+    """Its program has reported a wrong argument, a syntax error, a missing module or command, or
+    GPUs that it cannot use."""
     moved: bool = False
     """After this failure the rank gave up its worker, to try another one."""
     missed_gpus: bool = False
@@ -1054,6 +1055,8 @@ class TaskRun(Record):
     """How many GPUs it got, if the job has a range (max_gpus); else 0."""
     awaits_sizing: bool = False
     """If it announces its model, it waits until the aggregators fit."""
+    gpu_fault: str = ""
+    """Why its PyTorch cannot use its GPUs; empty: no such fault is known."""
 
     _converters = dict(kept=KeptOutputs.from_json)
 

@@ -227,8 +227,8 @@ class Operations:
             variables of torchrun.
         max_gpus: In an elastic job: each rank takes the free GPUs of its worker, from
             resources.gpus up to this number. 0: it takes resources.gpus.
-        image: An OCI image in which the ranks run: pytorch/pytorch:latest. The secret
-            REGISTRY_LOGIN has USER:PASSWORD for its registry.
+        image: An OCI image in which the ranks run: pytorch/pytorch:2.9.1-cuda12.8-cudnn9-runtime.
+            The secret REGISTRY_LOGIN has USER:PASSWORD for its registry.
         hang_timeout: A rank is restarted if it does nothing for so long while the others wait for
             it; 0: never. (ms)
         diloco: true: the Trainer of Hugging Face or Lightning that the command makes trains one
@@ -353,8 +353,8 @@ class Operations:
             variables of torchrun.
         max_gpus: In an elastic job: each rank takes the free GPUs of its worker, from
             resources.gpus up to this number. 0: it takes resources.gpus.
-        image: An OCI image in which the ranks run: pytorch/pytorch:latest. The secret
-            REGISTRY_LOGIN has USER:PASSWORD for its registry.
+        image: An OCI image in which the ranks run: pytorch/pytorch:2.9.1-cuda12.8-cudnn9-runtime.
+            The secret REGISTRY_LOGIN has USER:PASSWORD for its registry.
         hang_timeout: A rank is restarted if it does nothing for so long while the others wait for
             it; 0: never. (ms)
         diloco: true: the Trainer of Hugging Face or Lightning that the command makes trains one
@@ -1293,8 +1293,8 @@ class AsyncOperations:
             variables of torchrun.
         max_gpus: In an elastic job: each rank takes the free GPUs of its worker, from
             resources.gpus up to this number. 0: it takes resources.gpus.
-        image: An OCI image in which the ranks run: pytorch/pytorch:latest. The secret
-            REGISTRY_LOGIN has USER:PASSWORD for its registry.
+        image: An OCI image in which the ranks run: pytorch/pytorch:2.9.1-cuda12.8-cudnn9-runtime.
+            The secret REGISTRY_LOGIN has USER:PASSWORD for its registry.
         hang_timeout: A rank is restarted if it does nothing for so long while the others wait for
             it; 0: never. (ms)
         diloco: true: the Trainer of Hugging Face or Lightning that the command makes trains one
@@ -1423,8 +1423,8 @@ class AsyncOperations:
             variables of torchrun.
         max_gpus: In an elastic job: each rank takes the free GPUs of its worker, from
             resources.gpus up to this number. 0: it takes resources.gpus.
-        image: An OCI image in which the ranks run: pytorch/pytorch:latest. The secret
-            REGISTRY_LOGIN has USER:PASSWORD for its registry.
+        image: An OCI image in which the ranks run: pytorch/pytorch:2.9.1-cuda12.8-cudnn9-runtime.
+            The secret REGISTRY_LOGIN has USER:PASSWORD for its registry.
         hang_timeout: A rank is restarted if it does nothing for so long while the others wait for
             it; 0: never. (ms)
         diloco: true: the Trainer of Hugging Face or Lightning that the command makes trains one
