@@ -1638,7 +1638,8 @@ static void random_command (random_t *random, ledger_fixture_t *look, buffer_t *
     uint64_t what = random_below (random, 12);
     switch (what == 1 && random_below (random, 20) ? 11 : what) {
     case 0: {
-        job_spec_t spec = spec_of (1 + random_below (random, 3), 0, random_below (random, 3));
+        const uint64_t parts = random_below (random, 3); /* arguments have no fixed order */
+        job_spec_t spec = spec_of (1 + random_below (random, 3), 0, parts);
         spec.gang.max = random_below (random, 2) ? spec.gang.min + 1 : 0;
         spec.aggregation.replicas = 1 + random_below (random, 2);
         spec.restart.attempts = random_below (random, 2);

@@ -12,15 +12,22 @@ ip link set lo up
 unset NEXUS_DIR NO_COLOR
 
 left_out=(
-    golden raft_stories # they find their files by __FILE__, which the portable build shortens
-    cgroup              # it needs a second user
-    p2p_memory          # QEMU maps 64 GiB too slowly
-    # These fail under QEMU, and the causes are not known yet.
-    apply cut grpc_server link_budget link_flows memory memory_ring memory_usage process secret_value shared_memory twins
+    cgroup                   # it needs a second user
+    grpc_server              # its client needs HTTP/2, which the portable build's curl lacks
+    cut                      # QEMU has no IP_MINTTL
+    link_budget link_flows   # QEMU returns only 4 bytes of TCP_INFO
+    memory                   # QEMU ignores RLIMIT_AS
+    memory_ring              # QEMU ignores MADV_REMOVE
+    memory_usage process     # QEMU refuses PR_SET_CHILD_SUBREAPER
+    p2p_memory shared_memory # QEMU needs seconds to map 64 GiB, and they time out
 )
 
 names=("${@:2}")
 [ $# -gt 1 ] || mapfile -t names < <(find "$root/tests/unit" -name '*_test.c' -printf '%f\n' | sed 's/\.c$//' | sort |
     grep -vxFf <(printf '%s_test\n' "${left_out[@]}"))
 build_for_arm nvml_double cuda_driver_double nccl_double "${names[@]}"
-ctest --test-dir "$arm" --parallel $((6 * $(nproc))) --no-tests=error --output-on-failure -R "^unit\.($(IFS='|' && echo "${names[*]}"))\$"
+ln -sfn "$root/tests/unit" "$arm/tests/unit" # tests find their files by __FILE__, which the portable build shortens
+# Debian's glibc for cross compilers lacks the modules of iconv.
+GCONV_PATH=$("$root/cmake/portable/libraries" aarch64)/tools/aarch64-conda-linux-gnu/sysroot/usr/lib64/gconv
+export GCONV_PATH
+ctest --test-dir "$arm" --parallel "$(nproc)" --no-tests=error --output-on-failure -R "^unit\.($(IFS='|' && echo "${names[*]}"))\$"
