@@ -128,6 +128,16 @@ def test_a_line_says_what_was_measured_and_chosen():
     assert "every 150 steps, in the background" in lines(train(30))[-1]
 
 
+@pytest.mark.parametrize(("cost", "total", "wishes", "remedy"), [
+    (50, 5000, {}, None), (400, 5000, {}, None), (900, None, {}, None), (50, 5000, {"every": 100}, None),
+    (4, 5, {}, None),  # a busy machine
+    (400, 1000, {}, "LoRA"), (1100, None, {}, "LoRA"), (400, 1000, {"every": 10}, "LoRA"), (50, 5000, {"every": 10}, "remove every")])
+def test_a_link_is_too_slow_if_the_ranks_would_wait_as_long_as_they_train(cost, total, wishes, remedy):
+    line = recipe.explain_slow_link(Wishes(**wishes), Situation(1, total, 4, 1.0, cost, 16))
+    assert remedy in line and f"as long as {cost:,} steps" in line if remedy else line is None
+    assert recipe.explain_slow_link(Wishes(**wishes), Situation(1, total, 1, 1.0, cost, 16)) is None
+
+
 @pytest.mark.parametrize("momentum", [0.1, 0.5, 0.8])
 @pytest.mark.parametrize("steps", [0, 1, 10, 14])
 def test_a_short_cycle_moves_the_model_less_and_keeps_the_speed_of_the_training(momentum, steps):

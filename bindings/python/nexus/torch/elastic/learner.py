@@ -17,7 +17,7 @@ import torch
 from nexus.elastic import Coordinator, Pace, Status
 from nexus.errors import Conflict, Error, Invalid, NoAggregators, NotFound, Unavailable
 from nexus.group import Group
-from nexus.torch.core.exchange import Layout, copies, count_elements, recipe
+from nexus.torch.core.exchange import Layout, LinkWatch, Wishes, copies, count_elements, recipe
 from nexus.torch.core.model import UNDONE, Loads, Tensors, Undoing, count_steps_written, differ, explain_drift, same_model, sample
 from nexus.torch.core.rank import RESUMED, Refusal, job_ends, log, replica
 from nexus.torch.core.start import Options
@@ -101,7 +101,10 @@ class Learner:
             raise Invalid(f"{error}. Compare the sizes and types of the tensors on the ranks. If parameters are frozen, "
                           "call torch.manual_seed before the model is made") from None
         late = Late(self._group, coordinator, self._tensors, sums, layout.fragments)
-        return (coordinator, Merger(self._group, coordinator, layout.fragments, late, self._options.wishes, self._options.codec),
+        wishes, fragments = self._options.wishes, len(layout.fragments.trained)
+        # With ``every`` the ranks do not wait, and exchange as often as the link permits.
+        watch = LinkWatch(Wishes(), lambda: self._describe_situation(fragments, 0.0) if self.status.is_leader else None)
+        return (coordinator, Merger(self._group, coordinator, layout.fragments, late, wishes, self._options.codec, watch),
                 Timeline(self._group, coordinator, layout, late, model, _hash(facts), self._tensors, self))
 
     @property
@@ -312,18 +315,21 @@ class Learner:
             self._merger.wait()
             self._guard(self._merger.collect)
 
+    def _describe_situation(self, fragments: int, exchange_seconds: float) -> recipe.Situation:
+        ranks, total = max(self.status.ranks, 1), self._owner.total
+        return recipe.Situation(self.status.progress / ranks / replica.size, total and total / ranks / replica.size, ranks,
+                                statistics.median(self._tally.seconds or [0.0]), exchange_seconds, fragments,
+                                self._tally.period, self._holders.momentum)
+
     def _propose(self) -> None:
         status = self.status
         if status.cycle == self._proposed:
             return
-        self._proposed, ranks, total = status.cycle, max(status.ranks, 1), self._owner.total
-        is_measured = self._tally.seconds and self._merger.exchange_seconds
-        seconds = (statistics.median(self._tally.seconds), self._merger.exchange_seconds) if is_measured else (0.0, 0.0)
-        situation = recipe.Situation(status.progress / ranks / replica.size, total and total / ranks / replica.size, ranks,
-                                     *seconds, len(self._merger.sends), self._tally.period, self._holders.momentum)
+        self._proposed = status.cycle
+        situation = self._describe_situation(len(self._merger.sends), self._merger.exchange_seconds if self._tally.seconds else 0.0)
         choice = recipe.choose(replace(self._options.wishes, overlap=None), situation)
         # Ranks wait only during the start. Later, exchanges without overlap are so short that they may run in the background.
-        is_start = choice.every < recipe.INTERVALS[0] or seconds[1] > recipe.WAITING_MAX * choice.every * seconds[0]
+        is_start = choice.every < recipe.INTERVALS[0] or situation.exchange_seconds > recipe.WAITING_MAX * choice.every * situation.step_seconds
         waits = self._options.every is None and not choice.overlap and is_start
         choice = replace(choice, overlap=0 if waits else max(choice.overlap, 1))
         self.coordinator.propose(Pace(choice.every, waits, choice.outer_lr, choice.outer_momentum))

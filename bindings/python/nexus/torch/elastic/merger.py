@@ -13,7 +13,7 @@ import torch
 from nexus.elastic import Coordinator, Round
 from nexus.errors import Error
 from nexus.group import Group
-from nexus.torch.core.exchange import RECENT_CYCLES, Fragment, Fragments, Push, Rule, Wishes, fit_to_cycle, outliers
+from nexus.torch.core.exchange import RECENT_CYCLES, Fragment, Fragments, LinkWatch, Push, Rule, Wishes, fit_to_cycle, outliers
 from nexus.torch.elastic.late import Late
 
 BUFFERS = 2  # fragments that travel at the same time
@@ -44,12 +44,13 @@ class Merger:
     timeline: whose parameters the base has; 0: none. sends: how often each fragment was sent.
     """
 
-    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, late: Late, wishes: Wishes, codec: str):
+    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, late: Late, wishes: Wishes, codec: str,
+                 watch: LinkWatch):
         self._late, self.thaw, self.follow_late = late, late.thaw, partial(late.follow, waits=True)
         self._group, self._coordinator, self._fragments, self._codec = group, coordinator, fragments, codec
         self._flights: list[_Flight] = []
         self._seconds: deque[float] = deque(maxlen=5)
-        self._wishes, self._steps = wishes, 0
+        self._wishes, self._watch, self._steps = wishes, watch, 0
         self._sent_at = [deque([0], maxlen=RECENT_CYCLES + 1) for _ in fragments.trained]  # the steps at the last sends of each
         self.timeline = 0
         self.sends = [0] * len(fragments.trained)
@@ -123,6 +124,7 @@ class Merger:
                 push.check_result(flight.rule)
             began, ended = flight.pushes[0].span
             self._seconds.append(ended - began)
+            self._watch.note_arrival(ended - began)
             self._flights.remove(flight)
             for push in flight.pushes:
                 push.fragments.apply(push.fragment, push.sent)

@@ -13,7 +13,7 @@ import torch
 
 from nexus.errors import Corrupt, Deadline
 from nexus.group import Group
-from nexus.torch.core.exchange import Layout, Wishes
+from nexus.torch.core.exchange import Layout, LinkWatch, Situation, Wishes
 from nexus.torch.core.model import Tensors
 from nexus.torch.core.rank import Refusal, job_ends, log
 from nexus.torch.core.state import Snapshot, State, loading, write_state
@@ -46,6 +46,8 @@ class Streaming(Exchange):
         group.announce_model(len(self._fragments.base), merges=True)
         self._checkpoint, self._tensors = checkpoints.open_checkpoint(group, tensors), tensors
         self._pace, self._clock = Pace(wishes, group.world_size), Clock()
+        self._situation: Situation | None = None  # of rank 0, when its last exchange began
+        self._watch = LinkWatch(wishes, lambda: self._situation)
         self.seed = 0
         self._logged = 0  # the last cycle that was in the log when this rank joined
         self._ahead: Notes | None = None  # of the cycle after it, if the group has begun that
@@ -112,6 +114,9 @@ class Streaming(Exchange):
         with self._clock.paused():
             self._store.wait()  # the aggregators keep no older result than that of the last cycle
             choice = self._pace.choice
+            if not self._group.rank:
+                self._situation = Situation(self._pace.batches, cycle.total or None, self._group.world_size,
+                                            step_seconds / max(cycle.batches, 1), 0.0, len(self._fragments.trained))
             notes, result = self._find_repeated()
             if not notes:
                 rule = self._pace.fit(cycle.batches) if self._has_momentum else choice.first_step
@@ -128,7 +133,7 @@ class Streaming(Exchange):
                 raise Refusal(f"rank {self._group.rank} was restarted, and trains beyond the step at which it had ended")
             self._window = Window(self._base, self._group.rank, 0 if cycle.is_closing else choice.overlap, self._codec,
                                   notes or self._board, lambda said: _check(said, check),
-                                  self._base.merged if notes else (), result)
+                                  self._base.merged if notes else (), result, watch=self._watch)
             self._cycle = cycle
 
     def _grow(self, note: Note, level: int, check: Check) -> Notes:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from concurrent.futures import Future
 from typing import NamedTuple
 
-from nexus.torch.core.exchange import Fragment, Push, Rule, outliers
+from nexus.torch.core.exchange import Fragment, LinkWatch, Push, Rule, outliers
 from nexus.torch.core.state import finished
 from nexus.torch.fixed.base import Base
 from nexus.torch.fixed.notes import Board, Notes
@@ -53,9 +53,9 @@ class Window:
 
     def __init__(self, base: Base, rank: int, overlap: int, codec: str, notes: Board | Notes,
                  check: Callable[[Notes], None], merged: Collection[Fragment] = (), result: Result | None = None,
-                 is_lost: bool = False):
+                 is_lost: bool = False, watch: LinkWatch | None = None):
         self._base, self._rank, self._overlap, self._codec = base, rank, overlap, codec
-        self._source, self._check = notes, check
+        self._source, self._check, self._watch = notes, check, watch
         self._merged, self.result, self._is_lost = base.travelling if result else merged, result, is_lost
         trained, buffers = base.fragments.trained, base.fragments.buffers
         events = [(0, True, buffers), *((batch, leaves, trained[number])
@@ -134,6 +134,8 @@ class Window:
         fragments, push = self._base.fragments, self._pushes.pop(fragment)
         push.wait()
         self._spans += [push.span] if push.span[1] else []
+        if self._watch and push.has_started and fragment is not fragments.buffers:
+            self._watch.note_arrival(push.seconds)
         push.check_result(self._rule)
         logged = self._base.select(self.result, fragment) if self.result else None
         if applies and not replaces:

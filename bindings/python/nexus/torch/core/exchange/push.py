@@ -34,7 +34,7 @@ class Push:
         self.sent = fragments.take(fragment) if sent is None else sent
         self._jump = self._background.submit(lambda: check(self.sent))
         self._call: futures.Future[Call[Any]] | None = None
-        self.span = (0.0, 0.0)
+        self.span, self._began = (0.0, 0.0), 0.0
 
     @property
     def jump(self) -> Jump | None:
@@ -44,6 +44,11 @@ class Push:
     @property
     def has_started(self) -> bool:
         return self._call is not None
+
+    @property
+    def seconds(self) -> float:
+        """How long the merge has taken. If it was not measured: until now."""
+        return (self.span[1] or time.monotonic()) - self._began
 
     def _fit(self, rule: Rule) -> Rule:
         return Rule() if self.fragment is self.fragments.buffers else rule
@@ -61,7 +66,8 @@ class Push:
         def end(_: Any) -> None:
             self.span = self.span[0], self.span[1] or time.monotonic()
 
-        self.span = time.monotonic() if measures else 0.0, 0.0
+        self._began = time.monotonic()
+        self.span = self._began if measures else 0.0, 0.0
         self._call = self._background.submit(start)
 
     def check_result(self, rule: Rule) -> None:

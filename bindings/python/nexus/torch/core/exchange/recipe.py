@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 #: The possible numbers of steps in a cycle, after the start.
 INTERVALS = (20, 30, 50, 70, 100, 150, 200, 300, 500)
@@ -35,6 +35,10 @@ RISE_STEPS, RISE_TOTAL, RISE_CYCLES = (100, 700), 1500, 12
 OUTER_LR, OUTER_MOMENTUM = 0.8, 0.5
 #: A cycle is short if it has less than this share of the steps of the longest among so many cycles before it.
 SHORT_SHARE, RECENT_CYCLES = 0.75, 3
+#: Ranks wait for so many exchanges on any link: two that measure it, and the last one.
+AWAITED_EXCHANGES = 3
+#: A shorter exchange may be due to a busy machine, and gets no warning.
+SLOW_SECONDS = 5
 
 
 @dataclass(frozen=True)
@@ -157,3 +161,24 @@ def describe(choice: Choice, before: Choice | None, situation: Situation) -> str
             f"{format_duration(situation.exchange_seconds)}; from step {situation.steps:.0f} the ranks exchange {often}"
             + (", in the background" if choice.overlap else f" ({share:.1%} of the time)")
             + f", with outer rate {choice.outer_lr:.2g} and momentum {choice.outer_momentum:.2g}")
+
+
+def explain_slow_link(wishes: Wishes, situation: Situation) -> str | None:
+    """Returns a warning if exchanges delay the training by as much as its steps take. One machine would then make twice the
+    steps, and that is about what rare exchanges gain."""
+    if situation.ranks < 2 or not situation.step_seconds or situation.exchange_seconds < SLOW_SECONDS:
+        return None
+    cost = situation.exchange_seconds / situation.step_seconds
+
+    def count_delay(tried: Wishes) -> float:
+        """As a multiple of the time of the steps."""
+        choice = choose(tried, replace(situation, steps=START_GROWTH * START_STEPS_MAX))
+        return max(cost - choice.overlap, 0) / choice.every + AWAITED_EXCHANGES * cost / (situation.total or math.inf)
+
+    if count_delay(wishes) < 1:
+        return None
+    remedy = ("train fewer parameters, as with LoRA; make longer steps, with larger batches or accumulated gradients; or use "
+              "machines with a faster uplink" if count_delay(Wishes()) >= 1 else "remove every and overlap from the call of diloco")
+    return (f"the link is too slow to gain from further machines: an exchange takes {format_duration(situation.exchange_seconds)}, "
+            f"as long as {cost:,.0f} steps" + (f", and the training has {situation.total:,.0f}" if situation.total else "")
+            + f". What helps: {remedy}")

@@ -1,0 +1,55 @@
+#!/usr/bin/env bash
+# A training whose link is too slow says so before its first exchange has ended, in a fixed job and in an elastic one.
+# shellcheck source=tests/topologies/wan.sh
+. "$(dirname "$0")/../wan.sh"
+/usr/bin/python3 -c 'import torch' 2>/dev/null || exit 77
+start_wan hq home
+start_masters hq
+start_worker hq w1
+start_worker home w2
+until_true 60 "two workers" workers_are_up w1 w2
+
+cat >"$work/train.py" <<'END'
+import os, sys, time, torch, nexus.torch
+from nexus.torch.core.exchange import fragments
+fragments.FRAGMENT_ELEMENTS = 1 << 16  # 16 fragments, as of a large model
+model = torch.nn.Linear(1024, 1023)
+optimizer = torch.optim.SGD(model.parameters(), 0.01)
+loader = torch.utils.data.DataLoader(torch.ones(600, 1024))
+nexus.torch.diloco(model, optimizer, loader, codec="none")
+scheduler = torch.optim.lr_scheduler.OneCycleLR(optimizer, 0.01, len(loader))
+for step, batch in enumerate(loader):
+    print("step", step, flush=True)
+    while step == int(sys.argv[2]) and not os.path.exists(sys.argv[1]):
+        time.sleep(0.1)
+    model(batch).square().mean().backward()
+    time.sleep(0.02)
+    optimizer.step()
+    scheduler.step()
+END
+have_joined() { [ "$("$nexus" job logs "$job" | grep -c "step $first$")" = 2 ]; }
+
+first=0 # the step from which the link is slow. An elastic job gets its common model in step 0.
+for gang in "min: 2" "min: 2, max: 2, elastic: true"; do
+    rm -f "$work/slow"
+    for way in up down; do set_link home $way; done
+    job=$("$nexus" job submit - <<YAML
+name: training
+command: [/usr/bin/python3, $work/train.py, $work/slow, "$first"]
+env: {PYTHONPATH: $build/python}
+gang: {$gang}
+resources: {cpu: 2}
+aggregation: {shards: 2}
+YAML
+    )
+    until_true 120 "both ranks" have_joined
+    for way in up down; do set_link home $way rate_kbit=1000 queue_kib=16 delay_ms=10; done
+    touch "$work/slow"
+    until_true 120 "the warning" expect 0 "link is too slow to gain from further machines: .* has 300\. What helps: train fewer" \
+        "$nexus" job logs "$job"
+    [ $first = 1 ] || [ "$("$nexus" job logs "$job" --rank 0 | grep -c "^step")" = 1 ] || fail "the warning came late"
+    for way in up down; do set_link home $way; done
+    "$nexus" job watch "$job" >/dev/null || fail "$("$nexus" job logs "$job" | grep -v step)"
+    [ "$("$nexus" job logs "$job" | grep -c "too slow")" = 1 ] || fail "the job has warned twice"
+    first=1
+done
