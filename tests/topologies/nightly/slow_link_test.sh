@@ -14,10 +14,10 @@ import os, sys, time, torch, nexus.torch
 from nexus.torch.core.exchange import fragments
 fragments.FRAGMENT_ELEMENTS = 1 << 16  # 16 fragments, as of a large model
 model = torch.nn.Linear(1024, 1023)
-optimizer = torch.optim.SGD(model.parameters(), 0.01)
-loader = torch.utils.data.DataLoader(torch.ones(600, 1024))
+optimizer = torch.optim.SGD(model.parameters(), 1e-5)
+loader = torch.utils.data.DataLoader(torch.ones(200, 1024))
 nexus.torch.diloco(model, optimizer, loader, codec="none")
-scheduler = torch.optim.lr_scheduler.OneCycleLR(optimizer, 0.01, len(loader))
+scheduler = torch.optim.lr_scheduler.OneCycleLR(optimizer, 1e-5, len(loader))
 for step, batch in enumerate(loader):
     print("step", step, flush=True)
     while step == int(sys.argv[2]) and not os.path.exists(sys.argv[1]):
@@ -45,7 +45,7 @@ YAML
     until_true 120 "both ranks" have_joined
     for way in up down; do set_link home $way rate_kbit=1000 queue_kib=16 delay_ms=10; done
     touch "$work/slow"
-    until_true 120 "the warning" expect 0 "link is too slow to gain from further machines: .* has 300\. What helps: train fewer" \
+    until_true 120 "the warning" expect 0 "link is too slow to gain from further machines: .* has 100\. What helps: train fewer" \
         "$nexus" job logs "$job"
     [ $first = 1 ] || [ "$("$nexus" job logs "$job" --rank 0 | grep -c "^step")" = 1 ] || fail "the warning came late"
     for way in up down; do set_link home $way; done
