@@ -71,7 +71,7 @@ static void check_fit (participant_t *self)
         return;
     if (own->begun == agreed->begun && own->batches != agreed->batches)
         nexus_error_set (&self->failure, NEXUS_INVALID,
-                         "pass %" PRIu64 " has %" PRIu64 " batches on rank %" PRIu64 " and %" PRIu64
+                         "epoch %" PRIu64 " has %" PRIu64 " batches on rank %" PRIu64 " and %" PRIu64
                          " on another rank: all ranks must have the same data and batch size",
                          own->begun - 1, own->batches, self->rank, agreed->batches);
 }

@@ -80,7 +80,7 @@ def find_fault(torch: Any) -> str:
 
 
 def _report(cause: str, is_fatal: bool = False) -> None:
-    """Of a rank's processes, only the first one reports, and those that end. cli/job.c knows the first words."""
+    """Of a rank's processes, only the first one reports, and those that end."""
     if not cause or os.environ.get("CUDA_VISIBLE_DEVICES", "")[:1] in ("", "-"):  # the program has hidden the GPUs
         return
     text = f"PyTorch cannot use the GPUs: {cause}"

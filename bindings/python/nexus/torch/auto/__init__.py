@@ -1,4 +1,5 @@
 """The two lines: finds out what a script would tell :class:`nexus.torch.DiLoCo`.
 
-All code that looks into frames, searches the heap, or changes the objects of others is in this folder.
+It looks into frames, searches the heap, and changes the objects of others. The core does none of that. Only ``backend``,
+``ddp`` and ``trainers`` also reach into the libraries that they serve.
 """
