@@ -7,6 +7,7 @@ import re
 import sys
 import time
 from collections import Counter, OrderedDict, deque
+from itertools import pairwise
 from pathlib import Path
 
 import numpy
@@ -335,13 +336,13 @@ def elastic(folder):
         time.sleep(0.02)
     with nexus.torch.DiLoCo([model, teacher], optimizer, state=state, every=4) as run:
         print("starts with", state["large"][0].item(), teacher[0].bias[0].item() == 7)
-        Path(folder, "joined" if RANK else "restarted" if ATTEMPT else "begun").touch()
         for epoch in run.epochs(5):
             state["epochs"] += 1
             for x, y, numbers in run.batches(loader):
                 state["large"].fill_(1)
                 teacher[0].bias.fill_(7)
                 print("batch", epoch, run.progress, scheduler.last_epoch, *numbers.tolist())
+                Path(folder, "joined" if RANK else "restarted" if ATTEMPT else "begun").touch()
                 if train_batch(model, optimizer, scheduler, torch.zeros(16), 1, (x, y)):
                     run.step()
                 if epoch == 1 and not RANK and not any(Path(os.environ["NEXUS_TASK_FILE"]).parent.glob(".nexus-group/*.state")):
@@ -365,7 +366,8 @@ def test_ranks_of_an_elastic_job_begin_in_the_open_epoch_with_the_named_state(cl
     assert batches[1][0][0] == 2 and batches[2][0][0] in (2, 3)
     counts = Counter(number for some in batches for batch in some for number in batch[3:])
     assert len(counts) == len(DATA) and min(counts.values()) >= 5
-    assert all(abs(progress - steps) <= 8 for _, progress, steps, *_ in batches[0] + batches[1][2:])
+    for (_, before, *_), (_, progress, steps, *_) in [*pairwise(batches[0]), *pairwise(batches[1][2:])]:
+        assert before - 8 <= steps <= progress + 8, first + again  # the other rank trains on after the scheduler's step
     (final,) = finals([again, late])
     assert final.endswith(" 5 160") and float(re.findall(r"^loss (.*)$", again, re.MULTILINE)[0]) < 0.5
 
