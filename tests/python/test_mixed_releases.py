@@ -123,6 +123,9 @@ def run_mixed(cluster, function, *arguments, is_old="0.0", **fields):
     if is_old == "0.0":
         assert "package 0.3.0 library 0.3.0" in printed[0], printed[0]
         assert f"package {nexus.__version__} library {nexus.__version__}" in printed[2], printed[2]
+    elif is_old == "*":
+        taken = subprocess.run([Path(os.environ["NEXUS_BUILD"], "nexus"), "job", "model", job, "--dir", cluster], capture_output=True, text=True)
+        assert taken.returncode and "release 0.3.0 or an earlier one" in taken.stderr, taken.stderr
     return printed
 
 

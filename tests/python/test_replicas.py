@@ -46,6 +46,8 @@ def make(inside, batch=4, device="cpu", dropout=0.0):
         fully_shard(model, **options)
     elif inside == "ddp":
         model = nn.parallel.DistributedDataParallel(model)
+    elif inside == "compiled":
+        model = torch.compile(nn.parallel.DistributedDataParallel(model), backend="eager")
     optimizer = torch.optim.AdamW([one for one in model.parameters() if one.requires_grad], 0.003, eps=1e-3)
     return model, optimizer, DataLoader(data, batch, sampler=sampler)
 
@@ -116,6 +118,18 @@ def test_two_processes_match_one_with_the_joined_batch(cluster, joined, inside, 
     first, second = map(read_model, cluster.run(train, inside, form, processes=2))
     assert first == second and first["outputs"] == pytest.approx(joined["outputs"], abs=2e-5)
     assert first["loss"] < LOSS_MAX
+
+
+@needs_fsdp
+@pytest.mark.nightly
+@pytest.mark.parametrize("inside", ["fsdp", "compiled"])
+def test_the_model_of_the_job_fits_the_plain_model(cluster, tmp_path, inside):
+    load_file = pytest.importorskip("safetensors.torch").load_file
+    job, (plain, _, loader) = cluster.submit(train, inside, "lines", processes=2), make(None)
+    assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
+    cluster.nexus("job", "model", job, str(tmp_path / "model"))
+    assert plain.load_state_dict(load_file(tmp_path / "model"), strict=False) == (["0.weight", "0.bias"], [])  # frozen ones
+    assert plain(loader.dataset.tensors[0]).flatten().tolist() == pytest.approx(read_model(cluster.logs(job, 0))["outputs"], abs=1e-5)
 
 
 @pytest.mark.nightly

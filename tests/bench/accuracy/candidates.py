@@ -73,7 +73,8 @@ CODECS = {"none": Codec(torch.clone, torch.clone, 32), "int4": Codec(int4, int4,
 class Candidate(NamedTuple):
     codec: str = "int4"
     busy: float = 1.0  # the share of the time in which the link carries exchanges. 0: as the recipe chooses
-    sparseloco: bool = False  # the error fades outside the model, and an element's mean is over the ranks that sent it
+    fading: float = 0.0  # the codec's error is kept outside the model, and multiplied by this in each cycle. 0: it is in the model
+    by_senders: bool = False  # an element's mean is over the ranks that have sent it
     rows: bool = False  # rows of the input embedding travel only if a batch of the cycle has used them
     early: float = 0.0  # the ranks wait for this share of the training's time, to exchange twice as often at first
     muon: bool = False
@@ -86,7 +87,7 @@ class Candidate(NamedTuple):
 
 CANDIDATES = {"one machine": Candidate(ranks=1), "synchronous": Candidate(), "recipe": Candidate(busy=0), "int4": Candidate(),
               "2 bits": Candidate("2 bits"), "1 bit": Candidate("1 bit"), "sparse": Candidate("sparse"),
-              "SparseLoCo": Candidate("sparse", sparseloco=True, momentum=0, rate=1), "rows": Candidate(rows=True),
+              "SparseLoCo": Candidate("sparse", fading=0.95, by_senders=True, momentum=0, rate=1), "rows": Candidate(rows=True),
               "early": Candidate(early=0.1)}
 
 
@@ -132,30 +133,30 @@ class Rank:
 class Aggregator:
     """All its tensors have a row for each fragment."""
 
-    def __init__(self, ranks: list[Rank], sparseloco: bool):
+    def __init__(self, ranks: list[Rank], candidate: Candidate):
+        self._candidate = candidate
         self.models = [rank.flat.view(FRAGMENTS, -1) for rank in ranks]
         self.base = self.models[0].clone()
         self._velocity, self._residual = torch.zeros_like(self.base), torch.zeros_like(self.base)
-        self._errors = [torch.zeros_like(self.base) for _ in ranks] if sparseloco else []
+        self._errors = [torch.zeros_like(self.base) for _ in ranks] if candidate.fading else []
         self._changes: dict[int, Tensor] = {}
 
     def leave(self, fragment: int, codec: Codec, rate: float, momentum: float) -> None:
         learned = torch.stack([model[fragment] for model in self.models]).sub_(self.base[fragment])
         if self._errors:
-            errors = [error[fragment].mul_(0.95).add_(one) for error, one in zip(self._errors, learned, strict=True)]
+            errors = [error[fragment].mul_(self._candidate.fading).add_(one) for error, one in zip(self._errors, learned, strict=True)]
             sent = codec.up(torch.stack(errors))
             for error, one in zip(errors, sent, strict=True):
                 error.sub_(one)
-            mean, sent = sent.sum(0) / (sent != 0).sum(0).clamp(min=1), learned
         else:
             sent = codec.up(learned)
-            mean = sent.mean(0)
+        mean = sent.sum(0) / (sent != 0).sum(0).clamp(min=1) if self._candidate.by_senders else sent.mean(0)
         velocity = self._velocity[fragment].mul_(momentum).add_(mean)
         wanted = self._residual[fragment].add_(mean.add_(velocity, alpha=momentum), alpha=rate)
         change = codec.down(wanted)
         wanted.sub_(change)
         self.base[fragment] += change
-        self._changes[fragment] = change - sent
+        self._changes[fragment] = change - (learned if self._errors else sent)
 
     def arrive(self, fragment: int) -> None:
         for model, change in zip(self.models, self._changes.pop(fragment), strict=True):
@@ -175,7 +176,7 @@ def choose(candidate: Candidate, cost: float, step: int) -> recipe.Choice:
 
 def train_together(ranks: list[Rank], batches: Tensor, candidate: Candidate, ratio: float, lr: float) -> int:
     """Leaves the common model in the first rank. Returns the number of exchanges."""
-    aggregator, codec = Aggregator(ranks, candidate.sparseloco), CODECS[candidate.codec]
+    aggregator, codec = Aggregator(ranks, candidate), CODECS[candidate.codec]
     cost, recent = ratio * codec.bits / 32, [0]
     if candidate.rows:
         used = batches[:math.ceil(cost), 0].unique().numel() + batches[:math.ceil(cost)].unique().numel()

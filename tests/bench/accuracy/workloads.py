@@ -1,12 +1,13 @@
 """Three trainings of EleutherAI/pythia-14m on the Python documentation, which are quick enough for a processor.
 
 The vocabulary is cut to the text's most frequent tokens, which leaves 2.2 million parameters. The model is written out here:
-importing Transformers takes a rank as long as its training.
+importing Transformers takes a rank as long as its training. BENCH_SMALL=1 halves the time, for tuning; it needs a folder of its own.
 """
 
 from __future__ import annotations
 
 import functools
+import os
 from pathlib import Path
 from typing import NamedTuple
 
@@ -15,8 +16,9 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 MODEL, TEXT = "EleutherAI/pythia-14m", "/usr/share/doc/python3.11/html/_sources"
-VOCABULARY, WIDTH, LAYERS, HEADS, ROTARY = 4096, 128, 6, 4, 8
-CONTEXT, BATCH, TEST_SAMPLES, LORA_RANK = 32, 4, 1024, 32
+VOCABULARY, CONTEXT = (1024, 16) if os.environ.get("BENCH_SMALL") else (4096, 32)
+WIDTH, LAYERS, HEADS, ROTARY = 128, 6, 4, 8
+BATCH, TEST_SAMPLES, LORA_RANK = 4, 1024, 32
 
 
 class Workload(NamedTuple):
