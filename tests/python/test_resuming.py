@@ -145,7 +145,9 @@ def hugging_face(folder, _):
         disable_tqdm=True, use_cpu=True, remove_unused_columns=False, max_grad_norm=0)
     trainer = Trainer(make_model(), arguments, train_dataset=[{"x": x, "y": y, "number": number} for x, y, number in DATA])
     nexus.torch.diloco(trainer, every=5)
-    trainer.train()
+    metrics = trainer.train().metrics
+    if hasattr(trainer, "_initial_global_step") and os.environ.get("NEXUS_RESUMED"):
+        assert metrics["train_samples_per_second"] * metrics["train_runtime"] < 0.7 * EPOCHS * len(DATA)  # not those of the former job
     return trainer.model
 
 

@@ -210,6 +210,7 @@ class _Elastic(_Hooks):
         super().__init__(run, trainer)
         self._seen = 0  # the trainer has done what belongs to the steps up to here, or they were before its time
         self._advance = 0  # of global_step with the present step
+        self._first = 0  # the trainer's means begin after this step
         self._has_trained = False
 
     def _train(self, train: Any, checkpoint: Any) -> Any:
@@ -293,6 +294,17 @@ class _Elastic(_Hooks):
         self._begin_step()
         step = self._move(args, state, self._epoch.progress + (not self._run.is_void))
         self._advance, state.global_step = step - state.global_step, step - 1
+        if not self._has_trained and not self._run.is_void:
+            self._begin_means(step)
+
+    def _begin_means(self, step: int) -> None:
+        """The trainer's loss and speed leave out the steps before this rank's first one, as after a checkpoint."""
+        trainer = self._trainer
+        if hasattr(trainer, "_initial_global_step"):  # older ones divide by all steps
+            self._advance = min(self._advance, 1)
+            self._first = trainer._initial_global_step = trainer._globalstep_last_logged = step - self._advance
+            trainer._total_loss_scalar = 0.0
+            trainer._tr_loss.zero_()
 
     def on_pre_optimizer_step(self, args: Any, state: Any, control: Any, optimizer: Any, **_: Any) -> None:
         if self._run.is_void:
@@ -327,7 +339,7 @@ class _Elastic(_Hooks):
     def _skip_to(self, state: Any, step: int) -> None:
         """This rank has no loss for these steps, so they must not lower the means."""
         trainer, skipped = self._trainer, step - state.global_step
-        trainer._total_loss_scalar += skipped * trainer._total_loss_scalar / max(trainer._globalstep_last_logged, 1)
+        trainer._total_loss_scalar += skipped * trainer._total_loss_scalar / max(trainer._globalstep_last_logged - self._first, 1)
         trainer._globalstep_last_logged += skipped
         state.global_step = step
 
