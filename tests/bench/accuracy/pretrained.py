@@ -46,7 +46,8 @@ def run(training: Training) -> Result:
                               env={**os.environ, "PYTHONPATH": str(BUILD / "python")})
         return dict(json.loads(done.stdout.removeprefix("result ")))
     gang = {"min": training.ranks} if training.way.startswith("fixed") else {"min": 2, "max": training.ranks, "elastic": True}
-    return read_result(Job(training.command, gang=gang, aggregation={"shards": training.ranks}))
+    aggregation = {"shards": training.ranks, "chunk_size": "32KiB"}  # so each fragment has several aggregators, as of a large model
+    return read_result(Job(training.command, gang=gang, aggregation=aggregation))
 
 
 def describe(results: Results, row: str, way: str) -> str:

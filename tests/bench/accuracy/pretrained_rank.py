@@ -56,6 +56,7 @@ def main(wanted: SimpleNamespace) -> None:
     for steps, (batch,) in enumerate(loader, 1):
         if wanted.ratio and steps == 1 + wanted.way.startswith("elastic"):  # such a job gets its common model in the first step
             meet(f"{wanted.rules}.{os.environ['NEXUS_JOB_ID']}", run.rank, wanted.ranks)
+            time.sleep(2)  # the second copies get the first model
             set_links(wanted.rules, 32 * count / (wanted.ratio * wanted.step_seconds) / 1000)
             began = time.monotonic() - (steps - 1) * wanted.step_seconds
         with clock:
