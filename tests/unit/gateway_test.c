@@ -8,8 +8,10 @@
 #include "actors/protocol/enrolment.h"
 #include "actors/protocol/ledger.h"
 #include "actors/protocol/purge.h"
+#include "actors/protocol/session.h"
 #include "runtime/array.h"
 #include "runtime/simulator/harness.h"
+#include "transport/door/tunnel_host.h"
 #include "transport/refusal.h"
 
 #include <setjmp.h>
@@ -106,6 +108,7 @@ static void put_worker (fixture_t *fixture, const char *name, uint8_t n, worker_
     worker.key = KEY (n);
     worker.name = name;
     worker.site = "home";
+    worker.protection.sandbox = SANDBOX_NONE;
     worker.state = (int)state;
     put (fixture, LEDGER_WORKERS, ledger_key_node (&worker.key), &worker_record, &worker);
     tables_txn_t *txn = tables_begin (fixture->tables, true, NULL);
@@ -966,7 +969,7 @@ static void expect_lines (const http_response_t *response, const char *lines, co
     {                                            \
         run, offset, ms,                         \
         {                                        \
-            (const uint8_t *)text, strlen (text) \
+            (const uint8_t *)(text), strlen (text) \
         }                                        \
     }
 
@@ -1064,6 +1067,55 @@ static void test_a_job_is_shown_when_it_changes (void **state)
     give_view (fixture, &(cluster_view_t){0});
     assert_int_equal (answer (fixture, asked)->status, 200);
     assert_string_equal (text (json_object_get (fixture->json, "job"), "phase"), "succeeded");
+}
+
+static uint64_t ask_to_exec (fixture_t *fixture, task_phase_t phase)
+{
+    task_t task;
+    record_init (&task_record, &task);
+    task.job_id = "mnist-1";
+    task.worker = KEY (7);
+    task.phase = (int)phase;
+    put_job (fixture, "mnist-1", 1, JOB_RUNNING);
+    put_worker (fixture, "w1", 7, WORKER_ACTIVE);
+    put (fixture, LEDGER_TASKS, ledger_key_number ("mnist-1", 0), &task_record, &task);
+    return ask (fixture, "POST", "/api/v1/jobs/mnist-1/exec", "{\"command\": [\"ls\"]}");
+}
+
+static void reply_done (fixture_t *fixture)
+{
+    harness_reply (fixture->harness, harness_message (fixture->harness), &done_record, &(done_t){0});
+}
+
+static void test_a_session_waits_for_a_rank_that_starts (void **state)
+{
+    fixture_t *fixture = *state;
+    ask_to_exec (fixture, TASK_ASSIGNED);
+    assert_non_null (harness_expect (fixture->harness, job_wait));
+    put_number (fixture, LEDGER_APPLIED, 8); /* another change of the job */
+    reply_done (fixture);
+    const job_wait_t *wait = harness_expect (fixture->harness, job_wait);
+    assert_non_null (wait);
+    assert_int_equal (wait->index, 8);
+    put_task (fixture, "mnist-1", 0, 7, 3, KEY (0));
+    reply_done (fixture);
+    assert_non_null (harness_expect (fixture->harness, tunnel_expect));
+    reply_done (fixture);
+    const session_order_t *order = harness_expect (fixture->harness, session_order);
+    assert_non_null (order);
+    assert_int_equal (order->attempt, 3);
+    assert_string_equal (order->exec.command.items[0], "ls");
+}
+
+static void test_a_session_does_not_wait_for_long (void **state)
+{
+    fixture_t *fixture = *state;
+    assert_int_equal (answer (fixture, ask_to_exec (fixture, TASK_WAITING))->status, 409);
+    const uint64_t asked = ask_to_exec (fixture, TASK_ASSIGNED);
+    assert_non_null (harness_expect (fixture->harness, job_wait));
+    pass (fixture, SESSION_OPEN_MS / MASTER_STATES_PERIOD_MS, false);
+    assert_int_equal (answer (fixture, asked)->status, 409);
+    assert_non_null (strstr (text (fixture->json, "detail"), "no rank of the job runs now"));
 }
 
 static void test_metrics_of_a_job (void **state)
@@ -1742,6 +1794,8 @@ int main (void)
         TEST (lines_are_waited_for),
         TEST (a_follower_does_not_wait_for_a_run_without_a_log),
         TEST (a_job_is_shown_when_it_changes),
+        TEST (a_session_waits_for_a_rank_that_starts),
+        TEST (a_session_does_not_wait_for_long),
         TEST (metrics_of_a_job),
         TEST (workers),
         TEST (drain),

@@ -1,15 +1,17 @@
 #include "actors/gateway/api/sessions.h"
 
+#include "runtime/clock.h"
 #include "transport/door/tunnel_host.h"
 
 #include <inttypes.h>
 #include <sodium.h>
 
-enum { EXPECT_MS = 2000 };
+enum { EXPECT_MS = 2000, START_MS = 8000 };
 
 typedef struct {
     session_order_t order;
     record_key_t worker, client; /* the latter is random */
+    int64_t begun_ns, waited_ms; /* for the start of the rank; a part of SESSION_OPEN_MS */
 } opening_t;
 
 static int give_ticket (call_t *call)
@@ -61,12 +63,17 @@ static int ask_worker (call_t *call)
     const address_t sessions = address_remote (&opening->worker, SESSIONS_ACTOR, 0);
     if (!call_reply (call, done))
         return call_reply_failed (call);
-    return call_ask (call, &sessions, &session_order_record, &opening->order, SESSION_OPEN_MS,
-                     take_opened);
+    return call_ask (call, &sessions, &session_order_record, &opening->order,
+                     SESSION_OPEN_MS - opening->waited_ms, take_opened);
 }
 
+static int enter_rank (call_t *call);
+
+/*  The output of a rank can reach its user before the ledger has it as running. So this waits for a
+    rank that is starting: then it returns CALL_WAITS. */
 static int find_running (call_t *call, const job_t *job, int64_t wanted, task_t *ret_task)
 {
+    const opening_t *opening = call->state;
     const uint64_t ranks = job->spec.gang.max ? job->spec.gang.max : job->spec.gang.min;
     const uint64_t first = wanted < 0 ? 0 : (uint64_t)wanted, end = wanted < 0 ? ranks : first + 1;
     if (first >= ranks)
@@ -77,12 +84,17 @@ static int find_running (call_t *call, const job_t *job, int64_t wanted, task_t 
         return nexus_error_set (&call->error, NEXUS_NOT_FOUND,
                                 "job %s has ended: see nexus job logs and nexus job fetch",
                                 job->id);
+    bool is_starting = false;
     for (uint64_t rank = first; rank < end; rank++) {
         const int found = ledger_get (call->txn, LEDGER_TASKS, ledger_key_number (job->id, rank),
                                       &call->arena, ret_task, &call->error);
         if (found < 0 || (found && ret_task->phase == TASK_RUNNING))
             return found < 0 ? -1 : 0;
+        is_starting |= found && ret_task->phase == TASK_ASSIGNED;
     }
+    if (is_starting && opening->waited_ms < START_MS)
+        return call_ask_change (call, job->id, ledger_number (call->txn, LEDGER_APPLIED),
+                                START_MS - opening->waited_ms, enter_rank);
     return nexus_error_set (&call->error, NEXUS_CONFLICT, "%s now: see nexus job show %s",
                             wanted < 0 ? "no rank of the job runs" : "this rank does not run",
                             job->id);
@@ -106,20 +118,28 @@ static int find_worker (call_t *call, const task_t *task, worker_t *ret_worker)
     return 0;
 }
 
-static int open_session (call_t *call, session_order_t order)
+static int enter_rank (call_t *call)
 {
+    opening_t *opening = call->state;
+    session_order_t *order = &opening->order;
     const api_call_t *request = call->request;
     const address_t tunnels = address_local ("tunnels", 0);
     job_t job;
     task_t task = {.rank = 0};
     worker_t worker;
-    if (call_find_job (call, order.exec.job_id, &job))
+    if (call_find_job (call, order->exec.job_id, &job))
         return -1;
     if (request->role != API_ADMIN && (!*job.owner || strcmp (job.owner, request->user) != 0))
         return nexus_error_set (&call->error, NEXUS_DENIED,
                                 "job %s belongs to \"%s\": only its owner and admins may enter it",
                                 job.id, job.owner);
-    if (find_running (call, &job, order.exec.rank, &task) || find_worker (call, &task, &worker) ||
+    const int64_t waited_ms = NS_TO_MS (context_now (call->ctx) - opening->begun_ns);
+    const bool has_given_up = call->answered.count && !call_reply (call, done);
+    opening->waited_ms = has_given_up || waited_ms > START_MS ? START_MS : waited_ms;
+    const int rc = find_running (call, &job, order->exec.rank, &task);
+    if (rc)
+        return rc;
+    if (find_worker (call, &task, &worker) ||
         call_check_sites (call, &(record_strings_t){&worker.site, 1}))
         return -1;
     tunnel_expect_t expect = {
@@ -130,16 +150,23 @@ static int open_session (call_t *call, session_order_t order)
                                     &expect.secret};
     for (size_t i = 0; i < sizeof random / sizeof random[0]; i++) /* context_random is not secret */
         randombytes_buf (random[i], sizeof (record_key_t));
-    order.exec.rank = (int64_t)task.rank;
-    order.attempt = task.attempt;
-    order.user = request->user;
-    order.ticket = expect.callee_ticket;
-    order.secret = expect.secret;
-    const opening_t opening = {order, worker.key, expect.caller};
-    call->state = arena_copy (&call->arena, &opening, sizeof opening);
+    order->exec.rank = (int64_t)task.rank;
+    order->attempt = task.attempt;
+    order->user = request->user;
+    order->ticket = expect.callee_ticket;
+    order->secret = expect.secret;
+    opening->worker = worker.key;
+    opening->client = expect.caller;
     *(session_ticket_t *)call->output = (session_ticket_t){
         expect.caller_ticket, task.rank, task.attempt, arena_strdup (&call->arena, worker.name)};
     return call_ask (call, &tunnels, &tunnel_expect_record, &expect, EXPECT_MS, ask_worker);
+}
+
+static int open_session (call_t *call, session_order_t order)
+{
+    const opening_t opening = {.order = order, .begun_ns = context_now (call->ctx)};
+    call->state = arena_copy (&call->arena, &opening, sizeof opening);
+    return enter_rank (call);
 }
 
 int api_exec_job (call_t *call)
