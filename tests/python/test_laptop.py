@@ -165,7 +165,8 @@ def test_the_command_says_what_to_use_or_finds_the_real_one(run):
     assert "Usage" in run("", "nexus", "--help", path=str(BUILD))
 
 
-def test_a_login_trusts_only_the_fingerprint_and_loses_nothing(cluster, tmp_path):
+def test_a_login_trusts_only_the_fingerprint_and_loses_nothing(cluster, tmp_path, monkeypatch):
+    monkeypatch.setattr(login, "_OTHER_MASTER", 60)  # a login leaves out a master that does not answer in time
     url, token, fingerprint = read_login(cluster)
     with pytest.raises(nexus.Denied, match=f"another fingerprint, {fingerprint}"):
         nexus.login(url, token=token, fingerprint="0" * 64, dir=tmp_path)

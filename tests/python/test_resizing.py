@@ -68,6 +68,7 @@ def wait_for_parts(cluster, job, size, attempt):
     wait_for_copies(cluster, job, size)
     for rank in range(size):
         cluster.wait_for(job, rank, f"saved {attempt}")
+    until(lambda: cluster.phase(job) == "running")  # the output can come first
 
 
 def test_all_ranks_find_the_whole_checkpoint_of_another_size(machines, tmp_path):
