@@ -366,6 +366,8 @@ def relay(folder, moment):
     elif (RANK, ATTEMPT, moment) == (0, 0, (2, 3)):
         mark(folder, "third pass")
         wait_for(folder, "joined")
+    elif (RANK, ATTEMPT) == (0, 0) and isinstance(moment, tuple) and (2, 20) <= moment < (3, 0):
+        time.sleep(1)  # leaves a part of the pass to rank 1, also if that stands still: otherwise no warning is due
     elif (RANK, moment) == (1, "start"):
         wait_for(folder, "third pass")
     elif (RANK, moment) == (1, (2, 3)):
@@ -561,13 +563,15 @@ def share_a_stream(folder, accumulation, is_late):
         for index, (x, y, more) in enumerate(loader, 1):
             loss(model, x, y).backward()
             numbers += more.tolist()
-            time.sleep(0.04)
+            is_awaited = epoch == 2 and not Path(folder, f"trained {1 - RANK}").exists()  # both must share all of the last pass
+            time.sleep(0.5 if is_awaited else 0.04)
             if not index % accumulation:
                 optimizer.step()
                 optimizer.zero_grad()
                 scheduler.step()
                 if not run.is_void:
                     print("step", json.dumps([epoch, run.progress, scheduler.last_epoch, numbers]))
+                    mark(folder, f"trained {RANK}")
                 numbers = []
             if index == 20:
                 mark(folder, "middle")

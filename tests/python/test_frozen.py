@@ -8,11 +8,12 @@ import os
 import re
 import signal
 import time
+from pathlib import Path
 
 import pytest
 import torch
 import torch.distributed as dist
-from conftest import hold, make_holds
+from conftest import hold, make_holds, until
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
@@ -74,7 +75,10 @@ def fine_tune(inside, is_explicit, death, holds=""):
                 run.step()
             if (RANK, PROCESS, ATTEMPT, epoch) == (1, 0, 0, death):
                 os.kill(os.getpid(), signal.SIGKILL)
-            time.sleep(0.02 if holds and not run.replaying else 0)
+            if holds and RANK:
+                Path(holds, "joined").touch()
+            if holds and not run.replaying:  # rank 0 sends its frozen layer only while it trains, so it must not reach its hold before
+                time.sleep(0.02 if Path(holds, "joined").exists() else 0.5)
         hold(holds, epoch)
     run.finish()
     run.save("model.pt")
@@ -120,7 +124,7 @@ def test_a_rank_of_an_elastic_job_gets_them_when_it_joins(cluster, tmp_path, ins
     (held,) = make_holds(tmp_path, (0, 0, 5))
     job = cluster.submit(fine_tune, inside, is_explicit, 3, str(tmp_path), restart=RESTART, gang={**ELASTIC, "min": 2},
                          **({"processes": 2} if inside else {}))
-    cluster.wait_for(job, 1, "rank 1 has restored")
+    until(lambda: "rank 1 has restored" in cluster.logs(job, 1, "--attempt", "1"))  # a late first attempt says that, too
     held.unlink()
     printed = finish(cluster, job)
     one, other = read_models(printed)
