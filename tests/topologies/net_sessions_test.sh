@@ -49,6 +49,9 @@ class Server(socketserver.ThreadingTCPServer):
 Server(("127.0.0.1", 9001), Echo).serve_forever()
 P
 echo '{name: echo, command: [/usr/bin/python3, echo.py], files: [echo.py], env: {COLOUR: red}, restart: {delay: 100ms}}' >job.yaml
+for n in 2 3; do
+    until_true 60 "the last token on m$n" user job list --token "${tokens[root]}" --endpoint "https://198.51.100.$n:7443"
+done
 job=$(user job submit job.yaml --workers w1)
 forbidden=$(user job submit job.yaml --workers w2)
 until_true 60 "the rank" inside bash -c ': </dev/tcp/127.0.0.1/9001'

@@ -25,7 +25,7 @@ add_worker w1
 on m1 nexus token create alice --role operator >"$work/token" 2>/dev/null
 fingerprint=$(on m1 nexus fingerprint)
 log_in() { on user nexus login "https://$1:7443" --fingerprint "$fingerprint" --token-file "$work/token"; }
-expect 0 "has 1 master " log_in cluster.example.org
+until_true 60 "the master knows the token" expect 0 "has 1 master " log_in cluster.example.org
 until_true 60 "w1 joins" sees_worker user w1
 
 # The first address accepts connections, but its master is frozen.

@@ -70,8 +70,11 @@ expect 0 "nexus user set intern --clear" "$nexus" token create intern
 expect 0 "^intern is revoked $" eval '"$nexus" token revoke intern 2>&1 | tr "\n" " "'
 
 # Only an admin can revoke its own token.
-expect 77 "role" as "$("$nexus" token create guest 2>/dev/null)" token revoke guest
-expect 0 "That was your own token" as "$("$nexus" token create boss --role admin 2>/dev/null)" token revoke boss
+guest=$(create guest)
+boss=$(create boss --role admin)
+await_token "$boss"
+expect 77 "role" as "$guest" token revoke guest
+expect 0 "That was your own token" as "$boss" token revoke boss
 "$nexus" token revoke guest >/dev/null
 
 # A user logs in, and then needs no options.
