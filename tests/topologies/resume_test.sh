@@ -54,7 +54,7 @@ if group.rank == 0:
     save()
 while not stop:
     time.sleep(0.02)
-    if group.rank == 0 and (folder / "model-wanted").exists():
+    if group.rank == 0 and (folder / "model-wanted").exists() and Path(os.environ["MARKS"], "asked").exists():
         (folder / "model-wanted").unlink()
         save()
     if Path("fail").exists():
@@ -80,6 +80,7 @@ until_true 60 "the first model is listed" shows "$first" "^Model +progress 10, l
 until_true 60 "the first point" has_curve "$first" 10
 expect 0 "^10 20 True" python "
 asked = answer = client.refresh_job_model('$first')
+open('asked', 'w').close()  # a quicker rank could answer before the master does
 while answer.answered < asked.requested: answer = client.list_job_models('$first', index=answer.index, wait='20s')
 print(*(model.progress for model in answer.models), asked.requested > asked.answered)"
 until_true 60 "the second point" has_curve "$first" "10 20"
@@ -88,7 +89,7 @@ stop "$first"
 expect 0 "^Model +progress 30, .*2 earlier" "$nexus" job show "$first"
 expect 66 "no model at progress 15: it has 10, 20, 30" "$nexus" job resume "$first" --at 15
 other=$("$nexus" token create other --role operator 2>/dev/null)
-expect 77 "only its owner and admins" env NEXUS_TOKEN="$other" "$nexus" job resume "$first"
+until_true 60 "the master knows the token" expect 77 "only its owner and admins" env NEXUS_TOKEN="$other" "$nexus" job resume "$first"
 
 old_leader=$(leader)
 kill -KILL "$(pid_of "$old_leader")"
