@@ -20,9 +20,11 @@ ended() { [[ $(phase "$1") =~ ^(succeeded|failed)$ ]]; }
 script=$root/docs/examples/torchrun/train.py
 # On PyTorch 2, a thread of gloo can abort the process while the interpreter ends.
 cat >"$work/run.py" <<PYTHON
-import gc, os, runpy
+import gc, os, runpy, time
 gc.set_threshold(100_000)  # the import of PyTorch would spend 40 % of its time in the collector
 runpy.run_path("$script", run_name="__main__")
+while not os.path.exists("$work/end"):  # a slow test must still find the ranks
+    time.sleep(0.2)
 os._exit(0)
 PYTHON
 killed=$(job killed "$python, $work/run.py, '3'")
