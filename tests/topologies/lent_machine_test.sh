@@ -15,6 +15,7 @@ check_neighbour() {
     NEXUS_TOKEN=$bob begin 'echo x | tee notes /dev/shm/of-bob; echo "runs in $PWD"; exec sleep 600' --secret MARKER
     neighbour=$id
     await_log "$neighbour" "runs in"
+    until_true 60 "its process in the worker's log" grep "task is running.* job=$neighbour " "$dir/$name/node.log"
     pid=$(sed -n "s/.*task is running.* job=$neighbour .*pid=//p" "$dir/$name/node.log")
     until_true 60 "its secret" grep -qzx MARKER=marker "/proc/$pid/environ"
     job 0 "no grep marker /proc/$pid/environ; no cat /proc/$pid/cwd/notes; no cat ../$neighbour.0/notes; no cat ../../node.key

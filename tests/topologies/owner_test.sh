@@ -39,9 +39,9 @@ expect 0 "^1$" grep -c "tasks.users" "$log"
 
 echo "== its terms"
 await "^Shares +$work/data:rw$" as ann worker show lent
-expect 0 "^Sessions +job exec is refused, job forward is permitted$" as eve worker show lent
-expect 0 'no token has the name "anna"' as ann worker show lent
-for user in bob eve; do expect 0 "^Shares +shown only to users" as $user worker show lent; done
+await "^Sessions +job exec is refused, job forward is permitted$" as eve worker show lent
+await 'no token has the name "anna"' as ann worker show lent
+for user in bob eve; do await "^Shares +shown only to users" as $user worker show lent; done
 
 echo "== neither job is above the offer by itself"
 small=$(hold small 150)
