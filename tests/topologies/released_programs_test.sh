@@ -13,9 +13,13 @@ PATH=$build:$PATH
 export PYTHONDONTWRITEBYTECODE=1
 cd "$work"
 mkdir printed
-read -r port api_port embed_port < <(/usr/bin/python3 -c '
-import socket
-print(*(one.getsockname()[1] for one in [socket.create_server(("127.0.0.1", 0)) for _ in range(3)]))')
+# free_ports COUNT: use them at once, because the kernel may give them to a rank.
+free_ports() {
+    /usr/bin/python3 -c '
+import socket, sys
+print(*(one.getsockname()[1] for one in [socket.create_server(("127.0.0.1", 0)) for _ in range(int(sys.argv[1]))]))' "$1"
+}
+read -r port api_port <<<"$(free_ports 2)"
 "$programs/cluster.sh" "$port" "$api_port" >/dev/null &
 at_exit "kill $!; wait $!"
 
@@ -41,7 +45,7 @@ access=("127.0.0.1:$api_port" "$dir/m1/api-cert.pem" "$(sed -n 's/^token: //p' "
 "$programs/https.sh" "${access[@]}" >printed/https
 PYTHONPATH=$work /usr/bin/python3 "$programs/grpc_client.py" "${access[@]}" >printed/grpc
 PYTHONPATH=$build/python /usr/bin/python3 "$programs/client.py" >printed/client
-./embed "$work/embedded" "$embed_port" >printed/embed
+./embed "$work/embedded" "$(free_ports 1)" >printed/embed
 
 nexus plugin add greeting greeting.key >/dev/null
 nexus plugin run ./plugin.so --key greeting.key 2>plugin.log &
