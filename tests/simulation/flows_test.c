@@ -539,6 +539,22 @@ static void a_slow_link_keeps_few_flows_and_repeats_little (void **state)
     finish ();
 }
 
+static void short_bursts_on_a_full_link_travel_once (void **state)
+{
+    (void)state;
+    network_t network = long_path (1e6);
+    begin (&network, 1);
+    burst (DIALLER, MIB);
+    world.network.link_rate = 10e3; /* other connections take the rest */
+    for (int round = 0; round < 100; round++) {
+        add_frame (&world.ends[DIALLER], 80, true, 6000);
+        drain (600 * (int64_t)SECOND);
+    }
+    assert_in_range (flows_status (world.ends[DIALLER].flows).repeated, 0,
+                     world.ends[DIALLER].bytes / 20);
+    finish ();
+}
+
 static void a_path_with_a_long_queue_gets_no_more_flows (void **state)
 {
     (void)state;
@@ -661,6 +677,7 @@ static int run_all (void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (a_receiver_holds_no_more_than_the_window),
         cmocka_unit_test (a_slow_link_keeps_few_flows_and_repeats_little),
+        cmocka_unit_test (short_bursts_on_a_full_link_travel_once),
         cmocka_unit_test (a_path_with_a_long_queue_gets_no_more_flows),
         cmocka_unit_test (the_number_that_gained_last_time_opens_at_once),
         cmocka_unit_test (a_slow_flow_does_not_hold_up_a_burst),

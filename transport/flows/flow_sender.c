@@ -13,6 +13,7 @@ enum {
         3, /* with so many further ones, the first flow stays free for acknowledgements */
     REPEAT_PART = 20, /* of new bytes becomes allowance */
     ALLOWANCE_MAX = 1 << 20,
+    FULL_FACTOR = 4,
     LATE_US_MIN = 1000000,
     PATIENCE_US_MAX = 5000000,
     PATIENCE_FADES_US = 30000000,
@@ -193,17 +194,18 @@ static uint64_t find_slow_piece (const flow_sender_t *self, const flow_load_t *f
 }
 
 /*  On a link that is simply full, a repetition only costs time. So there is an allowance, and a part
-    of it is kept for the end of a burst. If most of many flows are idle, the link is not full. */
+    of it is kept for the end of a burst. If most of many flows are idle, the link is not full,
+    unless other connections fill it: then the queue is most of the round trip. */
 static bool may_repeat (const flow_sender_t *self)
 {
     size_t busy = 0;
-    if (!self->far)
+    if (!self->far || (self->base_us && self->round_trip_us > FULL_FACTOR * self->base_us))
         return false;
     if (self->backlog.uncut)
         return self->reviews && self->allowance > ALLOWANCE_MAX / 8;
     for (size_t slot = 0; slot < FLOWS_MAX; slot++)
         busy += self->flows[slot].bytes > 0;
-    return self->allowance > 0 || 4 * busy < self->open;
+    return self->allowance >= FLOW_UNIT || 4 * busy < self->open;
 }
 
 static uint64_t choose_repetition (const flow_sender_t *self, size_t free_slot, int64_t now_us)
