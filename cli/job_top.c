@@ -104,7 +104,10 @@ static void print_traffic (const job_profile_t *profile)
         const hop_traffic_t *traffic = &profile->traffic.items[i];
         table_cell (table, "%s",
                     traffic->hop == HOP_BETWEEN_WORKERS ? "between workers" : "within workers");
-        table_cell (table, "%s", record_choice_name (&data_codec_choices, traffic->codec));
+        table_cell (table, "%s",
+                    traffic->codec == CODEC_AUTO
+                        ? "int2"
+                        : record_choice_name (&data_codec_choices, traffic->codec));
         table_cell (table, "%s", figure_bytes (traffic->sent).text);
     }
     puts ("\nBytes of a round");

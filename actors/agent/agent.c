@@ -242,7 +242,7 @@ static bool send_report (agent_t *self, context_t *ctx)
                     WORKER_FEATURE_PROCESSES | WORKER_FEATURE_SIZING | WORKER_FEATURE_COLLECTIONS |
                     WORKER_FEATURE_METER | WORKER_FEATURE_RESTART | WORKER_FEATURE_SETUP_TIMEOUT |
                     WORKER_FEATURE_STACKS | WORKER_FEATURE_DILOCO | WORKER_FEATURE_MODELS |
-                    WORKER_FEATURE_CHANGES | WORKER_FEATURE_TERMS |
+                    WORKER_FEATURE_CHANGES | WORKER_FEATURE_TERMS | WORKER_FEATURE_INT2 |
                     (args->runs_images ? WORKER_FEATURE_IMAGES : 0U),
         .protection = args->protection,
         .unsent_logs = self->unsent_logs,

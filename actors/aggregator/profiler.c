@@ -1,6 +1,7 @@
 /*  profiler - measures where the time and the bytes of rounds go */
 #include "actors/aggregator/profiler.h"
 
+#include "actors/protocol/data.h"
 #include "runtime/clock.h"
 
 #include <assert.h>
@@ -148,7 +149,8 @@ void profiler_add_answer (profiler_t *self, const record_key_t *node, int64_t to
 void profiler_add_traffic (profiler_t *self, bool between_workers, data_codec_t codec, size_t sent,
                            size_t received)
 {
-    size_t i = (between_workers ? CODECS : 0) + (size_t)codec;
+    /*  The API has no name for int2, and no payload has the codec auto. */
+    size_t i = (between_workers ? CODECS : 0) + (size_t)(codec == CODEC_INT2 ? CODEC_AUTO : codec);
     if (i >= HOP_TRAFFIC_MAX)
         return;
     self->sent[i] += sent;

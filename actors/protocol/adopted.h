@@ -152,7 +152,7 @@ RECORD_DECLARE (adopted_shard, ADOPTED_SHARD)
     F (RECORD, terms, round_terms, .doc = "The round.") \
     F (UINT, chunk, _, .doc = "Which chunk.") \
     F (UINT, size, _, .doc = "Bytes of the result.") \
-    F (ENUM, codec, data_codec, .doc = "Of the encoded form.") \
+    F (ENUM, codec, payload_codec, .doc = "Of the encoded form.") \
     F (BOOL, is_change, _, .doc = "That form is the change to the version before.") \
     F (BOOL, restored, _, .doc = "The result was read from disk.")
 RECORD_DECLARE (adopted_result, ADOPTED_RESULT)
@@ -173,14 +173,14 @@ RECORD_DECLARE (adopted_slot, ADOPTED_SLOT)
     F (UINT, member, _, .max = 8191, .doc = "That has sent it.") \
     F (UINT, step, _, .doc = "That it has missed.") \
     F (REAL, weight, _, .doc = "Its weight.") \
-    F (ENUM, codec, data_codec, .doc = "Its codec.")
+    F (ENUM, codec, payload_codec, .doc = "Its codec.")
 RECORD_DECLARE (adopted_late, ADOPTED_LATE)
 /*  Data: a sum that a relay has encoded, and whose result has not come. */
 #define ADOPTED_SUM(F) \
     F (RECORD, terms, round_terms, .doc = "The round.") \
     F (UINT, chunk, _, .doc = "Which chunk.") \
     F (UINT, incarnation, _, .doc = "Of the relay.") \
-    F (ENUM, codec, data_codec, .doc = "Its codec.")
+    F (ENUM, codec, payload_codec, .doc = "Its codec.")
 RECORD_DECLARE (adopted_sum, ADOPTED_SUM)
 #define ADOPTED_SERIES(F) \
     F (RECORD, terms, round_terms, .doc = "The newest round of a tensor.") \

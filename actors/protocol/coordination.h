@@ -94,7 +94,8 @@ RECORD_DECLARE (saved_position, SAVED_POSITION)
     F (UINT,   delivery_ns, _, .max = COORDINATION_COUNT_MAX, .unit = "ns", .doc = "Time for a merge, without the grace; 0: not known.") \
     F (UINT,   trip_ns,     _, .max = COORDINATION_COUNT_MAX, .unit = "ns", .doc = "From a report to its directive.") \
     F (RECORD, proposal,    merge_pace, .doc = "It counts if this rank leads.") \
-    F (BOOL,   is_late,     _, .doc = "No pass is open, and a late push of it may still wait for a round.")
+    F (BOOL,   is_late,     _, .doc = "No pass is open, and a late push of it may still wait for a round.") \
+    F (UINT,   link_rate,   _, .since = 4, .max = COORDINATION_COUNT_MAX, .unit = "bytes", .doc = "What the slow connections of its worker carry each second; 0: none is slow.")
 RECORD_DECLARE (rank_state, RANK_STATE)
 
 #define RANK_REPORT(F) \
@@ -131,7 +132,8 @@ RECORD_DECLARE (round_plan, ROUND_PLAN)
     F (RECORD, closing_plan,   round_plan, .doc = "For the cycle that ends a pass.") \
     F (INTS,   leased,         _, .max = 2 * COORDINATION_RANK_RANGES_MAX, .doc = "Places that the rank must train. It gives up others that it has not handed out.") \
     F (STRING, waits_for,      _, .max = 199, .doc = "Why there are no leases.") \
-    F (BOOL,   is_closed,      _, .doc = "The newest closing cycle has merged the work of all healthy ranks.")
+    F (BOOL,   is_closed,      _, .doc = "The newest closing cycle has merged the work of all healthy ranks.") \
+    F (UINT,   link_rate,      _, .since = 4, .unit = "bytes", .doc = "The usual one of the ranks.")
 RECORD_DECLARE (rank_directive, RANK_DIRECTIVE)
 
 /* clang-format on */

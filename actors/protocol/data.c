@@ -10,6 +10,7 @@
 /* clang-format off */
 RECORD_ENUM_DEFINE (data_operation, DATA_OPERATIONS)
 RECORD_ENUM_DEFINE (data_reduction, DATA_REDUCTIONS)
+RECORD_ENUM_DEFINE (payload_codec, PAYLOAD_CODECS)
 RECORD_ENUM_DEFINE (push_mode, PUSH_MODES)
 RECORD_ENUM_DEFINE (chunk_status, CHUNK_STATUSES)
 

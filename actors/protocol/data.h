@@ -106,6 +106,12 @@ RECORD_ENUM (data_operation, DATA_OPERATIONS)
     E (REDUCTION_MIN, "min")
 RECORD_ENUM (data_reduction, DATA_REDUCTIONS)
 
+/*  Payloads of merges have one more codec than jobs and terms, whose list belongs to the API. */
+#define CODEC_INT2 ((data_codec_t)(CODEC_TOP_K + 1))
+#define PAYLOAD_CODECS(E) DATA_CODECS (E) E (CODEC_INT2, "int2")
+extern const record_choices_t payload_codec_choices;
+enum { WORKER_FEATURE_INT2 = 134217728 };
+
 enum { TENSOR_NAME_MAX = 100, TENSOR_DIMENSIONS_MAX = 8 };
 enum { MERGE_AGE_MAX = 4 }; /* versions */
 #define TENSOR_COUNT_MAX (UINT64_C (1) << 34)
@@ -175,7 +181,7 @@ RECORD_DECLARE (collected_push, COLLECTED_PUSH)
     F (UINT, incarnation, _, .doc = "Of the sender: changes when one of its ranks is replaced.") \
     F (UINT, ticket, _, .doc = "A number that the answers repeat.") \
     F (REAL, weight, _, .doc = "Sum of the weights of its ranks, in a mean.") \
-    F (ENUM, codec, data_codec, .doc = "How the payload is encoded.") \
+    F (ENUM, codec, payload_codec, .doc = "How the payload is encoded.") \
     F (UINT, place, _, .doc = "Where the payload is in shared memory; 0: in this message.") \
     F (UINT, size, _, .max = 16777216, .unit = "bytes", .doc = "Its size there.") \
     F (BOOL, has_base, _, .doc = "The sender has the version before: the answer may be the change to it.") \
@@ -191,7 +197,8 @@ RECORD_DECLARE (collected_push, COLLECTED_PUSH)
     F (UINT, base_version, _, .since = 2, .doc = "With a timeline: the version of this chunk that the rank has.") \
     F (UINT, grace_us, _, .since = 2, .max = 3600000000, .unit = "us", .doc = "With a timeline: how long the round waits after its first contribution.") \
     F (BYTES, expected, _, .since = 2, .max = 512, .doc = "With a timeline: the ranks that the round waits for. Rank r is bit r % 8 of byte r / 8.") \
-    F (RECORDS, collected, collected_push, .since = 3, .max = 4096, .doc = "With a timeline, from the relay of a site: the contributions whose mean this is.")
+    F (RECORDS, collected, collected_push, .since = 3, .max = 4096, .doc = "With a timeline, from the relay of a site: the contributions whose mean this is.") \
+    F (BOOL, wants_int2, _, .since = 4, .doc = "Of a merge: the result is in int2 if all members of the round say this. No other member gets that codec.")
 RECORD_DECLARE (chunk_push, CHUNK_PUSH)
 
 #define CHUNK_RESULT(F) \
@@ -204,7 +211,7 @@ RECORD_DECLARE (chunk_push, CHUNK_PUSH)
     F (UINT, code, _, .max = 64, .doc = "A nexus_code_t, if refused.") \
     F (STRING, text, _, .max = 300, .doc = "An explanation for users.") \
     F (UINT, step, _, .doc = "The step whose result this is. May be higher than that of the push.") \
-    F (ENUM, codec, data_codec, .doc = "How the payload is encoded.") \
+    F (ENUM, codec, payload_codec, .doc = "How the payload is encoded.") \
     F (BOOL, is_change, _, .doc = "The payload must be added to the parameters of the version before.") \
     F (UINT, place, _, .doc = "Where the payload is in shared memory; 0: in this message.") \
     F (UINT, size, _, .max = 16777216, .unit = "bytes", .doc = "Its size there.") \

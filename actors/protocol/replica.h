@@ -32,8 +32,8 @@ RECORD_DECLARE (replica_head, REPLICA_HEAD)
     F (RECORD, head, replica_head, .doc = "The receiver.") \
     F (RECORD, terms, round_terms, .doc = "The update.") \
     F (UINT, chunk, _, .doc = "Which chunk of the tensor.") \
-    F (ENUM, codec, data_codec, .doc = "How the payload, the mean gradient, is encoded.") \
-    F (ENUM, result_codec, data_codec, .doc = "How the sender has encoded the result.") \
+    F (ENUM, codec, payload_codec, .doc = "How the payload, the mean gradient, is encoded.") \
+    F (ENUM, result_codec, payload_codec, .doc = "How the sender has encoded the result.") \
     F (INTS, counted, _, .max = 4096, .doc = "With a quorum, by rank: the step of its last contribution that this version contains. Empty: not known.")
 RECORD_DECLARE (replica_update, REPLICA_UPDATE)
 
@@ -75,7 +75,7 @@ RECORD_DECLARE (replica_claim, REPLICA_CLAIM)
     F (UINT, member, _, .max = 4095, .doc = "The rank.") \
     F (UINT, step, _, .doc = "The update that it has missed.") \
     F (REAL, weight, _, .doc = "Its weight.") \
-    F (ENUM, codec, data_codec, .doc = "How the payload is encoded. Without one, the message asks whether it has arrived.")
+    F (ENUM, codec, payload_codec, .doc = "How the payload is encoded. Without one, the message asks whether it has arrived.")
 RECORD_DECLARE (replica_late, REPLICA_LATE)
 
 #define MERGE_TALLY(F) \
@@ -91,8 +91,8 @@ RECORD_DECLARE (merge_tally, MERGE_TALLY)
     F (UINT, round, _, .doc = "The round that it closes. 0: it stores late contributions.") \
     F (RECORD, update, update_terms, .doc = "Of that round.") \
     F (REAL, weight, _, .doc = "Of the payload, which is a mean. 0: there is none.") \
-    F (ENUM, codec, data_codec, .doc = "How the payload is encoded.") \
-    F (ENUM, result_codec, data_codec, .doc = "How the change of the parameters is encoded.") \
+    F (ENUM, codec, payload_codec, .doc = "How the payload is encoded.") \
+    F (ENUM, result_codec, payload_codec, .doc = "How the change of the parameters is encoded.") \
     F (RECORDS, tallies, merge_tally, .max = 4096, .doc = "The contributions that it adds.")
 RECORD_DECLARE (merge_step, MERGE_STEP)
 
@@ -105,7 +105,7 @@ RECORD_DECLARE (merge_step, MERGE_STEP)
     F (UINT, moments, _, .max = 2, .doc = "Arrays of the optimizer's state.") \
     F (BOOL, has_residual, _, .doc = "There is an array of what encoded changes have lost.") \
     F (REAL, late_weight, _, .doc = "Of the weighted sum of late contributions. 0: there is no such array.") \
-    F (ENUM, codec, data_codec, .doc = "How the last changes are encoded.") \
+    F (ENUM, codec, payload_codec, .doc = "How the last changes are encoded.") \
     F (INTS, hashes, _, .max = 8, .doc = "For each of these changes, the oldest first: chunk_hash of the version before it.") \
     F (RECORDS, tallies, merge_tally, .max = 4096, .doc = "The last contribution of each rank.")
 RECORD_DECLARE (merge_state, MERGE_STATE)

@@ -543,7 +543,7 @@ static const char *find_merge_fault (const nexus_tensor_t *base, const float *se
         return "a finite learning rate and momentum";
     if (merge->weight != 0 && !(merge->weight >= 1e-20 && merge->weight <= 1e20))
         return "a weight of 0, or from 1e-20 to 1e20";
-    if ((unsigned)merge->codec > NEXUS_AS_TOP_K)
+    if ((unsigned)merge->codec > NEXUS_AS_INT2)
         return "one of the codecs";
     if (!(merge->grace_s >= 0 && merge->grace_s <= GRACE_S_MAX))
         return "a grace from 0 to 3600 s";
@@ -571,7 +571,7 @@ nexus_call_t *nexus_start_merge (nexus_tensor_t *base, float *sent, const nexus_
     for (size_t i = 0; i < merge->expected_count; i++)
         self->expected[merge->expected[i] / 8] |= (uint8_t)(1 << merge->expected[i] % 8);
     self->call.terms.reduction = REDUCTION_MEAN;
-    self->call.terms.codec = (int)merge->codec;
+    self->call.terms.codec = merge->codec == NEXUS_AS_INT2 ? CODEC_AUTO : (int)merge->codec;
     self->call.terms.timeline = merge->timeline;
     self->call.terms.update = (update_terms_t){.optimizer = OPTIMIZER_OUTER,
                                                .learning_rate = (double)merge->learning_rate,
@@ -581,7 +581,8 @@ nexus_call_t *nexus_start_merge (nexus_tensor_t *base, float *sent, const nexus_
                                              .sent = sent,
                                              .round = merge->round,
                                              .grace_us = (uint64_t)(merge->grace_s * 1e6),
-                                             .expected = {self->expected, size}};
+                                             .expected = {self->expected, size},
+                                             .wants_int2 = merge->codec == NEXUS_AS_INT2};
     return start (self);
 }
 

@@ -476,6 +476,12 @@ int nexus_min_ranks (const nexus_group_t *group)
     return atomic_load (&group->shared.min_ranks);
 }
 
+uint64_t nexus_link_rate (const nexus_group_t *group)
+{
+    const uint64_t usual = atomic_load (&group->shared.usual_link_rate);
+    return usual ? usual : atomic_load (&group->shared.link_rate);
+}
+
 int nexus_has_old_worker (const nexus_group_t *group)
 {
     return atomic_load (&group->shared.has_old_worker);

@@ -141,6 +141,9 @@ NEXUS_EXPORT int nexus_min_ranks (const nexus_group_t *group);
 /*  Returns 1 if a rank or an aggregator of the job is on a worker whose release has no merges. Ranks
     there may run an older library. */
 NEXUS_EXPORT int nexus_has_old_worker (const nexus_group_t *group);
+/*  Returns the bytes a second that this worker can send to others, or 0 if tensors have not waited for the
+    network. In an elastic job it is the usual rate of the ranks, if that is known. */
+NEXUS_EXPORT uint64_t nexus_link_rate (const nexus_group_t *group);
 /*  Returns the id of the job. The text belongs to the group. */
 NEXUS_EXPORT const char *nexus_job (const nexus_group_t *group);
 
@@ -198,7 +201,10 @@ typedef enum {
     NEXUS_AS_FLOAT16,
     NEXUS_AS_INT8,
     NEXUS_AS_INT4,
-    NEXUS_AS_TOP_K /* the 1 % of the values that are the largest */
+    NEXUS_AS_TOP_K, /* the 1 % of the values that are the largest */
+    /*  Only for merges: 2 bits, and so have the results if all ranks say so. It is NEXUS_AUTO if the job file
+        names a codec, or a worker runs release 0.3.0 or an earlier one. */
+    NEXUS_AS_INT2
 } nexus_codec_t;
 
 /*  Tells the masters the size of the model, so that they plan the memory of the job's aggregators. Call

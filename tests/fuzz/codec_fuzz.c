@@ -18,7 +18,7 @@ int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size)
 {
     if (size < 3)
         return 0;
-    const data_codec_t codec = data[0] % 8; /* one more than there are */
+    const data_codec_t codec = data[0] % 9; /* one more than there are */
     const size_t count = data[1] | (size_t)(data[2] & 15) << 8, bytes = count * sizeof (float);
     /*  In memory of exactly their size, so that a sanitizer sees every access after the end. */
     float *x = malloc (bytes + 1), *sum = calloc (1, bytes + 1), *zeros = calloc (1, bytes + 1);

@@ -7,7 +7,7 @@ import pytest
 from conftest import Cluster
 
 import nexus
-from nexus.group import CODECS
+from nexus.group import MERGE_CODECS
 
 COUNT = 150_000  # three chunks
 
@@ -51,7 +51,19 @@ def check_codec(group: nexus.Group, codec: str) -> None:
     assert (group.all_gather(base) == base).all()
     mean = group.all_reduce(model + base - sent, codec="none")
     error = mean + sum(steps_of(rank, 1) for rank in range(3)) / 3
-    assert error.std() < {"int4": 0.2, "top_k": 0.2}.get(codec, 0.02), codec
+    assert error.std() < {"int4": 0.2, "top_k": 0.2, "int2": 0.3}.get(codec, 0.02), codec
+
+
+def check_int2(group: nexus.Group) -> None:
+    """Results have 2 bits only if all ranks want that. A huge value with a tiny weight changes nothing."""
+    for codecs in (["int2"] * 3, ["int2", "auto", "int2"]):
+        base, name = numpy.zeros(COUNT, "float32"), str(codecs)
+        group.base(base, name=name)
+        sent = steps_of(0, 1) * (1 if group.rank else 1e9)
+        sent[1000:1010] = 0
+        group.merge(base, sent, name=name, learning_rate=1, momentum=0, codec=codecs[group.rank], weight=1 if group.rank else 2.0**-64).wait()
+        assert (max(len(set(block)) for block in base[:COUNT // 128 * 128].reshape(-1, 128)) <= 4) == ("auto" not in codecs)
+        assert (base - steps_of(0, 1)).std() < 0.5 and not base[1000:1010].any() and (group.all_gather(base) == base).all()
 
 
 def check_misuse(group: nexus.Group) -> None:
@@ -76,10 +88,11 @@ def merge_models(codecs: list[str]) -> None:
     check_nesterov(group)
     for codec in codecs:
         check_codec(group, codec)
+    check_int2(group)
     check_misuse(group)
 
 
-@pytest.mark.parametrize(("exact", "codecs"), [(True, list(CODECS)), (False, ["none", "int8"])])
+@pytest.mark.parametrize(("exact", "codecs"), [(True, list(MERGE_CODECS)), (False, ["none", "int8"])])
 def test_a_fixed_job_merges(cluster: Cluster, exact: bool, codecs: list[str]) -> None:
     """Two of the ranks share a worker. Unless the job is exact, a relay adds and encodes for them."""
     cluster.run(merge_models, codecs, ranks=3, aggregation={"shards": 2, "exact": exact}, resources={"cpu": 2})

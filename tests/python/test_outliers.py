@@ -138,7 +138,7 @@ def test_an_elastic_rank_sends_only_a_plausible_jump(size, attempt, cycle, is_se
 def jump_together():
     """The aggregators compute the same bits with the tiny weight. Then the ranks load huge weights, and train on."""
     group = nexus.join()
-    for codec in ("none", "int8"):
+    for codec in ("none", "int8", "int2"):
         bases = [torch.ones(999), torch.ones(999)]
         for base, weight in zip(bases, (1.0, outliers.JUMP_WEIGHT)):
             group.base(base, name=f"{codec} {weight}")

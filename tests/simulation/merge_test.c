@@ -48,6 +48,7 @@ typedef struct {
     bool is_timed;   /* no merge may take much longer than the grace */
     bool is_steady;  /* the first ranks always push the same, and no other one joins */
     bool has_sites;
+    bool wants_int2; /* except the last rank and the last worker, which are of an older release */
     bool has_quorum; /* ranks push gradients, as nexus_push_pull does */
 } scenario_t;
 
@@ -119,7 +120,7 @@ struct trial {
 /*  What has happened in all trials. */
 static struct {
     unsigned late, rejected, catch_ups, conflicts, outcasts, replayed, collections,
-        refused_collections;
+        refused_collections, in_int2;
 } seen;
 
 static void fault (trial_t *trial, const char *format, ...) __attribute__ ((format (printf, 2, 3)));
@@ -223,6 +224,23 @@ static void check_base (const process_t *self)
 }
 
 /*  Reads the versions of single chunks from the messages of a rank. */
+static bool is_old (const trial_t *trial, unsigned node)
+{
+    const process_t *process = trial->processes[node];
+    return process ? process->rank == RANKS - 1 : node == WORKERS - 1;
+}
+
+static bool has_int2 (const message_t *message)
+{
+    const chunk_push_t *push = message_body (message, chunk_push);
+    const chunk_result_t *result = message_body (message, chunk_result);
+    const replica_merge_step_t *step = message_body (message, replica_merge_step);
+    const replica_merge_state_t *state = message_body (message, replica_merge_state);
+    return (push && push->codec == CODEC_INT2) || (result && result->codec == CODEC_INT2) ||
+           (step && (step->step.codec == CODEC_INT2 || step->step.result_codec == CODEC_INT2)) ||
+           (state && state->state.codec == CODEC_INT2);
+}
+
 static void watch (simulator_t *sim, void *context, unsigned node, bool received,
                    const message_t *message)
 {
@@ -231,6 +249,9 @@ static void watch (simulator_t *sim, void *context, unsigned node, bool received
     process_t *self = trial->processes[node];
     const chunk_push_t *push = message_body (message, chunk_push);
     const chunk_result_t *result = message_body (message, chunk_result);
+    if (received && has_int2 (message) && is_old (trial, node))
+        fault (trial, "node %u has got int2, which it does not know", node);
+    seen.in_int2 += result && has_int2 (message);
     const bool is_at_shard = node < WORKERS && !self && (received ? push : (const void *)result);
     if (is_at_shard && (push ? push->shard : result->shard) < SHARD_RELAY) {
         trial->crossings += message->payload != NULL;
@@ -353,6 +374,7 @@ static void prepare_merge (process_t *self)
     call->terms.update =
         (update_terms_t){.optimizer = OPTIMIZER_NESTEROV, .learning_rate = 1, .momentum = MOMENTUM};
     call->merge.sent = self->sent;
+    call->merge.wants_int2 = trial->scenario.wants_int2 && !is_old (trial, self->node);
     call->merge.round = self->rounds[self->tensor] = find_round (trial);
     call->merge.grace_us = (uint64_t)GRACE_MS * 1000;
     call->merge.expected = (record_bytes_t){&self->expected, 1};
@@ -724,6 +746,7 @@ static trial_t *new_trial (const scenario_t *scenario, uint64_t seed)
     world->spills = seed % 4 == 1;
     world->has_sites = scenario->has_sites;
     world->rank_workers = scenario->has_sites && scenario->is_steady ? 2 : 0;
+    world->old_from = scenario->wants_int2 ? MS_TO_NS (5000) : 0;
     world->start_process = start_process;
     world_start (world, seed, scenario->profile);
     for (size_t i = MIN_RANKS; i < RANKS; i++)
@@ -797,6 +820,14 @@ static void test_encoded (void **state)
     run_seeds (4, (scenario_t){"swarm", CODEC_INT8, .ranks_fail = true, .workers_fail = true});
 }
 
+static void test_int2 (void **state)
+{
+    (void)state;
+    for (int sites = 0; sites < 2; sites++)
+        run_seeds (6, (scenario_t){"lan", CODEC_AUTO, .ranks_fail = true, .workers_fail = true,
+                                   .has_sites = sites, .wants_int2 = true});
+}
+
 static void test_workers_fail (void **state)
 {
     (void)state;
@@ -867,7 +898,7 @@ static void test_coverage (void **state)
         return;
     assert_true (seen.late > 100 && seen.rejected > 10 && seen.catch_ups > 10);
     assert_true (seen.conflicts > 3 && seen.outcasts > 3 && seen.replayed > 5000);
-    assert_true (seen.collections > 1000 && seen.refused_collections > 10);
+    assert_true (seen.collections > 1000 && seen.refused_collections > 10 && seen.in_int2 > 500);
 }
 
 static int run_all (void)
@@ -881,6 +912,7 @@ static int run_all (void)
         cmocka_unit_test (test_quorum),
         cmocka_unit_test (test_sites),
         cmocka_unit_test (test_workers_fail),
+        cmocka_unit_test (test_int2),
         cmocka_unit_test (test_collection_is_overtaken),
         cmocka_unit_test (test_coverage),
     };

@@ -48,6 +48,7 @@ struct world {
     bool spills;           /* shards keep their arrays in files, however small they are */
     bool has_sites;        /* the first two workers are in one, and the others in another */
     unsigned rank_workers; /* ranks run only on so many of the last workers; 0: on all */
+    int64_t old_from;      /* from then on the last worker takes part, without int2; 0: it is as the others */
     simulator_t *sim;
     uint64_t random;
     size_t parts, copies;
@@ -124,7 +125,14 @@ static void make_view (const world_t *self, view_buffer_t *out)
     for (size_t i = 0; i < WORKERS; i++)
         out->hosts[i] = (group_host_t){
             self->workers[i].key, self->has_sites && i >= 2 ? "home" : "hq", "tcp://127.0.0.1:1",
-            .features = WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE | WORKER_FEATURE_COLLECTIONS};
+            .features = WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE | WORKER_FEATURE_COLLECTIONS |
+                        (self->old_from && i == WORKERS - 1 ? 0 : WORKER_FEATURE_INT2)};
+    bool has_last = !self->old_from;
+    for (size_t i = 0; i < RANKS; i++)
+        has_last |= self->ranks[i].runs && self->ranks[i].worker == WORKERS - 1;
+    for (size_t i = 0; i < self->copies; i++)
+        has_last |= self->placed[i].worker == WORKERS - 1;
+    out->view.hosts.count -= !has_last;
     for (size_t i = 0; i < RANKS; i++) {
         const rank_t *rank = &self->ranks[i];
         out->members[i] = (group_member_t){.rank = i, .attempt = rank->attempt};
@@ -310,6 +318,12 @@ static bool can_spare (const world_t *self, unsigned w)
 
 /*  ---- the masters ---------------------------------------------------------------------------- */
 
+static bool is_usable (const world_t *self, unsigned w)
+{
+    return !self->workers[w].back_at &&
+           (w < WORKERS - 1 || self->old_from <= simulator_now (self->sim));
+}
+
 static void place_shards (world_t *self)
 {
     for (size_t i = 0; i < self->copies; i++) {
@@ -322,7 +336,7 @@ static void place_shards (world_t *self)
         if (!is_due (self, placed->place_at))
             continue;
         unsigned w = (unsigned)draw (self, WORKERS);
-        if (self->workers[w].back_at || (other != placed && other->worker == w))
+        if (!is_usable (self, w) || (other != placed && other->worker == w))
             continue;
         *placed = (placed_t){.worker = w, .generation = placed->generation + 1};
         announce_view (self);
@@ -337,7 +351,7 @@ static void place_ranks (world_t *self)
             continue;
         const unsigned choices = self->rank_workers ? self->rank_workers : WORKERS;
         rank->worker = WORKERS - choices + (unsigned)draw (self, choices);
-        if (self->workers[rank->worker].back_at)
+        if (!is_usable (self, rank->worker))
             continue;
         rank->runs = true;
         rank->attempt++;

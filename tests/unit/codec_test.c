@@ -13,8 +13,8 @@
 
 enum { MAX = 10000 };
 
-static const data_codec_t codecs[] = {CODEC_NONE, CODEC_BFLOAT16, CODEC_FLOAT16,
-                                      CODEC_INT8, CODEC_INT4,     CODEC_TOP_K};
+static const data_codec_t codecs[] = {CODEC_NONE, CODEC_BFLOAT16, CODEC_FLOAT16, CODEC_INT8,
+                                      CODEC_INT4, CODEC_TOP_K,    CODEC_INT2};
 enum { CODEC_COUNT = sizeof codecs / sizeof codecs[0] };
 static const size_t lengths[] = {0, 1, 2, 63, 64, 65, 255, 256, 257, 4096, MAX};
 enum { LENGTHS = sizeof lengths / sizeof lengths[0] };
@@ -94,6 +94,16 @@ static void test_formats (void **unused)
     assert_memory_equal (encoded, ((uint8_t[]){0, 0x40, 0x1f, 0x98, 0x88}), 5);
     assert_int_equal (encoded[33], 0x88);
 
+    for (size_t i = 0; i < 128; i++)
+        x[i] = 1;
+    x[0] = 7, x[32] = -1, x[97] = -9;
+    assert_int_equal (encode (CODEC_INT2, NULL, 128, 0), 36);
+    assert_memory_equal (encoded, ((uint8_t[]){0x80, 0x3f, 0, 0x41, 0x09, 0xc0, 0}), 7);
+    x[5] = 0; /* a weight that is not trained */
+    encode (CODEC_INT2, NULL, 128, 0);
+    assert_int_equal (codec_decode (CODEC_INT2, encoded, 36, 128, decoded), 0);
+    assert_true (decoded[5] == 0 && decoded[97] < 0);
+
     memset (x, 0, sizeof x);
     x[3] = 1, x[203] = -2, x[204] = 1; /* the lower index counts among equal ones */
     assert_int_equal (encode (CODEC_TOP_K, NULL, 250, 0), 7);
@@ -124,7 +134,7 @@ static void test_error_feedback (void **unused)
         for (size_t i = 0; i < COUNT; i++) {
             assert_near (arrived[i] + (double)residual[i], sent[i], 1e-3);
             /*  Top-k sends an element about once in 100 rounds. */
-            const double late = codecs[c] == CODEC_TOP_K ? 10 : 0.3;
+            const double late = codecs[c] == CODEC_TOP_K ? 10 : codecs[c] == CODEC_INT2 ? 1.5 : 0.3;
             assert_near (arrived[i], sent[i], late);
         }
     }

@@ -41,6 +41,7 @@ typedef struct {
     rank_metrics_t metrics;
     arena_t arena;         /* of the view */
     record_key_t *dialled; /* by peer of the uplink: the shard of each part, then its collector */
+    int64_t load_ns;       /* when the link has last said that it is slow */
 
     message_t *join;
     int64_t join_since_ns, join_ms;
@@ -347,6 +348,8 @@ static void receive_local (contributor_t *self, context_t *ctx, const message_t 
         uplink_reconnected (&self->exchange.up, ctx, &event->node);
     } else if (load) {
         codec_auto_report (&self->exchange.encoding, load);
+        atomic_store (&self->exchange.args->shared->link_rate, load->bytes_per_s);
+        self->load_ns = context_now (ctx);
     } else if (start) {
         open_calls_start (&self->exchange, ctx, (contributor_call_t *)(uintptr_t)start->call);
     } else if (join && !self->join) {
@@ -416,6 +419,8 @@ static void contributor_timer (void *state, context_t *ctx, uint64_t timer, uint
     const int64_t again_ms = 10000 * (1 + (int64_t)self->exchange.view.members.count / 128);
     if (now - self->exchange.asked_at >= MS_TO_NS (whole ? again_ms : 1000))
         exchange_ask_view (&self->exchange, ctx);
+    if (now - self->load_ns >= MS_TO_NS (30000))
+        atomic_store (&self->exchange.args->shared->link_rate, 0);
     report_wait (self, ctx);
     check_join (self, ctx);
     sums_tick (&self->exchange, ctx);

@@ -45,6 +45,8 @@ typedef struct {
     _Atomic uint64_t base_bytes; /* of its largest base */
     /*  By elastic round, modulo the size: how long its merge has waited for other ranks. */
     _Atomic int64_t round_waits_ns[CONTRIBUTOR_ROUNDS];
+    /*  What slow connections carry each second: of this worker, and the usual one of an elastic job. 0: none. */
+    _Atomic uint64_t link_rate, usual_link_rate;
     _Atomic int stopping;
     _Atomic int quorum;    /* aggregation.quorum of the job */
     _Atomic int min_ranks; /* of an elastic job; 0: it is not elastic */
@@ -98,6 +100,7 @@ typedef struct {
     float *sent;              /* of a merge, instead of an input */
     uint64_t round, grace_us; /* with a timeline: as in chunk_push */
     record_bytes_t expected;
+    bool wants_int2; /* instead of what CODEC_AUTO chooses */
 } contributor_merge_t;
 
 /*  A call of the program. It belongs to the contributor from CALL_START until ended is called. */

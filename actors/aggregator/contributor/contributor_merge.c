@@ -6,6 +6,7 @@
 #include "actors/aggregator/contributor/contributor_merge.h"
 
 #include "actors/aggregator/contributor/contributor_payloads.h"
+#include "actors/aggregator/int2_hosts.h"
 #include "actors/aggregator/kernels/codec.h"
 
 #include <stdatomic.h>
@@ -76,6 +77,10 @@ void merges_begin (exchange_t *self, open_t *open)
 {
     contributor_call_t *call = open->call;
     series_t *series = open->series;
+    call->merge.wants_int2 = call->merge.wants_int2 &&
+                             self->view.aggregation.codec == CODEC_AUTO &&
+                             (call->terms.timeline || !self->view.aggregation.quorum) &&
+                             int2_is_known (&self->view, NULL);
     if (!call->merge.has_base) {
         base_release (&series->base);
     } else if (call->reads) {
@@ -110,6 +115,7 @@ void merges_complete_push (const open_t *open, chunk_push_t *push)
     const contributor_call_t *call = open->call;
     const base_t *base = &open->series->base;
     push->has_base = !call->reads && base->versions[push->chunk] + 1 == call->terms.step;
+    push->wants_int2 = call->merge.wants_int2;
     if (!call->terms.timeline || push->mode == PUSH_READ)
         return;
     base_describe (base, push);
@@ -128,9 +134,10 @@ static void prepare (exchange_t *self, flight_t *flight, const float *base, floa
     const contributor_call_t *call = flight->open->call;
     float factor = find_factor (call);
     data_codec_t codec =
-        exchange_is_remote (self, flight->chunk)
-            ? codec_for_weight (codec_auto_for (&self->encoding, &call->terms), (double)factor)
-            : CODEC_NONE;
+        !exchange_is_remote (self, flight->chunk) ? CODEC_NONE
+        : call->merge.wants_int2
+            ? CODEC_INT2
+            : codec_for_weight (codec_auto_for (&self->encoding, &call->terms), (double)factor);
     if (factor == 0)
         memcpy (sent, base, count * sizeof (*sent));
     flight->codec = (uint8_t)codec;
@@ -155,7 +162,7 @@ payload_t *merges_load (exchange_t *self, flight_t *flight, chunk_push_t *push)
         return NULL;
     push->codec = flight->codec;
     if (flight->payload)
-        return payload_retain (flight->payload);
+        return int2_fit_push (&self->view, push, payload_retain (flight->payload));
     bool was_staged = flight->staged;
     push->place = payloads_stage (self, flight, size);
     if (push->place) {

@@ -301,7 +301,8 @@ static rank_directive_t make_common_directive (const machine_t *self, arena_t *a
                               .plan = encode_plan (&self->rounds.ordinary, arena),
                               .closing_plan = encode_plan (&self->rounds.closing, arena),
                               .waits_for = self->waits_for,
-                              .is_closed = self->is_closed};
+                              .is_closed = self->is_closed,
+                              .link_rate = self->rounds.link_rate};
 }
 
 /*  Decides, and returns whether all ranks must learn the result now. */

@@ -127,7 +127,8 @@ static void send_report (participant_actor_t *self, context_t *ctx)
     participant->timing.fragment_bytes = atomic_load (&counters->base_bytes);
     atomic_store (&counters->batches, participant->batches);
     arena_init (&arena, 0, NULL, 0);
-    const rank_report_t report = participant_report (participant, context_now (ctx), &arena);
+    rank_report_t report = participant_report (participant, context_now (ctx), &arena);
+    report.state.link_rate = atomic_load (&counters->link_rate);
     for (size_t i = 0; i < COPIES; i++)
         if (!record_key_is_zero (&self->coordinators[i].node))
             context_send (ctx, &self->coordinators[i], &rank_report_record, &report);
@@ -174,6 +175,8 @@ static void take_directive (participant_actor_t *self, context_t *ctx, const mes
     if (!address_equal (from, &self->coordinators[0]) &&
         (directive->decides || !address_equal (from, &self->coordinators[1])))
         return;
+    if (directive->decides)
+        atomic_store (&shared->counters->usual_link_rate, directive->link_rate);
     pthread_mutex_lock (&shared->lock);
     const uint64_t changes = shared->participant.changes;
     participant_receive (&shared->participant, directive, context_now (ctx));

@@ -28,7 +28,7 @@ static bool contributes (const peer_t *peer)
 /*  Of the ranks that contribute; 0: not known. The usual times are those that MAIN_SHARE of the work keeps. */
 typedef struct {
     double shortest_step_ns, cycle_ns;
-    double step_ns, delivery_ns;
+    double step_ns, delivery_ns, byte_ns;
 } times_t;
 
 typedef struct {
@@ -60,7 +60,8 @@ static double take_usual (sample_list_t *samples)
 
 static times_t measure (const peers_t *peers, uint64_t every)
 {
-    sample_list_t steps = {0}, deliveries = {0};
+    sample_list_t steps = {0}, deliveries = {0}, bytes = {0};
+    sample_t fast = {0}; /* all ranks without a slow link */
     uint64_t step_ns = UINT64_MAX, batch_ns = UINT64_MAX;
     for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++) {
         if (contributes (peer) && peer->state.step_ns) {
@@ -68,11 +69,19 @@ static times_t measure (const peers_t *peers, uint64_t every)
             batch_ns = least_of (batch_ns, peer->state.batch_ns);
             *array_add (&steps) = (sample_t){(double)peer->state.step_ns, 1 / peer->batch_ns};
         }
+        const double rate = (double)peer->state.link_rate;
+        if (contributes (peer) && rate > 0)
+            *array_add (&bytes) = (sample_t){1e9 / rate, 1 / peer->batch_ns};
+        else if (contributes (peer))
+            fast.speed += 1 / peer->batch_ns;
         if (contributes (peer) && peer->state.delivery_ns)
             *array_add (&deliveries) =
                 (sample_t){(double)peer->state.delivery_ns, 1 / peer->batch_ns};
     }
-    times_t times = {.step_ns = take_usual (&steps), .delivery_ns = take_usual (&deliveries)};
+    *array_add (&bytes) = fast;
+    times_t times = {.step_ns = take_usual (&steps),
+                     .delivery_ns = take_usual (&deliveries),
+                     .byte_ns = take_usual (&bytes)};
     if (step_ns < UINT64_MAX) {
         times.shortest_step_ns = (double)step_ns;
         times.cycle_ns = fmax (times.step_ns, (double)every * (double)batch_ns);
@@ -132,6 +141,7 @@ void rounds_plan (rounds_t *self, const peers_t *peers, const position_t *positi
         expect (&self->closing, rank,
                 CLOSING_NS_MIN + 2 * step_ns + 2 * trip_ns + 3 * guess_delivery (state, &times));
     }
+    self->link_rate = times.byte_ns > 0 ? (uint64_t)round (1e9 / times.byte_ns) : 0;
     self->limit = completed + (waits ? MERGE_AGE_MAX : LAG_CYCLES) * counters->fragments;
     self->may_open_cycle =
         counters->opened <= completed + (MERGE_AGE_MAX - 1) * counters->fragments &&

@@ -18,6 +18,7 @@ typedef struct {
 typedef struct {
     uint64_t limit;      /* the last ordinary round that may open */
     bool may_open_cycle; /* one round of each fragment, at once */
+    uint64_t link_rate;  /* the usual one, in bytes a second; 0: it is not slow */
     plan_for_round_t ordinary, closing;
 } rounds_t;
 

@@ -12,6 +12,7 @@ static const codec_t *const codecs[] = {
     [CODEC_INT8]     = &codec_int8,
     [CODEC_INT4]     = &codec_int4,
     [CODEC_TOP_K]    = &codec_top_k,
+    [CODEC_INT2]     = &codec_int2,
 };
 /* clang-format on */
 

@@ -12,6 +12,7 @@
         float16    2       too large numbers become the largest one; the residual keeps the rest
         int8       1.016   blocks of 256 with a scale of their own, from the largest absolute value
         int4       0.53    blocks of 64 with a bfloat16 scale; stochastic rounding
+        int2       0.28    blocks of 128 with two magnitudes; only for merges, and not on GPUs
         top_k      0.033   the 1 % with the largest absolute value, as distance and bfloat16
 
     The formats are little-endian and described in docs/internals/data.md. The same input, residual and
@@ -34,7 +35,7 @@ size_t codec_bound (data_codec_t codec, size_t count);
 /*  Encodes x + residual into out, updates residual, and returns the number of bytes. residual may
     be NULL: then the error is lost. seed selects the random numbers of stochastic rounding: pass a
     number that differs for each step, chunk and sender. NaN and infinity are encoded so that the
-    decoded element is NaN; the residual of such an element becomes 0. With int8 and int4 the whole
+    decoded element is NaN; the residual of such an element becomes 0. With int8, int4 and int2 the whole
     block becomes NaN, also if it has an element of 2^127 or more. top_k may send only some of many
     NaN, none sends infinity as it is. x, residual and out may not overlap. */
 size_t codec_encode (data_codec_t codec, const float *x, float *residual, size_t count,

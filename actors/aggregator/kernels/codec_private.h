@@ -16,7 +16,8 @@ typedef struct {
     int (*const *decode) DECODE_PARAMETERS;
 } codec_t;
 
-extern const codec_t codec_none, codec_bfloat16, codec_float16, codec_int8, codec_int4, codec_top_k;
+extern const codec_t codec_none, codec_bfloat16, codec_float16, codec_int8, codec_int4, codec_top_k,
+    codec_int2;
 
 /*  Defines codec_NAME from NAME_bound, and the inline functions NAME_encode and NAME_decode. */
 #define CODEC(name)                                                                        \

@@ -195,7 +195,8 @@ void answer_deliver (part_t *self, context_t *ctx, const place_t *place, size_t 
     result.late = to->missed || to->own.step < result.step;
     result.restored = round->restored;
     if (round->encoded && part_is_remote (self, &self->roster->members[member].node) &&
-        to->own.step == result.step && (!round->is_change || to->has_base)) {
+        to->own.step == result.step && (!round->is_change || to->has_base) &&
+        (round->encoded_codec != CODEC_INT2 || to->wants_int2)) {
         payload = round->encoded;
         result.codec = round->encoded_codec;
         result.is_change = round->is_change;

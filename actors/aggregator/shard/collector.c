@@ -7,6 +7,7 @@
     It promises nothing. To a contribution that fits no collection, or whose collection fails, it answers "alone",
     and the rank goes to the shard. So it has no state that must survive. */
 #include "actors/aggregator/kernels/codec.h"
+#include "actors/aggregator/int2_hosts.h"
 #include "actors/aggregator/kernels/kernel.h"
 #include "actors/aggregator/shard/compute.h"
 #include "actors/aggregator/shard/intake.h"
@@ -210,7 +211,7 @@ static payload_t *load (void *owner, context_t *ctx, transfer_t *transfer, chunk
     if (mean)
         part_count_traffic (part, &part_peer (part)->address.node, (data_codec_t)push->codec,
                             mean->size, 0);
-    return mean;
+    return int2_fit_push (&part->view, push, mean);
 }
 
 /*  The ranks give a new shard what it lacks. */
@@ -235,7 +236,7 @@ static void encode_mean (part_t *part, collection_t *collection)
     chunk_push_t *push = &collection->push;
     const size_t count = count_elements (part, push);
     const data_codec_t codec =
-        compute_result_codec (codec_auto_for (&part->encoding, &push->terms));
+        compute_result_codec (compute_remote_codec (part, &push->terms, push->wants_int2));
     payload_t **lost = &collection->lot->residual;
     float *mean = spilling_open (part, &collection->sum.data, count);
     float *residual = *lost || codec != CODEC_NONE ? spilling_open (part, lost, count) : NULL;
@@ -373,6 +374,7 @@ static bool add (collector_t *self, context_t *ctx, collection_t *collection,
         merge_math_add (part, &collection->sum, x, count, push->weight);
         free (x);
     }
+    collection->push.wants_int2 &= push->wants_int2;
     *array_add (&collection->members) =
         (collected_push_t){push->member, push->incarnation, push->sequence};
     *array_add (&collection->riders) = (rider_t){push->ticket, context_now (ctx), push->weight > 0};

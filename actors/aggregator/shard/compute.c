@@ -1,8 +1,10 @@
 /*  compute - the result of a round */
 #include "actors/aggregator/shard/compute.h"
 
+#include "actors/aggregator/int2_hosts.h"
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
+#include "actors/aggregator/shard/replication.h"
 #include "actors/aggregator/shard/spilling.h"
 
 #include <assert.h>
@@ -164,7 +166,7 @@ void compute_reduce (part_t *self, const place_t *place)
     if (round->combined && list.encoded && !divides) {
         forward (round, list.items[0]);
     } else if (list.count == 1 && !list.encoded && !list.lent && !(divides && round->weight != 1) &&
-               (update || compute_choose_codec (self, terms) == CODEC_NONE)) {
+               (update || compute_choose_codec (self, terms, false) == CODEC_NONE)) {
         round->reduced = payload_retain (list.items[0]->payload);
     } else {
         round->reduced = update || !complete ? payload_alloc (size, &data)
@@ -183,14 +185,30 @@ void compute_reduce (part_t *self, const place_t *place)
 
 /*  ---- results -------------------------------------------------------------------------------- */
 
-data_codec_t compute_choose_codec (part_t *self, const round_terms_t *terms)
+data_codec_t compute_remote_codec (part_t *self, const round_terms_t *terms, bool wants_int2)
+{
+    const bool is_merge =
+        terms->operation == OPERATION_UPDATE && terms->type == TYPE_FLOAT32 && terms->step;
+    return wants_int2 && is_merge && int2_is_known (&self->view, NULL)
+               ? CODEC_INT2
+               : codec_auto_for (&self->encoding, terms);
+}
+
+data_codec_t compute_mean_codec (part_t *self, const round_terms_t *terms, bool wants_int2)
+{
+    return replication_has_peer (self) && part_is_remote (self, &part_peer (self)->address.node)
+               ? compute_result_codec (compute_remote_codec (self, terms, wants_int2))
+               : CODEC_NONE;
+}
+
+data_codec_t compute_choose_codec (part_t *self, const round_terms_t *terms, bool wants_int2)
 {
     size_t index = level_copy_in_use (&self->view, self->number);
     bool together = true;
     for (size_t i = 0; together && i < self->view.members.count; i++)
         together &= record_key_equal (&self->view.members.items[i].node,
                                       &self->view.shards.items[index].node);
-    return together ? CODEC_NONE : codec_auto_for (&self->encoding, terms);
+    return together ? CODEC_NONE : compute_remote_codec (self, terms, wants_int2);
 }
 
 /*  Encodes x, and stores in the residual what that loses. sender: see compute_encode_reduced; 0 for
@@ -253,7 +271,7 @@ payload_t *compute_collect (part_t *self, const place_t *place)
 {
     round_t *round = place->round;
     const round_terms_t *terms = &place->step->terms;
-    data_codec_t codec = compute_choose_codec (self, terms);
+    data_codec_t codec = compute_choose_codec (self, terms, false);
     size_t count = store_elements (&self->store, place);
     payload_t *reduced = round->reduced;
     round->reduced = NULL;

@@ -77,6 +77,7 @@ static intake_t send_result (const arrival_t *in, const place_t *place)
         .own = {.step = push->mode == PUSH_READ ? place->step->terms.step : push->terms.step},
         .ticket = push->ticket,
         .has_base = push->has_base,
+        .wants_int2 = push->wants_int2,
         .missed = misses (in, place) || find_late (in, place)};
     answer_deliver (in->part, in->ctx, place, push->member, &to);
     return nothing;

@@ -178,6 +178,7 @@ static void add (const merge_arrival_t *in)
     free (x);
     profiler_end_work (&in->part->profiler, WORK_SUMMING, begun_ns);
     in->tensor->terms.codec = push->terms.codec;
+    chunk->avoids_int2 |= !push->wants_int2;
     merges_advance (in->merges, in->ctx, chunk);
 }
 

@@ -13,7 +13,8 @@ asker_t merge_asker (const chunk_push_t *push)
                      .version = push->base_version,
                      .hash = push->hash,
                      .sequence = push->terms.step ? push->sequence : 0,
-                     .is_collected = push->collected.count};
+                     .is_collected = push->collected.count,
+                     .wants_int2 = push->wants_int2};
 }
 
 /*  Returns a collection's push as that of one of its ranks. */

@@ -23,6 +23,7 @@ typedef struct {
     uint64_t version, hash;
     uint64_t sequence; /* of its contribution; 0: it has sent none */
     bool is_collected; /* the ticket is that of its collector */
+    bool wants_int2;
 } asker_t;
 
 typedef enum { SEAT_OPEN, SEAT_LATE, SEAT_PROPOSED } seat_stage_t;

@@ -73,6 +73,7 @@ struct merged_chunk {
     /*  Of the copy in use: */
     weighted_sum_t open, late; /* of the seats in these stages */
     payload_t *mean_residual;  /* what encoded means have lost; NULL: nothing */
+    bool avoids_int2;          /* a contribution since the last round has not wanted it */
     proposal_t proposal;
     ARRAY (asker_t) readers; /* they wait until the other copy has the state */
     copy_knowledge_t copy;   /* whether it has */

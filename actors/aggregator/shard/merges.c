@@ -4,7 +4,6 @@
 #include "actors/aggregator/shard/answers.h"
 #include "actors/aggregator/shard/compute.h"
 #include "actors/aggregator/shard/merge_math.h"
-#include "actors/aggregator/shard/replication.h"
 
 /*  ---- answers -------------------------------------------------------------------------------- */
 
@@ -90,14 +89,6 @@ void merges_deliver (merges_t *self, context_t *ctx, merged_chunk_t *chunk, cons
 
 /*  ---- steps ---------------------------------------------------------------------------------- */
 
-/*  If the network to the other copy is slow, both copies apply what the encoded mean decodes to. */
-static data_codec_t choose_mean_codec (part_t *part, const round_terms_t *terms)
-{
-    return replication_has_peer (part) && part_is_remote (part, &part_peer (part)->address.node)
-               ? compute_result_codec (codec_auto_for (&part->encoding, terms))
-               : CODEC_NONE;
-}
-
 static void propose (part_t *part, context_t *ctx, merged_chunk_t *chunk)
 {
     proposal_t *proposal = &chunk->proposal;
@@ -107,8 +98,13 @@ static void propose (part_t *part, context_t *ctx, merged_chunk_t *chunk)
         return;
     proposal->stamp = context_random (ctx) | 1;
     proposal->step.before = chunk->state.stamp;
-    proposal->step.result_codec = (int)compute_result_codec (compute_choose_codec (part, terms));
-    merge_math_propose (part, chunk, choose_mean_codec (part, terms));
+    bool wants_int2 = !chunk->avoids_int2 && chunk->round.seats.count;
+    for (size_t i = 0; i < chunk->round.seats.count; i++)
+        wants_int2 &= chunk->round.seats.items[i].asker.wants_int2;
+    chunk->avoids_int2 &= !proposal->step.round;
+    proposal->step.result_codec =
+        (int)compute_result_codec (compute_choose_codec (part, terms, wants_int2));
+    merge_math_propose (part, chunk, compute_mean_codec (part, terms, wants_int2));
 }
 
 /*  Answers the proposed seats. A collection gets one answer. */

@@ -270,14 +270,12 @@ static bool take_update (part_t *part, context_t *ctx, const place_t *place)
     }
     compute_reduce (part, place);
     count_members (part, place);
-    /*  If the network to the other copy is slow, both copies apply what the encoded mean decodes to. */
-    data_codec_t codec =
-        replication_has_peer (part) && part_is_remote (part, &part_peer (part)->address.node)
-            ? compute_result_codec (codec_auto_for (&part->encoding, terms))
-            : CODEC_NONE;
+    const bool wants_int2 = round_wants_int2 (place->round);
+    data_codec_t codec = compute_mean_codec (part, terms, wants_int2);
     if (codec != CODEC_NONE)
         compute_encode_reduced (part, place, codec, MEAN_SENDER);
-    place->round->result = compute_update (part, place, base, compute_choose_codec (part, terms));
+    place->round->result =
+        compute_update (part, place, base, compute_choose_codec (part, terms, wants_int2));
     return true;
 }
 

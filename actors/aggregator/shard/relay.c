@@ -4,6 +4,7 @@
     passes on to its ranks it keeps for a while, like any shard; a shard that has lost them gets
     them back. */
 #include "actors/aggregator/kernels/codec.h"
+#include "actors/aggregator/int2_hosts.h"
 #include "actors/aggregator/shard/carry_over.h"
 #include "actors/aggregator/shard/compute.h"
 #include "actors/aggregator/shard/intake.h"
@@ -51,7 +52,8 @@ static double find_mean_weight (const part_t *part, const round_t *round)
 /*  Encodes the sum for the way to another worker. */
 static void encode_sum (part_t *part, const place_t *place)
 {
-    data_codec_t codec = compute_choose_codec (part, &place->step->terms);
+    data_codec_t codec =
+        compute_choose_codec (part, &place->step->terms, round_wants_int2 (place->round));
     bool is_encoded = place->round->reduced_codec > CODEC_NONE; /* by a GPU */
     if (!carry_over_reuse_sum (part, place) && codec != CODEC_NONE && !is_encoded)
         compute_encode_reduced (part, place,
@@ -67,6 +69,7 @@ static void send_sum (part_t *part, context_t *ctx, const place_t *place)
     round_close (round);
     round->closed_ns = context_now (ctx);
     push.has_base = series_find_base (place);
+    push.wants_int2 = round_wants_int2 (round);
     if (round_is_broadcast (&place->step->terms)) {
         payload_t *data = compute_find_data (place);
         round->reduced = data ? payload_retain (data) : NULL;
@@ -188,7 +191,7 @@ static payload_t *load (void *owner, context_t *ctx, transfer_t *transfer, chunk
         return NULL;
     part_count_traffic (part, &part_peer (part)->address.node, (data_codec_t)push->codec,
                         place.round->reduced->size, 0);
-    return payload_retain (place.round->reduced);
+    return int2_fit_push (&part->view, push, payload_retain (place.round->reduced));
 }
 
 static void take_result (part_t *part, context_t *ctx, const place_t *place,

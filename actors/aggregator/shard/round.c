@@ -62,6 +62,16 @@ void quota_give (quota_t *self, uint64_t size)
     self->bytes -= size;
 }
 
+bool round_wants_int2 (const round_t *self)
+{
+    size_t present = 0, wishes = 0;
+    for (size_t i = 0; i < round_size (self); i++) {
+        present += self->members[i].present;
+        wishes += self->members[i].present && self->members[i].wants_int2;
+    }
+    return wishes && wishes == present;
+}
+
 bool round_is_broadcast (const round_terms_t *terms)
 {
     return terms->operation == OPERATION_BROADCAST || terms->operation == OPERATION_BARRIER ||
@@ -157,6 +167,7 @@ static void set_present (contribution_t *mine, const chunk_push_t *push)
     mine->own.step = push->terms.step;
     mine->ticket = push->ticket;
     mine->has_base = push->has_base;
+    mine->wants_int2 = push->wants_int2;
     mine->present = true;
 }
 
@@ -210,6 +221,7 @@ static contribution_t *find_present (round_t *self, const chunk_push_t *push)
     if (push->mode <= PUSH_ASK && !push->announces) {
         mine->ticket = push->ticket;
         mine->has_base = push->has_base;
+        mine->wants_int2 = push->wants_int2;
     }
     return mine;
 }

@@ -52,7 +52,7 @@ typedef struct {
     int64_t arrived_ns;
     bool present;
     bool is_announced; /* the member waits for others, to add with them */
-    bool has_base;
+    bool has_base, wants_int2;
     bool missed; /* the round was complete without it */
 } contribution_t;
 
@@ -96,6 +96,8 @@ static inline size_t round_size (const round_t *self)
     return self->roster ? self->roster->ranks : 0;
 }
 
+/*  Returns whether all members that have contributed want int2. */
+bool round_wants_int2 (const round_t *self);
 /*  Returns whether one rank sends the data that all get. */
 bool round_is_broadcast (const round_terms_t *terms);
 

@@ -1730,7 +1730,7 @@ class WorkerProfile(Record):
 
 @dataclass
 class HopTraffic(Record):
-    """Bytes of one way and codec."""
+    """Bytes of one way and codec. auto stands for int2."""
 
     hop: HopTrafficHop = "within_worker"
     """Which way the data took."""

@@ -32,6 +32,7 @@ from nexus.errors import Invalid, NoAggregators, NotFound, Unavailable
 #: In the order of ``nexus.h``.
 REDUCTIONS = ("sum", "mean", "max", "or", "min")
 CODECS = ("auto", "none", "bfloat16", "float16", "int8", "int4", "top_k")
+MERGE_CODECS = (*CODECS, "int2")
 OPTIMIZERS = ("sgd", "nesterov", "adam", "adamw")
 
 _INT32 = list(TYPES).index("int32")
@@ -336,6 +337,7 @@ class Group:
         """Starts to send ``base - sent``, where ``sent`` is a copy of this rank's model. The aggregators do a step of
         Nesterov's method with the weighted mean of all ranks' differences, and the result replaces ``base``. When the
         call has ended, do ``model += base - sent``. What encoding loses changes ``sent``, and so stays in the model.
+        ``codec`` may also be ``"int2"``. That counts as ``"auto"`` if the job file names a codec, or a worker lacks it.
 
         In an elastic job, the round with the number ``round`` ends when the ``expected`` ranks have delivered, or
         ``grace`` seconds after the first one.
@@ -349,7 +351,7 @@ class Group:
             raise Invalid(f"merge of {name!r}: expected sent in main memory, with the size of the base and float32")
         if timeline < 0 or round < 0:
             raise Invalid(f"merge of {name!r}: expected no negative timeline or round")
-        merge = _library.Merge(learning_rate, momentum, weight, choose("codec", CODECS, codec), timeline, round, grace,
+        merge = _library.Merge(learning_rate, momentum, weight, choose("codec", MERGE_CODECS, codec), timeline, round, grace,
                                (ctypes.c_int * len(expected))(*expected), len(expected))
         handle = _library.call("nexus_start_merge", tensor.handle, memory.address, ctypes.byref(merge))
         started = StartedMerge(handle, [tensor, base, sent])
@@ -411,6 +413,12 @@ class Group:
     def quorum(self) -> int:
         """How many ranks complete a ``push_pull``: ``aggregation.quorum`` of the job, or all."""
         return int(_library.library.nexus_quorum(self._live()))
+
+    @property
+    def link_rate(self) -> int:
+        """The bytes a second that this worker can send to others; 0 if tensors have not waited for the network. In an elastic
+        job it is the usual rate of the ranks, if that is known."""
+        return int(_library.library.nexus_link_rate(self._live()))
 
     @property
     def has_old_worker(self) -> bool:
