@@ -179,6 +179,8 @@ class Rank:
         assert held.version > self._versions[name] or torch.equal(base, held.values), f"the rank has changed {name}"
         return self._push(name, base, (base - sent, weight, (learning_rate, momentum)), close)
 
+    link_rate = 0
+
     def announce_model(self, parameters: int, *, merges: bool) -> None:
         pass
 

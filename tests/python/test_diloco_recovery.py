@@ -32,6 +32,7 @@ from nexus.torch.core.model.tensors import Tensors
 
 STEPS = 16
 MOMENTUM, MEAN = Wishes(3, 2, 0.7, 0.9), Wishes(3, 2, 1.0, 0.0)
+OPEN = Wishes(None, None, 1.0, 0.0)
 Fault = Callable[[Job], None]
 
 
@@ -103,12 +104,12 @@ def train(wishes: Wishes, rank: Rank, on_step: Callable[[int], None] = lambda _:
     while own["steps"] < STEPS:
         rank.wait()
         own.update(steps=own["steps"] + 1, since=own["since"] + 1, speed=own["speed"] / 2 + float(weights.sin().sum()))
-        weights += 1 if wishes is MEAN else (weights * (rank.rank + own["speed"])).cos()
+        weights += 1 if wishes in (MEAN, OPEN) else (weights * (rank.rank + own["speed"])).cos()
         mean += 1
         for tensor, step in zip(frozen, thaws):
             tensor += step < own["steps"]
         on_step(own["steps"])
-        if own["since"] == exchange.every:
+        if own["since"] >= exchange.every and not travels:
             begin(False)
             travels = True
         travels = travels and not advance(False, True)
@@ -206,6 +207,26 @@ def test_each_step_counts_once_in_parameters_that_thaw(tmp_path: Path, name: str
     for job, results in disturb(tmp_path, MEAN, 3, 97, *faults, thaws=(4, 10)):
         for model, _ in results:
             assert model == [*range(STEPS, STEPS + 8), STEPS, STEPS - 4, *[STEPS - 10] * 3], job.folder
+
+
+@pytest.mark.parametrize("name", ["killed", "moved", "all nodes"])
+def test_all_ranks_follow_one_with_a_slow_link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    """Each attempt measures other times, and still all exchange at the same steps."""
+    monkeypatch.setattr(streaming.slow_link, "ELEMENTS_MIN", 0)
+    monkeypatch.setattr(streaming.Clock, "lap", lambda _: (1.0, 0.0))
+    monkeypatch.setattr(Rank, "link_rate", property(lambda rank: (2 + rank.attempt) * (rank.rank == 1)))
+    for seconds in ("seconds", "least_seconds"):
+        monkeypatch.setattr(streaming.Window, seconds, 0.5)
+    for job, results in disturb(tmp_path, OPEN, 3, 53, *{**FAULTS, "killed": [kill(1), kill(0)]}[name]):
+        assert [model for model, _ in results] == [FINAL] * 3, job.folder
+        assert job.parameters["fragment 0"].version <= 5
+
+
+def test_a_rank_of_an_earlier_release_keeps_the_earlier_cycles() -> None:
+    old = notes.Note(notes.Kind.TRAINING, step_seconds=1.0)
+    slow, fast = old.with_link(True), old.with_link(False)
+    said = [notes.decode((notes.encode(one, 0, 2) + notes.encode(other, 1, 2)) / 2) for one, other in ((fast, slow), (fast, fast), (slow, old))]
+    assert [one.is_slow for one in said] == [True, False, False]
 
 
 def when(cycle: int, fault: Fault) -> Callable[[Job, int], None]:

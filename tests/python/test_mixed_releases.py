@@ -43,12 +43,12 @@ def count_samples():
     print("counts", sorted({round(count, 3) for count in model.weight.flatten().tolist()}))
 
 
-def learn_behind_a_frozen_layer(folder):
+def learn_behind_a_frozen_layer(folder, every=4):
     torch.manual_seed(0)
     model = torch.nn.Sequential(torch.nn.Linear(4, 16).requires_grad_(False), torch.nn.Linear(16, 1))
     inputs = torch.randn(SAMPLES, 4)
     optimizer, loader = torch.optim.SGD(model[1].parameters(), lr=0.03), DataLoader(inputs, BATCH)
-    run = nexus.torch.diloco(model, optimizer, loader, every=4)
+    run = nexus.torch.diloco(model, optimizer, loader, every=every)
     show_release()
     for _ in range(20):
         for x in loader:
@@ -156,5 +156,20 @@ def test_a_fixed_job_deals_out_single_samples_to_its_end(cluster):
 def test_an_elastic_job_with_a_frozen_layer_ends_with_one_model(cluster, tmp_path):
     old, _, new = run_mixed(cluster, learn_behind_a_frozen_layer, str(tmp_path), gang={"min": 2, "max": 2, "elastic": True})
     assert sorted(os.listdir(tmp_path)) == ["0", "1"]
+    assert re.findall("^final .*", old, re.MULTILINE) == re.findall("^final .*", new, re.MULTILINE) != []
+    assert float(re.search("^loss (.*)", new, re.MULTILINE)[1]) < 0.01, new
+
+
+def learn_on_a_slow_link(folder):
+    """Only this release asks for the rate of its link."""
+    if nexus.__version__ != "0.3.0":
+        from nexus.torch.core.exchange import slow_link
+        nexus.Group.link_rate, slow_link.ELEMENTS_MIN = 10, 0
+    learn_behind_a_frozen_layer(folder, every=None)
+
+
+@pytest.mark.parametrize("gang", [{"min": 2}, {"min": 2, "max": 2, "elastic": True}])
+def test_both_releases_end_with_one_model_on_a_slow_link(cluster, tmp_path, gang):
+    old, _, new = run_mixed(cluster, learn_on_a_slow_link, str(tmp_path), gang=gang, aggregation={"shards": 2})
     assert re.findall("^final .*", old, re.MULTILINE) == re.findall("^final .*", new, re.MULTILINE) != []
     assert float(re.search("^loss (.*)", new, re.MULTILINE)[1]) < 0.01, new

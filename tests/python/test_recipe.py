@@ -153,3 +153,17 @@ def test_a_short_cycle_moves_the_model_less_and_keeps_the_speed_of_the_training(
     ({"outer_lr": 0.8}, 0.5, 1, [20]), ({"outer_momentum": 0.5}, 0.5, 1, [20])])
 def test_usual_cycles_plain_means_and_the_choice_of_the_script_stay(wishes, momentum, steps, recent):
     assert recipe.fit_to_cycle(Wishes(**wishes), 0.8, momentum, steps, recent) == (0.8, momentum)
+
+
+@pytest.mark.parametrize(("cost", "fragments", "every"), [(2, 16, 10), (7, 16, 14), (50, 16, 57), (50, 1, 150), (900, 16, 500)])
+def test_a_slow_link_is_kept_busy_unless_results_would_be_late(cost, fragments, every):
+    choice = recipe.choose(Wishes(), Situation(1, None, 4, 1, cost, fragments, is_slow=True))
+    assert (choice.every, choice.outer_lr) == (every, 1) and choice.overlap >= min(cost, every - 1)
+
+
+def test_the_last_cycle_on_a_slow_link_ends_with_the_training():
+    steps, rules = 1, []
+    while steps < 1000:
+        choice = recipe.choose(Wishes(), Situation(steps, 1000, 4, 1, 50, 16, is_slow=True))
+        steps, rules = steps + choice.every, [*rules, (choice.outer_lr, choice.outer_momentum)]
+    assert (steps, len(rules), rules[0], rules[-1]) == (1000, 17, (1.3, 0.3), (0.8, 0.8))

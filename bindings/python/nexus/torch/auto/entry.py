@@ -58,7 +58,7 @@ def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
     outer_lr, outer_momentum: how far a merged model follows what the ranks have learned. None: a plain mean at first,
         then with momentum. If one is given, both are constant, and the other one is 0.8 or 0.5. The paper uses 0.7 and
         0.9, which let the model overshoot in less than a hundred exchanges.
-    codec: how parameters are encoded on the way to other workers: "none", "bfloat16", "float16", "int8", "int4" or
+    codec: how parameters are encoded on the way to other workers: "none", "bfloat16", "float16", "int8", "int4", "int2" or
         "top_k". What that loses is added to the next exchange. "auto": as the job file says; by default, only slow
         links are encoded.
     buffers: "mean" averages floating-point buffers, such as those of BatchNorm, in each exchange. "local"

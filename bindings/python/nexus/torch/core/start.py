@@ -14,7 +14,7 @@ import torch.distributed
 
 from nexus import _tools
 from nexus.errors import Invalid
-from nexus.group import CODECS, Group, choose, join
+from nexus.group import MERGE_CODECS, Group, choose, join
 from nexus.torch.core.exchange import INTERVALS, Wishes
 from nexus.torch.core.model import same_model, shards
 from nexus.torch.core.rank import RESUMED, ending, log, replica, show_log, versions
@@ -40,7 +40,7 @@ class Options:
         if self.overlap is not None and not 0 <= self.overlap < (self.every or INTERVALS[0]):
             raise Invalid(f"overlap: expected less than the {self.every or INTERVALS[0]} steps between two exchanges, "
                           f"found {self.overlap}")
-        choose("codec", CODECS, self.codec)
+        choose("codec", MERGE_CODECS, self.codec)
         choose("buffers", ("mean", "local"), self.buffers)
 
     @property

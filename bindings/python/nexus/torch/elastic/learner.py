@@ -323,10 +323,12 @@ class Learner:
 
     def _propose(self) -> None:
         status = self.status
-        if status.cycle == self._proposed:
+        if status.cycle == self._proposed and (status.cycle or self._options.every):  # the first cycle measures the steps and the link
             return
         self._proposed = status.cycle
         situation = self._describe_situation(len(self._merger.sends), self._merger.exchange_seconds if self._tally.seconds else 0.0)
+        if slow_seconds := self._merger.judge_link(situation.step_seconds):
+            situation = replace(situation, exchange_seconds=slow_seconds if situation.step_seconds else 0.0, is_slow=True)
         choice = recipe.choose(replace(self._options.wishes, overlap=None), situation)
         # Ranks wait only during the start. Later, exchanges without overlap are so short that they may run in the background.
         is_start = choice.every < recipe.INTERVALS[0] or situation.exchange_seconds > recipe.WAITING_MAX * choice.every * situation.step_seconds

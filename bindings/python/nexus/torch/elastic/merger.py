@@ -13,7 +13,7 @@ import torch
 from nexus.elastic import Coordinator, Round
 from nexus.errors import Error
 from nexus.group import Group
-from nexus.torch.core.exchange import RECENT_CYCLES, Fragment, Fragments, LinkWatch, Push, Rule, Wishes, fit_to_cycle, outliers
+from nexus.torch.core.exchange import RECENT_CYCLES, Fragment, Fragments, LinkWatch, Push, Rule, Wishes, fit_to_cycle, outliers, slow_link
 from nexus.torch.elastic.late import Late
 
 BUFFERS = 2  # fragments that travel at the same time
@@ -52,7 +52,7 @@ class Merger:
         self._seconds: deque[float] = deque(maxlen=5)
         self._wishes, self._watch, self._steps = wishes, watch, 0
         self._sent_at = [deque([0], maxlen=RECENT_CYCLES + 1) for _ in fragments.trained]  # the steps at the last sends of each
-        self.timeline = 0
+        self.timeline, self._is_slow = 0, False
         self.sends = [0] * len(fragments.trained)
 
     @property
@@ -85,6 +85,13 @@ class Merger:
         The first one opens connections."""
         return min(self._seconds) * len(self.sends) if len(self._seconds) > 1 else 0.0
 
+    def judge_link(self, step_seconds: float) -> float:
+        """Chooses the codec. Returns the seconds of an exchange if the link is slow, and otherwise 0."""
+        elements = sum(len(lot.base) for lot in (self._fragments, *self._late.thawed))
+        seconds = slow_link.estimate_slow_exchange(self._group.link_rate if self._wishes.every is None else 0, elements, step_seconds)
+        self._is_slow = seconds > 0
+        return seconds
+
     def start(self) -> None:
         """Sends the fragments of open rounds, as far as buffers are free."""
         while len(self._flights) < BUFFERS and (round := self._coordinator.next_round()):
@@ -113,7 +120,8 @@ class Merger:
         sent_at = self._sent_at[round.fragment]
         *recent, steps = (later - earlier for earlier, later in pairwise([*sent_at, self._steps]))
         sent_at.append(self._steps)
-        return Rule(*fit_to_cycle(self._wishes, round.learning_rate, round.momentum, steps, recent), self._codec)
+        return Rule(*fit_to_cycle(self._wishes, round.learning_rate, round.momentum, steps, recent),
+                    slow_link.choose_codec(self._codec, self._is_slow))
 
     def collect(self) -> None:
         """Gives the model the results that have arrived."""

@@ -12,7 +12,7 @@ from typing import Any, Protocol
 from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragment, Fragments, Layout, momentum
+from nexus.torch.core.exchange import Fragment, Fragments, Layout, momentum, slow_link
 from nexus.torch.core.model import ByName, Tensors
 from nexus.torch.core.rank import RESUMED, Refusal, job_ends, log
 from nexus.torch.core.state import GroupCheckpoint, Held, ModelIndex, Record, SavedScript, Snapshot, State, read_model
@@ -132,7 +132,8 @@ class Timeline:
 
     def _create(self, timeline: int, kept: Any) -> None:
         """kept: the outer momentum. That of a fixed job in which parameters have thawed has another layout."""
-        self._transfer(timeline, create=True)
+        with slow_link.giving_model(self._group, len(self._fragments.base)):
+            self._transfer(timeline, create=True)
         for fragment in self._fragments.trained if kept is not None and len(kept) == len(self._fragments.base) else ():
             momentum.give(self._group, self._fragments, fragment, fragment.name, kept, 1, timeline=timeline, round=1)
 

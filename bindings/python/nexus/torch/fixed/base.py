@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from contextlib import nullcontext
 from functools import partial
 
 import torch
@@ -10,7 +11,7 @@ import torch
 from nexus._call import Call
 from nexus.errors import Corrupt, NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragment, Layout, Push, Rule, momentum
+from nexus.torch.core.exchange import Fragment, Layout, Push, Rule, momentum, slow_link
 from nexus.torch.core.state import loading
 from nexus.torch.fixed.notes import Notes
 from nexus.torch.fixed.store import Result
@@ -117,7 +118,8 @@ class Base:
     def create(self, generation: int) -> list[Fragment]:
         """Gives the aggregators the base of rank 0, unless they have this generation. Returns the fragments without
         a merge."""
-        versions = [call.wait() for call in self._start_reading(generation, True)]
+        with nullcontext() if self._group.rank else slow_link.giving_model(self._group, len(self.fragments.base)):
+            versions = [call.wait() for call in self._start_reading(generation, True)]
         return [fragment for fragment, version in zip(self.travelling, versions) if not version]
 
     def send(self, push: Push, rule: Rule, weight: float, measures: bool = False) -> None:

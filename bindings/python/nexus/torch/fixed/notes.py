@@ -6,6 +6,7 @@ notes of its cycle are complete. So these say what any rank needs to take part i
 
 from __future__ import annotations
 
+import math
 import struct
 from dataclasses import dataclass
 from enum import IntEnum
@@ -69,6 +70,11 @@ class Note(NamedTuple):
         """Frozen parameters join in this cycle. Its generation is new, and the ranks create it after these notes."""
         return self.seed >= GROWS
 
+    def with_link(self, is_slow: bool) -> Note:
+        """Of a training rank. The sign of ``total`` says that it knows the cycles for slow links, which release 0.3.0 does not.
+        That of ``step_seconds`` says that its own link is slow."""
+        return self._replace(total=-float(self.total), step_seconds=-self.step_seconds if is_slow else self.step_seconds)
+
     def end_with(self, signs: Signs) -> Note:
         """A rank that has finished needs the last fields for nothing else."""
         return Note._make((*self[:-6], signs.frozen, *signs.sketch))
@@ -120,6 +126,12 @@ class Notes:
     @property
     def first(self) -> Note:
         return self.ranks[self.leader]
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether this is a cycle for a slow link; see ``Note.with_link``."""
+        said = self.training.values()
+        return any(note.step_seconds < 0 for note in said) and all(math.copysign(1, note.total) < 0 for note in said)
 
     @property
     def is_end(self) -> bool:

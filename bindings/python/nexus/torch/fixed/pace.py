@@ -56,16 +56,33 @@ class Pace:
         recent = [min(one, self.every) for one in self._recent]
         return fit_to_cycle(self._wishes, self.choice.outer_lr, self.choice.outer_momentum, batches, recent)
 
+    @property
+    def awaits_notes(self) -> bool:
+        """Whether the notes of an exchange may change its own overlap: at the start, and on a slow link."""
+        return self._wishes.leave_cycle_open and not self._times
+
+    def find_overlap(self, notes: Notes, fragments: int) -> int:
+        return (choose(self._wishes, self._describe(notes, fragments)) if notes.is_slow else self.choice).overlap
+
+    def _describe(self, notes: Notes, fragments: int, inner: tuple[int, float] = (1, 0.9)) -> Situation:
+        step, exchange = (statistics.median(times) for times in zip(*self._times or [(0.0, 0.0)]))
+        if notes.is_slow:
+            said = notes.training.values()
+            step = max(abs(note.step_seconds) for note in said)
+            exchange = min(note.exchange_seconds for note in said if note.step_seconds < 0)
+        return Situation(notes.first.batches, abs(notes.first.total) or None, self._ranks, step, exchange, fragments, *inner, notes.is_slow)
+
     def choose(self, notes: Notes, fragments: int, inner: tuple[int, float]) -> str | None:
         """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one."""
         said = notes.training.values()
         exchange = min(note.exchange_seconds for note in said)  # the last rank to arrive does not wait
-        if exchange and len(said) == self._ranks:
+        if notes.is_slow:
+            self._times = []
+        elif exchange and len(said) == self._ranks:
             self._times = [*self._times, (max(note.step_seconds for note in said), exchange)][-_SMOOTHED:]
-        step, exchange = (statistics.median(times) for times in zip(*self._times or [(0.0, 0.0)]))
         self._recent = [*self._recent, max(notes.first.batches - self.batches, 0)][-RECENT_CYCLES:]
         self.batches = notes.first.batches
-        situation = Situation(self.batches, notes.first.total or None, self._ranks, step, exchange, fragments, *inner)
+        situation = self._describe(notes, fragments, inner)
         self.choice = choose(self._wishes, situation)
         line = describe(self.choice, self._described, situation)
         if line:

@@ -13,7 +13,7 @@ import torch
 
 from nexus.errors import Corrupt, Deadline
 from nexus.group import Group
-from nexus.torch.core.exchange import Layout, LinkWatch, Situation, Wishes
+from nexus.torch.core.exchange import Layout, LinkWatch, Situation, Wishes, slow_link
 from nexus.torch.core.model import Tensors
 from nexus.torch.core.rank import Refusal, job_ends, log
 from nexus.torch.core.state import Snapshot, State, loading, write_state
@@ -40,7 +40,7 @@ class Streaming(Exchange):
     _pace: Pace
 
     def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes, codec: str):
-        self._group, self._store, self._codec = group, store, codec
+        self._group, self._store, self._codec, self._wishes = group, store, codec, wishes
         self._base, self._board = Base(group, Layout(tensors)), Board(group)
         self._fragments = self._base.fragments
         group.announce_model(len(self._fragments.base), merges=True)
@@ -57,7 +57,7 @@ class Streaming(Exchange):
         self._notes = self._board.last  # of this version
         self._live_cycle = 0  # the last one of the group when this rank joined
         self._has_momentum = False  # otherwise that on the aggregators does not come from training
-        self._exchange_seconds = self._cycle_seconds = 0.0
+        self._exchange_seconds = self._least_seconds = self._cycle_seconds = 0.0
         self._wants_snapshot = True
         self._ends = self._has_final = False  # this rank writes the final checkpoint; it has done that
         self._counted: dict[int, tuple[int, int]] = {}  # by rank: the batches after and before its last cycle
@@ -109,6 +109,15 @@ class Streaming(Exchange):
             return Notes(result.notes), result
         return self._ahead, None
 
+    def _estimate_slow_exchange(self, step_seconds: float) -> float:
+        """Returns 0 if the link of this rank is not slow. A break of the network must not cause a very long cycle."""
+        rate = self._group.link_rate if self._wishes.leave_cycle_open else 0
+        estimate = slow_link.estimate_slow_exchange(rate, len(self._fragments.base), step_seconds)
+        last = self._notes.training.get(self._group.rank)
+        if estimate and last and self._notes.is_slow and self._exchange_seconds:
+            return min(max(estimate, self._least_seconds), self._exchange_seconds, 2 * max(last.exchange_seconds, estimate))
+        return estimate
+
     def begin(self, cycle: Cycle, check: Check) -> None:
         step_seconds, self._cycle_seconds = self._clock.lap()
         with self._clock.paused():
@@ -120,18 +129,23 @@ class Streaming(Exchange):
             notes, result = self._find_repeated()
             if not notes:
                 rule = self._pace.fit(cycle.batches) if self._has_momentum else choice.first_step
+                slow_seconds = self._estimate_slow_exchange(step_seconds / cycle.batches)
                 note = self._note(
                     Kind.TRAINING, cycle.signs, has_state=self._store.has_time_for_snapshot, is_set=cycle.is_set,
                     is_closing=cycle.is_closing, checksum=cycle.learned, batches=self._pace.batches + cycle.batches,
                     total=cycle.total, step_seconds=step_seconds / cycle.batches,
-                    exchange_seconds=self._exchange_seconds, outer_lr=rule[0], outer_momentum=rule[1])
+                    exchange_seconds=slow_seconds or self._exchange_seconds, outer_lr=rule[0],
+                    outer_momentum=rule[1]).with_link(slow_seconds > 0)
                 if cycle.level > self.level:
                     notes = self._grow(note, cycle.level, check)
                 else:
                     self._board.start(note)
             elif not notes.training:
                 raise Refusal(f"rank {self._group.rank} was restarted, and trains beyond the step at which it had ended")
-            self._window = Window(self._base, self._group.rank, 0 if cycle.is_closing else choice.overlap, self._codec,
+            overlap = 0 if cycle.is_closing else choice.overlap
+            if self._pace.awaits_notes and not cycle.is_closing:
+                overlap = self._pace.find_overlap(notes or self._board.wait(), len(self._fragments.trained))
+            self._window = Window(self._base, self._group.rank, overlap, self._codec,
                                   notes or self._board, lambda said: _check(said, check),
                                   self._base.merged if notes else (), result, watch=self._watch)
             self._cycle = cycle
@@ -153,7 +167,7 @@ class Streaming(Exchange):
         with self._clock.paused():
             if not window.advance(batches, hurry, applies, cycle.is_closing):
                 return False
-            notes, self._window = window.notes, None
+            notes, self._least_seconds, self._window = window.notes, window.least_seconds, None
             self.is_common, self._exchange_seconds = not batches and window.is_common, window.seconds
             checksums = {note.checksum for note in notes.training.values()}
             self.learned_the_same = len(notes.training) > 1 and len(checksums) == 1 and 0 not in checksums
@@ -212,6 +226,8 @@ class Streaming(Exchange):
                 found = self._describe(read)
                 self._checkpoint.start(self.version, found.to_dict(), found.steady, self._fragments.background)
             self._wants_snapshot = False
+        if not self.version:  # what the script has done before its first batch is no part of a step
+            self._clock.resume()
 
     def save_now(self, read: Callable[[], State]) -> None:
         if job_ends() and self.version and not (self._replayed or self._has_final):

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from concurrent.futures import Future
 from typing import NamedTuple
 
-from nexus.torch.core.exchange import Fragment, LinkWatch, Push, Rule, outliers
+from nexus.torch.core.exchange import Fragment, LinkWatch, Push, Rule, outliers, slow_link
 from nexus.torch.core.state import finished
 from nexus.torch.fixed.base import Base
 from nexus.torch.fixed.notes import Board, Notes
@@ -88,6 +88,11 @@ class Window:
             return 0.0
         return busy_seconds(self._spans) if self._spans else time.perf_counter() - self._began
 
+    @property
+    def least_seconds(self) -> float:
+        """How long it would have taken with two fragments on their way all the time, if they did not slow each other."""
+        return sum(ended - began for began, ended in self._spans) / min(len(self._base.fragments.trained), 2) or self.seconds
+
     def advance(self, batches: int, hurry: bool, applies: bool, replaces: bool = False) -> bool:
         """Does what is due. Returns whether the exchange has ended. replaces: the model becomes the result, without
         what encoding has lost."""
@@ -119,7 +124,9 @@ class Window:
         notes = self.notes
         is_exact = any(note.weights for note in notes.training.values())
         codec = "none" if is_exact else "int8" if self._codec == "top_k" and notes.first.is_closing else self._codec
-        return Rule(codec=codec) if notes.is_set else Rule(notes.first.outer_lr, notes.first.outer_momentum, codec)
+        if notes.is_set:
+            return Rule(codec=codec)
+        return Rule(notes.first.outer_lr, notes.first.outer_momentum, slow_link.choose_codec(codec, notes.is_slow))
 
     def _send(self, wait: bool) -> None:
         """Sends the fragments that have left, as soon as the notes say how they are merged."""

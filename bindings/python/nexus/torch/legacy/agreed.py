@@ -117,7 +117,7 @@ class _Array:
     """An array that the aggregators hold, as this rank knows it."""
 
     def __init__(self, group: Group, name: str, values: torch.Tensor, codec: str):
-        self._group, self._name, self._codec = group, name, codec
+        self._group, self._name, self._codec = group, name, "auto" if codec == "int2" else codec
         self.values = values
         self.updates = 0  # that the aggregators have done
         #: The result of the next exchange, if the rank took part in it before it was restarted.

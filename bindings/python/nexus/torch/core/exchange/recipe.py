@@ -2,13 +2,15 @@
 
 All functions are pure, so ranks that know the same make the same choice.
 
-Five observations shape the rules (``tests/bench/run accuracy language`` measures the result):
+Six observations shape the rules (``tests/bench/run accuracy language`` measures the result):
 - What ranks lose by drifting apart early in a training, later exchanges do not repair. So cycles begin short.
 - A result that arrives some steps late costs about as much as a much longer cycle. So ranks wait during the start.
 - The mean of the ranks' changes is less noisy than each, and allows longer steps. Outer momentum makes them, but it
   harms while the model changes quickly. So it begins at 0.
 - In cycles of a few steps it adds to the momentum of the inner optimizer, and the model oscillates. So it stays low there.
 - A whole step of momentum after a cycle that was cut short, as at the end of an epoch, overshoots. So the step is cut too.
+- On a slow link, more exchanges gain more than exact ones (``accuracy pretrained``). So they have 2 bits, and follow each other
+  without a pause. Long cycles are too few to build up momentum, so the outer optimizer begins with longer steps.
 """
 
 from __future__ import annotations
@@ -35,10 +37,17 @@ RISE_STEPS, RISE_TOTAL, RISE_CYCLES = (100, 700), 1500, 12
 OUTER_LR, OUTER_MOMENTUM = 0.8, 0.5
 #: A cycle is short if it has less than this share of the steps of the longest among so many cycles before it.
 SHORT_SHARE, RECENT_CYCLES = 0.75, 3
+#: A link is slow if it needs so many steps to carry the model in float32. Its cycles are SLOW_MARGIN times as long as an exchange,
+#: but a fragment travels for at most AWAY_MAX of its cycle.
+SLOW_RATIO, SLOW_MARGIN, AWAY_MAX = 8, 1.1, 1 / 3
+#: There, the first outer rate and momentum are higher by up to HEAD_START. That rises between these steps of a cycle.
+HEAD_START, LONG_STEPS = 0.3, (10, 40)
 #: Ranks wait for so many exchanges on any link: two that measure it, and the last one.
 AWAITED_EXCHANGES = 3
 #: A shorter exchange may be due to a busy machine, and gets no warning.
 SLOW_SECONDS = 5
+REMEDIES = ("train fewer parameters, as with LoRA; make longer steps, with larger batches or accumulated gradients; or use machines "
+            "with a faster uplink")
 
 
 @dataclass(frozen=True)
@@ -65,6 +74,10 @@ class Wishes:
     outer_lr: float | None = None
     outer_momentum: float | None = None
 
+    @property
+    def leave_cycle_open(self) -> bool:
+        return self.every is None and self.overlap is None
+
 
 @dataclass(frozen=True)
 class Situation:
@@ -72,7 +85,7 @@ class Situation:
 
     steps: the batches of one rank so far. total: those of the whole training, if known.
     step_seconds, exchange_seconds: of one batch, and of the exchanges of a whole cycle. 0: not measured yet.
-    period: the batches of a step of the inner optimizer. inner_momentum: of that.
+    period: the batches of a step of the inner optimizer. inner_momentum: of that. is_slow: the link is, and the cycle is left open.
     """
 
     steps: float
@@ -83,6 +96,7 @@ class Situation:
     fragments: int
     period: int = 1
     inner_momentum: float = 0.9
+    is_slow: bool = False
 
 
 def _steady_cycle(cost: float, fragments: int) -> tuple[int, int]:
@@ -94,11 +108,25 @@ def _steady_cycle(cost: float, fragments: int) -> tuple[int, int]:
     return every, max(math.ceil(1.5 * cost), fragments // 2 + 1)  # two fragments travel at a time
 
 
+def _slow_cycle(cost: float, situation: Situation) -> tuple[int, int]:
+    """The same on a slow link. The last cycle ends with the training, so that the ranks wait for only one exchange."""
+    slots = situation.fragments + 1
+    # With fewer steps than slots, some pairs of fragments must return within one step.
+    shortest, away = max(math.ceil(slots / 2), min(math.ceil(1.75 * cost), slots)), 2 * cost / slots
+    every = max(math.ceil(max(SLOW_MARGIN * cost + 1, away / AWAY_MAX)), shortest + 1, min(int(situation.steps / START_GROWTH), INTERVALS[0]))
+    rest = (situation.total or 0) - situation.steps
+    if (cycles := int(rest / every + SLOW_MARGIN - 1)) > 0:
+        every = round(rest / cycles)
+    return min(every, INTERVALS[-1]), max(math.ceil(1.5 * cost), shortest)
+
+
 def _cycle(wishes: Wishes, situation: Situation) -> tuple[int, int]:
     """Returns the steps of the next cycle, and its overlap."""
     if wishes.every is not None:
         return wishes.every, wishes.overlap or 0
     cost = situation.exchange_seconds / situation.step_seconds if situation.step_seconds else 0
+    if situation.is_slow:
+        return _slow_cycle(cost, situation)
     steady, overlap = _steady_cycle(cost, situation.fragments)
     if wishes.overlap:  # the script does not want to wait
         return steady, wishes.overlap
@@ -112,6 +140,16 @@ def _full_momentum(situation: Situation) -> float:
     return 0.8 if situation.total else 0.7
 
 
+def _head_start(situation: Situation, every: int) -> float:
+    """A step that overshoots needs a later one to correct it. And the mean of few ranks is hardly less noisy than each."""
+    if not (situation.is_slow and situation.total):
+        return 0.0
+    first, last = LONG_STEPS
+    shares = ((every / max(situation.period, 1) - first) / (last - first), (situation.total - situation.steps) / every - 1,
+              (situation.ranks - 1) / 3)
+    return HEAD_START * math.prod(max(0.0, min(1.0, share)) for share in shares)
+
+
 def _outer(wishes: Wishes, situation: Situation, every: int) -> tuple[float, float]:
     """Returns the outer rate and momentum."""
     if wishes.outer_lr is not None or wishes.outer_momentum is not None:
@@ -122,7 +160,8 @@ def _outer(wishes: Wishes, situation: Situation, every: int) -> tuple[float, flo
     risen = max(0, min(1, (steps - first) / (last - first), situation.steps / every / RISE_CYCLES))
     lag = situation.period * round(0.02 / (1 - min(max(situation.inner_momentum, 0.9), 0.99))**2)  # steps: 2 for 0.9, 8 for 0.95
     momentum = min(_full_momentum(situation) * risen, every / (every + lag))
-    return 1 - momentum / 4, momentum
+    more = _head_start(situation, every) * (1 - risen)
+    return 1 - momentum / 4 + more, momentum + more
 
 
 def choose(wishes: Wishes, situation: Situation) -> Choice:
@@ -159,7 +198,7 @@ def describe(choice: Choice, before: Choice | None, situation: Situation) -> str
     share = situation.exchange_seconds / (situation.exchange_seconds + choice.every * situation.step_seconds)
     return (f"a step takes {format_duration(situation.step_seconds)} and an exchange "
             f"{format_duration(situation.exchange_seconds)}; from step {situation.steps:.0f} the ranks exchange {often}"
-            + (", in the background" if choice.overlap else f" ({share:.1%} of the time)")
+            + " over a slow link" * situation.is_slow + (", in the background" if choice.overlap else f" ({share:.1%} of the time)")
             + f", with outer rate {choice.outer_lr:.2g} and momentum {choice.outer_momentum:.2g}")
 
 
@@ -172,13 +211,12 @@ def explain_slow_link(wishes: Wishes, situation: Situation) -> str | None:
 
     def count_delay(tried: Wishes) -> float:
         """As a multiple of the time of the steps."""
-        choice = choose(tried, replace(situation, steps=START_GROWTH * START_STEPS_MAX))
+        choice = choose(tried, replace(situation, steps=START_GROWTH * START_STEPS_MAX, is_slow=False))
         return max(cost - choice.overlap, 0) / choice.every + AWAITED_EXCHANGES * cost / (situation.total or math.inf)
 
     if count_delay(wishes) < 1:
         return None
-    remedy = ("train fewer parameters, as with LoRA; make longer steps, with larger batches or accumulated gradients; or use "
-              "machines with a faster uplink" if count_delay(Wishes()) >= 1 else "remove every and overlap from the call of diloco")
+    remedy = REMEDIES if count_delay(Wishes()) >= 1 else "remove every and overlap from the call of diloco"
     return (f"the link is too slow to gain from further machines: an exchange takes {format_duration(situation.exchange_seconds)}, "
             f"as long as {cost:,.0f} steps" + (f", and the training has {situation.total:,.0f}" if situation.total else "")
             + f". What helps: {remedy}")

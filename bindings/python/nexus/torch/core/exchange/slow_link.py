@@ -1,19 +1,57 @@
-"""Tells the user if the link is so slow that further machines gain nothing.
+"""Finds out whether the link is slow, and tells the user if it is so slow that further machines gain nothing.
 
 On such a link one exchange can take an hour. So the estimate comes from the first fragments, and does not wait for the rest.
 """
 
 from __future__ import annotations
 
+import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 
-from nexus.torch.core.exchange.recipe import Situation, Wishes, explain_slow_link
+from nexus.group import Group
+from nexus.torch.core.exchange.recipe import REMEDIES, SLOW_RATIO, Situation, Wishes, explain_slow_link, format_duration
 from nexus.torch.core.rank import log
 
 _TRAVELLING = 2  # fragments that share the link
 _RECENT = 6  # fragments for an estimate. The first ones leave before a codec is chosen.
+#: A smaller model waits for round trips, not for bandwidth.
+ELEMENTS_MIN = 1 << 14
+_INT2_SHARE = 2.25 / 32
+_COPIES = 2  # of the model that a worker sends in an exchange: one as a rank, and one as an aggregator
+_UNKNOWN_STEP_S, _NOTICE_S = 0.1, 20.0
+
+
+def estimate_slow_exchange(link_rate: int, elements: int, step_seconds: float) -> float:
+    """Returns the seconds of an exchange with 2 bits, or 0 if the link is not slow. The time of an exchange cannot tell that: it
+    may be due to the processor."""
+    plain = 4 * elements / link_rate if link_rate and elements >= ELEMENTS_MIN else 0.0
+    return _COPIES * _INT2_SHARE * plain if plain >= SLOW_RATIO * (step_seconds or _UNKNOWN_STEP_S) else 0.0
+
+
+def choose_codec(wanted: str, is_slow: bool) -> str:
+    return "int2" if is_slow and wanted == "auto" else wanted
+
+
+@contextmanager
+def giving_model(group: Group, elements: int) -> Iterator[None]:
+    """While this rank gives its model to the others, no step is measured yet. If that takes long, it says what to expect."""
+    def tell() -> None:
+        if rate := group.link_rate:
+            seconds = _COPIES * 4 * elements / rate
+            log.warning("the first model travels unencoded: %.0f MB at %.3g Mbit/s take about %.0f min, and each later exchange at least %s. "
+                        "Further machines gain little if the training takes less than %.0f min. What helps: %s", elements * 4e-6,
+                        rate * 8e-6, max(seconds / 60, 1), format_duration(seconds * _INT2_SHARE), max(2 * seconds / 60, 1), REMEDIES)
+
+    timer = threading.Timer(_NOTICE_S, tell)
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+        timer.join()
 
 
 class LinkWatch:
