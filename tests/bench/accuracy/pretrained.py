@@ -1,7 +1,8 @@
 """The part "pretrained": which share of the gain of synchronous training DiLoCo keeps, on links of three speeds.
 
 The *ratio* is the time in which the link carries the trained parameters in float32, in steps. Steps have an emulated duration, and the
-links follow from it. They are slow from the first step to the final model. One machine and synchronous training run without Nexus.
+links follow from it. They are slow from the first step to the final model. The ratio 1 is that of the loopback device: the emulator
+is not so fast. One machine and synchronous training run without Nexus.
 """
 
 from __future__ import annotations
@@ -13,13 +14,16 @@ import os
 import statistics
 import subprocess
 import sys
+import tempfile
 from typing import NamedTuple
 
-from accuracy.cluster import BUILD, HERE, PYTHON, Job
+from accuracy.cluster import BUILD, HERE, PYTHON, Job, local_cluster
 from accuracy.trainings import ALONE, SYNCHRONOUS, Result, Results, read_result
 
 WORKLOADS, SIZES, RATIOS, KINDS = ("all weights", "LoRA", "random weights"), (4, 8), (1, 50, 400), ("fixed", "elastic")
-STEPS, RANK_SECONDS = 300, 0.07  # a step lasts so long for each rank, because all share two cores
+STEPS, RANK_SECONDS = 300, 0.03  # a step lasts so long for each rank, because all share two cores
+FRAGMENT_BYTES = 384 << 10
+KEEP_MEMORY = ("MALLOC_TRIM_THRESHOLD_=2000000000", "MALLOC_MMAP_THRESHOLD_=30000000")  # page faults would take a fifth of a step
 
 
 class Training(NamedTuple):
@@ -34,10 +38,11 @@ class Training(NamedTuple):
     ratio: int = 0  # 0: one process has the batches of all ranks
     step_seconds: float = 0.0
     rules: str = ""  # the file of the emulator
+    fragment_bytes: int = FRAGMENT_BYTES
 
     @property
     def command(self) -> list[str]:
-        return [PYTHON, str(HERE / "pretrained_rank.py"), json.dumps(self._asdict())]
+        return ["env", *KEEP_MEMORY, PYTHON, str(HERE / "pretrained_rank.py"), json.dumps(self._asdict())]
 
 
 def run(training: Training) -> Result:
@@ -46,8 +51,12 @@ def run(training: Training) -> Result:
                               env={**os.environ, "PYTHONPATH": str(BUILD / "python")})
         return dict(json.loads(done.stdout.removeprefix("result ")))
     gang = {"min": training.ranks} if training.way.startswith("fixed") else {"min": 2, "max": training.ranks, "elastic": True}
-    aggregation = {"shards": training.ranks, "chunk_size": "32KiB"}  # so each fragment has several aggregators, as of a large model
-    return read_result(Job(training.command, gang=gang, aggregation=aggregation))
+    aggregation = {"shards": training.ranks, "chunk_size": FRAGMENT_BYTES // training.ranks}  # each fragment uses all aggregators
+    if training.ratio == 1:
+        with local_cluster(training.ranks), tempfile.NamedTemporaryFile(dir=os.environ["NEXUS_DIR"] + "/..") as rules:
+            return read_result(Job(training._replace(rules=rules.name).command, gang=gang, aggregation={"shards": training.ranks}))
+    with tempfile.TemporaryDirectory() as folder:  # fragments of this size would not get their priority over a checkpoint
+        return read_result(Job(training.command, gang=gang, aggregation=aggregation, checkpoint={"dir": folder}))
 
 
 def describe(results: Results, row: str, way: str) -> str:
@@ -55,8 +64,8 @@ def describe(results: Results, row: str, way: str) -> str:
     kept = [(alone[seed]["loss"] - one["loss"]) / (alone[seed]["loss"] - synchronous[seed]["loss"]) for seed, one in found.items()]
     if not kept:
         return "-"
-    waiting = statistics.mean(one["waiting"] for one in found.values())
-    return f"{statistics.mean(kept):.0%} ({min(kept):.0%} to {max(kept):.0%}), waits {waiting:.0%}".replace("%", " %")
+    waiting, before = (statistics.mean(one[key] for one in found.values()) for key in ("waiting", "before the end"))
+    return f"{statistics.mean(kept):.0%} ({min(kept):.0%} to {max(kept):.0%}), waits {before:.0%} ({waiting:.0%})".replace("%", " %")
 
 
 def measure(options: argparse.Namespace) -> None:
@@ -69,9 +78,9 @@ def measure(options: argparse.Namespace) -> None:
                 continue
             results.measure(row, training._replace(way=ALONE, ranks=1), run, needed=True)
             results.measure(row, training, run, needed=True)
-            for kind, ratio in ways if "BENCH_RULES" in os.environ else ():
+            for kind, ratio in (way for way in ways if (way[1] > 1) == ("BENCH_RULES" in os.environ)):
                 results.measure(row, training._replace(way=f"{kind} {ratio}", ratio=ratio, step_seconds=RANK_SECONDS * ranks,
-                                                       rules=os.environ["BENCH_RULES"]), run)
+                                                       rules=os.environ.get("BENCH_RULES", "")), run)
         if "BENCH_RULES" in os.environ:
             return
         others = [word for word in sys.argv[1:] if word not in options.parts]  # this part runs again, in the emulated network

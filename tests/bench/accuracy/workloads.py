@@ -1,13 +1,12 @@
 """Three trainings of EleutherAI/pythia-14m on the Python documentation, which are quick enough for a processor.
 
-The vocabulary is cut to the text's most frequent tokens, which leaves 2.2 million parameters. The model is written out here:
-importing Transformers takes a rank as long as its training. BENCH_SMALL=1 halves the time, for tuning; it needs a folder of its own.
+The vocabulary is cut to the text's most frequent tokens, which leaves 1.5 million parameters. The model is written out here:
+importing Transformers takes a rank as long as its training.
 """
 
 from __future__ import annotations
 
 import functools
-import os
 from pathlib import Path
 from typing import NamedTuple
 
@@ -16,7 +15,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 MODEL, TEXT = "EleutherAI/pythia-14m", "/usr/share/doc/python3.11/html/_sources"
-VOCABULARY, CONTEXT = (1024, 16) if os.environ.get("BENCH_SMALL") else (4096, 32)
+VOCABULARY, CONTEXT = 1024, 16
 WIDTH, LAYERS, HEADS, ROTARY = 128, 6, 4, 8
 BATCH, TEST_SAMPLES, LORA_RANK = 4, 1024, 32
 
