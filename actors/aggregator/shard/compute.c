@@ -4,7 +4,6 @@
 #include "actors/aggregator/int2_hosts.h"
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
-#include "actors/aggregator/shard/replication.h"
 #include "actors/aggregator/shard/spilling.h"
 
 #include <assert.h>
@@ -192,13 +191,6 @@ data_codec_t compute_remote_codec (part_t *self, const round_terms_t *terms, boo
     return wants_int2 && is_merge && int2_is_known (&self->view, NULL)
                ? CODEC_INT2
                : codec_auto_for (&self->encoding, terms);
-}
-
-data_codec_t compute_mean_codec (part_t *self, const round_terms_t *terms, bool wants_int2)
-{
-    return replication_has_peer (self) && part_is_remote (self, &part_peer (self)->address.node)
-               ? compute_result_codec (compute_remote_codec (self, terms, wants_int2))
-               : CODEC_NONE;
 }
 
 data_codec_t compute_choose_codec (part_t *self, const round_terms_t *terms, bool wants_int2)

@@ -14,8 +14,6 @@ const char *compute_check_payload (const round_terms_t *terms, size_t count, dat
 data_codec_t compute_remote_codec (part_t *self, const round_terms_t *terms, bool wants_int2);
 /*  The same, but CODEC_NONE if all ranks run beside the shard. */
 data_codec_t compute_choose_codec (part_t *self, const round_terms_t *terms, bool wants_int2);
-/*  The same for the mean that the other copy gets. Both copies apply what it decodes to. */
-data_codec_t compute_mean_codec (part_t *self, const round_terms_t *terms, bool wants_int2);
 /*  Returns the codec for what all ranks' gradients have led to. It is int4 instead of top_k: a
     result has few zeros, above all with momentum, so top_k would delay most of it by a hundred
     steps. */

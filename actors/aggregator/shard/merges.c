@@ -4,6 +4,7 @@
 #include "actors/aggregator/shard/answers.h"
 #include "actors/aggregator/shard/compute.h"
 #include "actors/aggregator/shard/merge_math.h"
+#include "actors/aggregator/shard/replication.h"
 
 /*  ---- answers -------------------------------------------------------------------------------- */
 
@@ -104,7 +105,7 @@ static void propose (part_t *part, context_t *ctx, merged_chunk_t *chunk)
     chunk->avoids_int2 &= !proposal->step.round;
     proposal->step.result_codec =
         (int)compute_result_codec (compute_choose_codec (part, terms, wants_int2));
-    merge_math_propose (part, chunk, compute_mean_codec (part, terms, wants_int2));
+    merge_math_propose (part, chunk, replication_choose_codec (part, terms, wants_int2));
 }
 
 /*  Answers the proposed seats. A collection gets one answer. */

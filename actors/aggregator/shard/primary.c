@@ -271,7 +271,7 @@ static bool take_update (part_t *part, context_t *ctx, const place_t *place)
     compute_reduce (part, place);
     count_members (part, place);
     const bool wants_int2 = round_wants_int2 (place->round);
-    data_codec_t codec = compute_mean_codec (part, terms, wants_int2);
+    data_codec_t codec = replication_choose_codec (part, terms, wants_int2);
     if (codec != CODEC_NONE)
         compute_encode_reduced (part, place, codec, MEAN_SENDER);
     place->round->result =

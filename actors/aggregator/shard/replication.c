@@ -1,6 +1,7 @@
 /*  replication - the transfers to the other copy, and the messages that they are sent as */
 #include "actors/aggregator/shard/replication.h"
 
+#include "actors/aggregator/shard/compute.h"
 #include "actors/aggregator/shard/lates.h"
 #include "runtime/planted.h"
 #include "actors/aggregator/shard/spilling.h"
@@ -10,6 +11,13 @@
 bool replication_has_peer (const part_t *self)
 {
     return part_peer (self)->address.ready;
+}
+
+data_codec_t replication_choose_codec (part_t *self, const round_terms_t *terms, bool wants_int2)
+{
+    return replication_has_peer (self) && part_is_remote (self, &part_peer (self)->address.node)
+               ? compute_result_codec (compute_remote_codec (self, terms, wants_int2))
+               : CODEC_NONE;
 }
 
 void replication_start_chunk (part_t *self, context_t *ctx, replication_kind_t kind,

@@ -22,6 +22,8 @@ typedef enum {
 
 /*  Returns whether the other copy has a worker. */
 bool replication_has_peer (const part_t *self);
+/*  Returns the codec of the mean that the other copy gets. Both copies apply what it decodes to. */
+data_codec_t replication_choose_codec (part_t *self, const round_terms_t *terms, bool wants_int2);
 /*  Starts a transfer of one of the first three kinds. */
 void replication_start_chunk (part_t *self, context_t *ctx, replication_kind_t kind,
                               const place_t *place);
