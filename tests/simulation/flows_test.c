@@ -545,7 +545,8 @@ static void short_bursts_on_a_full_link_travel_once (void **state)
     network_t network = long_path (1e6);
     begin (&network, 1);
     burst (DIALLER, MIB);
-    world.network.link_rate = 10e3; /* other connections take the rest */
+    world.network.link_rate = 20e3; /* other connections take the rest, and fill the queue */
+    world.network.queue_us = 400 * (int64_t)MS;
     for (int round = 0; round < 100; round++) {
         add_frame (&world.ends[DIALLER], 80, true, 6000);
         drain (600 * (int64_t)SECOND);
