@@ -52,7 +52,7 @@ class Merger:
         self._seconds: deque[float] = deque(maxlen=5)
         self._wishes, self._watch, self._steps = wishes, watch, 0
         self._sent_at = [deque([0], maxlen=RECENT_CYCLES + 1) for _ in fragments.trained]  # the steps at the last sends of each
-        self.timeline, self._is_slow = 0, False
+        self.timeline, self._is_slow, self._best_rate = 0, False, 0
         self.sends = [0] * len(fragments.trained)
 
     @property
@@ -86,11 +86,15 @@ class Merger:
         return min(self._seconds) * len(self.sends) if len(self._seconds) > 1 else 0.0
 
     def judge_link(self, step_seconds: float) -> float:
-        """Chooses the codec. Returns the seconds of an exchange if the link is slow, and otherwise 0."""
+        """Chooses the codec. Returns the seconds of an exchange if the link is slow, and otherwise 0.
+
+        They follow from its best rate. The present one falls while a rank joins, and a link that is really slower lengthens the cycles by itself."""
+        rate = self._group.link_rate if self._wishes.every is None else 0
+        self._best_rate = max(self._best_rate, rate)
         elements = sum(len(lot.base) for lot in (self._fragments, *self._late.thawed))
-        seconds = slow_link.estimate_slow_exchange(self._group.link_rate if self._wishes.every is None else 0, elements, step_seconds)
+        seconds = slow_link.estimate_slow_exchange(rate, elements, step_seconds)
         self._is_slow = seconds > 0
-        return seconds
+        return seconds and seconds * rate / self._best_rate
 
     def start(self) -> None:
         """Sends the fragments of open rounds, as far as buffers are free."""

@@ -161,6 +161,9 @@ class GroupCheckpoint:
             polls += 1
             if self._group.stopping:
                 return "the rank must stop"
+            if not is_unseen and polls == _ANSWER_POLLS:
+                log.info("the training has ended, and rank %d copies its final checkpoint to the masters, for at most %.0f s. "
+                         "nexus job show has the progress", self._group.rank, seconds)
             if is_unseen and polls > _ANSWER_POLLS:
                 return "the worker does not answer; upgrade it if it runs an older release"
             if time.monotonic() - began > seconds:
