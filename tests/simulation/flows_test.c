@@ -548,7 +548,7 @@ static void short_bursts_on_a_full_link_travel_once (void **state)
     world.network.link_rate = 20e3; /* other connections take the rest, and fill the queue */
     world.network.queue_us = 400 * (int64_t)MS;
     for (int round = 0; round < 100; round++) {
-        add_frame (&world.ends[DIALLER], 80, true, 6000);
+        add_frame (&world.ends[DIALLER], 80, true, 12000);
         drain (600 * (int64_t)SECOND);
     }
     assert_in_range (flows_status (world.ends[DIALLER].flows).repeated, 0,
