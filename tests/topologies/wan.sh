@@ -57,6 +57,7 @@ address() { # SITE
 # Congestion control is cubic, the default of most systems, and programs cannot change it: BBR would make
 # the tests too kind.
 start_wan() {
+    [ -x "$build/tests/wan_emulator" ] || fail "the emulator is missing: cmake --build $build --target wan_emulator"
     wan_sites=("$@")
     local site
     for site in "$@"; do

@@ -103,6 +103,7 @@ def main(wanted: SimpleNamespace) -> None:
         scheduler.step()
     result = {"waiting": 1 - steps * wanted.step_seconds / (time.monotonic() - began[0]), "cycles": run.version,
               "before the end": 1 - (steps - 1) * wanted.step_seconds / (last_began - began[0])} if wanted.ratio else {}
+    gc.unfreeze()
     if not wanted.ratio or run.rank == 0:
         if wanted.ratio:
             set_links(wanted.rules, FAST_KBIT)
