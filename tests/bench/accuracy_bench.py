@@ -8,19 +8,19 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
-from accuracy import elastic, fashion, language, link, pretrained, replicas, weights
+from accuracy import elastic, fashion, language, pretrained, replicas, weights
 from accuracy.cluster import BUILD
 from accuracy.trainings import DOCUMENTATION, FORTUNES
 
 PARTS = {"fashion-mnist": (fashion.measure, [fashion.DATA]), "language": (language.measure, [DOCUMENTATION, FORTUNES]),
-         "link": (link.measure, [DOCUMENTATION]), "elastic": (elastic.measure, [DOCUMENTATION]),
+         "elastic": (elastic.measure, [DOCUMENTATION]),
          "weights": (weights.measure, [DOCUMENTATION]), "replicas": (replicas.measure, [DOCUMENTATION]),
          "pretrained": (pretrained.measure, [DOCUMENTATION])}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/bench/run accuracy", description="""Compares the results of trainings:
-        Fashion-MNIST with each codec, and a language model with DiLoCo, on a slow link, in an elastic job, with
+        Fashion-MNIST with each codec, and a language model with DiLoCo, in an elastic job, with
         bfloat16 or sparse weights, and on replicas of unequal size; and a pretrained model on links of three speeds.
         TORCH_PYTHON names the Python of the ranks. All parts take several hours.""")
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; default: all")
@@ -32,7 +32,7 @@ def main() -> None:
     parser.add_argument("--results", metavar="FOLDER", default=BUILD / "accuracy",
                         help="keeps finished trainings of the language model, which are not repeated; "
                              "default: %(default)s")
-    parser.add_argument("--pictures", metavar="FOLDER", help="also draw accuracy.svg and loss-against-time.svg")
+    parser.add_argument("--pictures", metavar="FOLDER", help="also draw accuracy.svg")
     parser.add_argument("--epochs", type=int, metavar="N", help="of Fashion-MNIST; default: 10")
     parser.add_argument("--json", action="store_true", help="for Fashion-MNIST, a JSON document instead of a table")
     options = parser.parse_args()

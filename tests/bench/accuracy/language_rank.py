@@ -3,7 +3,6 @@
 Rank 0 prints its result in JSON.
 """
 
-import copy
 import json
 import os
 import sys
@@ -69,8 +68,8 @@ def main(wanted: SimpleNamespace) -> None:
         run = nexus.torch.diloco(model, optimizers, loader)
     schedulers = [OneCycleLR(one, wanted.lr, len(loader), pct_start=0.05, cycle_momentum=False) for one in optimizers]
 
-    clock, began, states = Clock(step_seconds), time.monotonic(), []
-    for step, (batch, numbers) in enumerate(loader, 1):
+    clock = Clock(step_seconds)
+    for batch, numbers in loader:
         with clock:
             model.zero_grad(set_to_none=True)
             trained(batch).backward()
@@ -81,19 +80,16 @@ def main(wanted: SimpleNamespace) -> None:
                 one.step()
         if wanted.diaries and not run.replaying:
             note(wanted.diaries, cycle=run.version, samples=numbers.tolist())
-        if wanted.points and rank == 0 and step % (len(loader) // wanted.points) == 0 and step < len(loader):
-            states.append((time.monotonic() - began, copy.deepcopy(model.state_dict())))  # tested later: it takes time
-    states.append((time.monotonic() - began, {name: whole(tensor) for name, tensor in model.state_dict().items()}))
+    state = {name: whole(tensor) for name, tensor in model.state_dict().items()}
     if rank or run.process:
         return
     if wanted.save:
         torch.save(model.state_dict(), wanted.save)
-    tested, curve = make(wanted.width, 2), []
-    for seconds, state in states:
-        tested.load_state_dict(state)
-        with torch.no_grad():
-            curve.append((seconds, torch.stack([tested(part) for part in test.split(32)]).mean().item()))
-    print("result", json.dumps({"loss": curve[-1][1], "curve": curve, "cycles": run.version}), flush=True)
+    tested = make(wanted.width, 2)
+    tested.load_state_dict(state)
+    with torch.no_grad():
+        loss = torch.stack([tested(part) for part in test.split(32)]).mean().item()
+    print("result", json.dumps({"loss": loss, "cycles": run.version}), flush=True)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,5 @@
-"""Draws the accuracy of several methods, and their loss against time."""
+"""Draws the accuracy of several methods."""
 
-import math
 from typing import NamedTuple
 
 LEFT, RIGHT, TOP, ROW, WIDTH = 130, 130, 78, 34, 860
@@ -15,12 +14,6 @@ STYLE = """<style>
     .paper { fill: #0d1117; } .allowed { fill: #121d2f; } .grid { stroke: #3d444d; } .zero { stroke: #9198a1; }
     .run { stroke: #58a6ff; } .mean { fill: #58a6ff; }
   }
-</style>"""
-CURVE_STYLE = """<style>
-  polyline { fill: none; stroke: currentColor; stroke-width: 2.5; stroke-linejoin: round; }
-  g circle, g text { fill: currentColor; font-weight: 600; }
-  .c0 { color: #59636e; } .c1 { color: #bc4c00; } .c2 { color: #0969da; }
-  @media (prefers-color-scheme: dark) { .c0 { color: #9198a1; } .c1 { color: #f0883e; } .c2 { color: #58a6ff; } }
 </style>"""
 
 
@@ -58,38 +51,4 @@ def draw(title: str, allowed: float, rows: list[Row]) -> str:
                 f'<text x="{WIDTH - 16}" y="{y + 4}" text-anchor="end">{row.note}</text>']
         out += [f'<circle class="run" cx="{x_of(run)}" cy="{y}" r="3.5"/>' for run in row.runs]
         out.append(f'<circle class="mean" cx="{x_of(sum(row.runs) / len(row.runs))}" cy="{y}" r="6"/>')
-    return "\n".join([*out, "</svg>", ""])
-
-
-def draw_curves(title: str, curves: dict[str, list[tuple[float, float]]]) -> str:
-    """Returns an SVG of up to three curves. Their points are seconds and a loss."""
-    left, right, top, bottom, height = 56, WIDTH - 24, 72, 380, 428
-    points = [point for curve in curves.values() for point in curve]
-    longest = max(seconds for seconds, _ in points) * 1.02
-    low, high = math.floor(min(loss for _, loss in points) * 5), math.ceil(max(loss for _, loss in points) * 5)
-
-    def x_of(seconds: float) -> float:
-        return round(left + seconds / longest * (right - left), 1)
-
-    def y_of(loss: float) -> float:
-        return round(bottom - (loss * 5 - low) / (high - low) * (bottom - top), 1)
-
-    out = [f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" role="img">',
-           f"<title>{title}</title>", STYLE, CURVE_STYLE, f'<rect class="paper" width="{WIDTH}" height="{height}"/>',
-           f'<text class="title" x="16" y="28">{title}</text>', f'<text x="16" y="{top - 16}">test loss</text>',
-           f'<text x="{right}" y="{height - 10}" text-anchor="end">seconds</text>']
-    for fifths in range(low, high + 1):
-        y = y_of(fifths / 5)
-        out += [f'<line class="grid" x1="{left}" x2="{right}" y1="{y}" y2="{y}"/>',
-                f'<text x="{left - 10}" y="{y + 4}" text-anchor="end">{fifths / 5:.1f}</text>']
-    step = next(step for step in (10, 20, 50, 100, 200, 500, 1000) if longest / step < 10)
-    out += [f'<text x="{x_of(seconds)}" y="{bottom + 20}" text-anchor="middle">{seconds}</text>'
-            for seconds in range(0, math.ceil(longest), step)]
-    out.append(f'<rect class="paper" x="{right - 260}" y="{top + 2}" width="260" height="{20 * len(curves) + 6}"/>')
-    for i, (name, curve) in enumerate(curves.items()):
-        line = " ".join(f"{x_of(seconds)},{y_of(loss)}" for seconds, loss in curve)
-        seconds, loss = curve[-1]
-        out += [f'<g class="c{i}"><polyline points="{line}"/><circle cx="{x_of(seconds)}" cy="{y_of(loss)}" r="4.5"/>',
-                f'<text x="{right}" y="{top + 18 + 20 * i}" text-anchor="end">'
-                f"{name}: {loss:.3f} after {seconds:.0f} s</text></g>"]
     return "\n".join([*out, "</svg>", ""])

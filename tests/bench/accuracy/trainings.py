@@ -30,7 +30,6 @@ class Training(NamedTuple):
     load: str = ""  # files of weights
     save: str = ""
     step_seconds: tuple[float, ...] = (0,)  # emulated, for each rank in turn
-    points: int = 0  # of the curve of the test loss
     diaries: str = ""  # a folder in which each process notes its batches
     dtype: str = "float32"  # of the weights and of the optimizer's state
     sparse: bool = False  # the embedding of the bytes has sparse gradients, and SparseAdam trains it
