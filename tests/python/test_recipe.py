@@ -166,4 +166,10 @@ def test_the_last_cycle_on_a_slow_link_ends_with_the_training():
     while steps < 1000:
         choice = recipe.choose(Wishes(), Situation(steps, 1000, 4, 1, 50, 16, is_slow=True))
         steps, rules = steps + choice.every, [*rules, (choice.outer_lr, choice.outer_momentum)]
-    assert (steps, len(rules), rules[0], rules[-1]) == (1000, 17, (1.3, 0.3), (0.8, 0.8))
+    assert (steps, len(rules), rules[0], rules[-1]) == (1000, 17, (1.3, 0.3), (1, 0.3))
+
+
+@pytest.mark.parametrize(("steps", "rule"), [(2000, (0.8, 0.8)), (4860, (1, 0.5)), (4980, (1, 0.3)), (9000, (1, 0.3))])
+def test_momentum_fades_in_the_last_cycles_on_a_slow_link(steps, rule):
+    choice = recipe.choose(Wishes(), Situation(steps, 5000, 4, 1, 7, 16, is_slow=True))
+    assert (choice.outer_lr, choice.outer_momentum) == pytest.approx(rule)

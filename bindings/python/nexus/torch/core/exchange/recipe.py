@@ -10,7 +10,8 @@ Six observations shape the rules (``tests/bench/run accuracy language`` measures
 - In cycles of a few steps it adds to the momentum of the inner optimizer, and the model oscillates. So it stays low there.
 - A whole step of momentum after a cycle that was cut short, as at the end of an epoch, overshoots. So the step is cut too.
 - On a slow link, more exchanges gain more than exact ones (``accuracy pretrained``). So they have 2 bits, and follow each other
-  without a pause. Long cycles are too few to build up momentum, so the outer optimizer begins with longer steps.
+  without a pause. Long cycles are too few to build up momentum, so the outer optimizer begins with longer steps. And no
+  later cycle corrects what the last ones overshoot, so the momentum fades before the end.
 """
 
 from __future__ import annotations
@@ -42,6 +43,8 @@ SHORT_SHARE, RECENT_CYCLES = 0.75, 3
 SLOW_RATIO, SLOW_MARGIN, AWAY_MAX = 8, 1.1, 1 / 3
 #: There, the first outer rate and momentum are higher by up to HEAD_START. That rises between these steps of a cycle.
 HEAD_START, LONG_STEPS = 0.3, (10, 40)
+#: So many cycles before the end, the momentum has faded to a half. It fades no further than to HEAD_START.
+FADE_CYCLES = 6
 #: Ranks wait for so many exchanges on any link: two that measure it, and the last one.
 AWAITED_EXCHANGES = 3
 #: A shorter exchange may be due to a busy machine, and gets no warning.
@@ -140,13 +143,10 @@ def _full_momentum(situation: Situation) -> float:
     return 0.8 if situation.total else 0.7
 
 
-def _head_start(situation: Situation, every: int) -> float:
+def _head_start(situation: Situation, every: int, later_cycles: float) -> float:
     """A step that overshoots needs a later one to correct it. And the mean of few ranks is hardly less noisy than each."""
-    if not (situation.is_slow and situation.total):
-        return 0.0
     first, last = LONG_STEPS
-    shares = ((every / max(situation.period, 1) - first) / (last - first), (situation.total - situation.steps) / every - 1,
-              (situation.ranks - 1) / 3)
+    shares = ((every / max(situation.period, 1) - first) / (last - first), later_cycles, (situation.ranks - 1) / 3)
     return HEAD_START * math.prod(max(0.0, min(1.0, share)) for share in shares)
 
 
@@ -160,8 +160,12 @@ def _outer(wishes: Wishes, situation: Situation, every: int) -> tuple[float, flo
     risen = max(0, min(1, (steps - first) / (last - first), situation.steps / every / RISE_CYCLES))
     lag = situation.period * round(0.02 / (1 - min(max(situation.inner_momentum, 0.9), 0.99))**2)  # steps: 2 for 0.9, 8 for 0.95
     momentum = min(_full_momentum(situation) * risen, every / (every + lag))
-    more = _head_start(situation, every) * (1 - risen)
-    return 1 - momentum / 4 + more, momentum + more
+    if not (situation.is_slow and situation.total):
+        return 1 - momentum / 4, momentum
+    later_cycles = max((situation.total - situation.steps) / every - 1, 0)
+    momentum = min(momentum, max(later_cycles / (later_cycles + FADE_CYCLES), HEAD_START))
+    more = _head_start(situation, every, later_cycles) * (1 - risen)
+    return min(1, 4 * (1 - momentum)) + more, momentum + more  # the full momentum has the same rate on all links
 
 
 def choose(wishes: Wishes, situation: Situation) -> Choice:
