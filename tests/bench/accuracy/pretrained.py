@@ -21,7 +21,9 @@ from accuracy.cluster import BUILD, HERE, PYTHON, Job, local_cluster
 from accuracy.trainings import ALONE, SYNCHRONOUS, Result, Results, read_result
 
 WORKLOADS, SIZES, RATIOS, KINDS = ("all weights", "LoRA", "random weights"), (4, 8), (1, 50, 400), ("fixed", "elastic")
-STEPS, RANK_SECONDS = 300, 0.03  # a step lasts so long for each rank, because all share two cores
+STEPS = 300
+#: By ratio. A step lasts so long for each rank, because all share two cores. The first is the time of an exchange on the loopback device.
+RANK_SECONDS = {1: 0.04, 50: 0.02, 400: 0.02}
 FRAGMENT_BYTES = 384 << 10
 KEEP_MEMORY = ("MALLOC_TRIM_THRESHOLD_=2000000000", "MALLOC_MMAP_THRESHOLD_=30000000")  # page faults would take a fifth of a step
 
@@ -45,18 +47,29 @@ class Training(NamedTuple):
         return ["env", *KEEP_MEMORY, PYTHON, str(HERE / "pretrained_rank.py"), json.dumps(self._asdict())]
 
 
-def run(training: Training) -> Result:
-    if not training.ratio:
-        done = subprocess.run(training.command, stdout=subprocess.PIPE, text=True, check=True,
-                              env={**os.environ, "PYTHONPATH": str(BUILD / "python")})
-        return dict(json.loads(done.stdout.removeprefix("result ")))
+def read_output(command: list[str], **variables: str) -> Result:
+    done = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True, env={**os.environ, **variables})
+    return next(dict(json.loads(line.removeprefix("result "))) for line in done.stdout.splitlines() if line.startswith("result "))
+
+
+def submit(training: Training) -> Result:
     gang = {"min": training.ranks} if training.way.startswith("fixed") else {"min": 2, "max": training.ranks, "elastic": True}
-    aggregation = {"shards": training.ranks, "chunk_size": FRAGMENT_BYTES // training.ranks}  # each fragment uses all aggregators
     if training.ratio == 1:
-        with local_cluster(training.ranks), tempfile.NamedTemporaryFile(dir=os.environ["NEXUS_DIR"] + "/..") as rules:
-            return read_result(Job(training._replace(rules=rules.name).command, gang=gang, aggregation={"shards": training.ranks}))
+        return read_result(Job(training.command, gang=gang, aggregation={"shards": training.ranks}))
+    aggregation = {"shards": training.ranks, "chunk_size": FRAGMENT_BYTES // training.ranks}  # each fragment uses all aggregators
     with tempfile.TemporaryDirectory() as folder:  # fragments of this size would not get their priority over a checkpoint
         return read_result(Job(training.command, gang=gang, aggregation=aggregation, checkpoint={"dir": folder}))
+
+
+def run(training: Training) -> Result:
+    """Each job has a new cluster, so that it does not depend on the links of the one before."""
+    if not training.ratio:
+        return read_output(training.command, PYTHONPATH=str(BUILD / "python"))
+    if training.ratio > 1:
+        return read_output([str(HERE / "sites"), str(BUILD), sys.executable, __file__, json.dumps(training)],
+                           SITES=str(training.ranks), PYTHONPATH=str(HERE.parent))
+    with local_cluster(training.ranks), tempfile.NamedTemporaryFile(dir=os.environ["NEXUS_DIR"] + "/..") as rules:
+        return submit(training._replace(rules=rules.name))
 
 
 def describe(results: Results, row: str, way: str) -> str:
@@ -71,21 +84,18 @@ def describe(results: Results, row: str, way: str) -> str:
 def measure(options: argparse.Namespace) -> None:
     results, ways = Results(options), list(itertools.product(KINDS, RATIOS))
     data, steps = str(results.folder / "pythia.pt"), STEPS // (5 if options.quick else 1)
-    for ranks in [int(os.environ["SITES"])] if "BENCH_RULES" in os.environ else SIZES:
-        for seed, workload in itertools.product(range(1, options.seeds + 1), WORKLOADS):
-            row, training = f"{workload}, {ranks} ranks", Training(SYNCHRONOUS, seed, workload, ranks, steps, data)
-            if options.rows and row not in options.rows:
-                continue
-            results.measure(row, training._replace(way=ALONE, ranks=1), run, needed=True)
-            results.measure(row, training, run, needed=True)
-            for kind, ratio in (way for way in ways if (way[1] > 1) == ("BENCH_RULES" in os.environ)):
-                results.measure(row, training._replace(way=f"{kind} {ratio}", ratio=ratio, step_seconds=RANK_SECONDS * ranks,
-                                                       rules=os.environ.get("BENCH_RULES", "")), run)
-        if "BENCH_RULES" in os.environ:
-            return
-        others = [word for word in sys.argv[1:] if word not in options.parts]  # this part runs again, in the emulated network
-        subprocess.run([HERE / "sites", BUILD, sys.executable, sys.argv[0], "pretrained", *others], check=True,
-                       env={**os.environ, "SITES": str(ranks)})
+    for seed, ranks, workload in itertools.product(range(1, options.seeds + 1), SIZES, WORKLOADS):
+        row, training = f"{workload}, {ranks} ranks", Training(SYNCHRONOUS, seed, workload, ranks, steps, data)
+        if options.rows and row not in options.rows:
+            continue
+        results.measure(row, training._replace(way=ALONE, ranks=1), run, needed=True)
+        results.measure(row, training, run, needed=True)
+        for kind, ratio in ways:
+            results.measure(row, training._replace(way=f"{kind} {ratio}", ratio=ratio, step_seconds=RANK_SECONDS[ratio] * ranks), run)
     print(f"\n| kept gain | {' | '.join(f'{kind} {ratio}' for kind, ratio in ways)} |\n{'| --- ' * (len(ways) + 1)}|")
     for row in (f"{workload}, {ranks} ranks" for workload in WORKLOADS for ranks in SIZES):
         print(f"| {row} | {' | '.join(describe(results, row, f'{kind} {ratio}') for kind, ratio in ways)} |")
+
+
+if __name__ == "__main__":  # in the emulated network
+    print("result", json.dumps(submit(Training(*json.loads(sys.argv[1]))._replace(rules=os.environ["BENCH_RULES"]))))

@@ -48,7 +48,7 @@ def add_ballast(model: Pythia, total: int) -> None:
         owner.ballast = torch.nn.Parameter(piece.clone())
 
 
-def emulate_large_model(model: Pythia, wanted: SimpleNamespace) -> list[float]:
+def emulate_large_model(model: Pythia, wanted: SimpleNamespace, clock: Clock) -> list[float]:
     """Gives the model as many fragments as a large one has. The links become slow when all ranks have the first model, and the result
     then gets that time. Ranks are told the rate that their workers would have measured on this transfer."""
     add_ballast(model, fragments.FRAGMENTS_MAX * wanted.fragment_bytes // 4)
@@ -62,6 +62,7 @@ def emulate_large_model(model: Pythia, wanted: SimpleNamespace) -> list[float]:
         time.sleep(1)  # the second copies get it too
         set_links(wanted.rules, rate / 125)
         began.append(time.monotonic())
+        clock.__enter__()  # an elastic rank gets here within its first step, and must not catch up on that time
         return result
 
     set_links(wanted.rules, FAST_KBIT)
@@ -78,12 +79,12 @@ def main(wanted: SimpleNamespace) -> None:
     workload, data = WORKLOADS[wanted.workload], load(Path(wanted.data))
     torch.manual_seed(wanted.seed)
     model = Pythia(workload, data.weights)
-    began = emulate_large_model(model, wanted) if wanted.ratio else []
+    clock, steps = Clock(wanted.step_seconds), 0
+    began = emulate_large_model(model, wanted, clock) if wanted.ratio else []
     trained = [one for one in model.parameters() if one.requires_grad]
     samples = TensorDataset(data.draw(wanted.seed, wanted.steps * wanted.ranks * BATCH))
     loader = DataLoader(samples, BATCH if wanted.ratio else BATCH * wanted.ranks)
     optimizer = torch.optim.AdamW(trained, workload.lr, weight_decay=0, fused=True)
-    clock, steps = Clock(wanted.step_seconds), 0
     optimizer.register_step_post_hook(clock.__exit__)  # before the hooks of Nexus
     model(data.test[:BATCH]).backward()  # the first pass loads code
     torch.nn.utils.clip_grad_norm_(trained, 1.0, foreach=True)
