@@ -88,7 +88,7 @@ class Merger:
     def judge_link(self, step_seconds: float) -> float:
         """Chooses the codec. Returns the seconds of an exchange if the link is slow, and otherwise 0.
 
-        They follow from its best rate. The present one falls while a rank joins, and a link that is really slower lengthens the cycles by itself."""
+        The estimate uses the best rate so far, because the rate falls while a rank joins. A slower link still delays each cycle."""
         rate = self._group.link_rate if self._wishes.every is None else 0
         self._best_rate = max(self._best_rate, rate)
         elements = sum(len(lot.base) for lot in (self._fragments, *self._late.thawed))

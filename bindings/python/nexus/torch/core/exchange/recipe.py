@@ -43,7 +43,7 @@ SHORT_SHARE, RECENT_CYCLES = 0.75, 3
 SLOW_RATIO, SLOW_MARGIN, AWAY_MAX = 8, 1.1, 1 / 3
 #: There, the first outer rate and momentum are higher by up to HEAD_START. That rises between these steps of a cycle.
 HEAD_START, LONG_STEPS = 0.3, (10, 40)
-#: So many cycles before the end, the momentum has faded to a half. It fades no further than to HEAD_START.
+#: With so many cycles left, the momentum is at most 0.5. This limit never falls below HEAD_START.
 FADE_CYCLES = 6
 #: Ranks wait for so many exchanges on any link: two that measure it, and the last one.
 AWAITED_EXCHANGES = 3
@@ -112,7 +112,7 @@ def _steady_cycle(cost: float, fragments: int) -> tuple[int, int]:
 
 
 def _slow_cycle(cost: float, situation: Situation) -> tuple[int, int]:
-    """The same on a slow link. The last cycle ends with the training, so that the ranks wait for only one exchange."""
+    """Returns the steps and the overlap on a slow link. The last cycle ends with the training, so the ranks wait only once."""
     slots = situation.fragments + 1
     # With fewer steps than slots, some pairs of fragments must return within one step.
     shortest, away = max(math.ceil(slots / 2), min(math.ceil(1.75 * cost), slots)), 2 * cost / slots
