@@ -3,6 +3,7 @@
     It reads the entries of each master, computes their hash tree again, and compares it with what
     masters and workers know of the audit. */
 #include "actors/protocol/audit.h"
+#include "actors/protocol/audit_tree.h"
 #include "cli/client_options.h"
 #include "cli/command.h"
 #include "cli/table.h"

@@ -1,9 +1,8 @@
 /*  drill - nexus drill: cuts a site off for a time, and shows what that has done */
-#include "cli/drill.h"
-
 #include "actors/protocol/drill.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
+#include "cli/command.h"
 #include "cli/table.h"
 #include "runtime/clock.h"
 

@@ -12,7 +12,6 @@
 #include "cli/job_stack.h"
 #include "cli/membership.h"
 #include "cli/pages.h"
-#include "cli/site.h"
 #include "cli/table.h"
 #include "cli/usage.h"
 #include "cli/waiting_ranks.h"
@@ -430,6 +429,25 @@ static void print_resizing (const job_t *job)
         printable_print (stdout, "%-11s%s\n", "Growth", resizing->delay);
 }
 
+/*  Prints nothing for a job without prices and traffic. */
+static void print_cost (const cost_info_t *cost, bool ended)
+{
+    if (!cost->priced) {
+        if (cost->bytes)
+            printf ("%-11sno price (nexus site set); %s between sites\n", "Cost",
+                    figure_bytes (cost->bytes).text);
+        return;
+    }
+    printf ("%-11s%s%s: %s for ranks", "Cost", figure_price (cost->total).text,
+            ended ? "" : " so far", figure_price (cost->ranks).text);
+    if (!ended)
+        printf (" (now %s an hour)", figure_price (cost->per_hour).text);
+    if (cost->bytes)
+        printf (", %s for %s between sites", figure_price (cost->traffic).text,
+                figure_bytes (cost->bytes).text);
+    putchar ('\n');
+}
+
 static void print_job (const job_detail_t *detail, const usage_report_t *usage)
 {
     const job_t *job = &detail->job;
@@ -485,7 +503,7 @@ static void print_job (const job_detail_t *detail, const usage_report_t *usage)
     job_memory_print (detail);
     if (!print_gpu_fault (detail))
         usage_print_gpus (usage);
-    site_print_cost (&detail->cost, job_phase_ended ((job_phase_t)job->phase));
+    print_cost (&detail->cost, job_phase_ended ((job_phase_t)job->phase));
     print_models (detail);
     if (shows_checkpoints (detail))
         print_checkpoints (detail);

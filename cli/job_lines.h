@@ -35,7 +35,3 @@ int job_lines_close (line_reader_t **self_p);
 
 /*  Tells a user at a terminal that the command has printed nothing because there is no output. */
 void job_lines_explain_empty (void);
-
-/*  Reads a time: "10m" (ago), "13:45" (today), "2026-05-01", "2026-05-01 13:45:10", or RFC 3339.
-    Sets *ret_ms to milliseconds since 1970. Local time, unless the text names a time zone. */
-int job_lines_parse_since (const char *text, int64_t now_ms, int64_t *ret_ms, nexus_error_t *error);

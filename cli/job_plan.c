@@ -3,7 +3,6 @@
 
 #include "actors/protocol/gpu_range.h"
 #include "cli/client/printable.h"
-#include "cli/site.h"
 #include "cli/table.h"
 
 #include <inttypes.h>

@@ -10,6 +10,7 @@
 #include "cli/job_array.h"
 #include "cli/job_lines.h"
 #include "cli/table.h"
+#include "cli/time_text.h"
 #include "runtime/clock.h"
 
 #include <inttypes.h>
@@ -276,7 +277,7 @@ static int run_logs (options_t *options)
                        .fixed = options_source (options, "attempt") != OPTION_UNSET,
                        .tail = tail ? (int64_t)options_number (options, "tail") : -1};
     const char *since = options_text (options, "since");
-    if (since && job_lines_parse_since (since, clock_wall_ms (), &reader.since_ms, &error)) {
+    if (since && time_text_parse (since, clock_wall_ms (), &reader.since_ms, &error)) {
         nexus_error_prefix (&error, "--since: ");
         return command_fail (&error);
     }

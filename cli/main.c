@@ -13,12 +13,9 @@
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"
-#include "cli/drill.h"
 #include "cli/help.h"
-#include "cli/site.h"
 #include "cli/suggest.h"
 #include "cli/table.h"
-#include "cli/user.h"
 #include "nexus_version.h"
 
 #include <fcntl.h>

@@ -2,6 +2,7 @@
 #include "cli/parked.h"
 
 #include "actors/protocol/consent.h"
+#include "actors/protocol/constraints.h"
 
 static bool has_other_host (const job_t *job, const worker_t *own, const worker_list_t *list)
 {

@@ -1,10 +1,9 @@
-/*  site - nexus site list and set, and the cost of a job */
-#include "cli/site.h"
-
+/*  site - nexus site list and set */
 #include "actors/gateway/http/uri.h"
 #include "actors/protocol/api_sites.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
+#include "cli/command.h"
 #include "cli/table.h"
 
 #include <inttypes.h>
@@ -19,24 +18,6 @@ static const option_t set_options[] = {
     CLUSTER_OPTIONS,
     {0},
 };
-
-void site_print_cost (const cost_info_t *cost, bool ended)
-{
-    if (!cost->priced) {
-        if (cost->bytes)
-            printf ("%-11sno price (nexus site set); %s between sites\n", "Cost",
-                    figure_bytes (cost->bytes).text);
-        return;
-    }
-    printf ("%-11s%s%s: %s for ranks", "Cost", figure_price (cost->total).text,
-            ended ? "" : " so far", figure_price (cost->ranks).text);
-    if (!ended)
-        printf (" (now %s an hour)", figure_price (cost->per_hour).text);
-    if (cost->bytes)
-        printf (", %s for %s between sites", figure_price (cost->traffic).text,
-                figure_bytes (cost->bytes).text);
-    putchar ('\n');
-}
 
 /*  ---- list ----------------------------------------------------------------------------------- */
 

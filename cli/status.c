@@ -3,7 +3,7 @@
 #include "cli/command.h"
 #include "cli/status_raft.h"
 #include "cli/table.h"
-#include "cli/user.h"
+#include "cli/usage.h"
 
 #include <inttypes.h>
 
@@ -32,7 +32,7 @@ static void print_status (const cluster_status_t *status)
                 workers->unreachable);
     if (status->resources.cpu > 0) {
         printf ("Free     ");
-        user_print_free (&status->free, &status->resources);
+        usage_print_free (&status->free, &status->resources);
     }
     printf ("Jobs     %" PRIu64 " running, %" PRIu64 " queued, %" PRIu64 " restarting, %" PRIu64
             " stopping\n         %" PRIu64 " succeeded, %" PRIu64 " failed, %" PRIu64

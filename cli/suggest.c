@@ -1,9 +1,6 @@
 /*  suggest - finds the command that the user meant by an unknown one */
 #include "cli/suggest.h"
 
-#include "cli/drill.h"
-#include "cli/site.h"
-
 #include <string.h>
 
 /* clang-format off */

@@ -3,7 +3,7 @@
 #include "cli/command.h"
 #include "cli/membership.h"
 #include "cli/table.h"
-#include "cli/user.h"
+#include "cli/usage.h"
 #include "runtime/clock.h"
 
 #include <inttypes.h>
@@ -45,7 +45,7 @@ static void print_summary (const cluster_status_t *status)
             jobs->succeeded + jobs->failed + jobs->cancelled + jobs->timed_out);
     if (status->resources.cpu > 0) {
         printf ("Free   ");
-        user_print_free (&status->free, &status->resources);
+        usage_print_free (&status->free, &status->resources);
     }
 }
 
@@ -84,7 +84,7 @@ static void print_workers (const worker_list_t *list, size_t most)
         table_cell (table, "%.1f", status->load);
         table_cell (table, "%g", worker->resources.cpu);
         table_cell (table, "%" PRIu64, worker->resources.gpus);
-        user_add_free (table, status);
+        usage_add_free (table, status);
     }
     putchar ('\n');
     table_show (&table, 0);

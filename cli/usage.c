@@ -2,7 +2,6 @@
 #include "cli/usage.h"
 
 #include "cli/client/printable.h"
-#include "cli/table.h"
 
 #include <inttypes.h>
 
@@ -110,4 +109,32 @@ void usage_print_gpus (const usage_report_t *usage)
         printf ("%-11s%.0f %% busy on average\n", "GPUs", percent);
     if (usage->idle_gpus && *usage->idle_gpus)
         printable_print (stdout, "%-11s%s\n", "Warning", usage->idle_gpus);
+}
+
+void usage_print_free (const site_resources_t *free, const site_resources_t *offered)
+{
+    printf ("%g of %g cores", free->cpu, offered->cpu);
+    if (offered->memory)
+        printf (", %s of %s of memory", figure_bytes (free->memory).text,
+                figure_bytes (offered->memory).text);
+    if (offered->gpus)
+        printf (", %" PRIu64 " of %" PRIu64 " GPUs", free->gpus, offered->gpus);
+    putchar ('\n');
+}
+
+void usage_add_free (table_t *table, const worker_status_t *status)
+{
+    const site_resources_t *free = &status->free;
+    char memory[40] = "";
+    char gpus[40] = "";
+    if (free->memory)
+        snprintf (memory, sizeof (memory), ", %s", figure_bytes (free->memory).text);
+    if (free->gpus)
+        snprintf (gpus, sizeof (gpus), ", %" PRIu64 " GPU%s", free->gpus,
+                  free->gpus == 1 ? "" : "s");
+    if (free->cpu > 0)
+        table_cell (table, "%g core%s%s%s", free->cpu, free->cpu < 1 || free->cpu > 1 ? "s" : "",
+                    memory, gpus);
+    else
+        table_cell (table, "%s", ""); /* each rank needs a part of a core */
 }

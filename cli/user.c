@@ -1,10 +1,10 @@
-/*  user - nexus user list and set, and free resources in other lists */
-#include "cli/user.h"
-
+/*  user - nexus user list and set */
 #include "actors/protocol/accounting.h"
 #include "actors/protocol/user.h"
 #include "cli/client_options.h"
-#include "cli/job_lines.h"
+#include "cli/command.h"
+#include "cli/table.h"
+#include "cli/time_text.h"
 #include "runtime/clock.h"
 
 #include <inttypes.h>
@@ -29,34 +29,6 @@ static const option_t set_options[] = {
     CLUSTER_OPTIONS,
     {0},
 };
-
-void user_print_free (const site_resources_t *free, const site_resources_t *offered)
-{
-    printf ("%g of %g cores", free->cpu, offered->cpu);
-    if (offered->memory)
-        printf (", %s of %s of memory", figure_bytes (free->memory).text,
-                figure_bytes (offered->memory).text);
-    if (offered->gpus)
-        printf (", %" PRIu64 " of %" PRIu64 " GPUs", free->gpus, offered->gpus);
-    putchar ('\n');
-}
-
-void user_add_free (table_t *table, const worker_status_t *status)
-{
-    const site_resources_t *free = &status->free;
-    char memory[40] = "";
-    char gpus[40] = "";
-    if (free->memory)
-        snprintf (memory, sizeof (memory), ", %s", figure_bytes (free->memory).text);
-    if (free->gpus)
-        snprintf (gpus, sizeof (gpus), ", %" PRIu64 " GPU%s", free->gpus,
-                  free->gpus == 1 ? "" : "s");
-    if (free->cpu > 0)
-        table_cell (table, "%g core%s%s%s", free->cpu, free->cpu < 1 || free->cpu > 1 ? "s" : "",
-                    memory, gpus);
-    else
-        table_cell (table, "%s", ""); /* each rank needs a part of a core */
-}
 
 /*  ---- list ------------------------------------------------------------------------------ */
 
@@ -133,7 +105,7 @@ static int run_accounting (options_t *options)
         const char *text = options_text (options, names[i]);
         nexus_error_t error;
         int64_t ms = 0;
-        if (text && job_lines_parse_since (text, clock_wall_ms (), &ms, &error)) {
+        if (text && time_text_parse (text, clock_wall_ms (), &ms, &error)) {
             nexus_error_prefix (&error, "--%s: ", names[i]);
             return command_fail (&error);
         }

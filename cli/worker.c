@@ -7,7 +7,6 @@
 #include "cli/protection_text.h"
 #include "cli/table.h"
 #include "cli/usage.h"
-#include "cli/user.h"
 #include "runtime/clock.h"
 #include "transport/identity.h"
 
@@ -86,7 +85,7 @@ static void print_workers (const void *value)
         table_cell (table, "%" PRIu64, status->tasks);
         table_cell (table, "%" PRIu64, status->shards);
         table_cell (table, "%.2f", status->load);
-        user_add_free (table, status);
+        usage_add_free (table, status);
         if (has_labels)
             table_cell (table, "%s", join_labels (&status->worker, &arena));
         table_cell (table, "%s", find_reason (status));

@@ -2,6 +2,7 @@
 #include "actors/auditor/auditor.h"
 
 #include "actors/protocol/audit.h"
+#include "actors/protocol/audit_tree.h"
 #include "transport/record_file.h"
 
 #include <inttypes.h>

@@ -11,6 +11,7 @@
 #include "actors/protocol/failures.h"
 #include "actors/protocol/gang.h"
 #include "actors/protocol/gpu_range.h"
+#include "actors/protocol/job_phase.h"
 #include "actors/protocol/ledger_check.h"
 #include "actors/protocol/preparation.h"
 

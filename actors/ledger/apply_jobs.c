@@ -9,6 +9,8 @@
 #include "actors/protocol/gang.h"
 #include "actors/protocol/gpu_range.h"
 #include "actors/protocol/job_array.h"
+#include "actors/protocol/job_check.h"
+#include "actors/protocol/job_phase.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

@@ -3,8 +3,10 @@
 #include "actors/ledger/apply_roots.h"
 #include "actors/protocol/cluster_version.h"
 #include "actors/protocol/consent.h"
+#include "actors/protocol/constraints.h"
 #include "actors/protocol/departure.h"
 #include "actors/protocol/gang.h"
+#include "actors/protocol/job_phase.h"
 #include "actors/protocol/scaling.h"
 
 #include <inttypes.h>

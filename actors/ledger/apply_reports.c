@@ -10,6 +10,7 @@
 #include "actors/protocol/gpu_range.h"
 #include "actors/protocol/hang.h"
 #include "actors/protocol/job_image.h"
+#include "actors/protocol/job_phase.h"
 #include "actors/protocol/metric_name.h"
 #include "actors/protocol/preparation.h"
 #include "actors/protocol/task_memory.h"

@@ -1,5 +1,6 @@
 /*  ledger - the actor that owns the cluster's state on a master */
 #include "actors/ledger/ledger.h"
+#include "actors/protocol/audit_tree.h"
 #include "runtime/memory.h"
 
 #include "actors/ledger/apply.h"

@@ -1,6 +1,7 @@
 /*  sizing - commands that fit the aggregators of a job to its model, and move them
 
     actors/protocol/sizing.h has the rules. */
+#include "actors/protocol/constraints.h"
 #include "actors/protocol/sizing.h"
 
 #include "actors/ledger/application.h"

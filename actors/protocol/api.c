@@ -238,4 +238,10 @@ RECORD_DEFINE (backup_query, 0, 0, "Which part of a backup.", BACKUP_QUERY)
 #define RECORD_SELF backup_chunk_t
 RECORD_DEFINE (backup_chunk, 0, 0, "A part of a backup.", BACKUP_CHUNK)
 #undef RECORD_SELF
+#define RECORD_SELF site_resources_t
+RECORD_DEFINE (site_resources, 0, 0, "Resources of several workers together.", SITE_RESOURCES)
+#undef RECORD_SELF
+#define RECORD_SELF cost_info_t
+RECORD_DEFINE (cost_info, 0, 0, "What a job has cost so far, at the prices of each moment.", COST_INFO)
+#undef RECORD_SELF
 /* clang-format on */

@@ -10,16 +10,10 @@ RECORD_DEFINE (site_request, 0, 0, "New prices of a site.", SITE_REQUEST)
 #define RECORD_SELF site_query_t
 RECORD_DEFINE (site_query, 0, 0, "Which paths between sites to list.", SITE_QUERY)
 #undef RECORD_SELF
-#define RECORD_SELF site_resources_t
-RECORD_DEFINE (site_resources, 0, 0, "Resources of several workers together.", SITE_RESOURCES)
-#undef RECORD_SELF
 #define RECORD_SELF site_info_t
 RECORD_DEFINE (site_info, 0, 0, "A site, with its prices and its nodes.", SITE_INFO)
 #undef RECORD_SELF
 #define RECORD_SELF site_list_t
 RECORD_DEFINE (site_list, 0, 0, "The sites, and the paths between them.", SITE_LIST)
-#undef RECORD_SELF
-#define RECORD_SELF cost_info_t
-RECORD_DEFINE (cost_info, 0, 0, "What a job has cost so far, at the prices of each moment.", COST_INFO)
 #undef RECORD_SELF
 /* clang-format on */

@@ -1,9 +1,6 @@
 /*  cluster - defines the records of nodes and the messages of the control plane */
 #include "actors/protocol/cluster.h"
 
-#include "actors/protocol/constraints.h"
-#include "actors/protocol/job_processes.h"
-
 #include <string.h>
 
 /* clang-format off */
@@ -229,31 +226,6 @@ bool worker_name_check (const char *name)
     size_t size =
         strspn (name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-");
     return size && !name[size];
-}
-
-uint64_t job_needed_features (const job_spec_t *spec)
-{
-    bool has_setup = job_has_image (spec) || spec->setup.count || (spec->requirements && *spec->requirements);
-    bool has_limit = has_setup && spec->setup_timeout_ms && job_has_own_setup_timeout (spec);
-    return (has_setup ? WORKER_FEATURE_SETUP : 0U) |
-           (has_limit ? WORKER_FEATURE_SETUP_TIMEOUT : 0U) |
-           (job_has_image (spec) ? WORKER_FEATURE_IMAGES : 0U) |
-           (job_has_processes (spec) ? WORKER_FEATURE_PROCESSES : 0U) |
-           (spec->diloco ? WORKER_FEATURE_DILOCO : 0U) |
-           (job_is_resumed (spec) || job_is_resizable (spec) ? WORKER_FEATURE_MODELS : 0U) |
-           (spec->secrets.count ? WORKER_FEATURE_SECRETS : 0U) |
-           (job_has_vacancies (spec) ? WORKER_FEATURE_MERGE : 0U);
-}
-
-bool worker_has_features (const worker_t *worker, const job_spec_t *spec)
-{
-    return !(job_needed_features (spec) & ~worker->features);
-}
-
-bool worker_can_host (const worker_t *worker, const job_spec_t *spec)
-{
-    return *worker->lane && (!job_has_vacancies (spec) || worker->features & WORKER_FEATURE_MERGE) &&
-           !constraints_find_missing_label (&spec->constraints, &worker->labels);
 }
 
 bool worker_is_evicting (const worker_t *worker)

@@ -121,12 +121,6 @@ bool worker_is_silent (const worker_t *worker);
 bool worker_is_evicting (const worker_t *worker);
 /*  Returns true if its drain lets jobs finish, and has reached its deadline. */
 bool worker_drain_is_due (const worker_t *worker, int64_t clock_ms);
-/*  Returns the features that a worker needs for ranks of this job. */
-uint64_t job_needed_features (const job_spec_t *spec);
-/*  Returns true if the worker has all of them. */
-bool worker_has_features (const worker_t *worker, const job_spec_t *spec);
-/*  Returns true if the worker has a lane, and its version knows the aggregators of this job. */
-bool worker_can_host (const worker_t *worker, const job_spec_t *spec);
 /*  Returns true if the name has only letters, digits, '.', '_' and '-'. Addresses, files and
     commands contain it. */
 bool worker_name_check (const char *name);

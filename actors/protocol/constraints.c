@@ -1,14 +1,11 @@
 /*  constraints - which workers and GPUs a job accepts: labels, GPU model, GPU memory */
 #include "actors/protocol/constraints.h"
 
+#include "actors/protocol/job_processes.h"
 #include "runtime/record/units.h"
 
 #include <inttypes.h>
 #include <string.h>
-
-#define RECORD_SELF constraints_t
-RECORD_DEFINE (constraints, 0, 0, "Which workers and GPUs a job accepts.", CONSTRAINTS)
-#undef RECORD_SELF
 
 #define SEPARATORS " -_"
 
@@ -156,4 +153,29 @@ void constraints_check (const job_spec_t *spec, arena_t *arena, record_faults_t 
         record_fault (faults, arena,
                       self->gpu_memory ? "constraints.gpu_memory" : "constraints.gpu_models", 0,
                       "the job asks for no GPU: add --gpus N, or resources.gpus in a job file");
+}
+
+uint64_t job_needed_features (const job_spec_t *spec)
+{
+    bool has_setup = job_has_image (spec) || spec->setup.count || (spec->requirements && *spec->requirements);
+    bool has_limit = has_setup && spec->setup_timeout_ms && job_has_own_setup_timeout (spec);
+    return (has_setup ? WORKER_FEATURE_SETUP : 0U) |
+           (has_limit ? WORKER_FEATURE_SETUP_TIMEOUT : 0U) |
+           (job_has_image (spec) ? WORKER_FEATURE_IMAGES : 0U) |
+           (job_has_processes (spec) ? WORKER_FEATURE_PROCESSES : 0U) |
+           (spec->diloco ? WORKER_FEATURE_DILOCO : 0U) |
+           (job_is_resumed (spec) || job_is_resizable (spec) ? WORKER_FEATURE_MODELS : 0U) |
+           (spec->secrets.count ? WORKER_FEATURE_SECRETS : 0U) |
+           (job_has_vacancies (spec) ? WORKER_FEATURE_MERGE : 0U);
+}
+
+bool worker_has_features (const worker_t *worker, const job_spec_t *spec)
+{
+    return !(job_needed_features (spec) & ~worker->features);
+}
+
+bool worker_can_host (const worker_t *worker, const job_spec_t *spec)
+{
+    return *worker->lane && (!job_has_vacancies (spec) || worker->features & WORKER_FEATURE_MERGE) &&
+           !constraints_find_missing_label (&spec->constraints, &worker->labels);
 }

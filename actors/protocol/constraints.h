@@ -31,3 +31,12 @@ bool constraints_accept_worker (const job_spec_t *spec, const worker_t *worker);
 const char *constraints_text (const constraints_t *self, arena_t *arena);
 /*  Adds to faults what is wrong with the constraints of a job. */
 void constraints_check (const job_spec_t *spec, arena_t *arena, record_faults_t *faults);
+
+/*  Returns the features that a worker needs for ranks of this job. */
+uint64_t job_needed_features (const job_spec_t *spec);
+
+/*  Returns true if the worker has all of them. */
+bool worker_has_features (const worker_t *worker, const job_spec_t *spec);
+
+/*  Returns true if the worker has a lane, and its version knows the aggregators of this job. */
+bool worker_can_host (const worker_t *worker, const job_spec_t *spec);

@@ -1,66 +1,17 @@
 /*  dependencies - whether the jobs and arrays that a job names let it start */
 #include "actors/protocol/dependencies.h"
 
+#include "actors/protocol/conditions.h"
 #include "actors/protocol/job_array.h"
 #include "runtime/planted.h"
 
-#include <stddef.h>
 #include <string.h>
 
-enum { ID_MAX = 63, SHOWN = 4 };
-
-#define FAILURES (1U << JOB_FAILED | 1U << JOB_TIMED_OUT)
-
-typedef struct {
-    const char *field, *verb;
-    size_t offset;
-    unsigned outcomes; /* a bit for each phase that lets the job start */
-} condition_t;
-
-static const condition_t conditions[] = {
-    {"after", "succeed", offsetof (job_spec_t, after), 1U << JOB_SUCCEEDED},
-    {"after_any", "end", offsetof (job_spec_t, after_any),
-     1U << JOB_SUCCEEDED | 1U << JOB_CANCELLED | FAILURES},
-    {"after_failure", "fail", offsetof (job_spec_t, after_failure), FAILURES},
-};
-
-/*  Returns the n-th ID of all three lists and sets its condition, or returns NULL. */
-static const char *find_id (const job_spec_t *spec, size_t n, const condition_t **ret_condition)
-{
-    for (size_t i = 0; i < sizeof (conditions) / sizeof (*conditions); i++) {
-        const record_strings_t *ids = (const void *)((const char *)spec + conditions[i].offset);
-        *ret_condition = &conditions[i];
-        if (n < ids->count)
-            return ids->items[n];
-        n -= ids->count;
-    }
-    return NULL;
-}
-
-static size_t count_ids (const job_spec_t *spec)
-{
-    return spec->after.count + spec->after_any.count + spec->after_failure.count;
-}
+enum { SHOWN = 4 };
 
 bool dependencies_are_set (const job_spec_t *spec)
 {
-    return count_ids (spec) > 0;
-}
-
-void dependencies_check (const job_spec_t *spec, arena_t *arena, record_faults_t *faults)
-{
-    const condition_t *condition, *other;
-    for (size_t i = 0; i < count_ids (spec); i++) {
-        const char *id = find_id (spec, i, &condition);
-        if (!*id || strlen (id) > ID_MAX || strpbrk (id, ",: "))
-            record_fault (faults, arena, condition->field, 0,
-                          "expected the ID of one job or array, such as train-7; found \"%.70s\"",
-                          id);
-        for (size_t k = 0; k < i; k++)
-            if (strcmp (find_id (spec, k, &other), id) == 0 && other != condition)
-                record_fault (faults, arena, condition->field, 0,
-                              "%s names %.63s, too: remove one of them", other->field, id);
-    }
+    return conditions_count (spec) > 0;
 }
 
 /*  How far a job or an array is. */
@@ -75,7 +26,7 @@ static int read_progress (tables_txn_t *txn, const char *id, arena_t *arena,
 {
     job_array_t array;
     job_t job;
-    if (!*id || strlen (id) > ID_MAX)
+    if (!*id || strlen (id) > CONDITION_ID_MAX)
         return 0;
     const bool is_array = job_array_is_id (id);
     const int found =
@@ -108,11 +59,11 @@ static const char *find_obstacle (const condition_t *condition, progress_t progr
 int dependencies_read (tables_txn_t *txn, const job_spec_t *spec, arena_t *arena,
                        dependencies_t *ret_dependencies, nexus_error_t *error)
 {
-    record_strings_t open = {arena_alloc (arena, (count_ids (spec) + 1) * sizeof (char *)), 0};
+    record_strings_t open = {arena_alloc (arena, (conditions_count (spec) + 1) * sizeof (char *)), 0};
     const char *waits = "waits for", *failure = NULL;
-    for (size_t i = 0; open.items && waits && i < count_ids (spec); i++) {
+    for (size_t i = 0; open.items && waits && i < conditions_count (spec); i++) {
         const condition_t *condition;
-        const char *id = find_id (spec, i, &condition);
+        const char *id = conditions_find (spec, i, &condition);
         progress_t progress = {.phase = JOB_QUEUED};
         const int found = read_progress (txn, id, arena, &progress, error);
         if (found < 0)
@@ -137,7 +88,7 @@ int dependencies_read (tables_txn_t *txn, const job_spec_t *spec, arena_t *arena
         waits = arena_printf (arena, "%s, and %zu more", waits, open.count - SHOWN);
     if (arena->failed)
         return nexus_error_set (error, NEXUS_EXHAUSTED, "the jobs in after do not fit into memory");
-    if (PLANTED (ONE_OF_SEVERAL) && open.count < count_ids (spec))
+    if (PLANTED (ONE_OF_SEVERAL) && open.count < conditions_count (spec))
         open.count = 0;
     if (failure)
         *ret_dependencies = (dependencies_t){.state = DEPENDENCIES_FAILED, .message = failure};

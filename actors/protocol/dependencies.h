@@ -20,8 +20,6 @@ typedef struct {
 
 /*  Returns true if the job names another job or an array. */
 bool dependencies_are_set (const job_spec_t *spec);
-/*  Adds to faults the IDs that are empty or named twice. */
-void dependencies_check (const job_spec_t *spec, arena_t *arena, record_faults_t *faults);
 /*  Reads the state of all that the job names. The result is in the arena, and points into spec.
     Returns -1 with NEXUS_INVALID if an ID is unknown, or with another code if a row is damaged. */
 int dependencies_read (tables_txn_t *txn, const job_spec_t *spec, arena_t *arena,

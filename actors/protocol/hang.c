@@ -7,12 +7,6 @@
 #include <string.h>
 
 /* clang-format off */
-#define RECORD_SELF standstill_t
-RECORD_DEFINE (standstill, 0, 0, "How a rank stands still.", STANDSTILL)
-#undef RECORD_SELF
-#define RECORD_SELF hang_t
-RECORD_DEFINE (hang, 0, 0, "A rank that has kept the others waiting, and has done nothing.", HANG)
-#undef RECORD_SELF
 #define RECORD_SELF awaited_rank_t
 RECORD_DEFINE (awaited_rank, 0, 0, "A rank that others wait for.", AWAITED_RANK)
 #undef RECORD_SELF

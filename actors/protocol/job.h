@@ -191,10 +191,6 @@ enum {
     JOB_SHARDS_MAX = 1024           /* all copies of all parts */
 };
 
-/*  Checks what the record's definition can't express: the letters of the name, gang.max >=
-    gang.min, signal names and so on. Returns -1 and adds the errors to faults. */
-int job_spec_check (const job_spec_t *spec, arena_t *arena, record_faults_t *faults);
-
 #define JOB_PHASES(E) \
     E (JOB_QUEUED, "queued")         /* waits for free resources */ \
     E (JOB_RUNNING, "running")       /* every rank has a worker; in an elastic job, at least gang.min */ \
@@ -489,12 +485,6 @@ size_t job_count_shards (const job_spec_t *spec);
 /*  Returns the index of the other copy of this shard's part, or count if there is none. count is
     the number of the job's shards. */
 size_t job_other_copy (const aggregation_t *aggregation, size_t count, size_t index);
-
-/*  Returns how many ranks and parts of the parameters need a worker: they have none, or theirs is
-    lost. A part needs only one copy, and an elastic job only some ranks (gang.h). */
-size_t job_count_waiting (const job_state_t *state);
-/*  Returns the phase that follows from the ranks and aggregators of a job that has not ended. */
-job_phase_t job_find_phase (const job_state_t *state);
 
 /*  A metric value that a task has reported. */
 #define METRIC_POINT(F) \

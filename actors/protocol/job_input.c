@@ -1,6 +1,7 @@
 /*  job_input - checks a job that a user submits */
 #include "actors/protocol/job_input.h"
 
+#include "actors/protocol/job_check.h"
 #include "actors/protocol/job_diloco.h"
 #include "actors/protocol/sizing.h"
 

@@ -2,10 +2,12 @@
 #include "actors/protocol/ledger_check.h"
 
 #include "actors/protocol/anomaly.h"
+#include "actors/protocol/audit_tree.h"
 #include "actors/protocol/dependencies.h"
 #include "actors/protocol/drill.h"
 #include "actors/protocol/job_array.h"
 #include "actors/protocol/job_models.h"
+#include "actors/protocol/job_phase.h"
 #include "actors/protocol/root.h"
 #include "actors/protocol/secret.h"
 #include "actors/protocol/site.h"

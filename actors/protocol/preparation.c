@@ -2,6 +2,7 @@
 #include "actors/protocol/preparation.h"
 
 #include "actors/protocol/cluster.h"
+#include "actors/protocol/constraints.h"
 #include "actors/protocol/gang.h"
 
 #include <inttypes.h>

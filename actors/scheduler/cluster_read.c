@@ -3,6 +3,7 @@
     The tables say which rows have changed (tables_each_change). A job that has changed is taken out of
     everything that counts it, read, and put in again. So the result is that of a read from the start.
 */
+#include "actors/protocol/constraints.h"
 #include "actors/protocol/gpu_range.h"
 #include "actors/scheduler/cluster_state.h"
 

@@ -2,6 +2,7 @@
 #include "actors/scheduler/queue_index.h"
 
 #include "actors/protocol/cluster.h"
+#include "actors/protocol/constraints.h"
 #include "runtime/buffer.h"
 #include "runtime/fnv.h"
 

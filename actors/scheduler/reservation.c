@@ -1,6 +1,7 @@
 /*  reservation - the resources that are kept for the first job in the queue */
 #include "actors/scheduler/reservation.h"
 
+#include "actors/protocol/constraints.h"
 #include "actors/protocol/gpu_range.h"
 #include "actors/protocol/preparation.h"
 #include "actors/scheduler/devices.h"

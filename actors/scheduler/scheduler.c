@@ -3,6 +3,7 @@
 
 #include "actors/protocol/cluster_clock.h"
 #include "actors/protocol/cluster_version.h"
+#include "actors/protocol/job_check.h"
 #include "actors/protocol/job_waits.h"
 #include "actors/scheduler/growth.h"
 #include "actors/scheduler/host_memory.h"

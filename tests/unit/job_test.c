@@ -1,5 +1,6 @@
 /*  job_test - which values a job file may have */
 #include "actors/protocol/job.h"
+#include "actors/protocol/job_check.h"
 #include "actors/protocol/task_variables.h"
 
 #include <setjmp.h>

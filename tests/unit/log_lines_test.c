@@ -3,6 +3,7 @@
     The times of the lines are set by the test. */
 #include "actors/executor/log_lines.h"
 #include "cli/job_lines.h"
+#include "cli/time_text.h"
 #include "temp_dir.h"
 
 #include <inttypes.h>
@@ -259,7 +260,7 @@ static void expect_since (const char *text, int64_t now_ms, const char *utc)
     int64_t ms = 0;
     char found[40];
     nexus_error_t error;
-    if (job_lines_parse_since (text, now_ms, &ms, &error))
+    if (time_text_parse (text, now_ms, &ms, &error))
         fail_msg ("%s", error.text);
     time_t seconds = (time_t)(ms / 1000);
     strftime (found, sizeof (found), "%F %T", gmtime (&seconds));
@@ -284,7 +285,7 @@ static void test_times_can_be_written_in_many_ways (void **state)
     for (size_t i = 0; i < sizeof (wrong) / sizeof (wrong[0]); i++) {
         int64_t ms;
         nexus_error_t error = {0};
-        if (!job_lines_parse_since (wrong[i], now_ms, &ms, &error))
+        if (!time_text_parse (wrong[i], now_ms, &ms, &error))
             fail_msg ("\"%s\" is accepted", wrong[i]);
         assert_non_null (strstr (error.text, "10m"));
     }
