@@ -1,7 +1,7 @@
 /*  aggregators - says how many aggregators of a job are ready */
 #include "cli/aggregators.h"
 
-#include "actors/protocol/sizing.h"
+#include "actors/protocol/rules/sizing.h"
 
 #include <stdio.h>
 

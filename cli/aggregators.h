@@ -4,7 +4,7 @@
 */
 #pragma once
 
-#include "actors/protocol/api.h"
+#include "actors/protocol/messages/api.h"
 
 typedef struct {
     char text[240];

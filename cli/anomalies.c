@@ -1,5 +1,5 @@
 /*  anomalies - nexus anomalies: shows unusual traffic and connections */
-#include "actors/protocol/anomaly.h"
+#include "actors/protocol/tables/anomaly.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"

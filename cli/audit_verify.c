@@ -2,8 +2,8 @@
 
     It reads the entries of each master, computes their hash tree again, and compares it with what
     masters and workers know of the audit. */
-#include "actors/protocol/audit.h"
-#include "actors/protocol/audit_tree.h"
+#include "actors/protocol/messages/audit.h"
+#include "actors/protocol/tables/audit_tree.h"
 #include "cli/client_options.h"
 #include "cli/command.h"
 #include "cli/table.h"

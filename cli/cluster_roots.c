@@ -1,5 +1,5 @@
 /*  cluster_roots - nexus cluster roots, rotate-root, retire-root: the cluster's root keys */
-#include "actors/protocol/root.h"
+#include "actors/protocol/tables/root.h"
 #include "cli/client_options.h"
 #include "cli/command.h"
 #include "cli/table.h"

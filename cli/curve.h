@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/job.h"
+#include "actors/protocol/messages/job.h"
 
 /*  The points of one metric, in ascending order of steps. */
 typedef struct {

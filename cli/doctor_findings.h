@@ -1,7 +1,7 @@
 /*  doctor_findings - says what a survey means, and what to do; without I/O */
 #pragma once
 
-#include "actors/protocol/api.h"
+#include "actors/protocol/messages/api.h"
 #include "cli/doctor_probe.h"
 
 typedef enum {

@@ -1,5 +1,5 @@
 /*  drill - nexus drill: cuts a site off for a time, and shows what that has done */
-#include "actors/protocol/drill.h"
+#include "actors/protocol/tables/drill.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"

@@ -2,11 +2,11 @@
 
     The address of a master and a join token are enough. The master answers with the list of
     masters, signed by the cluster's root key. The token contains that root's public key, so no
-    certificate is needed to trust the answer (actors/protocol/enrolment.h).
+    certificate is needed to trust the answer (actors/protocol/messages/enrolment.h).
 */
 #pragma once
 
-#include "actors/protocol/enrolment.h"
+#include "actors/protocol/messages/enrolment.h"
 #include "cli/client/client.h"
 #include "transport/join_token.h"
 

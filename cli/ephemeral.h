@@ -1,6 +1,6 @@
 /*  ephemeral - the name, the directory and the time of a worker that leaves no trace on its machine
 
-    actors/protocol/departure.h says how it leaves the cluster.
+    actors/protocol/messages/departure.h says how it leaves the cluster.
 */
 #pragma once
 

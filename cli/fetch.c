@@ -1,6 +1,6 @@
 /*  fetch - nexus job fetch: chooses the files that a job has kept, and gets them */
-#include "actors/protocol/kept.h"
-#include "actors/protocol/purge.h"
+#include "actors/protocol/messages/kept.h"
+#include "actors/protocol/tables/purge.h"
 #include "cli/client/download.h"
 #include "cli/client/missing_outputs.h"
 #include "cli/client/model.h"

@@ -1,7 +1,7 @@
 /*  job - nexus job list, show, watch */
-#include "actors/protocol/gpu_range.h"
-#include "actors/protocol/preparation.h"
-#include "actors/protocol/resize.h"
+#include "actors/protocol/rules/gpu_range.h"
+#include "actors/protocol/rules/preparation.h"
+#include "actors/protocol/rules/resize.h"
 #include "cli/aggregators.h"
 #include "cli/client/kept.h"
 #include "cli/client/printable.h"

@@ -1,7 +1,7 @@
 /*  job_array - nexus job list, show, watch and stop for an array of jobs */
 #include "cli/job_array.h"
 
-#include "actors/protocol/constraints.h"
+#include "actors/protocol/rules/constraints.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"

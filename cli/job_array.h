@@ -4,7 +4,7 @@
 */
 #pragma once
 
-#include "actors/protocol/job_array.h"
+#include "actors/protocol/rules/job_array.h"
 #include "cli/client/client.h"
 #include "cli/options.h"
 

@@ -1,7 +1,7 @@
 /*  job_memory - the lines of nexus job show about memory */
 #include "cli/job_memory.h"
 
-#include "actors/protocol/task_memory.h"
+#include "actors/protocol/rules/task_memory.h"
 #include "runtime/record/units.h"
 
 #include <inttypes.h>

@@ -1,7 +1,7 @@
 /*  job_plan - shows where a job would run: nexus job submit --dry-run */
 #include "cli/job_plan.h"
 
-#include "actors/protocol/gpu_range.h"
+#include "actors/protocol/rules/gpu_range.h"
 #include "cli/client/printable.h"
 #include "cli/table.h"
 

@@ -1,5 +1,5 @@
 /*  job_purge - nexus job purge: deletes the files, outputs and checkpoints of ended jobs */
-#include "actors/protocol/purge.h"
+#include "actors/protocol/tables/purge.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"

@@ -1,9 +1,9 @@
 /*  job_source - the job that a command line describes */
 #include "cli/job_source.h"
 
-#include "actors/protocol/job_input.h"
-#include "actors/protocol/job_processes.h"
-#include "actors/protocol/job_resume.h"
+#include "actors/protocol/rules/job_input.h"
+#include "actors/protocol/rules/job_processes.h"
+#include "actors/protocol/tables/job_resume.h"
 #include "cli/client/files.h"
 #include "cli/client/job_backend.h"
 #include "cli/client/job_needs.h"

@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/protocol/job.h"
+#include "actors/protocol/messages/job.h"
 #include "cli/client/job_draft.h"
 #include "cli/client/job_files.h"
 #include "cli/options.h"

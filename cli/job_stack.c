@@ -1,7 +1,7 @@
 /*  job_stack - nexus job stack, and the stacks in nexus job show */
 #include "cli/job_stack.h"
 
-#include "actors/protocol/stack.h"
+#include "actors/protocol/messages/stack.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"

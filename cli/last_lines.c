@@ -1,7 +1,7 @@
 /*  last_lines - quotes the end of a failed run's output in a report */
 #include "cli/last_lines.h"
 
-#include "actors/protocol/preparation.h"
+#include "actors/protocol/rules/preparation.h"
 #include "cli/client/printable.h"
 #include "cli/command.h"
 

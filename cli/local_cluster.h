@@ -14,7 +14,7 @@
 */
 #pragma once
 
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 
 /* clang-format off */
 #define LOCAL_CLUSTER(F) \

@@ -1,6 +1,6 @@
 /*  login - nexus login and logout: stores how this user reaches a cluster */
 #include "actors/node/node.h"
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 #include "cli/client/files.h"
 #include "cli/client/prompt.h"
 #include "cli/client/server_authority.h"

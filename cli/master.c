@@ -1,5 +1,5 @@
 /*  master - nexus master list, add, promote, remove, transfer */
-#include "actors/protocol/consensus.h"
+#include "actors/protocol/messages/consensus.h"
 #include "cli/client_options.h"
 #include "cli/command.h"
 #include "cli/table.h"

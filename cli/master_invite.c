@@ -1,5 +1,5 @@
 /*  master_invite - nexus master invite: prints the command with which a machine becomes a master */
-#include "actors/protocol/invitation.h"
+#include "actors/protocol/messages/invitation.h"
 #include "cli/client/master_address.h"
 #include "cli/client/server_authority.h"
 #include "cli/client_options.h"

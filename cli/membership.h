@@ -1,7 +1,7 @@
 /*  membership - prints the size of an elastic job, the shares of its ranks, and who came and went */
 #pragma once
 
-#include "actors/protocol/api.h"
+#include "actors/protocol/messages/api.h"
 #include "cli/client/client.h"
 #include "cli/table.h"
 

@@ -1,8 +1,8 @@
 /*  parked - finds out whether a worker only keeps aggregators of preempted jobs */
 #include "cli/parked.h"
 
-#include "actors/protocol/consent.h"
-#include "actors/protocol/constraints.h"
+#include "actors/protocol/rules/consent.h"
+#include "actors/protocol/rules/constraints.h"
 
 static bool has_other_host (const job_t *job, const worker_t *own, const worker_list_t *list)
 {

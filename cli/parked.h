@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/api.h"
+#include "actors/protocol/messages/api.h"
 #include "cli/client/client.h"
 
 typedef enum {

@@ -1,5 +1,5 @@
 /*  plugin - nexus plugin add, list, remove: which plugins a cluster has */
-#include "actors/protocol/plugin.h"
+#include "actors/protocol/messages/plugin.h"
 #include "cli/client/files.h"
 #include "cli/client_options.h"
 #include "cli/command.h"

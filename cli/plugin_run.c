@@ -1,6 +1,6 @@
 /*  plugin_run - nexus plugin run: serves a Python application or a shared object as a plugin */
 #include "actors/node/program_dir.h"
-#include "actors/protocol/plugin.h"
+#include "actors/protocol/messages/plugin.h"
 #include "cli/command.h"
 #include "nexus.h"
 

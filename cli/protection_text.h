@@ -1,8 +1,8 @@
 /*  protection_text - says how a worker protects jobs and its machine */
 #pragma once
 
-#include "actors/protocol/cluster.h"
-#include "actors/protocol/worker_terms.h"
+#include "actors/protocol/messages/cluster.h"
+#include "actors/protocol/messages/worker_terms.h"
 
 #include <stdio.h>
 

@@ -6,11 +6,11 @@
 #include "actors/gateway/grpc/schema.h"
 #include "actors/gateway/http/openapi.h"
 #include "actors/gateway/http/routes.h"
-#include "actors/protocol/api.h"
+#include "actors/protocol/messages/api.h"
 #include "actors/protocol/catalog.h"
-#include "actors/protocol/config.h"
-#include "actors/protocol/ledger.h"
-#include "actors/protocol/task_variables.h"
+#include "actors/protocol/messages/config.h"
+#include "actors/protocol/tables/ledger.h"
+#include "actors/protocol/rules/task_variables.h"
 #include "cli/autoscale/pools.h"
 #include "cli/client_options.h"
 #include "cli/command.h"
@@ -212,7 +212,7 @@ static void put_ledger (page_t *self)
 {
     buffer_t *out = &self->text;
     buffer_printf (out, "## The ledger\n\nThe cluster's state, the same on every master. How its "
-                        "keys lie: [ledger.h](../actors/protocol/ledger.h).\n\n"
+                        "keys lie: [ledger.h](../actors/protocol/tables/ledger.h).\n\n"
                         "| Table | Record |\n| --- | --- |\n");
     for (int table = 0; table < LEDGER_TABLES; table++) {
         const record_t *record = ledger_table_record ((ledger_table_t)table);
@@ -330,15 +330,15 @@ static void put_ranges (page_t *self)
         {"1-15", "the runtime itself (runtime/message.h)"},
         {"16-31", "links, between themselves and with their node (transport/)"},
         {"32-39", "the Raft log's writer (storage/raft_log_actor.h)"},
-        {"64-79", "the data plane (actors/protocol/data.h)"},
-        {"80-119", "the control plane (actors/protocol/cluster.h); 110-119 within a worker"},
-        {"120-129", "calls of the API, and between gateways (actors/protocol/api.h)"},
-        {"130-139", "consensus (actors/protocol/consensus.h)"},
-        {"140-149", "copies of the ledger (actors/protocol/snapshot.h)"},
-        {"150-159", "files of jobs (actors/protocol/bundle.h)"},
-        {"180-189", "plugins (actors/protocol/plugin.h)"},
+        {"64-79", "the data plane (actors/protocol/messages/data.h)"},
+        {"80-119", "the control plane (actors/protocol/messages/cluster.h); 110-119 within a worker"},
+        {"120-129", "calls of the API, and between gateways (actors/protocol/messages/api.h)"},
+        {"130-139", "consensus (actors/protocol/messages/consensus.h)"},
+        {"140-149", "copies of the ledger (actors/protocol/messages/snapshot.h)"},
+        {"150-159", "files of jobs (actors/protocol/messages/bundle.h)"},
+        {"180-189", "plugins (actors/protocol/messages/plugin.h)"},
         {"200-219", "ledger commands, which travel inside other messages "
-                    "(actors/protocol/command.h)"},
+                    "(actors/protocol/messages/command.h)"},
     };
     buffer_printf (&self->text,
                    "Ids that are not in the table never leave a process. The ranges:\n\n"

@@ -8,8 +8,8 @@
     restored one by one must get equal ledgers, so a ledger depends only on the backup and the gap. */
 #include "actors/ledger/apply.h"
 #include "actors/node/node.h"
-#include "actors/protocol/ledger.h"
-#include "actors/protocol/secret.h"
+#include "actors/protocol/tables/ledger.h"
+#include "actors/protocol/tables/secret.h"
 #include "actors/roots/root_file.h"
 #include "actors/snapshots/snapshot_files.h"
 #include "cli/client/files.h"

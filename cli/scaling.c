@@ -1,6 +1,6 @@
 /*  scaling - nexus scaling: shows what waits for which resources, and which workers are idle */
-#include "actors/protocol/constraints.h"
-#include "actors/protocol/scaling.h"
+#include "actors/protocol/rules/constraints.h"
+#include "actors/protocol/messages/scaling.h"
 #include "cli/client_options.h"
 #include "cli/command.h"
 #include "cli/table.h"

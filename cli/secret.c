@@ -1,5 +1,5 @@
 /*  secret - nexus secret set, list, remove: values that only the jobs of their user get */
-#include "actors/protocol/secret.h"
+#include "actors/protocol/tables/secret.h"
 #include "cli/client/files.h"
 #include "cli/client/prompt.h"
 #include "cli/client_options.h"

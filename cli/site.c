@@ -1,6 +1,6 @@
 /*  site - nexus site list and set */
 #include "actors/gateway/http/uri.h"
-#include "actors/protocol/api_sites.h"
+#include "actors/protocol/tables/api_sites.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"

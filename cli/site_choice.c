@@ -1,7 +1,7 @@
 /*  site_choice - finds the site of a worker that joins without one */
 #include "cli/site_choice.h"
 
-#include "actors/protocol/site.h"
+#include "actors/protocol/tables/site.h"
 #include "transport/tcp_state.h"
 
 #include <errno.h>

@@ -1,5 +1,5 @@
 /*  storage - nexus storage: shows who uses the space of the masters */
-#include "actors/protocol/purge.h"
+#include "actors/protocol/tables/purge.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"

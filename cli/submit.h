@@ -1,7 +1,7 @@
 /*  submit - sends a job whose files the masters have */
 #pragma once
 
-#include "actors/protocol/job.h"
+#include "actors/protocol/messages/job.h"
 #include "cli/client/client.h"
 #include "cli/options.h"
 

@@ -1,7 +1,7 @@
 /*  task_options - the options with which the owner of a machine limits the jobs on it */
 #pragma once
 
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 #include "cli/options.h"
 
 /* clang-format off */

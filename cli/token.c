@@ -1,5 +1,5 @@
 /*  token - nexus token: creates, lists, revokes and rotates tokens for the API */
-#include "actors/protocol/user.h"
+#include "actors/protocol/tables/user.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"

@@ -1,7 +1,7 @@
 /*  tunnel - lets a browser on this machine reach the masters without their certificates */
 #include "cli/tunnel.h"
 
-#include "actors/protocol/api_token.h"
+#include "actors/protocol/messages/api_token.h"
 #include "cli/client/master_socket.h"
 
 #include <arpa/inet.h>

@@ -1,8 +1,8 @@
 /*  usage - prints what a job or a worker uses */
 #pragma once
 
-#include "actors/protocol/api.h"
-#include "actors/protocol/usage.h"
+#include "actors/protocol/messages/api.h"
+#include "actors/protocol/messages/usage.h"
 #include "cli/client/client.h"
 #include "cli/table.h"
 

@@ -1,6 +1,6 @@
 /*  user - nexus user list and set */
-#include "actors/protocol/accounting.h"
-#include "actors/protocol/user.h"
+#include "actors/protocol/messages/accounting.h"
+#include "actors/protocol/tables/user.h"
 #include "cli/client_options.h"
 #include "cli/command.h"
 #include "cli/table.h"

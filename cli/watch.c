@@ -1,9 +1,9 @@
 /*  watch - shows the progress of a job until it ends */
 #include "cli/watch.h"
 
-#include "actors/protocol/failures.h"
-#include "actors/protocol/preparation.h"
-#include "actors/protocol/resize.h"
+#include "actors/protocol/rules/failures.h"
+#include "actors/protocol/rules/preparation.h"
+#include "actors/protocol/rules/resize.h"
 #include "cli/aggregators.h"
 #include "cli/client/kept.h"
 #include "cli/client/missing_outputs.h"

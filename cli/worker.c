@@ -1,5 +1,5 @@
 /*  worker - nexus worker list, drain, undrain, remove */
-#include "actors/protocol/rotation.h"
+#include "actors/protocol/messages/rotation.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"

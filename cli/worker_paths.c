@@ -1,5 +1,5 @@
 /*  worker_paths - nexus worker paths: shows how workers reach each other */
-#include "actors/protocol/api_paths.h"
+#include "actors/protocol/messages/api_paths.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"

@@ -3,7 +3,7 @@
     Both only change a file in the worker's directory, so they need neither a master nor a worker that
     runs. The worker looks at that file with each heartbeat.
 */
-#include "actors/protocol/consent.h"
+#include "actors/protocol/rules/consent.h"
 #include "cli/client/files.h"
 #include "cli/client/printable.h"
 #include "cli/own_workers.h"

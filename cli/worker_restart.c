@@ -3,7 +3,7 @@
 
 #include "actors/node/program_dir.h"
 #include "actors/node/restarter.h"
-#include "actors/protocol/restart.h"
+#include "actors/protocol/messages/restart.h"
 #include "cli/client/files.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"

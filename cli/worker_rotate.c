@@ -1,5 +1,5 @@
 /*  worker_rotate - nexus worker rotate: asks for new keys, and reports each worker */
-#include "actors/protocol/rotation.h"
+#include "actors/protocol/messages/rotation.h"
 #include "cli/client/printable.h"
 #include "cli/client_options.h"
 #include "cli/command.h"

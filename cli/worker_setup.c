@@ -4,7 +4,7 @@
 #include "actors/node/join.h"
 #include "actors/node/key_file.h"
 #include "actors/node/node.h"
-#include "actors/protocol/invitation.h"
+#include "actors/protocol/messages/invitation.h"
 #include "cli/client/files.h"
 #include "cli/client/master_address.h"
 #include "cli/client/printable.h"

@@ -4,8 +4,8 @@
     see also depends on the system and on the worker's environment.
 */
 #include "actors/executor/sandbox/reach.h"
-#include "actors/protocol/consent.h"
-#include "actors/protocol/machine_status.h"
+#include "actors/protocol/rules/consent.h"
+#include "actors/protocol/messages/machine_status.h"
 #include "cli/client/files.h"
 #include "cli/client/printable.h"
 #include "cli/own_workers.h"

@@ -1,6 +1,6 @@
 /*  beneath - finds files below a folder, and never outside of it
 
-    The paths of a bundle (actors/protocol/bundle.h) cannot leave their folder. But a link that is
+    The paths of a bundle (actors/protocol/messages/bundle.h) cannot leave their folder. But a link that is
     already there could: links are not followed, except for the folder itself.
 */
 #pragma once

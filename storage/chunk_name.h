@@ -1,6 +1,6 @@
 /*  chunk_name - the name of a chunk of a file is the hash of its bytes
 
-    Files that travel with a job are cut into chunks (actors/protocol/bundle.h). The name lets
+    Files that travel with a job are cut into chunks (actors/protocol/messages/bundle.h). The name lets
     a receiver check the bytes, whatever node has sent them.
 */
 #pragma once

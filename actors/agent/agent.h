@@ -33,7 +33,7 @@
 
 #include "actors/agent/addresses.h"
 #include "actors/agent/rank_view.h"
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "runtime/adoption.h"
 #include "runtime/behaviour.h"
 #include "transport/shared_memory.h"

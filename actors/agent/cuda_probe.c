@@ -1,7 +1,7 @@
 /*  cuda_probe - tries CUDA in a short process */
 #include "actors/agent/cuda_probe.h"
 
-#include "actors/protocol/job.h"
+#include "actors/protocol/messages/job.h"
 
 #include <dlfcn.h>
 #include <stdlib.h>

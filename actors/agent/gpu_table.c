@@ -1,7 +1,7 @@
 /*  gpu_table - gives each GPU of this worker a number that it keeps while the worker runs */
 #include "actors/agent/gpu_table.h"
 
-#include "actors/protocol/job.h"
+#include "actors/protocol/messages/job.h"
 
 #include <stdio.h>
 

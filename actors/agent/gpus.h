@@ -12,7 +12,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "actors/protocol/gpu_names.h"
 #include "runtime/behaviour.h"
 

@@ -1,11 +1,11 @@
-/*  leaving - the worker's side of a departure (actors/protocol/departure.h): what it reports, and when it
+/*  leaving - the worker's side of a departure (actors/protocol/messages/departure.h): what it reports, and when it
     stops waiting for the masters
 
     Pure: no context, clock or socket.
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 
 enum { LEAVING_PATIENCE_MS = 10000 };
 

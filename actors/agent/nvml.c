@@ -1,7 +1,7 @@
 /*  nvml - reads the state of NVIDIA GPUs */
 #include "actors/agent/nvml.h"
 
-#include "actors/protocol/job.h"
+#include "actors/protocol/messages/job.h"
 
 #include <dlfcn.h>
 #include <stdio.h>

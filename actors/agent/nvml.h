@@ -8,7 +8,7 @@
 #pragma once
 
 #include "actors/protocol/gpu_names.h"
-#include "actors/protocol/usage_sample.h"
+#include "actors/protocol/messages/usage_sample.h"
 #include "runtime/array.h"
 #include "runtime/error.h"
 

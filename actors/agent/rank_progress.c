@@ -1,7 +1,7 @@
 /*  rank_progress - whether the training of a rank has stood still for unusually long */
 #include "actors/agent/rank_progress.h"
 
-#include "actors/protocol/batch_counts.h"
+#include "actors/protocol/messages/batch_counts.h"
 #include "runtime/behaviour.h"
 
 enum { SHORT_MS = 60000, LONG_MS = 300000, LIMIT_MAX_MS = 1800000 };

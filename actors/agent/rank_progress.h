@@ -9,8 +9,8 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
-#include "actors/protocol/profile.h"
+#include "actors/protocol/messages/cluster.h"
+#include "actors/protocol/messages/profile.h"
 
 /*  All zero: the rank has not trained yet. */
 typedef struct {

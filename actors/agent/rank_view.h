@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 
 typedef struct {
     record_key_t node;    /* the ID of this worker */

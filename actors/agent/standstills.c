@@ -1,7 +1,7 @@
 /*  standstills - reports the ranks that wait, and has "inspector" watch those that they wait for */
 #include "actors/agent/standstills.h"
 
-#include "actors/protocol/stack.h"
+#include "actors/protocol/messages/stack.h"
 
 /*  A rank in a call says so each second. One that was stopped in it does not. */
 enum { SILENT_MS = 10000 };

@@ -1,13 +1,13 @@
 /*  standstills - reports the ranks that wait, and has "inspector" watch those that they wait for
 
-    actors/protocol/hang.h has the whole story. Belongs to the agent, and runs in its thread.
+    actors/protocol/rules/hang.h has the whole story. Belongs to the agent, and runs in its thread.
 */
 #pragma once
 
 #include "actors/agent/rank_progress.h"
 #include "actors/agent/waits.h"
-#include "actors/protocol/hang.h"
-#include "actors/protocol/usage_sample.h"
+#include "actors/protocol/rules/hang.h"
+#include "actors/protocol/messages/usage_sample.h"
 #include "runtime/array.h"
 #include "runtime/behaviour.h"
 

@@ -13,7 +13,7 @@
 #pragma once
 
 #include "transport/tcp_table.h"
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "runtime/behaviour.h"
 
 typedef struct {

@@ -1,7 +1,7 @@
 /*  waits - why the ranks of a worker wait, through no fault of their own */
 #include "actors/agent/waits.h"
 
-#include "actors/protocol/preparation.h"
+#include "actors/protocol/rules/preparation.h"
 #include "runtime/behaviour.h"
 
 #include <stdio.h>

@@ -3,10 +3,10 @@
 
 #include "actors/aggregator/coordinator/coordinator.h"
 #include "actors/aggregator/level.h"
-#include "actors/protocol/adopted.h"
-#include "actors/protocol/coordination.h"
-#include "actors/protocol/reach.h"
-#include "actors/protocol/restart.h"
+#include "actors/protocol/messages/adopted.h"
+#include "actors/protocol/messages/coordination.h"
+#include "actors/protocol/rules/reach.h"
+#include "actors/protocol/messages/restart.h"
 #include "runtime/array.h"
 
 #include <stdio.h>

@@ -18,7 +18,7 @@
 #pragma once
 
 #include "actors/aggregator/shard/shard.h"
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "runtime/adoption.h"
 #include "runtime/behaviour.h"
 #include "storage/state_store.h"

@@ -11,8 +11,8 @@
 */
 #pragma once
 
-#include "actors/protocol/data.h"
-#include "actors/protocol/profile.h"
+#include "actors/protocol/messages/data.h"
+#include "actors/protocol/messages/profile.h"
 #include "transport/link.h"
 
 typedef struct {

@@ -4,8 +4,8 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
-#include "actors/protocol/data.h"
+#include "actors/protocol/messages/cluster.h"
+#include "actors/protocol/messages/data.h"
 
 /*  Returns whether this worker of the job can decode int2. NULL: whether all can. */
 bool int2_is_known (const group_view_t *view, const record_key_t *node);

@@ -25,8 +25,8 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
-#include "actors/protocol/data.h"
+#include "actors/protocol/messages/cluster.h"
+#include "actors/protocol/messages/data.h"
 
 /*  A relay. If the kind is RELAY_NONE, it stands for the shard. */
 typedef struct {

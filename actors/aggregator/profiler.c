@@ -1,7 +1,7 @@
 /*  profiler - measures where the time and the bytes of rounds go */
 #include "actors/aggregator/profiler.h"
 
-#include "actors/protocol/data.h"
+#include "actors/protocol/messages/data.h"
 #include "runtime/clock.h"
 
 #include <assert.h>

@@ -10,7 +10,7 @@
 */
 #pragma once
 
-#include "actors/protocol/profile.h"
+#include "actors/protocol/messages/profile.h"
 #include "runtime/array.h"
 #include "runtime/behaviour.h"
 

@@ -1,6 +1,6 @@
 /*  uplink - delivers chunks to shards, exactly once, and receives the results
 
-    It is the sender's half of the protocol in actors/protocol/data.h, for everything that sends to
+    It is the sender's half of the protocol in actors/protocol/messages/data.h, for everything that sends to
     a shard: the contributor of a rank, the relay of a worker, and a shard that keeps its copy up to
     date. It is part of its owner's actor, and reports to it through uplink_events_t.
 

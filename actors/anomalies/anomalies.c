@@ -3,9 +3,9 @@
 
 #include "actors/anomalies/readings.h"
 #include "actors/anomalies/sightings.h"
-#include "actors/protocol/cluster_clock.h"
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/drill.h"
+#include "actors/protocol/tables/cluster_clock.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/tables/drill.h"
 #include "transport/link.h"
 
 #include <stdio.h>

@@ -15,8 +15,8 @@
 #pragma once
 
 #include "actors/anomalies/cases.h"
-#include "actors/protocol/anomaly.h"
-#include "actors/protocol/traffic.h"
+#include "actors/protocol/tables/anomaly.h"
+#include "actors/protocol/messages/traffic.h"
 #include "transport/paths/path.h"
 
 enum { RULES_CASES_MAX = 65536, RULES_GUESSERS_MAX = 4096, RULES_NAME_SIZE = 64 };

@@ -5,7 +5,7 @@
 #pragma once
 
 #include "actors/anomalies/cases.h"
-#include "actors/protocol/anomaly.h"
+#include "actors/protocol/tables/anomaly.h"
 
 /*  All zero at the start. */
 typedef struct {

@@ -1,8 +1,8 @@
 /*  auditor - the actor on a worker that notices if masters rewrite the audit */
 #include "actors/auditor/auditor.h"
 
-#include "actors/protocol/audit.h"
-#include "actors/protocol/audit_tree.h"
+#include "actors/protocol/messages/audit.h"
+#include "actors/protocol/tables/audit_tree.h"
 #include "transport/record_file.h"
 
 #include <inttypes.h>

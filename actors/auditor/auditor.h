@@ -13,7 +13,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "runtime/behaviour.h"
 
 /*  All pointers are borrowed. */

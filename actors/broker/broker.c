@@ -1,7 +1,7 @@
 #include "actors/broker/broker.h"
 
 #include "actors/broker/broker_rules.h"
-#include "actors/protocol/reach.h"
+#include "actors/protocol/rules/reach.h"
 #include "actors/protocol/tunnel_leases.h"
 #include "runtime/key_table.h"
 #include "runtime/rate_limit.h"

@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "transport/paths/tunnel_broker.h"
 
 /*  A worker whose door answers this master. */

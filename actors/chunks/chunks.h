@@ -4,7 +4,7 @@
     copies of the newest checkpoints of ranks. They share no disk space, no bandwidth and no thread,
     because checkpoints are large, and are soon replaced by others.
 
-    It stores chunks of files (actors/protocol/bundle.h) on disk, outside the Raft log.
+    It stores chunks of files (actors/protocol/messages/bundle.h) on disk, outside the Raft log.
 
     - A chunk that a client or a worker sends is stored here and copied to the other masters. The
       sender gets its reply when a majority of the voting masters has the chunk on disk.
@@ -13,8 +13,8 @@
       fetches what jobs need, and deletes what no job has used for a week. A checkpoint is deleted
       soon after a newer one has replaced it, unless the ledger lists it as a model.
     - If the store or its disk is full, the files of jobs that have ended and of failed uploads are
-      deleted at once. Outputs are only deleted by a purge (actors/protocol/purge.h).
-      Then models give way (actors/protocol/job_models.h).
+      deleted at once. Outputs are only deleted by a purge (actors/protocol/tables/purge.h).
+      Then models give way (actors/protocol/tables/job_models.h).
     - The operator can limit the bandwidth of chunks that other nodes read.
 
     Receives: file_chunk_put, file_chunk_get, file_chunks_find, bundle_check, run_files,
@@ -23,8 +23,8 @@
 */
 #pragma once
 
-#include "actors/protocol/bundle.h"
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/bundle.h"
+#include "actors/protocol/messages/config.h"
 #include "runtime/behaviour.h"
 #include "storage/tables.h"
 

@@ -10,7 +10,7 @@
 #pragma once
 
 #include "actors/chunks/window.h"
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 #include "runtime/array.h"
 #include "runtime/behaviour.h"
 #include "storage/chunk_store.h"

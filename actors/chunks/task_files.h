@@ -24,8 +24,8 @@
 */
 #pragma once
 
-#include "actors/protocol/bundle.h"
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/bundle.h"
+#include "actors/protocol/messages/config.h"
 #include "runtime/behaviour.h"
 
 /*  All pointers are borrowed. */

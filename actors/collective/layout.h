@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 
 #define LAYOUT_NONE SIZE_MAX
 

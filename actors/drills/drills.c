@@ -1,7 +1,7 @@
 #include "actors/drills/drills.h"
 
 #include "actors/drills/report.h"
-#include "actors/protocol/cluster_clock.h"
+#include "actors/protocol/tables/cluster_clock.h"
 #include "runtime/array.h"
 
 enum {

@@ -2,7 +2,7 @@
 
     It sends orders when "gateway" on its own master has added a drill. Only the leader writes the
     report, from the ledger and from what the nodes have kept. So a new leader needs nothing from the
-    old one. See actors/protocol/drill.h.
+    old one. See actors/protocol/tables/drill.h.
 
     Actor name: "drills".
 */

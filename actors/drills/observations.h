@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/drill.h"
+#include "actors/protocol/tables/drill.h"
 #include "runtime/array.h"
 
 /*  ---- the time without a leader ---------------------------------------------------------- */

@@ -1,8 +1,8 @@
 #include "actors/drills/participant.h"
 
 #include "actors/drills/observations.h"
-#include "actors/protocol/consensus.h"
-#include "actors/protocol/profile.h"
+#include "actors/protocol/messages/consensus.h"
+#include "actors/protocol/messages/profile.h"
 #include "transport/cut.h"
 
 enum {

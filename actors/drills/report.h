@@ -4,7 +4,7 @@
 */
 #pragma once
 
-#include "actors/protocol/drill.h"
+#include "actors/protocol/tables/drill.h"
 
 /*  A node that was alive at the start of the drill, or has joined since. */
 typedef struct {

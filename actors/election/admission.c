@@ -19,7 +19,7 @@
     is accepted, and the leader records its incarnation. Only then can it become a voter.
 */
 #include "actors/election/election_private.h"
-#include "actors/protocol/command.h"
+#include "actors/protocol/messages/command.h"
 #include "storage/raft_log_actor.h"
 
 #include <inttypes.h>

@@ -29,8 +29,8 @@
 #pragma once
 
 #include "actors/election/raft/types.h"
-#include "actors/protocol/cluster.h"
-#include "actors/protocol/consensus.h"
+#include "actors/protocol/messages/cluster.h"
+#include "actors/protocol/messages/consensus.h"
 #include "runtime/behaviour.h"
 
 /*  The Raft log as it was when the actor started, for reading. It adds to raft_storage_t what is

@@ -15,7 +15,7 @@
 #pragma once
 
 #include "actors/election/election.h"
-#include "actors/protocol/snapshot.h"
+#include "actors/protocol/messages/snapshot.h"
 #include "actors/election/raft/raft.h"
 #include "actors/election/forwards.h"
 #include "actors/election/reads.h"

@@ -1,7 +1,7 @@
 #include "actors/election/forwards.h"
 
 #include "actors/election/reads.h"
-#include "actors/protocol/command.h"
+#include "actors/protocol/messages/command.h"
 
 int64_t request_left_ms (context_t *ctx, const message_t *request)
 {

@@ -8,8 +8,8 @@
 */
 #include "actors/election/election_private.h"
 #include "actors/election/raft/confchange.h"
-#include "actors/protocol/command.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/messages/command.h"
+#include "actors/protocol/tables/ledger.h"
 #include "runtime/fnv.h"
 
 #include <assert.h>

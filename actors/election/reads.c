@@ -1,6 +1,6 @@
 #include "actors/election/reads.h"
 
-#include "actors/protocol/consensus.h"
+#include "actors/protocol/messages/consensus.h"
 #include "runtime/planted.h"
 
 bool reads_add (reads_t *self, const message_t *request)

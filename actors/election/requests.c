@@ -5,8 +5,8 @@
 */
 #include "actors/election/election_private.h"
 
-#include "actors/protocol/command.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/messages/command.h"
+#include "actors/protocol/tables/ledger.h"
 #include "actors/election/worker_commands.h"
 #include "runtime/planted.h"
 

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "actors/election/raft/types.h"
-#include "actors/protocol/consensus.h"
+#include "actors/protocol/messages/consensus.h"
 
 /*  Calls send with the record, which points into message and is valid only during the call. */
 void election_encode (const raft_message_t *message,

@@ -1,6 +1,6 @@
 #include "actors/election/worker_commands.h"
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 
 #include <assert.h>
 

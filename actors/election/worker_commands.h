@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/protocol/command.h"
+#include "actors/protocol/messages/command.h"
 #include "runtime/message.h"
 
 /*  Returns whether the sender of a propose may propose this command. Masters and local actors may

@@ -2,7 +2,7 @@
 #include "actors/executor/cgroup.h"
 
 #include "actors/executor/kernel_file.h"
-#include "actors/protocol/adopted.h"
+#include "actors/protocol/messages/adopted.h"
 #include "runtime/memory.h"
 
 #include <errno.h>

@@ -18,7 +18,7 @@
 */
 #pragma once
 
-#include "actors/protocol/job.h"
+#include "actors/protocol/messages/job.h"
 #include "runtime/adoption.h"
 
 #include <sys/types.h>

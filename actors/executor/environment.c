@@ -5,10 +5,10 @@
 #include "actors/executor/settings/settings.h"
 #include "actors/executor/setup/cache.h"
 #include "actors/executor/task_secrets.h"
-#include "actors/protocol/job_array.h"
-#include "actors/protocol/job_diloco.h"
-#include "actors/protocol/job_processes.h"
-#include "actors/protocol/task_variables.h"
+#include "actors/protocol/rules/job_array.h"
+#include "actors/protocol/rules/job_diloco.h"
+#include "actors/protocol/rules/job_processes.h"
+#include "actors/protocol/rules/task_variables.h"
 #include "transport/flows/tls_flow.h"
 
 #include <fcntl.h>

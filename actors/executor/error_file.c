@@ -3,7 +3,7 @@
 
 #include "actors/executor/mask.h"
 #include "actors/executor/shorten.h"
-#include "actors/protocol/job_processes.h"
+#include "actors/protocol/rules/job_processes.h"
 #include "runtime/memory.h"
 #include "runtime/record/record.h"
 

@@ -1,7 +1,7 @@
 /*  join_file - whether the command of a job with diloco has trained with the other ranks */
 #include "actors/executor/join_file.h"
 
-#include "actors/protocol/gang.h"
+#include "actors/protocol/rules/gang.h"
 
 #include <fcntl.h>
 #include <stdio.h>

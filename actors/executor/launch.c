@@ -14,7 +14,7 @@
 #include "actors/executor/setup/puller.h"
 #include "actors/executor/shim.h"
 #include "actors/executor/task_secrets.h"
-#include "actors/protocol/job_processes.h"
+#include "actors/protocol/rules/job_processes.h"
 #include "transport/identity.h"
 
 #include <errno.h>

@@ -8,7 +8,7 @@
 
 #include "actors/executor/cgroup.h"
 #include "actors/executor/sandbox/sandbox.h"
-#include "actors/protocol/job_image.h"
+#include "actors/protocol/rules/job_image.h"
 #include "actors/protocol/gpu_names.h"
 #include "transport/keyring.h"
 

@@ -3,9 +3,9 @@
 
 #include "actors/executor/error_file.h"
 #include "actors/executor/error_line.h"
-#include "actors/protocol/gang.h"
-#include "actors/protocol/job_processes.h"
-#include "actors/protocol/task_variables.h"
+#include "actors/protocol/rules/gang.h"
+#include "actors/protocol/rules/job_processes.h"
+#include "actors/protocol/rules/task_variables.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -1,7 +1,7 @@
 /*  log_copies - copies the output of ranks from their worker to all masters */
 #include "actors/executor/log_copies.h"
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "storage/disk_room.h"
 
 #include <stdio.h>

@@ -16,7 +16,7 @@
 #pragma once
 
 #include "actors/executor/log_lines.h"
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 #include "runtime/array.h"
 #include "runtime/behaviour.h"
 #include "runtime/key_table.h"

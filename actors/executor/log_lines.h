@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "storage/job_log.h"
 
 /*  Reads the output of a run like job_log_read. */

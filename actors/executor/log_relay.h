@@ -1,7 +1,7 @@
 /*  log_relay - a master passes a worker's copies of output on to other masters
 
     So the output crosses the worker's uplink once. The worker names the masters, and learns from the
-    reply which of them have stored it (log_copies in actors/protocol/cluster.h).
+    reply which of them have stored it (log_copies in actors/protocol/messages/cluster.h).
 */
 #pragma once
 

@@ -7,8 +7,8 @@
 #include "actors/executor/mask.h"
 #include "actors/executor/output.h"
 #include "actors/executor/sandbox/unshared.h"
-#include "actors/protocol/adopted.h"
-#include "actors/protocol/restart.h"
+#include "actors/protocol/messages/adopted.h"
+#include "actors/protocol/messages/restart.h"
 #include "runtime/array.h"
 #include "transport/pace/pacer.h"
 

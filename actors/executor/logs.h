@@ -16,7 +16,7 @@
 
 #include "actors/executor/messages.h"
 #include "actors/executor/sandbox/view.h"
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 #include "runtime/adoption.h"
 #include "runtime/behaviour.h"
 #include "storage/tables.h"

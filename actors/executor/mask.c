@@ -2,7 +2,7 @@
 #include "actors/executor/mask.h"
 
 #include "actors/executor/task_secrets.h"
-#include "actors/protocol/secret.h"
+#include "actors/protocol/tables/secret.h"
 #include "runtime/array.h"
 
 #include <stdio.h>

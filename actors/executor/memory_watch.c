@@ -3,8 +3,8 @@
 
 #include "actors/executor/cpu_usage.h"
 #include "actors/executor/memory_sum.h"
-#include "actors/protocol/machine_status.h"
-#include "actors/protocol/worker_terms.h"
+#include "actors/protocol/messages/machine_status.h"
+#include "actors/protocol/messages/worker_terms.h"
 
 #include <stdio.h>
 #include <sys/stat.h>

@@ -20,7 +20,7 @@
 */
 #pragma once
 
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 #include "actors/protocol/gpu_names.h"
 #include "runtime/behaviour.h"
 

@@ -5,8 +5,8 @@
 */
 #pragma once
 
-#include "actors/protocol/logs_unsent.h"
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/logs_unsent.h"
+#include "actors/protocol/messages/cluster.h"
 
 /* clang-format off */
 

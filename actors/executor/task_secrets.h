@@ -1,7 +1,7 @@
 /*  task_secrets - reads the secrets in a task_order: NAME=value and a zero byte for each */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 
 /*  Returns the value of the secret at *offset, and moves *offset to the next one. Begin with 0. Returns
     NULL after the last secret, and at bytes that have another form. */

@@ -7,7 +7,7 @@
 #pragma once
 
 #include "actors/ledger/requests.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 
 /*  The maximum size of a command's result, with the final zero byte. */
 enum { LEDGER_VALUE_MAX = REQUESTS_TEXT_MAX + 1 };

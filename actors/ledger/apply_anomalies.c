@@ -1,6 +1,6 @@
 /*  apply_anomalies - commands that record anomalies and the networks of nodes */
 #include "actors/ledger/application.h"
-#include "actors/protocol/anomaly.h"
+#include "actors/protocol/tables/anomaly.h"
 
 enum { ORPHANS_MAX = 64 }; /* rows of removed nodes in "networks" */
 

@@ -4,13 +4,13 @@
 #include "actors/ledger/chains.h"
 #include "actors/ledger/resize.h"
 #include "actors/ledger/sharing.h"
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/constraints.h"
-#include "actors/protocol/gang.h"
-#include "actors/protocol/gpu_range.h"
-#include "actors/protocol/job_array.h"
-#include "actors/protocol/job_check.h"
-#include "actors/protocol/job_phase.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/rules/constraints.h"
+#include "actors/protocol/rules/gang.h"
+#include "actors/protocol/rules/gpu_range.h"
+#include "actors/protocol/rules/job_array.h"
+#include "actors/protocol/rules/job_check.h"
+#include "actors/protocol/rules/job_phase.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

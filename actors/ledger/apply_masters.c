@@ -1,7 +1,7 @@
 /*  apply_masters - commands that change the masters and their votes */
 #include "actors/ledger/application.h"
 #include "actors/ledger/apply_roots.h"
-#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/messages/cluster_version.h"
 #include "runtime/planted.h"
 
 #include <inttypes.h>

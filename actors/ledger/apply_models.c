@@ -1,9 +1,9 @@
 /*  apply_models - keeps the list of each job's models */
 #include "actors/ledger/apply_models.h"
 
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/kept.h"
-#include "actors/protocol/purge.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/messages/kept.h"
+#include "actors/protocol/tables/purge.h"
 
 #include <inttypes.h>
 #include <stdio.h>

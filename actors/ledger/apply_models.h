@@ -1,8 +1,8 @@
-/*  apply_models - keeps the list of each job's models (actors/protocol/job_models.h) */
+/*  apply_models - keeps the list of each job's models (actors/protocol/tables/job_models.h) */
 #pragma once
 
 #include "actors/ledger/application.h"
-#include "actors/protocol/job_resume.h"
+#include "actors/protocol/tables/job_resume.h"
 
 /*  Lists the model that came with the copy of a rank's checkpoints, if there is one. */
 void models_note_copy (application_t *self, const run_files_t *files);

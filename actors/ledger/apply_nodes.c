@@ -1,13 +1,13 @@
 /*  apply_nodes - commands that change workers and join tokens */
 #include "actors/ledger/application.h"
 #include "actors/ledger/apply_roots.h"
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/consent.h"
-#include "actors/protocol/constraints.h"
-#include "actors/protocol/departure.h"
-#include "actors/protocol/gang.h"
-#include "actors/protocol/job_phase.h"
-#include "actors/protocol/scaling.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/rules/consent.h"
+#include "actors/protocol/rules/constraints.h"
+#include "actors/protocol/messages/departure.h"
+#include "actors/protocol/rules/gang.h"
+#include "actors/protocol/rules/job_phase.h"
+#include "actors/protocol/messages/scaling.h"
 
 #include <inttypes.h>
 #include <string.h>

@@ -1,7 +1,7 @@
 /*  apply_purge - the command that marks ended jobs, so that the masters delete their files */
 #include "actors/ledger/application.h"
 #include "actors/ledger/apply_models.h"
-#include "actors/protocol/purge.h"
+#include "actors/protocol/tables/purge.h"
 
 #include <stdio.h>
 

@@ -1,7 +1,7 @@
 /*  apply_roots - commands that replace the cluster's root key */
 #include "actors/ledger/apply_roots.h"
 
-#include "actors/protocol/invitation.h"
+#include "actors/protocol/messages/invitation.h"
 #include "runtime/planted.h"
 
 #include <stdio.h>

@@ -1,8 +1,8 @@
-/*  apply_roots - commands that replace the cluster's root key (actors/protocol/root.h) */
+/*  apply_roots - commands that replace the cluster's root key (actors/protocol/tables/root.h) */
 #pragma once
 
 #include "actors/ledger/application.h"
-#include "actors/protocol/root.h"
+#include "actors/protocol/tables/root.h"
 
 int apply_set_roots (application_t *self, const void *body);
 int apply_note_root_holder (application_t *self, const void *body);

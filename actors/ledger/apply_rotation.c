@@ -1,6 +1,6 @@
-/*  apply_rotation - commands that replace the keys of workers (actors/protocol/rotation.h) */
+/*  apply_rotation - commands that replace the keys of workers (actors/protocol/messages/rotation.h) */
 #include "actors/ledger/application.h"
-#include "actors/protocol/rotation.h"
+#include "actors/protocol/messages/rotation.h"
 #include "runtime/planted.h"
 
 #include <string.h>

@@ -3,7 +3,7 @@
     The ledger has no key. It sees only encrypted values. */
 #include "actors/ledger/application.h"
 #include "actors/ledger/apply_roots.h"
-#include "actors/protocol/secret.h"
+#include "actors/protocol/tables/secret.h"
 
 #include <stdio.h>
 

@@ -4,8 +4,8 @@
     then. So the time of ranks needs no command of its own, and a change of leader loses none of it. */
 #include "actors/ledger/apply_sites.h"
 
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/gpu_range.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/rules/gpu_range.h"
 
 enum { TRAFFIC_READING_MS = 600000 }; /* so that traffic is charged to the right period */
 

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "actors/ledger/application.h"
-#include "actors/protocol/site.h"
+#include "actors/protocol/tables/site.h"
 
 int apply_set_site (application_t *self, const void *body);
 int apply_measure_sites (application_t *self, const void *body);

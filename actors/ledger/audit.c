@@ -1,6 +1,6 @@
 /*  audit - adds entries to the audit, and to its hash tree */
 #include "actors/ledger/application.h"
-#include "actors/protocol/audit_tree.h"
+#include "actors/protocol/tables/audit_tree.h"
 
 #include <string.h>
 

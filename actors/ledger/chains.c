@@ -1,10 +1,10 @@
 /*  chains - jobs that wait for other jobs: dependencies, and arrays with a limit */
 #include "actors/ledger/chains.h"
 
-#include "actors/protocol/dependencies.h"
-#include "actors/protocol/job_array.h"
+#include "actors/protocol/tables/dependencies.h"
+#include "actors/protocol/rules/job_array.h"
 #include "runtime/planted.h"
-#include "actors/protocol/user.h"
+#include "actors/protocol/tables/user.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -1,13 +1,13 @@
 /*  elastic - ranks that join and leave a running job (gang.elastic)
 
-    actors/protocol/gang.h has the rules. A rank leaves in two steps, so that it can send its work:
+    actors/protocol/rules/gang.h has the rules. A rank leaves in two steps, so that it can send its work:
     first it is `leaving` and gets the order to stop; when its worker reports the end, it is vacant. */
 #include "actors/ledger/application.h"
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/gang.h"
-#include "actors/protocol/gpu_range.h"
-#include "actors/protocol/preparation.h"
-#include "actors/protocol/sizing.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/rules/gang.h"
+#include "actors/protocol/rules/gpu_range.h"
+#include "actors/protocol/rules/preparation.h"
+#include "actors/protocol/rules/sizing.h"
 #include "runtime/planted.h"
 
 #include <inttypes.h>

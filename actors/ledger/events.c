@@ -1,6 +1,6 @@
 /*  events - adds what has happened to the table "events" */
 #include "actors/ledger/application.h"
-#include "actors/protocol/scaling.h"
+#include "actors/protocol/messages/scaling.h"
 
 #include <string.h>
 

@@ -1,7 +1,7 @@
-/*  hangs - names the ranks that hang, and has them killed (actors/protocol/hang.h) */
+/*  hangs - names the ranks that hang, and has them killed (actors/protocol/rules/hang.h) */
 #include "actors/ledger/application.h"
-#include "actors/protocol/failures.h"
-#include "actors/protocol/hang.h"
+#include "actors/protocol/rules/failures.h"
+#include "actors/protocol/rules/hang.h"
 #include "runtime/record/units.h"
 
 #include <assert.h>

@@ -1,11 +1,11 @@
 /*  ledger - the actor that owns the cluster's state on a master */
 #include "actors/ledger/ledger.h"
-#include "actors/protocol/audit_tree.h"
+#include "actors/protocol/tables/audit_tree.h"
 #include "runtime/memory.h"
 
 #include "actors/ledger/apply.h"
 #include "actors/ledger/reads.h"
-#include "actors/protocol/snapshot.h"
+#include "actors/protocol/messages/snapshot.h"
 #include "runtime/array.h"
 
 #include <stdlib.h>

@@ -7,7 +7,7 @@
     Answers kv_get, also from other masters and from workers (reads.h). */
 #pragma once
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "runtime/behaviour.h"
 
 typedef struct {

@@ -1,6 +1,6 @@
-/*  marks - workers on which a rank kept failing that ran well elsewhere (actors/protocol/failures.h) */
+/*  marks - workers on which a rank kept failing that ran well elsewhere (actors/protocol/rules/failures.h) */
 #include "actors/ledger/application.h"
-#include "actors/protocol/failures.h"
+#include "actors/protocol/rules/failures.h"
 
 #include <inttypes.h>
 

@@ -3,9 +3,9 @@
     The workers tell which ranks are idle (actors/agent/rank_progress.h). Such a rank may evaluate or save.
     hangs.c handles those that do nothing. */
 #include "actors/ledger/application.h"
-#include "actors/protocol/failures.h"
-#include "actors/protocol/gang.h"
-#include "actors/protocol/hang.h"
+#include "actors/protocol/rules/failures.h"
+#include "actors/protocol/rules/gang.h"
+#include "actors/protocol/rules/hang.h"
 
 #include <inttypes.h>
 

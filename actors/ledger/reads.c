@@ -2,7 +2,7 @@
 #include "actors/ledger/reads.h"
 #include "runtime/memory.h"
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 
 #include <stdio.h>
 #include <stdlib.h>

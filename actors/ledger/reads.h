@@ -10,8 +10,8 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
-#include "actors/protocol/consensus.h"
+#include "actors/protocol/messages/cluster.h"
+#include "actors/protocol/messages/consensus.h"
 #include "runtime/behaviour.h"
 #include "storage/tables.h"
 

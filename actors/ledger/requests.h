@@ -32,7 +32,7 @@
 */
 #pragma once
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 
 enum {
     REQUESTS_KEPT = 65536,

@@ -1,8 +1,8 @@
 /*  resize - changes the size of a job with launch: torchrun and gang.elastic */
 #include "actors/ledger/resize.h"
 
-#include "actors/protocol/failures.h"
-#include "actors/protocol/job_resume.h"
+#include "actors/protocol/rules/failures.h"
+#include "actors/protocol/tables/job_resume.h"
 #include "runtime/planted.h"
 #include "runtime/record/units.h"
 

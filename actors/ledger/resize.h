@@ -1,11 +1,11 @@
 /*  resize - changes the size of a job with launch: torchrun and gang.elastic
 
-    actors/protocol/resize.h has the rules.
+    actors/protocol/rules/resize.h has the rules.
 */
 #pragma once
 
 #include "actors/ledger/application.h"
-#include "actors/protocol/resize.h"
+#include "actors/protocol/rules/resize.h"
 
 int apply_resize_job (application_t *self, const void *body);
 

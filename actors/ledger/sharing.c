@@ -9,13 +9,13 @@
     3. It is placed as a whole, within its owner's quota. */
 #include "actors/ledger/sharing.h"
 
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/gang.h"
-#include "actors/protocol/gpu_range.h"
-#include "actors/protocol/job_waits.h"
-#include "actors/protocol/resize.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/rules/gang.h"
+#include "actors/protocol/rules/gpu_range.h"
+#include "actors/protocol/messages/job_waits.h"
+#include "actors/protocol/rules/resize.h"
 #include "runtime/array.h"
-#include "actors/protocol/sizing.h"
+#include "actors/protocol/rules/sizing.h"
 #include "runtime/planted.h"
 
 #include <stdio.h>

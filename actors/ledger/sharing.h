@@ -2,7 +2,7 @@
 #pragma once
 
 #include "actors/ledger/application.h"
-#include "actors/protocol/user.h"
+#include "actors/protocol/tables/user.h"
 
 int apply_set_user (application_t *self, const void *body);
 int apply_preempt_job (application_t *self, const void *body);

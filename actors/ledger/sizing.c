@@ -1,12 +1,12 @@
 /*  sizing - commands that fit the aggregators of a job to its model, and move them
 
-    actors/protocol/sizing.h has the rules. */
-#include "actors/protocol/constraints.h"
-#include "actors/protocol/sizing.h"
+    actors/protocol/rules/sizing.h has the rules. */
+#include "actors/protocol/rules/constraints.h"
+#include "actors/protocol/rules/sizing.h"
 
 #include "actors/ledger/application.h"
 #include "actors/ledger/sharing.h"
-#include "actors/protocol/gang.h"
+#include "actors/protocol/rules/gang.h"
 
 #include <inttypes.h>
 

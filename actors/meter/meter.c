@@ -1,9 +1,9 @@
 /*  meter - the actor that tells the leader what a worker and its ranks send to each site */
 #include "actors/meter/meter.h"
 
-#include "actors/protocol/cluster.h"
-#include "actors/protocol/data.h"
-#include "actors/protocol/traffic.h"
+#include "actors/protocol/messages/cluster.h"
+#include "actors/protocol/messages/data.h"
+#include "actors/protocol/messages/traffic.h"
 #include "runtime/key_table.h"
 
 #include <stdio.h>

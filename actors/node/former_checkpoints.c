@@ -1,7 +1,7 @@
 /*  former_checkpoints - moves the checkpoints of the first release to where ranks look for them */
 #include "actors/node/former_checkpoints.h"
 
-#include "actors/protocol/job.h"
+#include "actors/protocol/messages/job.h"
 #include "storage/beneath.h"
 
 #include <dirent.h>

@@ -1,7 +1,7 @@
 /*  join - makes a worker with a join token a member of the cluster */
 #pragma once
 
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 #include "runtime/log.h"
 #include "transport/identity.h"
 

@@ -1,7 +1,7 @@
 /*  lane_plan - where the data lane of a worker listens */
 #pragma once
 
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 
 typedef struct {
     const char *endpoints[2]; /* the first is for other machines */

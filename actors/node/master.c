@@ -17,7 +17,7 @@
 #include "actors/node/masters_file.h"
 #include "actors/node/own_archive.h"
 #include "actors/protocol/catalog.h"
-#include "actors/protocol/consensus.h"
+#include "actors/protocol/messages/consensus.h"
 #include "actors/protocol/known_masters.h"
 #include "actors/registry/prober.h"
 #include "actors/registry/registry.h"

@@ -11,7 +11,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "runtime/behaviour.h"
 
 /* clang-format off */

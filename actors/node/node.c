@@ -2,7 +2,7 @@
 #include "actors/node/node.h"
 
 #include "actors/executor/messages.h"
-#include "actors/protocol/departure.h"
+#include "actors/protocol/messages/departure.h"
 #include "actors/protocol/known_masters.h"
 
 #include <errno.h>

@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 #include "runtime/host.h"
 #include "transport/link.h"
 

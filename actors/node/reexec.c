@@ -2,7 +2,7 @@
 #include "actors/node/reexec.h"
 
 #include "actors/node/node.h"
-#include "actors/protocol/adopted.h"
+#include "actors/protocol/messages/adopted.h"
 #include "runtime/array.h"
 #include "runtime/clock.h"
 

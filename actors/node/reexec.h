@@ -11,7 +11,7 @@
 */
 #pragma once
 
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 #include "runtime/adoption.h"
 
 #include <limits.h>

@@ -2,8 +2,8 @@
 #include "actors/node/restarter.h"
 
 #include "actors/executor/messages.h"
-#include "actors/protocol/adopted.h"
-#include "actors/protocol/restart.h"
+#include "actors/protocol/messages/adopted.h"
+#include "actors/protocol/messages/restart.h"
 #include "nexus_version.h"
 
 #include <fcntl.h>

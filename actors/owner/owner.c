@@ -1,7 +1,7 @@
 /*  owner - the I/O actor on a worker that informs the machine's owner, and speaks for it */
 #include "actors/owner/owner.h"
 
-#include "actors/protocol/worker_terms.h"
+#include "actors/protocol/messages/worker_terms.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -8,7 +8,7 @@
 */
 #pragma once
 
-#include "actors/protocol/machine_status.h"
+#include "actors/protocol/messages/machine_status.h"
 #include "runtime/behaviour.h"
 
 /*  All pointers are borrowed. */

@@ -4,7 +4,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "transport/paths/detour.h"
 #include "transport/link.h"
 

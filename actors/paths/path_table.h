@@ -1,7 +1,7 @@
 /*  path_table - shows the paths of a worker: in replies, to its agent, and as metrics */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "transport/paths/detour.h"
 
 /*  What was shown last. All zero: nothing. */

@@ -9,7 +9,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "runtime/behaviour.h"
 #include "transport/link.h"
 

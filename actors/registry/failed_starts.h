@@ -12,7 +12,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 
 enum { HEALTH_STARTS_MAX = 16 };
 

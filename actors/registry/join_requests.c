@@ -1,7 +1,7 @@
 /*  join_requests - decides which nodes may join the cluster */
 #include "actors/registry/join_requests.h"
 
-#include "actors/protocol/root.h"
+#include "actors/protocol/tables/root.h"
 
 #include <assert.h>
 

@@ -11,7 +11,7 @@
 */
 #pragma once
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "actors/protocol/known_masters.h"
 #include "actors/registry/worker_monitor.h"
 #include "runtime/array.h"

@@ -1,7 +1,7 @@
 #include "actors/registry/prober.h"
 
-#include "actors/protocol/ledger.h"
-#include "actors/protocol/reach.h"
+#include "actors/protocol/tables/ledger.h"
+#include "actors/protocol/rules/reach.h"
 #include "runtime/key_table.h"
 #include "runtime/rate_limit.h"
 #include "transport/link.h"

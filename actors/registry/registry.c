@@ -1,8 +1,8 @@
 /*  registry - the actor that knows which nodes belong to the cluster */
 #include "actors/registry/registry.h"
 
-#include "actors/protocol/cluster_clock.h"
-#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/tables/cluster_clock.h"
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/known_masters.h"
 #include "actors/registry/join_requests.h"
 #include "actors/registry/worker_monitor.h"

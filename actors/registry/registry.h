@@ -17,7 +17,7 @@
 */
 #pragma once
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "actors/registry/liveness.h"
 #include "runtime/behaviour.h"
 #include "transport/keyring.h"

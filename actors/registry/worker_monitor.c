@@ -1,8 +1,8 @@
 /*  worker_monitor - decides which workers are active, unreachable or lost */
 #include "actors/registry/worker_monitor.h"
 
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/restart.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/messages/restart.h"
 #include "actors/registry/failed_starts.h"
 #include "runtime/key_table.h"
 #include "runtime/rate_limit.h"

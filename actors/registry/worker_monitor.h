@@ -16,7 +16,7 @@
 */
 #pragma once
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "actors/registry/liveness.h"
 #include "runtime/behaviour.h"
 #include "transport/link.h"

@@ -1,7 +1,7 @@
 /*  keeper - the actor that gives a master the root keys that the ledger names */
 #include "actors/roots/keeper.h"
 
-#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/roots/offer.h"
 #include "actors/roots/renewal.h"
 #include "runtime/log_repeat.h"

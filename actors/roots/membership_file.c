@@ -1,7 +1,7 @@
 /*  membership_file - the I/O actor that replaces a worker's membership after a rotation of the root */
 #include "actors/roots/membership_file.h"
 
-#include "actors/protocol/root.h"
+#include "actors/protocol/tables/root.h"
 #include "runtime/durable_file.h"
 #include "runtime/log_repeat.h"
 

@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/root.h"
+#include "actors/protocol/tables/root.h"
 
 enum { ROOT_SEEDS_MAX = 1024 }; /* also those of rotations that have failed */
 

@@ -1,7 +1,7 @@
 /*  keys - the actor that replaces a worker's key when the leader says so */
 #include "actors/rotation/keys.h"
 
-#include "actors/protocol/rotation.h"
+#include "actors/protocol/messages/rotation.h"
 #include "runtime/log_repeat.h"
 #include "runtime/planted.h"
 #include "transport/link.h"

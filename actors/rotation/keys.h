@@ -1,7 +1,7 @@
 /*  keys - the actor that replaces a worker's key when the leader says so
 
     It keeps a new key in memory until the ledger accepts it. Then it saves the key in place of the
-    old one, and switches the links (actors/protocol/rotation.h). It waits for the disk, so it needs a
+    old one, and switches the links (actors/protocol/messages/rotation.h). It waits for the disk, so it needs a
     thread of its own.
 
     Sends: link_rekey to "link" and "lane".

@@ -1,8 +1,8 @@
 /*  rotator - the actor that leads workers through the rotation of their keys */
 #include "actors/rotation/rotator.h"
 
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/rotation.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/messages/rotation.h"
 #include "actors/rotation/obstacles.h"
 #include "runtime/log_repeat.h"
 #include "runtime/planted.h"

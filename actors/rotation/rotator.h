@@ -1,7 +1,7 @@
 /*  rotator - the actor that leads workers through the rotation of their keys
 
     Runs on every master, and acts only on the leader. All that it needs is in the ledger, so a new
-    leader continues at once (actors/protocol/rotation.h). It also asks for a rotation when a key
+    leader continues at once (actors/protocol/messages/rotation.h). It also asks for a rotation when a key
     is old: for one worker a second, and never while that could disturb a job.
 
     Sends: key_order to workers' "keys"; propose to "election".

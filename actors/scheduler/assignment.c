@@ -1,11 +1,11 @@
 /*  assignment - the full list of what a worker must run */
 #include "actors/scheduler/assignment.h"
 
-#include "actors/protocol/gpu_range.h"
-#include "actors/protocol/hang.h"
-#include "actors/protocol/job_resume.h"
-#include "actors/protocol/preparation.h"
-#include "actors/protocol/sizing.h"
+#include "actors/protocol/rules/gpu_range.h"
+#include "actors/protocol/rules/hang.h"
+#include "actors/protocol/tables/job_resume.h"
+#include "actors/protocol/rules/preparation.h"
+#include "actors/protocol/rules/sizing.h"
 #include "actors/scheduler/stalls.h"
 
 #include <string.h>

@@ -1,9 +1,9 @@
 /*  choose_workers - which worker runs each rank and each aggregator of a job */
 #include "actors/scheduler/choose_workers.h"
 
-#include "actors/protocol/constraints.h"
-#include "actors/protocol/failures.h"
-#include "actors/protocol/gpu_range.h"
+#include "actors/protocol/rules/constraints.h"
+#include "actors/protocol/rules/failures.h"
+#include "actors/protocol/rules/gpu_range.h"
 #include "actors/scheduler/devices.h"
 #include "actors/scheduler/host_memory.h"
 #include "actors/scheduler/host_sites.h"

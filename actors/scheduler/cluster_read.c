@@ -3,12 +3,12 @@
     The tables say which rows have changed (tables_each_change). A job that has changed is taken out of
     everything that counts it, read, and put in again. So the result is that of a read from the start.
 */
-#include "actors/protocol/constraints.h"
-#include "actors/protocol/gpu_range.h"
+#include "actors/protocol/rules/constraints.h"
+#include "actors/protocol/rules/gpu_range.h"
 #include "actors/scheduler/cluster_state.h"
 
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/resize.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/rules/resize.h"
 #include "actors/scheduler/devices.h"
 #include "actors/scheduler/host_memory.h"
 #include "actors/scheduler/resources.h"

@@ -2,8 +2,8 @@
     active jobs */
 #include "actors/scheduler/cluster_state.h"
 
-#include "actors/protocol/consent.h"
-#include "actors/protocol/constraints.h"
+#include "actors/protocol/rules/consent.h"
+#include "actors/protocol/rules/constraints.h"
 #include "actors/scheduler/tenancy.h"
 
 #include <math.h>

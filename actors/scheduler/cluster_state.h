@@ -9,10 +9,10 @@
 */
 #pragma once
 
-#include "actors/protocol/gang.h"
-#include "actors/protocol/ledger.h"
-#include "actors/protocol/site_map.h"
-#include "actors/protocol/user.h"
+#include "actors/protocol/rules/gang.h"
+#include "actors/protocol/tables/ledger.h"
+#include "actors/protocol/tables/site_map.h"
+#include "actors/protocol/tables/user.h"
 #include "actors/scheduler/queue_index.h"
 
 #define CLUSTER_NO_SITE SIZE_MAX

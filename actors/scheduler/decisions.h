@@ -1,7 +1,7 @@
 /*  decisions - the result of a plan: what the scheduler proposes next */
 #pragma once
 
-#include "actors/protocol/resize.h"
+#include "actors/protocol/rules/resize.h"
 #include "actors/scheduler/cluster_state.h"
 
 enum { QUEUE_DECISIONS_MAX = 512 };

@@ -1,7 +1,7 @@
 /*  demand - groups the waiting jobs that more workers would help by what they need */
 #include "actors/scheduler/demand.h"
 
-#include "actors/protocol/user.h"
+#include "actors/protocol/tables/user.h"
 #include "actors/scheduler/queue.h"
 #include "actors/scheduler/shares.h"
 #include "runtime/buffer.h"

@@ -4,7 +4,7 @@
 */
 #pragma once
 
-#include "actors/protocol/scaling.h"
+#include "actors/protocol/messages/scaling.h"
 #include "actors/scheduler/cluster_state.h"
 
 /*  A job counts when it has waited so long. Until then the scheduler may not have tried it. */

@@ -1,10 +1,10 @@
-/*  departures - chooses the next step of an ephemeral worker out of the cluster (actors/protocol/departure.h)
+/*  departures - chooses the next step of an ephemeral worker out of the cluster (actors/protocol/messages/departure.h)
 
     Pure: no context, clock or socket.
 */
 #pragma once
 
-#include "actors/protocol/departure.h"
+#include "actors/protocol/messages/departure.h"
 
 enum {
     DEPARTURE_LOST_MS = 600000,       /* for which a lost worker may return ... */

@@ -1,9 +1,9 @@
 /*  devices - what a worker offers to a job that accepts only some of its GPUs */
 #include "actors/scheduler/devices.h"
 
-#include "actors/protocol/consent.h"
-#include "actors/protocol/constraints.h"
-#include "actors/protocol/gpu_range.h"
+#include "actors/protocol/rules/consent.h"
+#include "actors/protocol/rules/constraints.h"
+#include "actors/protocol/rules/gpu_range.h"
 #include "actors/scheduler/resources.h"
 #include "actors/scheduler/tenancy.h"
 #include "runtime/record/units.h"

@@ -1,7 +1,7 @@
 /*  growth - what elastic jobs get and give up while they run */
 #include "actors/scheduler/growth.h"
 
-#include "actors/protocol/sizing.h"
+#include "actors/protocol/rules/sizing.h"
 #include "actors/scheduler/choose_workers.h"
 #include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/resizing.h"

@@ -14,7 +14,7 @@
 
     It also replaces the copies of aggregators that any preempted job loses while it is queued.
 
-    Pure: it depends on the cluster state and the cluster clock. actors/protocol/gang.h has the rules.
+    Pure: it depends on the cluster state and the cluster clock. actors/protocol/rules/gang.h has the rules.
 */
 #pragma once
 

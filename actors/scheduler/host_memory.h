@@ -4,7 +4,7 @@
     ranks use that claim nothing. Such a rank counts with the highest peak of its job, and at least with one
     float32 copy of the model.
 
-    When a model is announced (actors/protocol/sizing.h), the first of these cases applies:
+    When a model is announced (actors/protocol/rules/sizing.h), the first of these cases applies:
 
     1. Each part can keep a ready copy where it is, and more parts would gain nothing. The copies without room
        give up their workers, and the ranks continue.
@@ -18,7 +18,7 @@
 */
 #pragma once
 
-#include "actors/protocol/sizing.h"
+#include "actors/protocol/rules/sizing.h"
 #include "actors/scheduler/cluster_state.h"
 
 /*  Returns the bytes that a rank of the job uses although it does not claim them. */

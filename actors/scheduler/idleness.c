@@ -1,7 +1,7 @@
 /*  idleness - since when workers have had no rank, no aggregator and no kept outputs */
 #include "actors/scheduler/idleness.h"
 
-#include "actors/protocol/kept.h"
+#include "actors/protocol/messages/kept.h"
 
 static void note_work (worker_idleness_t *known, const cluster_worker_t *worker, int64_t clock_ms)
 {

@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/scaling.h"
+#include "actors/protocol/messages/scaling.h"
 #include "actors/scheduler/cluster_state.h"
 #include "actors/scheduler/worker_sync.h"
 

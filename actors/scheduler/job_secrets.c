@@ -1,7 +1,7 @@
 /*  job_secrets - decrypts the secrets of jobs for their workers */
 #include "actors/scheduler/job_secrets.h"
 
-#include "actors/protocol/root.h"
+#include "actors/protocol/tables/root.h"
 
 enum { PATIENCE_MS = 30000, LOADS_MAX = 256 };
 

@@ -7,7 +7,7 @@
 */
 #pragma once
 
-#include "actors/protocol/assignment_change.h"
+#include "actors/protocol/messages/assignment_change.h"
 #include "runtime/array.h"
 
 enum { LARGE_VIEW_HOSTS = 33 }; /* of an elastic job, at least */

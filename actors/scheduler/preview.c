@@ -1,7 +1,7 @@
 /*  preview - says where a job would run, and why the other sites lose */
 #include "actors/scheduler/preview.h"
 
-#include "actors/protocol/gpu_range.h"
+#include "actors/protocol/rules/gpu_range.h"
 #include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/queue.h"
 #include "actors/scheduler/rank_sites.h"

@@ -4,7 +4,7 @@
 */
 #pragma once
 
-#include "actors/protocol/job_plan.h"
+#include "actors/protocol/messages/job_plan.h"
 #include "actors/scheduler/reservation.h"
 
 /*  cluster must be as for queue_plan, and must be read again afterwards. The plan's memory is in the

@@ -1,10 +1,10 @@
 /*  queue - which waiting jobs are placed now, and why the others wait */
 #include "actors/scheduler/queue.h"
 
-#include "actors/protocol/consent.h"
-#include "actors/protocol/constraints.h"
-#include "actors/protocol/job_waits.h"
-#include "actors/protocol/sizing.h"
+#include "actors/protocol/rules/consent.h"
+#include "actors/protocol/rules/constraints.h"
+#include "actors/protocol/messages/job_waits.h"
+#include "actors/protocol/rules/sizing.h"
 #include "actors/scheduler/choose_workers.h"
 #include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/preemption.h"

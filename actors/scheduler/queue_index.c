@@ -1,8 +1,8 @@
 /*  queue_index - the queued jobs that have never run, by owner, shape, priority and age */
 #include "actors/scheduler/queue_index.h"
 
-#include "actors/protocol/cluster.h"
-#include "actors/protocol/constraints.h"
+#include "actors/protocol/messages/cluster.h"
+#include "actors/protocol/rules/constraints.h"
 #include "runtime/buffer.h"
 #include "runtime/fnv.h"
 

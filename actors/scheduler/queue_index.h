@@ -9,7 +9,7 @@
 */
 #pragma once
 
-#include "actors/protocol/job.h"
+#include "actors/protocol/messages/job.h"
 #include "actors/scheduler/wait_reason.h"
 #include "runtime/array.h"
 

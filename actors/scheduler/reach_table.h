@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/protocol/reach.h"
+#include "actors/protocol/rules/reach.h"
 #include "actors/scheduler/cluster_state.h"
 #include "runtime/behaviour.h"
 #include "runtime/key_table.h"

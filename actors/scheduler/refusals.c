@@ -1,8 +1,8 @@
 /*  refusals - says why workers that suit a job do not get it: their owners, trust, or images */
 #include "actors/scheduler/refusals.h"
 
-#include "actors/protocol/consent.h"
-#include "actors/protocol/constraints.h"
+#include "actors/protocol/rules/consent.h"
+#include "actors/protocol/rules/constraints.h"
 #include "actors/scheduler/tenancy.h"
 
 /*  A later one is likelier to end. */

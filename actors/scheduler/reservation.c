@@ -1,9 +1,9 @@
 /*  reservation - the resources that are kept for the first job in the queue */
 #include "actors/scheduler/reservation.h"
 
-#include "actors/protocol/constraints.h"
-#include "actors/protocol/gpu_range.h"
-#include "actors/protocol/preparation.h"
+#include "actors/protocol/rules/constraints.h"
+#include "actors/protocol/rules/gpu_range.h"
+#include "actors/protocol/rules/preparation.h"
 #include "actors/scheduler/devices.h"
 #include "actors/scheduler/resources.h"
 #include "actors/scheduler/tenancy.h"

@@ -1,7 +1,7 @@
 /*  resizing - how many ranks of a job fit if it starts again, and whether it should */
 #include "actors/scheduler/resizing.h"
 
-#include "actors/protocol/job_resume.h"
+#include "actors/protocol/tables/job_resume.h"
 #include "actors/scheduler/devices.h"
 #include "actors/scheduler/gang_limits.h"
 #include "actors/scheduler/resources.h"

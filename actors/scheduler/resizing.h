@@ -1,6 +1,6 @@
 /*  resizing - how many ranks of a job fit if it starts again, and whether it should
 
-    Pure: it depends on the cluster state and the cluster clock. actors/protocol/resize.h has the rules.
+    Pure: it depends on the cluster state and the cluster clock. actors/protocol/rules/resize.h has the rules.
 */
 #pragma once
 

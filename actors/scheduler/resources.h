@@ -4,7 +4,7 @@
 */
 #pragma once
 
-#include "actors/protocol/job.h"
+#include "actors/protocol/messages/job.h"
 
 #define RESOURCES_ROUNDING 1e-9
 

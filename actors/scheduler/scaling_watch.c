@@ -1,7 +1,7 @@
 /*  scaling_watch - the leader's part in adding and removing workers */
 #include "actors/scheduler/scaling_watch.h"
 
-#include "actors/protocol/failures.h"
+#include "actors/protocol/rules/failures.h"
 #include "actors/scheduler/demand.h"
 #include "actors/scheduler/departures.h"
 

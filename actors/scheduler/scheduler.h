@@ -26,7 +26,7 @@
 */
 #pragma once
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "runtime/behaviour.h"
 #include "transport/roots.h"
 

@@ -1,7 +1,7 @@
 /*  shares - the order of the queue among users, and what their quotas allow */
 #include "actors/scheduler/shares.h"
 
-#include "actors/protocol/gpu_range.h"
+#include "actors/protocol/rules/gpu_range.h"
 #include "actors/scheduler/gang_limits.h"
 #include "runtime/planted.h"
 

@@ -17,7 +17,7 @@
 */
 #pragma once
 
-#include "actors/protocol/command.h"
+#include "actors/protocol/messages/command.h"
 #include "actors/scheduler/cluster_state.h"
 
 enum { SHARES_PATIENCE_MS = 6000000 };

@@ -1,7 +1,7 @@
 /*  shortlist - narrows down sites by one rule after another */
 #include "actors/scheduler/shortlist.h"
 
-#include "actors/protocol/site.h"
+#include "actors/protocol/tables/site.h"
 
 #include <math.h>
 

@@ -1,7 +1,7 @@
 /*  spread - moves the aggregators of an elastic job to the workers that have joined it */
 #include "actors/scheduler/spread.h"
 
-#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/scheduler/host_memory.h"
 #include "actors/scheduler/host_sites.h"
 #include "actors/scheduler/reach_table.h"

@@ -1,11 +1,11 @@
 /*  worker_sync - keeps the workers and the ledger in agreement */
 #include "actors/scheduler/worker_sync.h"
 
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/failures.h"
-#include "actors/protocol/hang.h"
-#include "actors/protocol/job_image.h"
-#include "actors/protocol/task_memory.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/rules/failures.h"
+#include "actors/protocol/rules/hang.h"
+#include "actors/protocol/rules/job_image.h"
+#include "actors/protocol/rules/task_memory.h"
 #include "actors/scheduler/assignment.h"
 #include "actors/scheduler/choose_workers.h"
 #include "runtime/rate_limit.h"

@@ -1,7 +1,7 @@
 /*  snapshot_files - stores snapshots in files */
 #include "actors/snapshots/snapshot_files.h"
 
-#include "actors/protocol/ledger_check.h"
+#include "actors/protocol/tables/ledger_check.h"
 #include "storage/file_error.h"
 #include "storage/tables_copy.h"
 

@@ -38,5 +38,5 @@ int snapshot_files_recover (snapshot_files_t *self, log_t *log, nexus_error_t *e
 int snapshot_files_describe (const char *file, bool check, snapshot_info_t *ret_copy,
                              nexus_error_t *error);
 /*  Checks that the tables in a snapshot file agree with each other
-    (actors/protocol/ledger_check.h). */
+    (actors/protocol/tables/ledger_check.h). */
 int snapshot_files_check_ledger (const char *file, nexus_error_t *error);

@@ -19,7 +19,7 @@
 */
 #pragma once
 
-#include "actors/protocol/snapshot.h"
+#include "actors/protocol/messages/snapshot.h"
 #include "runtime/behaviour.h"
 
 /*  Identifies a snapshot. Two snapshots with the same hash have the same bytes. */

@@ -1,7 +1,7 @@
 /*  round_trips - lets one worker of a site dial the other end of each route */
 #include "actors/survey/round_trips.h"
 
-#include "actors/protocol/reach.h"
+#include "actors/protocol/rules/reach.h"
 #include "transport/paths/probe.h"
 
 #include <stdio.h>

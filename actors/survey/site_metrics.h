@@ -1,7 +1,7 @@
 /*  site_metrics - shows the map of sites as gauges */
 #pragma once
 
-#include "actors/protocol/site_map.h"
+#include "actors/protocol/tables/site_map.h"
 
 /*  A node shows a limited number of series, so only this many sites and paths get some. */
 enum { SITE_METRICS_MAX = 128 };

@@ -1,7 +1,7 @@
 /*  survey - the actor of a master that measures the paths between sites */
 #include "actors/survey/survey.h"
 
-#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/survey/path_poll.h"
 #include "actors/survey/round_trips.h"
 #include "actors/survey/site_metrics.h"

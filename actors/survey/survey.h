@@ -1,7 +1,7 @@
 /*  survey - the actor of a master that measures the paths between sites
 
     On the leader it has round trips tested, asks workers which ways their jobs use, finds rates and
-    charges in their traffic, and writes what has changed into the ledger (actors/protocol/site.h). On every master it shows the ledger's prices and
+    charges in their traffic, and writes what has changed into the ledger (actors/protocol/tables/site.h). On every master it shows the ledger's prices and
     paths as metrics.
 
     Sends: probe_ask and paths_get to workers; the commands measure_sites and charge_traffic.

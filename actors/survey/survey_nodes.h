@@ -1,7 +1,7 @@
 /*  survey_nodes - the workers by site, the masters and the map, as the ledger has them */
 #pragma once
 
-#include "actors/protocol/site_map.h"
+#include "actors/protocol/tables/site_map.h"
 
 typedef struct {
     const char *name;

@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/traffic.h"
+#include "actors/protocol/messages/traffic.h"
 #include "actors/survey/routes.h"
 
 enum {

@@ -1,8 +1,8 @@
 /*  collector - the I/O actor "usage" of a master, which keeps what ranks and workers use */
 #include "actors/usage/collector.h"
 
-#include "actors/protocol/api.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/messages/api.h"
+#include "actors/protocol/tables/ledger.h"
 #include "actors/usage/gauges.h"
 #include "actors/usage/usage_table.h"
 #include "runtime/durable_file.h"

@@ -7,7 +7,7 @@
 */
 #pragma once
 
-#include "actors/protocol/usage.h"
+#include "actors/protocol/messages/usage.h"
 #include "runtime/array.h"
 
 typedef ARRAY (usage_point_t) points_t; /* oldest first */

@@ -7,7 +7,7 @@
 */
 #pragma once
 
-#include "actors/protocol/usage.h"
+#include "actors/protocol/messages/usage.h"
 #include "runtime/array.h"
 
 enum { USAGE_TABLE_POINTS = 1 << 19 /* 28 MiB */ };

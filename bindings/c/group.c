@@ -8,9 +8,9 @@
 #include "group_private.h"
 
 #include "actors/node/capacity.h"
-#include "actors/protocol/metric_name.h"
-#include "actors/protocol/parcel.h"
-#include "actors/protocol/sizing.h"
+#include "actors/protocol/rules/metric_name.h"
+#include "actors/protocol/messages/parcel.h"
+#include "actors/protocol/rules/sizing.h"
 #include "nexus_version.h"
 #include "rank_lock.h"
 #include "runtime/memory.h"

@@ -1,8 +1,8 @@
 /*  packing - how many machines of which pool the waiting jobs need */
 #include "cli/autoscale/packing.h"
 
-#include "actors/protocol/consent.h"
-#include "actors/protocol/constraints.h"
+#include "actors/protocol/rules/consent.h"
+#include "actors/protocol/rules/constraints.h"
 #include "actors/scheduler/resources.h"
 
 #include <assert.h>

@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/protocol/scaling.h"
+#include "actors/protocol/messages/scaling.h"
 #include "cli/autoscale/pools.h"
 
 /*  A worker, or a machine that will be one. */

@@ -16,9 +16,9 @@
 */
 #pragma once
 
-#include "actors/protocol/api.h"
-#include "actors/protocol/api_sites.h"
-#include "actors/protocol/scaling.h"
+#include "actors/protocol/messages/api.h"
+#include "actors/protocol/tables/api_sites.h"
+#include "actors/protocol/messages/scaling.h"
 #include "cli/autoscale/fleet.h"
 #include "cli/autoscale/pools.h"
 #include "cli/parked.h"

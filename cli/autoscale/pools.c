@@ -1,7 +1,7 @@
 /*  pools - the file of nexus autoscale: which machines it may add, and with which commands */
 #include "cli/autoscale/pools.h"
 
-#include "actors/protocol/constraints.h"
+#include "actors/protocol/rules/constraints.h"
 #include "actors/scheduler/resources.h"
 #include "runtime/record/units.h"
 

@@ -1,7 +1,7 @@
 /*  pools - the file of nexus autoscale: which machines it may add, and with which commands */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 
 enum { POOLS_MAX = 32, POOLS_MACHINES_MAX = 500 };
 

@@ -1,7 +1,7 @@
 /*  client - sends requests to the masters' HTTPS API */
 #include "cli/client/client.h"
 
-#include "actors/protocol/plugin.h"
+#include "actors/protocol/messages/plugin.h"
 
 #include "actors/gateway/http/uri.h"
 #include "cli/client/authority_file.h"

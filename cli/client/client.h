@@ -9,7 +9,7 @@
 */
 #pragma once
 
-#include "actors/protocol/api.h"
+#include "actors/protocol/messages/api.h"
 #include "cli/client/cluster_access.h"
 #include "runtime/buffer.h"
 

@@ -2,7 +2,7 @@
 #include "cli/client/cluster_access.h"
 
 #include "actors/node/node.h"
-#include "actors/protocol/api_token.h"
+#include "actors/protocol/messages/api_token.h"
 #include "cli/client/files.h"
 #include "runtime/byte_order_mark.h"
 #include "transport/connect/outbound.h"

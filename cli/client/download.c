@@ -1,7 +1,7 @@
 /*  download - writes files of bundles into a directory */
 #include "cli/client/download.h"
 
-#include "actors/protocol/chunk_batch.h"
+#include "actors/protocol/messages/chunk_batch.h"
 #include "cli/client/progress.h"
 #include "cli/client/stamp.h"
 #include "cli/client/transfer.h"

@@ -6,10 +6,10 @@
 */
 #pragma once
 
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 #include "cli/client/client.h"
 
-/*  A worker that has kept outputs (actors/protocol/kept.h). NULL stands for the masters. */
+/*  A worker that has kept outputs (actors/protocol/messages/kept.h). NULL stands for the masters. */
 typedef struct {
     const char *query;   /* of the requests for its chunks: "?job=..." */
     nexus_error_t error; /* why it is not asked any more; NEXUS_OK: it is */

@@ -1,7 +1,7 @@
 /*  job_backend - finds out if a job with launch: torchrun uses the backend "nexus" */
 #pragma once
 
-#include "actors/protocol/job.h"
+#include "actors/protocol/messages/job.h"
 
 /*  Returns whether the file calls init_process_group with that backend and no other. */
 bool job_backend_is_nexus (const char *path);

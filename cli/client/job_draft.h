@@ -1,7 +1,7 @@
 /*  job_draft - a job whose files are still on this machine */
 #pragma once
 
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 
 typedef struct {
     job_spec_t spec;

@@ -11,7 +11,7 @@
 */
 #pragma once
 
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 
 typedef struct job_files job_files_t;
 

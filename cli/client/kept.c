@@ -1,7 +1,7 @@
 /*  kept - tells which outputs of a job stay on workers */
 #include "cli/client/kept.h"
 
-#include "actors/protocol/kept.h"
+#include "actors/protocol/messages/kept.h"
 #include "cli/client/printable.h"
 
 #include <inttypes.h>

@@ -4,7 +4,7 @@
 */
 #pragma once
 
-#include "actors/protocol/api.h"
+#include "actors/protocol/messages/api.h"
 
 /*  Prints a warning if every rank has missed an output. Often only one rank writes a file, so it is
     no fault that the others have none. */

@@ -2,8 +2,8 @@
 #include "cli/client/model.h"
 
 #include "actors/gateway/api/model_file.h"
-#include "actors/protocol/job_models.h"
-#include "actors/protocol/model_download.h"
+#include "actors/protocol/tables/job_models.h"
+#include "actors/protocol/messages/model_download.h"
 #include "cli/client/printable.h"
 #include "cli/client/progress.h"
 #include "cli/client/transfer.h"

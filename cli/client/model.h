@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/protocol/model.h"
+#include "actors/protocol/messages/model.h"
 #include "cli/client/client.h"
 
 typedef struct {

@@ -14,7 +14,7 @@
 */
 #pragma once
 
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 
 #define OLD_CHECKPOINTS_FOLDER "earlier-checkpoints/"
 

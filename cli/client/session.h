@@ -1,7 +1,7 @@
-/*  session - the client's connection into a rank (actors/protocol/session.h) */
+/*  session - the client's connection into a rank (actors/protocol/messages/session.h) */
 #pragma once
 
-#include "actors/protocol/session.h"
+#include "actors/protocol/messages/session.h"
 #include "cli/client/client.h"
 #include "transport/session/channel_io.h"
 

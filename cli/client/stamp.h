@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 
 /*  Notes that an open file has this content. Does nothing if the file is small, or cannot have the
     attribute. */

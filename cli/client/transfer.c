@@ -1,7 +1,7 @@
 /*  transfer - sends or gets many chunks of files at once */
 #include "cli/client/transfer.h"
 
-#include "actors/protocol/chunk_batch.h"
+#include "actors/protocol/messages/chunk_batch.h"
 #include "runtime/array.h"
 #include "runtime/clock.h"
 

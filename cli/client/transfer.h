@@ -19,7 +19,7 @@ typedef struct {
     size_t size; /* bytes */
 } transfer_item_t;
 
-/*  Sends or gets some items, which fit into one batch (actors/protocol/chunk_batch.h). room has space
+/*  Sends or gets some items, which fit into one batch (actors/protocol/messages/chunk_batch.h). room has space
     for a chunk. Runs in any of the threads. After an error no other item is started. */
 typedef int transfer_fn (void *owner, client_t *client, const transfer_item_t *items, size_t count,
                          void *room, nexus_error_t *error);

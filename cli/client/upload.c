@@ -1,7 +1,7 @@
 /*  upload - sends the files of a job to the masters */
 #include "cli/client/upload.h"
 
-#include "actors/protocol/chunk_batch.h"
+#include "actors/protocol/messages/chunk_batch.h"
 #include "cli/client/printable.h"
 #include "cli/client/progress.h"
 #include "cli/client/transfer.h"

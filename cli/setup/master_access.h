@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 
 /*  Makes DIR/client.yaml work for this master. Creates a token unless the file has one that the
     master accepts. All other tokens stay valid. */

@@ -1,7 +1,7 @@
 /*  master_join - what a new master asks the cluster, with an invitation (invitation.h) */
 #pragma once
 
-#include "actors/protocol/invitation.h"
+#include "actors/protocol/messages/invitation.h"
 #include "cli/client/cluster_access.h"
 #include "cli/options.h"
 

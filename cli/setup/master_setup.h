@@ -14,7 +14,7 @@
 */
 #pragma once
 
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 #include "cli/options.h"
 
 #define MASTER_UNFINISHED "unfinished"

@@ -2,7 +2,7 @@
 #include "cli/setup/master_welcome.h"
 
 #include "actors/node/node.h"
-#include "actors/protocol/invitation.h"
+#include "actors/protocol/messages/invitation.h"
 #include "cli/client/master_address.h"
 #include "cli/command.h"
 #include "cli/enrol.h"

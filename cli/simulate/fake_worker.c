@@ -4,7 +4,7 @@
 
 #include "actors/executor/messages.h"
 #include "actors/executor/task_secrets.h"
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -2,7 +2,7 @@
     them, and one worker is drained for a while */
 #include "cli/simulate/workload.h"
 
-#include "actors/protocol/secret.h"
+#include "actors/protocol/tables/secret.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -6,7 +6,7 @@
     history (history.h), which must be linearizable at the end. */
 #include "cli/simulate/simulation_private.h"
 
-#include "actors/protocol/command.h"
+#include "actors/protocol/messages/command.h"
 #include "cli/simulate/linearizability.h"
 
 #include <assert.h>

@@ -4,7 +4,7 @@
     length of the history. Raft's safety properties are in Ongaro's thesis, figure 3.2. */
 #include "cli/simulate/simulation_private.h"
 
-#include "actors/protocol/snapshot.h"
+#include "actors/protocol/messages/snapshot.h"
 #include "storage/crc32c.h"
 #include "storage/raft_log_actor.h"
 #include "storage/tables.h"

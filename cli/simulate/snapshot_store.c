@@ -1,7 +1,7 @@
 /*  snapshot_store - snapshots of a ledger on the simulator's disk */
 #include "cli/simulate/snapshot_store.h"
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "runtime/fnv.h"
 
 #include <assert.h>

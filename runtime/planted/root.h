@@ -4,7 +4,7 @@
 /* clang-format off */
 #define PLANTED_ROOT_BUGS(B) \
     B (ROOT_NOT_SAVED,        "root-not-saved",        "a master confirms a root that its disk has refused", "actors/roots/vault.c, root_vault_add") \
-    B (ROOT_ON_MINORITY,      "root-on-minority",      "a root is used although only a minority has it",   "actors/protocol/root.c, root_holders_suffice") \
+    B (ROOT_ON_MINORITY,      "root-on-minority",      "a root is used although only a minority has it",   "actors/protocol/tables/root.c, root_holders_suffice") \
     B (ROOT_STALE_MEMBERS,    "root-stale-members",    "a root is used that a removed master has got",     "actors/ledger/apply_roots.c, check_rotation") \
     B (ROOT_GIVEN_TO_ANY,     "root-given-to-any",     "a removed master gets a root that it asks for",    "actors/roots/keeper.c, take_fetch") \
     B (ROOT_HOLDERS_REMOVED,  "root-holders-removed",  "masters change although the rest lacks the root",  "actors/ledger/apply_roots.c, application_check_root_holders") \

@@ -9,8 +9,8 @@
     It prints the share of useful work: merged batches, each counted once, by those that the machines could
     have trained while they were up. Then it prints the load of the busiest master, worker and rank. */
 #include "actors/aggregator/aggregator.h"
-#include "actors/protocol/bundle.h"
-#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/messages/bundle.h"
+#include "actors/protocol/messages/cluster_version.h"
 #include "cli/simulate/workload.h"
 #include "tests/bench/ranks/load.h"
 #include "tests/bench/ranks/program.h"

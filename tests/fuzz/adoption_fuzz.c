@@ -1,5 +1,5 @@
 /*  The state that a restarting worker leaves to its next program. */
-#include "actors/protocol/adopted.h"
+#include "actors/protocol/messages/adopted.h"
 
 #include <assert.h>
 #include <string.h>

@@ -1,5 +1,5 @@
 /*  A batch of chunks from a client or a master. One that is accepted must encode to the same bytes. */
-#include "actors/protocol/chunk_batch.h"
+#include "actors/protocol/messages/chunk_batch.h"
 
 #include <stdlib.h>
 #include <string.h>

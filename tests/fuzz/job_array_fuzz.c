@@ -1,7 +1,7 @@
 /*  What a user writes as the indexes of an array, as the model of a GPU, and as an image. */
-#include "actors/protocol/constraints.h"
-#include "actors/protocol/job_array.h"
-#include "actors/protocol/job_image.h"
+#include "actors/protocol/rules/constraints.h"
+#include "actors/protocol/rules/job_array.h"
+#include "actors/protocol/rules/job_image.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -2,7 +2,7 @@
     a field. The shard checks its invariants after each message, and must free all that it has taken. */
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/shard/shard.h"
-#include "actors/protocol/replica.h"
+#include "actors/protocol/messages/replica.h"
 #include "runtime/simulator/harness.h"
 
 #include <math.h>

@@ -1,5 +1,5 @@
 /*  The checkpoint of a training, as a rank has written it: the index of its model. */
-#include "actors/protocol/model_index.h"
+#include "actors/protocol/messages/model_index.h"
 
 #include <stdlib.h>
 

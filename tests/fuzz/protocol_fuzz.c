@@ -1,7 +1,7 @@
 /*  Hostile bytes as every kind that nodes send each other, as every ledger command
     and as a membership. Its corpus is the golden bytes (tests/unit/golden_test.c). */
 #include "actors/protocol/catalog.h"
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "transport/identity.h"
 #include "transport/link.h"
 

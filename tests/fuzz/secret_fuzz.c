@@ -1,7 +1,7 @@
 /*  Secrets: a file with a value, the secrets of an order, and output that contains them. */
 #include "actors/executor/mask.h"
 #include "actors/executor/task_secrets.h"
-#include "actors/protocol/secret.h"
+#include "actors/protocol/tables/secret.h"
 #include "cli/secret_value.h"
 
 #include <assert.h>

@@ -1,5 +1,5 @@
 /*  What a user pastes to set up a master: an address, or an invitation. */
-#include "actors/protocol/invitation.h"
+#include "actors/protocol/messages/invitation.h"
 #include "cli/client/master_address.h"
 
 #include <stdlib.h>

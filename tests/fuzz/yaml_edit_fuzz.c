@@ -1,5 +1,5 @@
 /*  A worker.yaml that its owner has edited, and that options then change. */
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 #include "cli/setup/yaml_edit.h"
 
 #include <stdlib.h>

@@ -13,7 +13,7 @@
 #include "actors/election/raft/core.h"
 #include "actors/ledger/ledger.h"
 #include "actors/node/node.h"
-#include "actors/protocol/command.h"
+#include "actors/protocol/messages/command.h"
 #include "cli/simulate/simulated_raft_log.h"
 #include "runtime/random.h"
 #include "runtime/simulator/simulator.h"

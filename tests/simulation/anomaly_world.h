@@ -5,10 +5,10 @@
 #pragma once
 
 #include "actors/anomalies/anomalies.h"
-#include "actors/protocol/anomaly.h"
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/drill.h"
-#include "actors/protocol/traffic.h"
+#include "actors/protocol/tables/anomaly.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/tables/drill.h"
+#include "actors/protocol/messages/traffic.h"
 #include "runtime/simulator/harness.h"
 #include "tests/unit/ledger_fixture.h"
 #include "transport/link.h"

@@ -11,7 +11,7 @@
     In the end the faults cease, and all have to make progress and be equal.
 */
 #include "actors/election/election_private.h"
-#include "actors/protocol/command.h"
+#include "actors/protocol/messages/command.h"
 #include "cli/simulate/simulated_raft_log.h"
 #include "runtime/simulator/simulator.h"
 

@@ -8,11 +8,11 @@
 */
 #pragma once
 
-#include "actors/protocol/assignment_change.h"
-#include "actors/protocol/cluster_clock.h"
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/gang.h"
-#include "actors/protocol/job_waits.h"
+#include "actors/protocol/messages/assignment_change.h"
+#include "actors/protocol/tables/cluster_clock.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/rules/gang.h"
+#include "actors/protocol/messages/job_waits.h"
 #include "actors/scheduler/scheduler.h"
 #include "runtime/array.h"
 #include "runtime/random.h"

@@ -1,7 +1,7 @@
 /*  gpu_range_test - ranks that take a range of GPUs, with the real scheduler and ledger (gang_world.h) */
-#include "actors/protocol/gpu_range.h"
-#include "actors/protocol/site.h"
-#include "actors/protocol/user.h"
+#include "actors/protocol/rules/gpu_range.h"
+#include "actors/protocol/tables/site.h"
+#include "actors/protocol/tables/user.h"
 #include "gang_world.h"
 
 enum { SEEDS = 6, FAULTS_MS = 120000, REST_MS = 1000000, QUOTA = 9 };

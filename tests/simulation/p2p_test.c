@@ -5,7 +5,7 @@
     number of seeds, NEXUS_SEED selects one. */
 #include "actors/collective/p2p/forwarder.h"
 #include "actors/collective/p2p/p2p.h"
-#include "actors/protocol/parcel.h"
+#include "actors/protocol/messages/parcel.h"
 #include "runtime/array.h"
 #include "runtime/planted.h"
 #include "runtime/simulator/simulator.h"

@@ -3,8 +3,8 @@
     It has the real scheduler and ledger, and checks each command (gang_world.h).
 
     SEED=n runs only that seed, and SEEDS=n runs that many. */
-#include "actors/protocol/resize.h"
-#include "actors/protocol/user.h"
+#include "actors/protocol/rules/resize.h"
+#include "actors/protocol/tables/user.h"
 #include "actors/scheduler/resizing.h"
 #include "find_planted.h"
 #include "gang_world.h"

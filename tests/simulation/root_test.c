@@ -15,7 +15,7 @@
 
     SEED=n runs only that seed, and SEEDS=n runs that many. TRACE=file writes the history.
 */
-#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/roots/keeper.h"
 #include "cli/simulate/simulation_private.h"
 #include "tests/simulation/find_planted.h"

@@ -14,8 +14,8 @@
     SEED=n runs only that seed, and SEEDS=n runs that many. TRACE=file writes the history.
 */
 #include "actors/agent/agent.h"
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/rotation.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/messages/rotation.h"
 #include "actors/registry/registry.h"
 #include "actors/rotation/keys.h"
 #include "actors/rotation/rotator.h"

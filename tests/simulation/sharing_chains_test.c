@@ -3,7 +3,7 @@
     It has the real scheduler and ledger (gang_world.h). Users submit and stop jobs and arrays, while workers
     crash, jobs are preempted and the leader changes. After each step, the test works out from the phases alone
     which jobs may run. SEED=n runs only that seed, and SEEDS=n runs that many. */
-#include "actors/protocol/job_array.h"
+#include "actors/protocol/rules/job_array.h"
 #include "find_planted.h"
 #include "gang_world.h"
 

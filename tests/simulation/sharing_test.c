@@ -2,7 +2,7 @@
 
     It has the real scheduler and ledger, and checks each command (gang_world.h). The last test adds crashes,
     drains, changes of the leader and of quotas. SEED=n runs only that seed, and SEEDS=n runs that many. */
-#include "actors/protocol/user.h"
+#include "actors/protocol/tables/user.h"
 #include "find_planted.h"
 #include "gang_world.h"
 

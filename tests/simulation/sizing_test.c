@@ -2,7 +2,7 @@
 
     The real scheduler and ledger, with models of workers (gang_world.h). Each command is checked, in the stories
     and under random faults. SEED=n runs only that seed, and SEEDS=n runs that many. */
-#include "actors/protocol/sizing.h"
+#include "actors/protocol/rules/sizing.h"
 #include "actors/scheduler/spread.h"
 #include "find_planted.h"
 #include "gang_world.h"

@@ -1,6 +1,6 @@
 /*  agent_test - what the agent sends to masters, tasks, the executor and the aggregator */
 #include "actors/agent/agent.h"
-#include "actors/protocol/profile.h"
+#include "actors/protocol/messages/profile.h"
 #include "runtime/simulator/harness.h"
 #include "transport/link.h"
 

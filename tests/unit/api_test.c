@@ -2,8 +2,8 @@
 #include "actors/gateway/api/calls.h"
 #include "actors/gateway/api/gateway.h"
 #include "actors/gateway/api/operations.h"
-#include "actors/protocol/consensus.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/messages/consensus.h"
+#include "actors/protocol/tables/ledger.h"
 #include "runtime/simulator/harness.h"
 
 #include <setjmp.h>

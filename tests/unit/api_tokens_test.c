@@ -4,7 +4,7 @@
 #include "actors/gateway/access/token_file.h"
 #include "actors/gateway/api/gateway.h"
 #include "actors/gateway/api/operations.h"
-#include "actors/protocol/consensus.h"
+#include "actors/protocol/messages/consensus.h"
 #include "runtime/simulator/harness.h"
 #include "tests/unit/ledger_fixture.h"
 #include "tests/unit/temp_dir.h"

@@ -1,7 +1,7 @@
 /*  apply_test - how each command changes the ledger */
 #include "ledger_fixture.h"
 
-#include "actors/protocol/purge.h"
+#include "actors/protocol/tables/purge.h"
 #include "runtime/random.h"
 
 #include <math.h>

@@ -1,5 +1,5 @@
 /*  audit_test - the ledger records changes and refusals, and nothing can change them unnoticed */
-#include "actors/protocol/audit_tree.h"
+#include "actors/protocol/tables/audit_tree.h"
 #include "tests/unit/ledger_fixture.h"
 
 #include <setjmp.h>

@@ -1,6 +1,6 @@
 /*  auditor_test - what a worker remembers of the audit, and when it raises an alarm */
 #include "actors/auditor/auditor.h"
-#include "actors/protocol/audit.h"
+#include "actors/protocol/messages/audit.h"
 #include "runtime/simulator/harness.h"
 
 #include <setjmp.h>

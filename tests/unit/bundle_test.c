@@ -1,5 +1,5 @@
 /*  bundle_test - lists of files: which paths are refused, and that long lists survive encoding */
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -2,8 +2,8 @@
 
     The master has a store on disk and a ledger in memory. The test plays the other two masters. */
 #include "actors/chunks/chunks.h"
-#include "actors/protocol/consensus.h"
-#include "actors/protocol/purge.h"
+#include "actors/protocol/messages/consensus.h"
+#include "actors/protocol/tables/purge.h"
 #include "ledger_fixture.h"
 #include "temp_dir.h"
 

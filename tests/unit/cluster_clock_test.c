@@ -1,5 +1,5 @@
 /*  cluster_clock_test - the clock that all masters share */
-#include "actors/protocol/cluster_clock.h"
+#include "actors/protocol/tables/cluster_clock.h"
 #include "ledger_fixture.h"
 
 #include <setjmp.h>

@@ -4,9 +4,9 @@
 
     With "gpu", the tensors are on a GPU: the test double of CUDA (tests/doubles/cuda). */
 #include "actors/aggregator/kernels/codec.h"
-#include "actors/protocol/profile.h"
+#include "actors/protocol/messages/profile.h"
 #include "actors/aggregator/contributor/exchange.h"
-#include "actors/protocol/profile.h"
+#include "actors/protocol/messages/profile.h"
 #include "runtime/simulator/harness.h"
 #include "transport/link.h"
 

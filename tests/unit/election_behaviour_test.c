@@ -2,7 +2,7 @@
 #include "tests/unit/election_alone.h"
 #include "actors/election/election_private.h"
 #include "actors/election/raft/core.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "transport/link.h"
 
 /*  A proposal is answered before the ledger's commit. A read waits for the commit. */

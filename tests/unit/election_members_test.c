@@ -1,5 +1,5 @@
 /*  election_members_test - how the election answers requests to change the masters */
-#include "actors/protocol/command.h"
+#include "actors/protocol/messages/command.h"
 #include "tests/unit/election_alone.h"
 
 static master_op_t op_of (const fixture_t *self, master_op_kind_t kind, unsigned n,

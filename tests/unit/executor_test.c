@@ -3,10 +3,10 @@
     It covers orders, starts and ends of tasks that happen at the same time. */
 #include "actors/executor/executor.h"
 #include "actors/executor/memory_watch.h"
-#include "actors/protocol/adopted.h"
-#include "actors/protocol/bundle.h"
-#include "actors/protocol/kept.h"
-#include "actors/protocol/restart.h"
+#include "actors/protocol/messages/adopted.h"
+#include "actors/protocol/messages/bundle.h"
+#include "actors/protocol/messages/kept.h"
+#include "actors/protocol/messages/restart.h"
 #include "runtime/simulator/harness.h"
 
 #include <setjmp.h>

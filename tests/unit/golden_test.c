@@ -5,9 +5,9 @@
     of older nodes and older logs. Only new kinds and appended fields may change the file.
     NEXUS_GOLDEN=write writes golden.txt and the seeds of the fuzz target again. */
 #include "actors/ledger/apply.h"
-#include "actors/protocol/adopted.h"
+#include "actors/protocol/messages/adopted.h"
 #include "actors/protocol/catalog.h"
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "transport/identity.h"
 #include "transport/join_token.h"
 #include "transport/link.h"

@@ -6,7 +6,7 @@
 #include "actors/gateway/http/server.h"
 #include "actors/gateway/access/token_file.h"
 #include "actors/gateway/tls/tls_files.h"
-#include "actors/protocol/command.h"
+#include "actors/protocol/messages/command.h"
 #include "runtime/host.h"
 #include "tests/unit/temp_dir.h"
 

@@ -1,7 +1,7 @@
 /*  job_test - which values a job file may have */
-#include "actors/protocol/job.h"
-#include "actors/protocol/job_check.h"
-#include "actors/protocol/task_variables.h"
+#include "actors/protocol/messages/job.h"
+#include "actors/protocol/rules/job_check.h"
+#include "actors/protocol/rules/task_variables.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

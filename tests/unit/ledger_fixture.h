@@ -4,7 +4,7 @@
 #pragma once
 
 #include "actors/ledger/apply.h"
-#include "actors/protocol/ledger_check.h"
+#include "actors/protocol/tables/ledger_check.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -3,7 +3,7 @@
 #include "actors/ledger/ledger.h"
 #include "ledger_fixture.h"
 
-#include "actors/protocol/consensus.h"
+#include "actors/protocol/messages/consensus.h"
 #include "runtime/simulator/harness.h"
 
 #include <setjmp.h>

@@ -1,7 +1,7 @@
 /*  log_copies_test - copies of output on a master, and the end of old logs */
 #include "actors/executor/log_copies.h"
 #include "actors/executor/logs.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "runtime/simulator/harness.h"
 #include "temp_dir.h"
 

@@ -1,6 +1,6 @@
 /*  recorder_test - refusals reach the audit, and a flood of them does not fill it */
 #include "actors/gateway/api/gateway.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "runtime/simulator/harness.h"
 
 #include <setjmp.h>

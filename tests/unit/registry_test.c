@@ -1,9 +1,9 @@
 /*  registry_test - which keys may connect, which nodes may join, and which workers are lost
 
     The test applies the proposals of the registry to a ledger. */
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/restart.h"
-#include "actors/protocol/rotation.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/messages/restart.h"
+#include "actors/protocol/messages/rotation.h"
 #include "actors/registry/registry.h"
 #include "ledger_fixture.h"
 

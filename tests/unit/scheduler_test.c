@@ -1,12 +1,12 @@
 /*  scheduler_test - what the scheduler proposes and what it sends to workers
 
     The test applies the proposals to a ledger. */
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/job_waits.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/messages/job_waits.h"
 #include "actors/scheduler/scheduler.h"
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/job_waits.h"
-#include "actors/protocol/task_memory.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/messages/job_waits.h"
+#include "actors/protocol/rules/task_memory.h"
 #include "ledger_fixture.h"
 
 #include "runtime/simulator/harness.h"

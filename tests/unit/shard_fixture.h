@@ -3,7 +3,7 @@
 
 #include "actors/aggregator/level.h"
 #include "actors/aggregator/shard/shard.h"
-#include "actors/protocol/profile.h"
+#include "actors/protocol/messages/profile.h"
 #include "runtime/simulator/harness.h"
 #include "transport/link.h"
 

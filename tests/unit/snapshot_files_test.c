@@ -1,6 +1,6 @@
 /*  snapshot_files_test - snapshots on disk, and restarts after a crash at each point of an
     installation */
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "actors/snapshots/snapshot_files.h"
 #include "tests/unit/temp_dir.h"
 

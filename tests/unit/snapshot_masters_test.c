@@ -3,7 +3,7 @@
     One master is stopped while the others compact their logs, and returns with the help of a
     snapshot. In another test all masters lose power at once. */
 #include "actors/node/master.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "runtime/host.h"
 #include "tests/unit/temp_dir.h"
 #include "transport/identity.h"

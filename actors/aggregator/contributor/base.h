@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/protocol/data.h"
+#include "actors/protocol/messages/data.h"
 
 /*  All zero at first. */
 typedef struct {

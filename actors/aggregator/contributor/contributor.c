@@ -6,8 +6,8 @@
 #include "actors/aggregator/contributor/contributor_metrics.h"
 #include "actors/aggregator/contributor/contributor_sum.h"
 #include "actors/aggregator/level.h"
-#include "actors/protocol/coordination.h"
-#include "actors/protocol/reach.h"
+#include "actors/protocol/messages/coordination.h"
+#include "actors/protocol/rules/reach.h"
 #include "transport/link.h"
 
 #include <stdio.h>

@@ -28,8 +28,8 @@
 #pragma once
 
 #include "actors/aggregator/cuda/module.h"
-#include "actors/protocol/cluster.h"
-#include "actors/protocol/data.h"
+#include "actors/protocol/messages/cluster.h"
+#include "actors/protocol/messages/data.h"
 #include "runtime/behaviour.h"
 #include "transport/keyring.h"
 #include "transport/shared_memory.h"
@@ -141,7 +141,7 @@ RECORD_DECLARE (call_start, CALL_START)
 /*  As a request: wait for the whole group, and for aggregators that fit the model. The reply is a done. */
 #define CONTRIBUTOR_JOIN(F) \
     F (INT, timeout_ms, _, .unit = "ms", .doc = "At most; 0: the default, as for calls.") \
-    F (RECORD, model, model_size, .doc = "To announce (actors/protocol/sizing.h); without parameters: none.")
+    F (RECORD, model, model_size, .doc = "To announce (actors/protocol/rules/sizing.h); without parameters: none.")
 RECORD_DECLARE (contributor_join, CONTRIBUTOR_JOIN)
 /*  As a request: wait until no other rank needs this one and all metrics are delivered. The reply
     is a done. */

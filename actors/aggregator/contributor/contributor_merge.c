@@ -2,7 +2,7 @@
 
     In a fixed job a merge is an update whose gradient is base - sent, and all chunks go from one
     version to the next. In an elastic job the terms have a timeline, and each chunk has a version of
-    its own (actors/protocol/data.h). */
+    its own (actors/protocol/messages/data.h). */
 #include "actors/aggregator/contributor/contributor_merge.h"
 
 #include "actors/aggregator/contributor/contributor_payloads.h"

@@ -5,7 +5,7 @@
 */
 #include "actors/aggregator/contributor/contributor_metrics.h"
 
-#include "actors/protocol/batch_counts.h"
+#include "actors/protocol/messages/batch_counts.h"
 
 #include <stdio.h>
 #include <string.h>

@@ -15,7 +15,7 @@
 #include "actors/aggregator/contributor/base.h"
 #include "actors/aggregator/cuda/module.h"
 #include "actors/aggregator/profiler.h"
-#include "actors/protocol/data.h"
+#include "actors/protocol/messages/data.h"
 
 #include <sys/queue.h>
 

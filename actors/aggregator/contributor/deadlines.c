@@ -1,8 +1,8 @@
 /*  deadlines - how long a rank waits, and what it says meanwhile */
 #include "actors/aggregator/contributor/deadlines.h"
 
-#include "actors/protocol/hang.h"
-#include "actors/protocol/preparation.h"
+#include "actors/protocol/rules/hang.h"
+#include "actors/protocol/rules/preparation.h"
 
 #include <stdio.h>
 #include <string.h>

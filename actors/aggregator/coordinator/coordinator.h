@@ -8,7 +8,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "runtime/behaviour.h"
 
 typedef struct {

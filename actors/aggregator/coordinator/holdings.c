@@ -1,6 +1,6 @@
 #include "actors/aggregator/coordinator/holdings.h"
 
-#include "actors/protocol/coordination.h"
+#include "actors/protocol/messages/coordination.h"
 
 void holdings_free (holdings_t *self)
 {

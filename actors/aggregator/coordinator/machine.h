@@ -18,7 +18,7 @@
 #include "actors/aggregator/coordinator/grants.h"
 #include "actors/aggregator/coordinator/rounds.h"
 #include "actors/aggregator/coordinator/timelines.h"
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 
 /*  What all ranks learn at once when it changes. */
 typedef struct {

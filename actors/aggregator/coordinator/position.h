@@ -7,7 +7,7 @@
 #pragma once
 
 #include "actors/aggregator/coordinator/intervals.h"
-#include "actors/protocol/coordination.h"
+#include "actors/protocol/messages/coordination.h"
 
 typedef struct {
     group_counters_t counters;

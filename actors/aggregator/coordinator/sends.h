@@ -5,7 +5,7 @@
 #pragma once
 
 #include "actors/aggregator/coordinator/intervals.h"
-#include "actors/protocol/coordination.h"
+#include "actors/protocol/messages/coordination.h"
 
 /*  One send of a fragment. */
 typedef struct {

@@ -24,7 +24,7 @@
 */
 #pragma once
 
-#include "actors/protocol/data_types.h"
+#include "actors/protocol/messages/data_types.h"
 #include "runtime/error.h"
 
 #ifdef __cplusplus

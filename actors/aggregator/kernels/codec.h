@@ -25,7 +25,7 @@
 */
 #pragma once
 
-#include "actors/protocol/data.h"
+#include "actors/protocol/messages/data.h"
 
 #include <stddef.h>
 

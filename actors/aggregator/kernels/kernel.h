@@ -15,7 +15,7 @@
 */
 #pragma once
 
-#include "actors/protocol/data.h"
+#include "actors/protocol/messages/data.h"
 
 #include <stdbool.h>
 #include <stddef.h>

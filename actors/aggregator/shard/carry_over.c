@@ -4,7 +4,7 @@
 #include "actors/aggregator/shard/compute.h"
 #include "actors/aggregator/shard/lates.h"
 #include "actors/aggregator/shard/merge_state.h"
-#include "actors/protocol/adopted.h"
+#include "actors/protocol/messages/adopted.h"
 #include "actors/aggregator/shard/spilling.h"
 
 static uint64_t owner_of (const part_t *part)

@@ -1,7 +1,7 @@
 /*  collector - the relay of a site in an elastic job
 
     It collects the contributions of the site's ranks to one round of one chunk, and sends their
-    weighted mean to the shard as a *collection* (actors/protocol/data.h). The answer returns once, and goes
+    weighted mean to the shard as a *collection* (actors/protocol/messages/data.h). The answer returns once, and goes
     to each of them.
 
     It promises nothing. To a contribution that fits no collection, or whose collection fails, it answers "alone",

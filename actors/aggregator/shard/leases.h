@@ -10,7 +10,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "runtime/array.h"
 #include "transport/shared_memory.h"
 

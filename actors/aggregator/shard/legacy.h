@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/replica.h"
+#include "actors/protocol/messages/replica.h"
 
 /*  Any message of replica.h. */
 typedef struct {

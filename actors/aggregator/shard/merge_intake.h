@@ -1,4 +1,4 @@
-/*  merge_intake - takes a push whose terms have a timeline (actors/protocol/data.h) */
+/*  merge_intake - takes a push whose terms have a timeline (actors/protocol/messages/data.h) */
 #pragma once
 
 #include "actors/aggregator/shard/merges.h"

@@ -14,7 +14,7 @@
 #pragma once
 
 #include "actors/aggregator/shard/roster.h"
-#include "actors/protocol/replica.h"
+#include "actors/protocol/messages/replica.h"
 #include "runtime/array.h"
 
 /*  A rank that waits for an answer, and what it has of the chunk. */

@@ -1,7 +1,7 @@
 /*  shard - computes rounds over a part of a job's tensors
 
     An actor "shard" with the instance shard_instance (job, index). Its members send contributions
-    to chunks (actors/protocol/data.h). When all of them have contributed to a chunk, the shard
+    to chunks (actors/protocol/messages/data.h). When all of them have contributed to a chunk, the shard
     reduces the contributions in the order of ranks and sends every member the result.
 
     The same behaviour has four roles:
@@ -61,8 +61,8 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
-#include "actors/protocol/data.h"
+#include "actors/protocol/messages/cluster.h"
+#include "actors/protocol/messages/data.h"
 #include "runtime/adoption.h"
 #include "runtime/behaviour.h"
 #include "storage/state_store.h"

@@ -7,7 +7,7 @@
 #pragma once
 
 #include "actors/aggregator/shard/part.h"
-#include "actors/protocol/replica.h"
+#include "actors/protocol/messages/replica.h"
 
 chunk_status_t standby_take_update (part_t *self, context_t *ctx, const replica_update_t *update,
                                     payload_t *gradient);

@@ -7,7 +7,7 @@
     size of the store in a day. */
 #include "actors/chunks/master/chunks_private.h"
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "runtime/record/units.h"
 
 #include <stdlib.h>

@@ -1,7 +1,7 @@
 /*  chunks - the actor that keeps the files of jobs on a master */
 #include "actors/chunks/master/chunks_private.h"
 
-#include "actors/protocol/purge.h"
+#include "actors/protocol/tables/purge.h"
 #include "transport/link.h"
 
 enum {

@@ -25,9 +25,9 @@
     can differ. */
 #include "actors/chunks/master/chunks_private.h"
 
-#include "actors/protocol/cluster_clock.h"
-#include "actors/protocol/job_models.h"
-#include "actors/protocol/purge.h"
+#include "actors/protocol/tables/cluster_clock.h"
+#include "actors/protocol/tables/job_models.h"
+#include "actors/protocol/tables/purge.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -1,8 +1,8 @@
 /*  runs - records the files of runs in the ledger and reads them, for their workers */
 #include "actors/chunks/master/chunks_private.h"
 
-#include "actors/protocol/consensus.h"
-#include "actors/protocol/job_models.h"
+#include "actors/protocol/messages/consensus.h"
+#include "actors/protocol/tables/job_models.h"
 
 #include <inttypes.h>
 

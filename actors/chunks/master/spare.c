@@ -1,11 +1,11 @@
-/*  spare - gives up models and checkpoints that no running job needs (actors/protocol/job_models.h)
+/*  spare - gives up models and checkpoints that no running job needs (actors/protocol/tables/job_models.h)
 
     That happens only when a majority of the masters would refuse a chunk, so one master with a full disk costs no
     model. The ledger drops them, each master deletes them as after a purge, and the sender tries again. */
 #include "actors/chunks/master/chunks_private.h"
 
-#include "actors/protocol/cluster_clock.h"
-#include "actors/protocol/job_models.h"
+#include "actors/protocol/tables/cluster_clock.h"
+#include "actors/protocol/tables/job_models.h"
 
 #include <limits.h>
 #include <stdio.h>

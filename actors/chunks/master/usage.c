@@ -1,7 +1,7 @@
 /*  usage - tells the gateway which jobs use the store, and what purges have freed */
 #include "actors/chunks/master/chunks_private.h"
 
-#include "actors/protocol/purge.h"
+#include "actors/protocol/tables/purge.h"
 
 enum { QUESTIONS_MAX = 64 };
 

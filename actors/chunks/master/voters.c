@@ -1,7 +1,7 @@
 /*  voters - the masters of the cluster, and when a majority of them has a chunk */
 #include "actors/chunks/master/chunks_private.h"
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 
 size_t voters_find (voters_t *self, const record_key_t *key)
 {

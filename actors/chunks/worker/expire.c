@@ -9,7 +9,7 @@
     directory gives way to the limit for the size only when it has been idle for a while. */
 #include "actors/chunks/worker/expire.h"
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "storage/tree.h"
 
 #include <dirent.h>

@@ -1,7 +1,7 @@
 /*  file_formats - what the content of a file tells about a checkpoint */
 #pragma once
 
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 
 typedef enum {
     FILE_UNKNOWN,

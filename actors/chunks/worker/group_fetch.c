@@ -5,7 +5,7 @@
 #include "actors/chunks/worker/listing.h"
 #include "actors/chunks/worker/saves.h"
 #include "actors/chunks/worker/tree_writer.h"
-#include "actors/protocol/kept.h"
+#include "actors/protocol/messages/kept.h"
 #include "storage/file_error.h"
 
 #include <errno.h>

@@ -3,7 +3,7 @@
 
 #include "actors/chunks/worker/listing.h"
 #include "actors/chunks/worker/saves.h"
-#include "actors/protocol/model_index.h"
+#include "actors/protocol/messages/model_index.h"
 #include "storage/beneath.h"
 
 #include <fcntl.h>

@@ -11,7 +11,7 @@
     - A rank can wait until the masters have its newest file. It creates GROUP_FOLDER/send. The worker
       renames that to "sending", copies at once, and skips nothing. It deletes the request when the
       copy is recorded, or renames it to "unsent" if the masters refuse.
-    - With each new file, the ledger learns which model it has (actors/protocol/job_models.h). The last
+    - With each new file, the ledger learns which model it has (actors/protocol/tables/job_models.h). The last
       file of a rank that will not start again is never skipped.
 */
 #pragma once

@@ -2,7 +2,7 @@
 #include "actors/chunks/worker/group_tidy.h"
 
 #include "actors/chunks/worker/listing.h"
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "storage/tree.h"
 
 #include <dirent.h>

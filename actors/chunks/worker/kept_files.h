@@ -1,6 +1,6 @@
 /*  kept_files - remembers the outputs that the masters don't have, and serves their chunks
 
-        DIR/kept/JOB.RANK     the outputs that stay on this worker (actors/protocol/kept.h)
+        DIR/kept/JOB.RANK     the outputs that stay on this worker (actors/protocol/messages/kept.h)
         DIR/sending/JOB.RANK  exists while the outputs are being sent
 
     The files themselves stay in the working directory. Only chunks that the list names are served,
@@ -12,7 +12,7 @@
 */
 #pragma once
 
-#include "actors/protocol/kept.h"
+#include "actors/protocol/messages/kept.h"
 #include "storage/boot_id.h"
 
 /* clang-format off */

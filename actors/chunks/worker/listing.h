@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 
 /*  The folder for what a restart takes out of the checkpoints. No wildcard means it. */
 #define SET_ASIDE ".nexus-set-aside"

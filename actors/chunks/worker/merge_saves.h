@@ -18,7 +18,7 @@
 */
 #pragma once
 
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 
 typedef struct {
     bundle_entries_t entries;

@@ -9,7 +9,7 @@
 */
 #pragma once
 
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 
 /* clang-format off */
 #define FOUND_FILE(F) \

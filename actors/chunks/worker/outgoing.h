@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 
 /*  A regular file. */
 typedef struct {

@@ -1,7 +1,7 @@
 /*  outputs - the policy of an upload that stores the outputs of a run
 
     First the masters tell how much room they have. If that is too little, the largest files stay on
-    this worker (kept_files.h). actors/protocol/kept.h describes the two bundles of such a run.
+    this worker (kept_files.h). actors/protocol/messages/kept.h describes the two bundles of such a run.
 */
 #pragma once
 

@@ -1,7 +1,7 @@
 /*  progress - tells "executor" how far the files of a rank have come, for the rank's reason */
 #include "actors/chunks/worker/progress.h"
 
-#include "actors/protocol/kept.h"
+#include "actors/protocol/messages/kept.h"
 
 #include <stdio.h>
 

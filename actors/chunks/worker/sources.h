@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 
 enum { SOURCES_MAX = 16 };
 

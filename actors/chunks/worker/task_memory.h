@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/bundle.h"
+#include "actors/protocol/messages/bundle.h"
 
 /* clang-format off */
 #define TASK_MEMORY(F) \

@@ -2,7 +2,7 @@
 #include "actors/chunks/worker/upload.h"
 
 #include "actors/chunks/worker/listing.h"
-#include "actors/protocol/kept.h"
+#include "actors/protocol/messages/kept.h"
 
 enum {
     ANSWER_MS = 30000,

@@ -1,8 +1,8 @@
 #include "actors/collective/p2p/forwarder.h"
 
 #include "actors/collective/p2p/p2p.h"
-#include "actors/protocol/adopted.h"
-#include "actors/protocol/parcel.h"
+#include "actors/protocol/messages/adopted.h"
+#include "actors/protocol/messages/parcel.h"
 #include "runtime/bulk_copy.h"
 #include "runtime/key_table.h"
 #include "runtime/planted.h"

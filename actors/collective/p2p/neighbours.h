@@ -15,7 +15,7 @@
 #pragma once
 
 #include "actors/collective/p2p/p2p.h"
-#include "actors/protocol/parcel.h"
+#include "actors/protocol/messages/parcel.h"
 #include "transport/memory_ring.h"
 
 typedef struct neighbours neighbours_t;

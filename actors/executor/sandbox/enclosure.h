@@ -13,7 +13,7 @@
 #pragma once
 
 #include "actors/executor/sandbox/forker.h"
-#include "actors/protocol/adopted.h"
+#include "actors/protocol/messages/adopted.h"
 
 #define ENCLOSURE_FOLDER "sandbox" /* in the worker's directory; the tmpfs is mounted there */
 

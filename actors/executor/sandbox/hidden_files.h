@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 
 enum { HIDDEN_MAX = 80 };
 

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "actors/executor/sandbox/view.h"
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "runtime/buffer.h"
 
 #define REACH_FILE "reach.txt" /* in the worker's directory; it has this text */

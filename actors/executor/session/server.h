@@ -8,7 +8,7 @@
 */
 #pragma once
 
-#include "actors/protocol/session.h"
+#include "actors/protocol/messages/session.h"
 
 #define SERVER_ARGUMENT "--serve-session"
 enum { SERVER_ORDER_MAX = 128 << 10, SERVER_ANSWER_MAX = 400 };

@@ -2,7 +2,7 @@
 
 #include "actors/executor/session/passing.h"
 #include "actors/executor/session/server.h"
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 #include "runtime/array.h"
 #include "transport/handover.h"
 #include "transport/paths/tunnel_broker.h"

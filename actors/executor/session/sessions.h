@@ -1,4 +1,4 @@
-/*  sessions - the I/O actor that opens the worker's side of sessions (actors/protocol/session.h)
+/*  sessions - the I/O actor that opens the worker's side of sessions (actors/protocol/messages/session.h)
 
     It gets the end of a tunnel from "paths". It puts that into a socket, with the order, and "process" gives
     the socket to the shim of the rank. The shim starts a session process (server.h), which answers there, and

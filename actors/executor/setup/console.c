@@ -3,7 +3,7 @@
 
 #include "actors/executor/setup/report.h"
 #include "actors/executor/shorten.h"
-#include "actors/protocol/preparation.h"
+#include "actors/protocol/rules/preparation.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -6,7 +6,7 @@
 #pragma once
 
 #include "actors/executor/launch.h"
-#include "actors/protocol/adopted.h"
+#include "actors/protocol/messages/adopted.h"
 
 enum { PREPARATION_TEXT_MAX = 200 };
 

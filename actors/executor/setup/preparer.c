@@ -9,9 +9,9 @@
 #include "actors/executor/setup/manifest.h"
 #include "actors/executor/setup/report.h"
 #include "actors/executor/shorten.h"
-#include "actors/protocol/job_array.h"
-#include "actors/protocol/job_image.h"
-#include "actors/protocol/preparation.h"
+#include "actors/protocol/rules/job_array.h"
+#include "actors/protocol/rules/job_image.h"
+#include "actors/protocol/rules/preparation.h"
 #include "storage/chunk_name.h"
 #include "storage/file_error.h"
 

@@ -21,7 +21,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 
 #define PREPARER_ARGUMENT "--prepare"
 

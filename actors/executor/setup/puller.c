@@ -4,7 +4,7 @@
 #include "actors/executor/sandbox/image_files.h"
 #include "actors/executor/setup/cache.h"
 #include "actors/executor/setup/console.h"
-#include "actors/protocol/job_image.h"
+#include "actors/protocol/rules/job_image.h"
 #include "actors/executor/setup/preparer.h"
 #include "actors/executor/setup/pull_errors.h"
 #include "actors/executor/setup/report.h"

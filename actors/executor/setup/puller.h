@@ -8,7 +8,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 
 #define PULLER_ARGUMENT "--pull"
 #define PULLER_SECRET   "REGISTRY_LOGIN" /* USER:PASSWORD */

@@ -12,7 +12,7 @@
 */
 #pragma once
 
-#include "actors/protocol/hang.h"
+#include "actors/protocol/rules/hang.h"
 
 enum { ACTIVITY_SPIN_MS = 1200000, ACTIVITY_SPIN_FACTOR = 4 };
 

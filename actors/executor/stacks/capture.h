@@ -7,7 +7,7 @@
 #include "actors/executor/memory_usage.h"
 #include "actors/executor/stacks/inspector.h"
 #include "actors/executor/stacks/py_spy.h"
-#include "actors/protocol/hang.h"
+#include "actors/protocol/rules/hang.h"
 
 enum { CAPTURE_MS = 6000 }; /* that all tasks together may take */
 

@@ -8,7 +8,7 @@
 */
 #pragma once
 
-#include "actors/protocol/stack.h"
+#include "actors/protocol/messages/stack.h"
 #include "runtime/behaviour.h"
 
 /* clang-format off */

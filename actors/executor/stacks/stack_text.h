@@ -10,7 +10,7 @@
 */
 #pragma once
 
-#include "actors/protocol/stack.h"
+#include "actors/protocol/messages/stack.h"
 
 #define STACK_TEXT_THREAD "another thread:\n"
 

@@ -2,7 +2,7 @@
 #include "actors/gateway/access/access.h"
 
 #include "actors/gateway/access/token_file.h"
-#include "actors/protocol/cluster_clock.h"
+#include "actors/protocol/tables/cluster_clock.h"
 #include "runtime/memory.h"
 
 #include <stdio.h>

@@ -9,15 +9,15 @@
 
     Pass caller.token on in the api_call: "gateway" checks it again while the call runs.
 
-    Most tokens are in the ledger (actors/protocol/api_token.h). The file api-tokens of the master
+    Most tokens are in the ledger (actors/protocol/messages/api_token.h). The file api-tokens of the master
     (token_file.h) has those of the first administrators. They are valid also if the masters have no
     quorum. A user with a client certificate has a token in the ledger that has no text. For I/O
     actors only.
 */
 #pragma once
 
-#include "actors/protocol/api.h"
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/api.h"
+#include "actors/protocol/messages/config.h"
 #include "runtime/behaviour.h"
 #include "storage/tables.h"
 

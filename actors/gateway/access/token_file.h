@@ -15,7 +15,7 @@
 */
 #pragma once
 
-#include "actors/protocol/api.h"
+#include "actors/protocol/messages/api.h"
 #include "runtime/error.h"
 
 typedef struct token_file token_file_t;

@@ -3,8 +3,8 @@
     The ledger keeps the record and the cost of each job, also after a purge. */
 #include "actors/gateway/api/accounting.h"
 
-#include "actors/protocol/site.h"
-#include "actors/protocol/user.h"
+#include "actors/protocol/tables/site.h"
+#include "actors/protocol/tables/user.h"
 
 typedef struct {
     call_t *call;

@@ -2,6 +2,6 @@
 #pragma once
 
 #include "actors/gateway/api/call.h"
-#include "actors/protocol/accounting.h"
+#include "actors/protocol/messages/accounting.h"
 
 call_step_t api_get_accounting;

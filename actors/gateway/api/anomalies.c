@@ -1,7 +1,7 @@
 /*  anomalies - the operation that lists anomalies */
 #include "actors/gateway/api/handlers.h"
-#include "actors/protocol/anomaly.h"
-#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/tables/anomaly.h"
+#include "actors/protocol/messages/cluster_version.h"
 
 static bool is_wanted (const call_t *call, const finding_t *finding)
 {

@@ -1,7 +1,7 @@
 /*  api_tokens - the operations on the tokens for the API */
 #include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/handlers.h"
-#include "actors/protocol/site.h"
+#include "actors/protocol/tables/site.h"
 
 #include <sodium.h>
 #include <string.h>

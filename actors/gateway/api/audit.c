@@ -1,6 +1,6 @@
 /*  audit - the operations that read and check the audit */
 #include "actors/gateway/api/handlers.h"
-#include "actors/protocol/audit_tree.h"
+#include "actors/protocol/tables/audit_tree.h"
 
 #include <inttypes.h>
 #include <string.h>

@@ -4,8 +4,8 @@
     chunks.
 */
 #include "actors/gateway/api/handlers.h"
-#include "actors/protocol/consensus.h"
-#include "actors/protocol/snapshot.h"
+#include "actors/protocol/messages/consensus.h"
+#include "actors/protocol/messages/snapshot.h"
 
 #include <inttypes.h>
 #include <sodium.h>

@@ -1,6 +1,6 @@
 /*  call - one call of an operation, from its api_call to its api_answer */
 #include "actors/gateway/api/call.h"
-#include "actors/protocol/job_array.h"
+#include "actors/protocol/rules/job_array.h"
 
 #include <sodium.h>
 #include <string.h>

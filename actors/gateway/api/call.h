@@ -17,7 +17,7 @@
 #include "actors/gateway/api/master_states.h"
 #include "actors/gateway/api/model_reader.h"
 #include "actors/gateway/api/operations.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "runtime/array.h"
 #include "transport/roots.h"
 

@@ -7,7 +7,7 @@
 #pragma once
 
 #include "actors/gateway/api/call.h"
-#include "actors/protocol/cluster_clock.h"
+#include "actors/protocol/tables/cluster_clock.h"
 
 typedef struct {
     cluster_clock_t clock;

@@ -1,7 +1,7 @@
 /*  calls - the calls that run on this master */
 #include "actors/gateway/api/calls.h"
 
-#include "actors/protocol/consensus.h"
+#include "actors/protocol/messages/consensus.h"
 #include "transport/refusal.h"
 
 #include <stdlib.h>

@@ -2,7 +2,7 @@
 #include "actors/gateway/api/checkpoints.h"
 
 #include "actors/gateway/api/handlers.h"
-#include "actors/protocol/audit_tree.h"
+#include "actors/protocol/tables/audit_tree.h"
 #include "runtime/rate_limit.h"
 
 #include <string.h>

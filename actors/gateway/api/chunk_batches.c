@@ -1,8 +1,8 @@
 /*  chunk_batches - the operations on several chunks at once */
 #include "actors/gateway/api/handlers.h"
 
-#include "actors/protocol/bundle.h"
-#include "actors/protocol/chunk_batch.h"
+#include "actors/protocol/messages/bundle.h"
+#include "actors/protocol/messages/chunk_batch.h"
 
 #include <sodium.h>
 #include <string.h>

@@ -1,11 +1,11 @@
 /*  cluster_version - keeps new commands out of the Raft log until all masters know them
 
-    actors/protocol/cluster_version.h has the rule.
+    actors/protocol/messages/cluster_version.h has the rule.
 */
 #pragma once
 
 #include "actors/gateway/api/call.h"
-#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/messages/cluster_version.h"
 
 /*  Returns 0 if all masters have this version. Otherwise returns -1 with call->error, which names a
     master that is older or has not answered. what: the features that need the release, in the plural

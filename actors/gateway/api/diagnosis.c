@@ -1,8 +1,8 @@
 /*  diagnosis - says in a sentence why a training is slow */
 #include "actors/gateway/api/diagnosis.h"
 
-#include "actors/protocol/gang.h"
-#include "actors/protocol/preparation.h"
+#include "actors/protocol/rules/gang.h"
+#include "actors/protocol/rules/preparation.h"
 #include "runtime/record/units.h"
 
 #include <math.h>

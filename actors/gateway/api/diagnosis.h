@@ -4,7 +4,7 @@
 */
 #pragma once
 
-#include "actors/protocol/api.h"
+#include "actors/protocol/messages/api.h"
 
 enum { DIAGNOSIS_MAX = 300 };
 

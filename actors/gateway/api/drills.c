@@ -2,7 +2,7 @@
 #include "actors/gateway/api/drills.h"
 
 #include "actors/gateway/api/cluster_version.h"
-#include "actors/protocol/site.h"
+#include "actors/protocol/tables/site.h"
 
 /*  The nodes that work now. Index 1 is the site, and 0 all others. */
 typedef struct {

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "actors/gateway/api/call.h"
-#include "actors/protocol/drill.h"
+#include "actors/protocol/tables/drill.h"
 
 int api_start_drill (call_t *call);
 int api_get_drill (call_t *call);

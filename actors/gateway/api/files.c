@@ -2,7 +2,7 @@
 #include "actors/gateway/api/handlers.h"
 
 #include "actors/gateway/api/storage.h"
-#include "actors/protocol/kept.h"
+#include "actors/protocol/messages/kept.h"
 
 #include <inttypes.h>
 #include <sodium.h>

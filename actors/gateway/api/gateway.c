@@ -5,7 +5,7 @@
 #include "actors/gateway/api/checkpoints.h"
 #include "actors/gateway/api/master_reports.h"
 #include "actors/gateway/api/terms.h"
-#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/messages/cluster_version.h"
 
 /*  The data of timers. */
 enum { TICK, CALLS_LEFT };

@@ -13,7 +13,7 @@
 */
 #pragma once
 
-#include "actors/protocol/cluster.h"
+#include "actors/protocol/messages/cluster.h"
 #include "runtime/behaviour.h"
 #include "storage/tables.h"
 #include "transport/roots.h"

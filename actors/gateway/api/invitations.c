@@ -1,9 +1,9 @@
 /*  invitations - the operations with which a machine becomes a master (invitation.h) */
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/roots.h"
-#include "actors/protocol/cluster_clock.h"
-#include "actors/protocol/consensus.h"
-#include "actors/protocol/invitation.h"
+#include "actors/protocol/tables/cluster_clock.h"
+#include "actors/protocol/messages/consensus.h"
+#include "actors/protocol/messages/invitation.h"
 #include "actors/protocol/known_masters.h"
 #include "transport/connect/connector.h"
 #include "transport/connect/host_port.h"

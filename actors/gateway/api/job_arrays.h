@@ -2,7 +2,7 @@
 #pragma once
 
 #include "actors/gateway/api/call.h"
-#include "actors/protocol/job_array.h"
+#include "actors/protocol/rules/job_array.h"
 
 int api_get_job_array (call_t *call);
 int api_stop_job_array (call_t *call);

@@ -2,8 +2,8 @@
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/roots.h"
 #include "actors/gateway/api/site_hints.h"
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/enrolment.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/messages/enrolment.h"
 
 enum { JOINER_VALID_MS = 3600000, MASTERS_MAX = 32 };
 

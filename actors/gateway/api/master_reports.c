@@ -2,8 +2,8 @@
 #include "actors/gateway/api/master_reports.h"
 
 #include "actors/gateway/api/cluster_version.h"
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/tables/ledger.h"
 #include "storage/raft_log_actor.h"
 
 enum { SILENT_MS = 10000 }; /* a restart takes less */

@@ -1,8 +1,8 @@
 /*  master_states - the masters of the cluster, as this master sees them */
 #include "actors/gateway/api/master_states.h"
 
-#include "actors/protocol/consensus.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/messages/consensus.h"
+#include "actors/protocol/tables/ledger.h"
 
 #include <stdio.h>
 #include <string.h>

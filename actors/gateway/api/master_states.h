@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/api.h"
+#include "actors/protocol/messages/api.h"
 #include "runtime/behaviour.h"
 #include "storage/tables.h"
 

@@ -1,6 +1,6 @@
 /*  masters - the operations that list, add, promote and remove masters, and choose the leader */
 #include "actors/gateway/api/handlers.h"
-#include "actors/protocol/consensus.h"
+#include "actors/protocol/messages/consensus.h"
 #include "actors/protocol/known_masters.h"
 
 #include <stdlib.h>

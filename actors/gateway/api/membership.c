@@ -1,9 +1,9 @@
 /*  membership - the size of an elastic job, and the share of each rank in its batches */
 #include "actors/gateway/api/membership.h"
 
-#include "actors/protocol/batch_counts.h"
-#include "actors/protocol/gang.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/messages/batch_counts.h"
+#include "actors/protocol/rules/gang.h"
+#include "actors/protocol/tables/ledger.h"
 
 #define VALUE_MAX 1e12 /* a program can report anything under these names */
 

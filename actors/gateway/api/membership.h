@@ -1,7 +1,7 @@
 /*  membership - the size of an elastic job, and the share of each rank in its batches */
 #pragma once
 
-#include "actors/protocol/api.h"
+#include "actors/protocol/messages/api.h"
 #include "storage/tables.h"
 
 /*  The points of the metrics of batch_counts.h. */

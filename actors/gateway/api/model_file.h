@@ -8,7 +8,7 @@
 */
 #pragma once
 
-#include "actors/protocol/model_index.h"
+#include "actors/protocol/messages/model_index.h"
 
 /*  What follows the 8 bytes of the header's length. Then comes the ID of the model, so that a client
     finds it in an incomplete file without a parser. */

@@ -3,8 +3,8 @@
 
 #include "actors/gateway/api/model_file.h"
 #include "actors/gateway/api/models.h"
-#include "actors/protocol/bundle.h"
-#include "actors/protocol/model_download.h"
+#include "actors/protocol/messages/bundle.h"
+#include "actors/protocol/messages/model_download.h"
 
 #include <inttypes.h>
 #include <sodium.h>

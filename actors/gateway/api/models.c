@@ -3,7 +3,7 @@
 
 #include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/handlers.h"
-#include "actors/protocol/job_resume.h"
+#include "actors/protocol/tables/job_resume.h"
 
 #include <stdlib.h>
 

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "actors/gateway/api/call.h"
-#include "actors/protocol/job_models.h"
+#include "actors/protocol/tables/job_models.h"
 
 int api_list_job_models (call_t *call);
 int api_refresh_job_model (call_t *call);

@@ -4,7 +4,7 @@
     table. The HTTPS API, the gRPC API, their descriptions and the reference are generated from the
     row. To add an operation, add its row and its function (handlers.h).
 
-    Every caller sends an api_call to the actor "gateway" (actors/protocol/api.h): the HTTPS server
+    Every caller sends an api_call to the actor "gateway" (actors/protocol/messages/api.h): the HTTPS server
     (actors/gateway/http), the gRPC server (actors/gateway/grpc), or a program that embeds a master.
     Nothing in this folder depends on the protocol of the caller.
 
@@ -14,7 +14,7 @@
 */
 #pragma once
 
-#include "actors/protocol/api.h"
+#include "actors/protocol/messages/api.h"
 
 typedef struct call call_t;
 

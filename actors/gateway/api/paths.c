@@ -2,7 +2,7 @@
 
     Asks the directory of each worker that has work. Nothing is stored on the masters. */
 #include "actors/gateway/api/handlers.h"
-#include "actors/protocol/api_paths.h"
+#include "actors/protocol/messages/api_paths.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -2,9 +2,9 @@
 #include "actors/gateway/api/handlers.h"
 
 #include "actors/gateway/api/cluster_version.h"
-#include "actors/protocol/dependencies.h"
-#include "actors/protocol/job_plan.h"
-#include "actors/protocol/secret.h"
+#include "actors/protocol/tables/dependencies.h"
+#include "actors/protocol/messages/job_plan.h"
+#include "actors/protocol/tables/secret.h"
 
 enum { PLAN_MS = 5000 };
 

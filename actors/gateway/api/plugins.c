@@ -1,6 +1,6 @@
 /*  plugins - the operations that admit, list and remove plugins */
 #include "actors/gateway/api/handlers.h"
-#include "actors/protocol/plugin.h"
+#include "actors/protocol/messages/plugin.h"
 
 enum { LIST_MS = 1000, MASTERS_MAX = 32 };
 

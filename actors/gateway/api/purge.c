@@ -6,7 +6,7 @@
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/job_arrays.h"
 #include "actors/gateway/api/storage.h"
-#include "actors/protocol/kept.h"
+#include "actors/protocol/messages/kept.h"
 
 #include <inttypes.h>
 

@@ -1,6 +1,6 @@
 /*  raft - the operation that shows the Raft state of all masters */
 #include "actors/gateway/api/handlers.h"
-#include "actors/protocol/consensus.h"
+#include "actors/protocol/messages/consensus.h"
 
 enum { ANSWER_MS = 1000 };
 

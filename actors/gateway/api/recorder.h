@@ -10,7 +10,7 @@
 */
 #pragma once
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "runtime/array.h"
 
 enum { RECORDER_ENTRIES_MAX = 32, RECORDER_ANONYMOUS_MAX = 16 };

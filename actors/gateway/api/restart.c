@@ -1,5 +1,5 @@
 /*  restart - the operation that restarts a worker, and waits until it is back */
-#include "actors/protocol/restart.h"
+#include "actors/protocol/messages/restart.h"
 #include "actors/gateway/api/handlers.h"
 
 /*  A server waits 45 s for the gateway. */

@@ -2,7 +2,7 @@
 #include "actors/gateway/api/roots.h"
 
 #include "actors/gateway/api/cluster_version.h"
-#include "actors/protocol/invitation.h"
+#include "actors/protocol/messages/invitation.h"
 
 #include <inttypes.h>
 #include <string.h>

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "actors/gateway/api/call.h"
-#include "actors/protocol/root.h"
+#include "actors/protocol/tables/root.h"
 
 int api_get_roots (call_t *call);
 int api_rotate_root (call_t *call);

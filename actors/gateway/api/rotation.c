@@ -1,5 +1,5 @@
 /*  rotation - the operations that ask workers for new keys */
-#include "actors/protocol/rotation.h"
+#include "actors/protocol/messages/rotation.h"
 #include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/handlers.h"
 

@@ -2,7 +2,7 @@
 #include "actors/gateway/api/scaling.h"
 
 #include "actors/gateway/api/cluster_version.h"
-#include "actors/protocol/scaling.h"
+#include "actors/protocol/messages/scaling.h"
 
 enum { ANSWER_MS = 5000 };
 

@@ -2,7 +2,7 @@
 #include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/roots.h"
-#include "actors/protocol/secret.h"
+#include "actors/protocol/tables/secret.h"
 
 /*  Returns the user whose secrets the call is about, or NULL with call->error. named: the user that
     the input names; "": the caller. */

@@ -3,8 +3,8 @@
 
 #include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/users.h"
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/site_map.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/tables/site_map.h"
 
 #include <math.h>
 

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "actors/gateway/api/call.h"
-#include "actors/protocol/api_sites.h"
+#include "actors/protocol/tables/api_sites.h"
 
 call_step_t api_list_sites, api_set_site;
 

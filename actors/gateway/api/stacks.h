@@ -2,7 +2,7 @@
 #pragma once
 
 #include "actors/gateway/api/call.h"
-#include "actors/protocol/stack.h"
+#include "actors/protocol/messages/stack.h"
 
 int api_read_job_stacks (call_t *call);
 /*  Removes the stacks of hung ranks, unless the caller owns the job or is an admin. */

@@ -1,7 +1,7 @@
 /*  storage - the operation that shows who uses the space of the masters */
 #include "actors/gateway/api/storage.h"
 
-#include "actors/protocol/user.h"
+#include "actors/protocol/tables/user.h"
 
 enum { USAGE_MS = 25000 };
 

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "actors/gateway/api/call.h"
-#include "actors/protocol/purge.h"
+#include "actors/protocol/tables/purge.h"
 
 int api_get_storage (call_t *call);
 int api_purge_jobs (call_t *call);

@@ -1,7 +1,7 @@
 /*  terms - the operation that shows what a worker's owner permits, and the check of the users that it accepts */
 #include "actors/gateway/api/terms.h"
 
-#include "actors/protocol/consent.h"
+#include "actors/protocol/rules/consent.h"
 
 enum { ANSWER_MS = 3000 };
 

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "actors/gateway/api/call.h"
-#include "actors/protocol/worker_terms.h"
+#include "actors/protocol/messages/worker_terms.h"
 
 call_step_t api_get_worker_terms;
 

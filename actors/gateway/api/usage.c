@@ -4,7 +4,7 @@
     only if these are clearly more complete. */
 #include "actors/gateway/api/usage.h"
 
-#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/messages/cluster_version.h"
 
 enum { OWN_MS = 5000, OTHERS_MS = 1000 };
 

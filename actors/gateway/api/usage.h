@@ -2,6 +2,6 @@
 #pragma once
 
 #include "actors/gateway/api/call.h"
-#include "actors/protocol/usage.h"
+#include "actors/protocol/messages/usage.h"
 
 call_step_t api_get_job_usage, api_get_worker_usage;

@@ -2,8 +2,8 @@
 #pragma once
 
 #include "actors/gateway/api/call.h"
-#include "actors/protocol/api_sites.h"
-#include "actors/protocol/user.h"
+#include "actors/protocol/tables/api_sites.h"
+#include "actors/protocol/tables/user.h"
 
 call_step_t api_list_users, api_set_user;
 

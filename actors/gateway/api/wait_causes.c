@@ -1,8 +1,8 @@
 /*  wait_causes - puts the present reasons of waiting jobs into an answer */
 #include "actors/gateway/api/wait_causes.h"
 
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/job_waits.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/messages/job_waits.h"
 
 enum { ANSWER_MS = 1000 };
 

@@ -1,4 +1,4 @@
-/*  wait_causes - puts the present reasons of waiting jobs into an answer (actors/protocol/job_waits.h) */
+/*  wait_causes - puts the present reasons of waiting jobs into an answer (actors/protocol/messages/job_waits.h) */
 #pragma once
 
 #include "actors/gateway/api/call.h"

@@ -3,7 +3,7 @@
 
 #include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/users.h"
-#include "actors/protocol/kept.h"
+#include "actors/protocol/messages/kept.h"
 #include "runtime/key_table.h"
 
 #include <inttypes.h>

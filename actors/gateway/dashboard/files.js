@@ -1,4 +1,4 @@
-// Reads stored files and their lists. actors/protocol/bundle.h has the format.
+// Reads stored files and their lists. actors/protocol/messages/bundle.h has the format.
 import { readPiece } from "./download.js";
 
 const NAME = 32; // bytes of a chunk's name

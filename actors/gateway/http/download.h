@@ -8,7 +8,7 @@
 */
 #pragma once
 
-#include "actors/protocol/model_download.h"
+#include "actors/protocol/messages/model_download.h"
 
 /*  A response. A zeroed one has not begun. */
 typedef struct {

@@ -1,6 +1,6 @@
 /*  plugin_exchange - passes an HTTP request on to a plugin, and the answer back
 
-    Plugins serve the paths below PLUGIN_PATHS (actors/protocol/plugin.h). The actor "plugins" finds
+    Plugins serve the paths below PLUGIN_PATHS (actors/protocol/messages/plugin.h). The actor "plugins" finds
     the plugin and checks the role of the caller. A plugin never gets the credentials of the
     caller, such as its token. Only harmless headers of its answer are passed on.
 */
@@ -8,7 +8,7 @@
 
 #include "actors/gateway/http/exchange.h"
 #include "actors/gateway/http/parser.h"
-#include "actors/protocol/plugin.h"
+#include "actors/protocol/messages/plugin.h"
 
 /*  Returns whether plugins serve this path. */
 bool plugin_exchange_takes (const char *path);

@@ -1,7 +1,7 @@
 /*  problem - an error as the body of an HTTP response (RFC 9457) */
 #pragma once
 
-#include "actors/protocol/api.h"
+#include "actors/protocol/messages/api.h"
 
 #define PROBLEM_TYPE "application/problem+json"
 

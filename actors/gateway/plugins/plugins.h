@@ -11,7 +11,7 @@
 */
 #pragma once
 
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 
 typedef struct {
     tables_t *tables; /* the ledger's */

@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/protocol/plugin.h"
+#include "actors/protocol/messages/plugin.h"
 #include "runtime/behaviour.h"
 
 typedef struct {

@@ -7,8 +7,8 @@
 */
 #pragma once
 
-#include "actors/protocol/api_token.h"
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/api_token.h"
+#include "actors/protocol/messages/config.h"
 
 #include <gnutls/x509.h>
 

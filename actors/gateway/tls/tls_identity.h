@@ -8,7 +8,7 @@
 
 #include "actors/gateway/tls/client_certificate.h"
 #include "actors/gateway/tls/tls_files.h"
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 #include "runtime/array.h"
 
 #include <gnutls/gnutls.h>

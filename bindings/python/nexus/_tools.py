@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from types import MethodType, ModuleType
 from typing import Any, NoReturn
 
-_EXIT_REFUSED = 78  # GANG_EXIT_REFUSED of actors/protocol/gang.h
+_EXIT_REFUSED = 78  # GANG_EXIT_REFUSED of actors/protocol/rules/gang.h
 _OPTIONS = os.environ.get("NEXUS_DILOCO")  # as JSON; None: the job lacks the field
 
 

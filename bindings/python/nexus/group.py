@@ -36,7 +36,7 @@ MERGE_CODECS = (*CODECS, "int2")
 OPTIMIZERS = ("sgd", "nesterov", "adam", "adamw")
 
 _INT32 = list(TYPES).index("int32")
-_EXIT_REFUSED = 78  # GANG_EXIT_REFUSED of actors/protocol/gang.h
+_EXIT_REFUSED = 78  # GANG_EXIT_REFUSED of actors/protocol/rules/gang.h
 
 
 def choose(what: str, names: Sequence[str], name: str) -> int:

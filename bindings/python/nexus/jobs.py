@@ -92,7 +92,7 @@ def _make_gang(ranks: Ranks) -> dict[str, Any]:
 
 
 def _count_aggregators(gang: Mapping[str, Any], resources: Mapping[str, Any]) -> int:
-    """Returns how many a job gets by default, as actors/protocol/job_input.c does."""
+    """Returns how many a job gets by default, as actors/protocol/rules/job_input.c does."""
     try:
         ranks, cpu = int(gang.get("min", 1)), str(resources.get("cpu", 1))
         if str(gang.get("elastic")).lower() in ("true", "yes", "on"):

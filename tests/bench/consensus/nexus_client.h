@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 #include "tests/bench/consensus/load.h"
 
 /*  Runs a load to its end, in a process that has no other threads and ends after it. worker: who we

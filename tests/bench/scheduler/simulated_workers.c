@@ -8,9 +8,9 @@
     After changes it prints a line with three numbers: the workers that the ledger has as alive, the
     ranks that have started, and the assignments that came twice. It ends with its standard input.
 */
-#include "actors/protocol/audit.h"
-#include "actors/protocol/cluster.h"
-#include "actors/protocol/traffic.h"
+#include "actors/protocol/messages/audit.h"
+#include "actors/protocol/messages/cluster.h"
+#include "actors/protocol/messages/traffic.h"
 #include "runtime/array.h"
 #include "runtime/behaviour.h"
 #include "runtime/clock.h"

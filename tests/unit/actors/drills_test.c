@@ -3,7 +3,7 @@
 #include "actors/drills/participant.h"
 #include "actors/drills/report.h"
 #include "actors/gateway/api/gateway.h"
-#include "actors/protocol/consensus.h"
+#include "actors/protocol/messages/consensus.h"
 #include "runtime/simulator/harness.h"
 #include "tests/unit/ledger_fixture.h"
 #include "transport/cut.h"

@@ -1,9 +1,9 @@
 /*  secrets_test - secrets on a master: encryption, the ledger, the scheduler and the API */
 #include "actors/gateway/api/gateway.h"
 #include "actors/gateway/api/operations.h"
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/consensus.h"
-#include "actors/protocol/secret.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/messages/consensus.h"
+#include "actors/protocol/tables/secret.h"
 #include "actors/scheduler/job_secrets.h"
 #include "runtime/simulator/harness.h"
 #include "tests/unit/ledger_fixture.h"

@@ -1,7 +1,7 @@
 /*  secret_value_test - the value of a secret, from a file as editors and shells save it */
 #include "cli/secret_value.h"
 
-#include "actors/protocol/secret.h"
+#include "actors/protocol/tables/secret.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

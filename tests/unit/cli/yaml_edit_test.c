@@ -1,7 +1,7 @@
 /*  yaml_edit_test - a command changes its own fields of a file, and no other byte */
 #include "cli/setup/yaml_edit.h"
 
-#include "actors/protocol/config.h"
+#include "actors/protocol/messages/config.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

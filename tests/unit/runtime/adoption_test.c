@@ -1,6 +1,6 @@
 /*  adoption_test - the state between two programs of one process */
 #include "actors/executor/mask.h"
-#include "actors/protocol/adopted.h"
+#include "actors/protocol/messages/adopted.h"
 #include "actors/registry/liveness.h"
 
 #include <fcntl.h>

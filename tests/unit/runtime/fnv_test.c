@@ -1,7 +1,7 @@
 /*  fnv_test - the values of FNV-1a, which nodes of all releases must agree on */
 #include "runtime/fnv.h"
 
-#include "actors/protocol/data.h"
+#include "actors/protocol/messages/data.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

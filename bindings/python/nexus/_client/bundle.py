@@ -1,7 +1,7 @@
 """Chunks and lists of files.
 
 Files are cut into chunks of 256 KiB, whose names are hashes of their bytes. A bundle is the list of
-the files with the names of their chunks (actors/protocol/bundle.h has the format).
+the files with the names of their chunks (actors/protocol/messages/bundle.h has the format).
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ CHUNK = 256 << 10
 NAME = 32  # bytes of a chunk's name
 PARTS = 512  # chunks of a list of files
 FILES = 1_000_000  # in a list
-BATCH = 32  # chunks in one request (actors/protocol/chunk_batch.h)
+BATCH = 32  # chunks in one request (actors/protocol/messages/chunk_batch.h)
 TRIES = 3  # to get a chunk that arrives damaged
 REGULAR, FOLDER, LINK, LEFT_OUT = range(4)  # kinds of entries; from the last on they are notes
 
 
 @dataclass
 class Keeper:
-    """A worker that has kept outputs of a run (actors/protocol/kept.h)."""
+    """A worker that has kept outputs of a run (actors/protocol/messages/kept.h)."""
 
     job: str
     rank: int

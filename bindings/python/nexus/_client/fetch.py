@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("nexus")
 
-KEPT_NOTE, KEPT_NOTICE = "it stays on worker ", "MORE-OUTPUTS-ON-WORKER.txt"  # actors/protocol/kept.h
+KEPT_NOTE, KEPT_NOTICE = "it stays on worker ", "MORE-OUTPUTS-ON-WORKER.txt"  # actors/protocol/messages/kept.h
 
 
 class _Output(NamedTuple):

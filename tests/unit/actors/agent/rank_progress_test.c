@@ -1,6 +1,6 @@
 /*  rank_progress_test - when a rank counts as idle */
 #include "actors/agent/rank_progress.h"
-#include "actors/protocol/batch_counts.h"
+#include "actors/protocol/messages/batch_counts.h"
 #include "runtime/behaviour.h"
 
 #include <setjmp.h>

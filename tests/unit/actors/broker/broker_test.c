@@ -1,6 +1,6 @@
 /*  broker_test - who gets a tunnel, through which host, and when it ends */
 #include "actors/broker/broker.h"
-#include "actors/protocol/reach.h"
+#include "actors/protocol/rules/reach.h"
 #include "runtime/simulator/harness.h"
 #include "tests/unit/ledger_fixture.h"
 #include "transport/paths/tunnel_broker.h"

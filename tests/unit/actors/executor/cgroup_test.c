@@ -3,7 +3,7 @@
     A plain folder stands for /proc and /sys. topologies/cgroup_test.sh uses the kernel. */
 #include "actors/executor/cgroup.h"
 #include "actors/executor/kernel_file.h"
-#include "actors/protocol/adopted.h"
+#include "actors/protocol/messages/adopted.h"
 #include "temp_dir.h"
 
 #include <fcntl.h>

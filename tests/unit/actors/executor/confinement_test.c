@@ -4,7 +4,7 @@
 #include "actors/executor/sandbox/reach.h"
 #include "actors/executor/sandbox/shown_files.h"
 #include "actors/executor/sandbox/unshared.h"
-#include "actors/protocol/job_image.h"
+#include "actors/protocol/rules/job_image.h"
 #include "temp_dir.h"
 
 #include <setjmp.h>

@@ -1,10 +1,10 @@
 /*  The tally counts messages, and the meter reports them by site and job, each byte once. */
 #include "actors/meter/meter.h"
 #include "actors/protocol/catalog.h"
-#include "actors/protocol/cluster.h"
-#include "actors/protocol/data.h"
-#include "actors/protocol/replica.h"
-#include "actors/protocol/traffic.h"
+#include "actors/protocol/messages/cluster.h"
+#include "actors/protocol/messages/data.h"
+#include "actors/protocol/messages/replica.h"
+#include "actors/protocol/messages/traffic.h"
 #include "runtime/simulator/harness.h"
 
 #include <setjmp.h>

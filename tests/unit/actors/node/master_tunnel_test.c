@@ -1,7 +1,7 @@
 /*  master_tunnel_test - three masters that talk only through their doors, while a tunnel through
     the leader is full */
 #include "actors/node/master.h"
-#include "actors/protocol/ledger.h"
+#include "actors/protocol/tables/ledger.h"
 #include "tests/unit/temp_dir.h"
 #include "tests/unit/transport/full_tunnel.h"
 #include "transport/listener.h"

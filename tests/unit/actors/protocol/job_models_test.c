@@ -1,5 +1,5 @@
 /*  job_models_test - which models a job keeps, and which give way */
-#include "actors/protocol/job_models.h"
+#include "actors/protocol/tables/job_models.h"
 
 #include <inttypes.h>
 #include <setjmp.h>

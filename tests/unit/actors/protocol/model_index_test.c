@@ -1,5 +1,5 @@
 /*  model_index_test - an index is read whole, or refused with its reason */
-#include "actors/protocol/model_index.h"
+#include "actors/protocol/messages/model_index.h"
 
 #include "storage/little_endian.h"
 

@@ -1,5 +1,5 @@
 /*  preparation_text_test - users see the progress of a shared set-up, whichever rank runs it */
-#include "actors/protocol/preparation.h"
+#include "actors/protocol/rules/preparation.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

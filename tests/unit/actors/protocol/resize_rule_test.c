@@ -1,5 +1,5 @@
 /*  resize_rule_test - what a restart costs, and when more ranks pay for it */
-#include "actors/protocol/resize.h"
+#include "actors/protocol/rules/resize.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -3,8 +3,8 @@
     tests/simulation/rotation_test.c has the steps under faults.
 */
 #include "actors/rotation/rotator.h"
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/rotation.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/messages/rotation.h"
 #include "runtime/simulator/harness.h"
 #include "tests/unit/ledger_fixture.h"
 

@@ -1,7 +1,7 @@
 /*  choosing_test - constraints, dependencies and arrays, with the real queue and ledger */
-#include "actors/protocol/constraints.h"
-#include "actors/protocol/job_array.h"
-#include "actors/protocol/user.h"
+#include "actors/protocol/rules/constraints.h"
+#include "actors/protocol/rules/job_array.h"
+#include "actors/protocol/tables/user.h"
 #include "tests/unit/actors/scheduler/planning.h"
 
 #include <setjmp.h>

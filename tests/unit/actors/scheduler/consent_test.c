@@ -1,6 +1,6 @@
 /*  consent_test - owners' choices, trusted workers and images, with the real queue and ledger */
-#include "actors/protocol/departure.h"
-#include "actors/protocol/job_image.h"
+#include "actors/protocol/messages/departure.h"
+#include "actors/protocol/rules/job_image.h"
 #include "actors/scheduler/assignment.h"
 #include "actors/scheduler/demand.h"
 #include "actors/scheduler/growth.h"

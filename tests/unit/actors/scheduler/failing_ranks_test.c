@@ -1,6 +1,6 @@
 /*  failing_ranks_test - stories of ranks that fail or stand still, with the scheduler and the ledger */
-#include "actors/protocol/failures.h"
-#include "actors/protocol/hang.h"
+#include "actors/protocol/rules/failures.h"
+#include "actors/protocol/rules/hang.h"
 #include "tests/simulation/gang_world.h"
 
 static world_t world;

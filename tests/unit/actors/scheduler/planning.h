@@ -1,7 +1,7 @@
 /*  planning - what tests of the scheduler's pure parts share: they play the scheduler's actor */
 #pragma once
 
-#include "actors/protocol/cluster_version.h"
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/scheduler/queue.h"
 #include "tests/unit/ledger_fixture.h"
 

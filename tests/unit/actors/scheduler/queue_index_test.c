@@ -3,7 +3,7 @@
 
     SEED=n runs one seed, SEEDS=n that many.
 */
-#include "actors/protocol/user.h"
+#include "actors/protocol/tables/user.h"
 #include "actors/scheduler/assignment.h"
 #include "actors/scheduler/demand.h"
 #include "actors/scheduler/growth.h"

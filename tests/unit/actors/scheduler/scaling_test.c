@@ -1,8 +1,8 @@
 /*  scaling_test - what waits, which workers are idle, and drains that let jobs finish, with the
     scheduler and the ledger */
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/cluster_clock.h"
-#include "actors/protocol/user.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/tables/cluster_clock.h"
+#include "actors/protocol/tables/user.h"
 #include "actors/scheduler/demand.h"
 #include "tests/simulation/gang_world.h"
 #include "tests/unit/actors/scheduler/planning.h"

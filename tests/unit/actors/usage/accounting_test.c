@@ -1,8 +1,8 @@
 /*  accounting_test - the hours and the cost of a period, from the ledger's commands to the API */
 #include "actors/gateway/api/accounting.h"
-#include "actors/protocol/cluster_version.h"
-#include "actors/protocol/purge.h"
-#include "actors/protocol/site.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/tables/purge.h"
+#include "actors/protocol/tables/site.h"
 #include "tests/unit/ledger_fixture.h"
 
 #include <setjmp.h>

@@ -1,5 +1,5 @@
 /*  shard_copies_test - two real copies of a part: their messages, and what a takeover keeps */
-#include "actors/protocol/replica.h"
+#include "actors/protocol/messages/replica.h"
 #include "shard_fixture.h"
 
 typedef struct {

@@ -1,7 +1,7 @@
 /*  shard_memory_test - what two copies of merges hold in memory and on disk, and what they do without */
 #include "actors/aggregator/kernels/codec.h"
-#include "actors/protocol/aggregator_memory.h"
-#include "actors/protocol/replica.h"
+#include "actors/protocol/rules/aggregator_memory.h"
+#include "actors/protocol/messages/replica.h"
 #include "runtime/fnv.h"
 #include "shard_fixture.h"
 #include "spill_file.h"

@@ -3,8 +3,8 @@
     The test plays three masters with one store, and the executor. */
 #include "actors/chunks/task_files.h"
 #include "actors/chunks/worker/origins.h"
-#include "actors/protocol/cluster.h"
-#include "actors/protocol/kept.h"
+#include "actors/protocol/messages/cluster.h"
+#include "actors/protocol/messages/kept.h"
 #include "ledger_fixture.h"
 #include "temp_dir.h"
 

@@ -3,7 +3,7 @@
     The test plays a master and the executor. */
 #include "actors/chunks/task_files.h"
 #include "actors/chunks/worker/stage.h"
-#include "actors/protocol/kept.h"
+#include "actors/protocol/messages/kept.h"
 #include "runtime/simulator/harness.h"
 #include "storage/disk_room.h"
 #include "temp_dir.h"

@@ -3,7 +3,7 @@
     The lanes are doubles, which hand messages to the other runtime and count their bytes. */
 #include "actors/collective/p2p/forwarder.h"
 #include "actors/collective/p2p/p2p.h"
-#include "actors/protocol/parcel.h"
+#include "actors/protocol/messages/parcel.h"
 #include "runtime/array.h"
 #include "runtime/host.h"
 

@@ -1,6 +1,6 @@
 /*  The shares of the ranks of an elastic job. */
 #include "actors/gateway/api/membership.h"
-#include "actors/protocol/batch_counts.h"
+#include "actors/protocol/messages/batch_counts.h"
 
 #include <math.h>
 #include <setjmp.h>

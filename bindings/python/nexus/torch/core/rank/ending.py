@@ -18,7 +18,7 @@ from nexus.torch.core.rank.messages import log
 from nexus.torch.core.rank.replica import replica
 from nexus.torch.core.rank.task_files import patience_s, task_path
 
-_EXIT_REFUSED = 78  # GANG_EXIT_REFUSED of actors/protocol/gang.h
+_EXIT_REFUSED = 78  # GANG_EXIT_REFUSED of actors/protocol/rules/gang.h
 
 
 class Refusal(Invalid):

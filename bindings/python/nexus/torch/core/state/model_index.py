@@ -1,6 +1,6 @@
 """The end of a checkpoint says where the tensors of the common model are. So masters serve the model without running a pickle.
 
-docs/internals/disk-format.md describes it, and actors/protocol/model_index.h reads it.
+docs/internals/disk-format.md describes it, and actors/protocol/messages/model_index.h reads it.
 """
 
 from __future__ import annotations

@@ -1,5 +1,0 @@
-/*  data_types - the names of types and codecs */
-#include "actors/protocol/data_types.h"
-
-RECORD_ENUM_DEFINE (data_type, DATA_TYPES)
-RECORD_ENUM_DEFINE (data_codec, DATA_CODECS)

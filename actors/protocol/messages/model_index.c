@@ -1,0 +1,263 @@
+/*  model_index - where the checkpoint of a training has the tensors of its model
+
+    A tree of jansson takes ten times the memory of its text, and more for hostile text. So this file
+    walks the outer object and the list of tensors itself, and lets jansson parse one value at a time.
+*/
+#include "actors/protocol/messages/model_index.h"
+
+#include "runtime/array.h"
+#include "storage/little_endian.h"
+
+#include <inttypes.h>
+
+enum { VALUE_BYTES_MAX = 65536, KEYS_MAX = 256, NAME_BYTES_MAX = 1024, DIMENSIONS_MAX = 64 };
+/*  Of all tensors together. Tied ones count each time, so the size of the file is no limit. */
+#define MODEL_BYTES_MAX ((uint64_t)1 << 42)
+
+/*  F32 comes first, and then the two types that it may be stored for. */
+static const model_dtype_t dtypes[] = {{"F32", 4}, {"F16", 2}, {"BF16", 2},    {"F64", 8},
+                                       {"C64", 8}, {"U8", 1},  {"I8", 1},      {"BOOL", 1},
+                                       {"U16", 2}, {"I16", 2}, {"U32", 4},     {"I32", 4},
+                                       {"U64", 8}, {"I64", 8}, {"F8_E4M3", 1}, {"F8_E5M2", 1}};
+
+typedef struct {
+    const char *at, *end;
+    uint64_t data_bytes;  /* of the file, before the index */
+    uint64_t model_bytes; /* of the tensors so far */
+    json_t *facts;        /* all keys but "tensors" */
+    ARRAY (model_tensor_t) tensors;
+    arena_t *arena;
+    nexus_error_t *error;
+} parser_t;
+
+int model_index_locate (const uint8_t end[MODEL_INDEX_END_BYTES], uint64_t file_size,
+                        uint64_t *ret_offset, size_t *ret_size, nexus_error_t *error)
+{
+    if (file_size < MODEL_INDEX_END_BYTES || memcmp (end + 8, MODEL_INDEX_MAGIC, 8) != 0)
+        return nexus_error_set (error, NEXUS_NOT_FOUND, "the checkpoint has no index of its model");
+    uint64_t size = get_u64 (end);
+    if (!size || size > MODEL_INDEX_BYTES_MAX || size > file_size - MODEL_INDEX_END_BYTES)
+        return nexus_error_set (error, NEXUS_CORRUPT,
+                                "the index of the model is damaged: it claims %" PRIu64
+                                " bytes in a file of %" PRIu64,
+                                size, file_size);
+    *ret_offset = file_size - MODEL_INDEX_END_BYTES - size;
+    *ret_size = (size_t)size;
+    return 0;
+}
+
+/*  ---- JSON ------------------------------------------------------------------------------------ */
+
+static int fail (parser_t *self, const char *expected)
+{
+    return nexus_error_set (self->error, NEXUS_CORRUPT, "expected %s", expected);
+}
+
+static void skip_space (parser_t *self)
+{
+    while (self->at < self->end && *self->at && strchr (" \t\r\n", *self->at))
+        self->at++;
+}
+
+static bool take (parser_t *self, char sign)
+{
+    skip_space (self);
+    bool found = self->at < self->end && *self->at == sign;
+    self->at += found;
+    return found;
+}
+
+/*  Returns a new reference, or NULL. */
+static json_t *take_value (parser_t *self)
+{
+    json_error_t error;
+    size_t left = (size_t)(self->end - self->at);
+    json_t *value =
+        json_loadb (self->at, left < VALUE_BYTES_MAX ? left : VALUE_BYTES_MAX,
+                    JSON_DECODE_ANY | JSON_DISABLE_EOF_CHECK | JSON_REJECT_DUPLICATES, &error);
+    if (value)
+        self->at += error.position;
+    return value;
+}
+
+static bool is_count (const json_t *value)
+{
+    return json_is_integer (value) && json_integer_value (value) >= 0;
+}
+
+static const char *text_of (const json_t *value)
+{
+    return json_is_string (value) ? json_string_value (value) : "";
+}
+
+/*  ---- tensors --------------------------------------------------------------------------------- */
+
+static const model_dtype_t *find_dtype (const json_t *name)
+{
+    for (size_t i = 0; i < sizeof (dtypes) / sizeof (*dtypes); i++)
+        if (strcmp (text_of (name), dtypes[i].name) == 0)
+            return &dtypes[i];
+    return NULL;
+}
+
+static int read_shape (parser_t *self, const json_t *shape, model_tensor_t *tensor)
+{
+    size_t count = json_array_size (shape);
+    if (!json_is_array (shape) || count > DIMENSIONS_MAX)
+        return fail (self, "a shape of at most 64 dimensions");
+    tensor->shape = (record_ints_t){arena_alloc (self->arena, count * sizeof (int64_t) + 1), count};
+    tensor->count = 1;
+    for (size_t i = 0; i < count && tensor->shape.items; i++) {
+        const json_t *length = json_array_get (shape, i);
+        tensor->shape.items[i] = json_integer_value (length);
+        if (!is_count (length) ||
+            __builtin_mul_overflow (tensor->count, tensor->shape.items[i], &tensor->count))
+            return fail (self, "a shape of numbers from 0, whose product has 64 bits");
+    }
+    return 0;
+}
+
+static int read_tensor (parser_t *self, const json_t *json, model_tensor_t *tensor)
+{
+    const char *name = text_of (json_object_get (json, "name"));
+    const json_t *offset = json_object_get (json, "offset");
+    if (!*name || strlen (name) > NAME_BYTES_MAX || !record_text_valid (name, strlen (name)) ||
+        strcmp (name, "__metadata__") == 0)
+        return fail (self, "an object with a name of 1 to 1024 bytes, other than __metadata__");
+    tensor->name = arena_strdup (self->arena, name);
+    tensor->dtype = find_dtype (json_object_get (json, "dtype"));
+    tensor->stored = find_dtype (json_object_get (json, "stored"));
+    bool narrows = tensor->stored == &dtypes[0] &&
+                   (tensor->dtype == &dtypes[1] || tensor->dtype == &dtypes[2]);
+    if (!tensor->dtype || (tensor->stored != tensor->dtype && !narrows))
+        return fail (self,
+                     "a dtype of safetensors, stored as itself, or F16 or BF16 stored as F32");
+    if (read_shape (self, json_object_get (json, "shape"), tensor))
+        return -1;
+    tensor->offset = (uint64_t)json_integer_value (offset);
+    if (!is_count (offset) || tensor->offset > self->data_bytes ||
+        tensor->offset % tensor->stored->bytes ||
+        tensor->count > (self->data_bytes - tensor->offset) / tensor->stored->bytes)
+        return fail (self, "aligned values that lie before the index");
+    uint64_t bytes = tensor->count * tensor->dtype->bytes;
+    if (bytes > MODEL_BYTES_MAX - self->model_bytes)
+        return fail (self, "a model of at most 4 TiB");
+    self->model_bytes += bytes;
+    return 0;
+}
+
+static int take_tensors (parser_t *self)
+{
+    if (self->tensors.count || !take (self, '['))
+        return fail (self, "one list of tensors");
+    if (take (self, ']'))
+        return 0;
+    do {
+        if (self->tensors.count == MODEL_TENSORS_MAX)
+            return fail (self, "at most 200000 tensors");
+        json_t *json = take_value (self);
+        int rc = read_tensor (self, json, array_add (&self->tensors));
+        json_decref (json);
+        if (rc)
+            return nexus_error_prefix (self->error, "tensor %zu: ", self->tensors.count - 1);
+    } while (take (self, ','));
+    return take (self, ']') ? 0 : fail (self, "the end of the tensors");
+}
+
+static int compare_names (const void *a, const void *b)
+{
+    return strcmp (((const model_tensor_t *)a)->name, ((const model_tensor_t *)b)->name);
+}
+
+static int keep_tensors (parser_t *self, model_index_t *index)
+{
+    size_t count = index->tensor_count = self->tensors.count;
+    if (!count)
+        return fail (self, "at least one tensor");
+    index->tensors = arena_copy (self->arena, self->tensors.items, count * sizeof (model_tensor_t));
+    if (self->arena->failed)
+        return nexus_error_set (self->error, NEXUS_EXHAUSTED, "no memory for %zu tensors", count);
+    qsort (index->tensors, count, sizeof (model_tensor_t), compare_names);
+    for (size_t i = 1; i < count; i++)
+        if (compare_names (&index->tensors[i - 1], &index->tensors[i]) == 0)
+            return fail (self, "each name of a tensor once");
+    return 0;
+}
+
+/*  ---- the whole ------------------------------------------------------------------------------- */
+
+static int take_member (parser_t *self)
+{
+    json_t *key = take_value (self), *value = NULL;
+    int rc = 0;
+    if (!json_is_string (key) || !take (self, ':'))
+        rc = fail (self, "a key");
+    else if (strcmp (text_of (key), "tensors") == 0)
+        rc = take_tensors (self);
+    else if (!(value = take_value (self)))
+        rc = fail (self, "a value in JSON of at most 64 KiB");
+    else if (!json_is_array (value) && !json_is_object (value))
+        json_object_set (self->facts, text_of (key), value);
+    json_decref (key);
+    json_decref (value);
+    return rc;
+}
+
+static int take_object (parser_t *self)
+{
+    size_t keys = 0;
+    if (!take (self, '{'))
+        return fail (self, "an object");
+    do
+        if (take_member (self))
+            return -1;
+    while (++keys < KEYS_MAX && take (self, ','));
+    bool closed = take (self, '}');
+    skip_space (self);
+    return closed && self->at == self->end ? 0 : fail (self, "the end of the object");
+}
+
+static int read_facts (parser_t *self, model_index_t *index)
+{
+    static const char *const kinds[] = {
+        [MODEL_FIXED] = "fixed", [MODEL_ELASTIC] = "elastic", [MODEL_SYNCHRONOUS] = "synchronous"};
+    static const record_choices_t choices = {"kind", kinds, sizeof (kinds) / sizeof (*kinds)};
+    const json_t *progress = json_object_get (self->facts, "progress"),
+                 *saved = json_object_get (self->facts, "saved_ms"),
+                 *ranks = json_object_get (self->facts, "ranks"),
+                 *processes = json_object_get (self->facts, "processes"),
+                 *loss = json_object_get (self->facts, "loss");
+    int kind = record_choice_value (&choices, text_of (json_object_get (self->facts, "kind")));
+    if (!is_count (progress) || !is_count (saved) || !is_count (ranks) || !is_count (processes))
+        return fail (self, "integers from 0 for progress, saved_ms, ranks and processes");
+    if (kind < 0)
+        return fail (self, "the kind fixed, elastic or synchronous");
+    *index = (model_index_t){.progress = (uint64_t)json_integer_value (progress),
+                             .saved_ms = json_integer_value (saved),
+                             .loss = json_number_value (loss),
+                             .has_loss = json_is_number (loss),
+                             .final = json_is_true (json_object_get (self->facts, "final")),
+                             .kind = (model_training_t)kind,
+                             .ranks = (uint64_t)json_integer_value (ranks),
+                             .processes = (uint64_t)json_integer_value (processes)};
+    return 0;
+}
+
+int model_index_parse (const void *json, size_t size, uint64_t offset, arena_t *arena,
+                       model_index_t *ret_index, nexus_error_t *error)
+{
+    parser_t self = {.at = json,
+                     .end = (const char *)json + size,
+                     .data_bytes = offset,
+                     .facts = json_object (),
+                     .arena = arena,
+                     .error = error};
+    model_index_t index = {0};
+    bool failed = take_object (&self) || read_facts (&self, &index) || keep_tensors (&self, &index);
+    json_decref (self.facts);
+    array_free (&self.tensors);
+    if (failed)
+        return nexus_error_prefix (error, "cannot read the index of the model: ");
+    *ret_index = index;
+    return 0;
+}

@@ -1,0 +1,52 @@
+/*  consent - whether a job trusts a worker, and whether the worker's owner accepts the job */
+#include "actors/protocol/rules/consent.h"
+
+#include "actors/protocol/tables/user.h"
+
+#include <string.h>
+
+/*  An empty list permits all. */
+static bool permits (const record_strings_t *names, const char *name)
+{
+    for (size_t i = 0; i < names->count; i++)
+        if (strcmp (names->items[i], name) == 0)
+            return true;
+    return !names->count;
+}
+
+bool consent_accepts_user (const worker_t *worker, const char *user)
+{
+    return permits (&worker->protection.users, user_name (user));
+}
+
+consent_t consent_find (const worker_t *worker, const job_t *job)
+{
+    const record_strings_t *trusted = &job->spec.constraints.workers;
+    if (!permits (trusted, worker->name))
+        return CONSENT_NOT_NAMED;
+    if (trusted->count && worker->took_name)
+        return CONSENT_TOOK_NAME;
+    if (trusted->count && job->number < worker->first_job)
+        return CONSENT_JOINED_LATER;
+    return consent_accepts_user (worker, job->owner) ? CONSENT_GIVEN : CONSENT_NOT_A_USER;
+}
+
+const char *consent_explain (const worker_t *worker, const job_t *job, arena_t *arena)
+{
+    const consent_t consent = consent_find (worker, job);
+    if (consent == CONSENT_TOOK_NAME)
+        return arena_printf (arena,
+                             "worker %s has taken the name of a former worker, so no job trusts "
+                             "it: run nexus worker remove, let it join again, and submit again",
+                             worker->name);
+    if (consent == CONSENT_JOINED_LATER)
+        return arena_printf (arena,
+                             "worker %s has joined after the submission: if you trust it, submit "
+                             "the job again",
+                             worker->name);
+    if (consent == CONSENT_NOT_A_USER)
+        return arena_printf (arena,
+                             "worker %s accepts no jobs of user %s: ask its owner (tasks.users)",
+                             worker->name, user_name (job->owner));
+    return NULL;
+}
