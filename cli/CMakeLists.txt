@@ -4,8 +4,8 @@ add_library (nexus_cli_client STATIC ${sources})
 target_link_libraries (nexus_cli_client PUBLIC nexus_static PkgConfig::CURL)
 
 # The nexus command. Everything except main is a library, so that tests can use it.
-file (GLOB sources CONFIGURE_DEPENDS *.c autoscale/*.c setup/*.c simulate/*.c)
-list (FILTER sources EXCLUDE REGEX "/main\\.c$")
+file (GLOB sources CONFIGURE_DEPENDS */*.c)
+list (FILTER sources EXCLUDE REGEX "/(client|launcher)/[^/]*$")
 add_library (nexus_cli STATIC ${sources})
 target_link_libraries (nexus_cli PUBLIC nexus_cli_client nexus_simulator)
 add_executable (nexus main.c)

@@ -11,11 +11,11 @@
 #include "cli/autoscale/autoscale.h"
 #include "cli/client/files.h"
 #include "cli/client/printable.h"
-#include "cli/client_options.h"
-#include "cli/command.h"
-#include "cli/help.h"
-#include "cli/suggest.h"
-#include "cli/table.h"
+#include "cli/common/client_options.h"
+#include "cli/common/command.h"
+#include "cli/common/help.h"
+#include "cli/manual/suggest.h"
+#include "cli/common/table.h"
 #include "nexus_version.h"
 
 #include <fcntl.h>

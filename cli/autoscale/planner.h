@@ -21,7 +21,7 @@
 #include "actors/protocol/messages/scaling.h"
 #include "cli/autoscale/fleet.h"
 #include "cli/autoscale/pools.h"
-#include "cli/parked.h"
+#include "cli/common/parked.h"
 #include "runtime/array.h"
 
 /*  Commands of one kind that run together, for each pool. */

@@ -1,7 +1,7 @@
 /*  runner - runs the add and remove commands of pools */
 #include "cli/autoscale/runner.h"
 
-#include "cli/setup/shell_word.h"
+#include "cli/common/shell_word.h"
 #include "runtime/clock.h"
 
 #include <errno.h>

@@ -3,7 +3,7 @@
 
 #include "cli/client/files.h"
 #include "cli/client/printable.h"
-#include "cli/command.h"
+#include "cli/common/command.h"
 #include "cli/setup/yaml_edit.h"
 
 #include <limits.h>

@@ -4,8 +4,8 @@
 #include "cli/client/client.h"
 #include "cli/client/files.h"
 #include "cli/client/server_authority.h"
-#include "cli/command.h"
-#include "cli/context.h"
+#include "cli/common/command.h"
+#include "cli/setup/context.h"
 
 #include <ctype.h>
 #include <dirent.h>

@@ -4,7 +4,7 @@
 #include "cli/client/client.h"
 #include "cli/client/files.h"
 #include "cli/client/server_authority.h"
-#include "cli/command.h"
+#include "cli/common/command.h"
 #include "runtime/behaviour.h"
 #include "runtime/clock.h"
 #include "runtime/first_word.h"

@@ -3,7 +3,7 @@
 
 #include "actors/protocol/messages/invitation.h"
 #include "cli/client/cluster_access.h"
-#include "cli/options.h"
+#include "cli/common/options.h"
 
 typedef struct {
     invitation_t invitation;

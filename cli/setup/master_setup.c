@@ -5,11 +5,11 @@
 #include "cli/client/files.h"
 #include "cli/client/master_address.h"
 #include "cli/client/printable.h"
-#include "cli/command.h"
+#include "cli/common/command.h"
 #include "cli/setup/config_file.h"
 #include "cli/setup/master_access.h"
 #include "cli/setup/master_join.h"
-#include "cli/setup/same_file.h"
+#include "cli/common/same_file.h"
 #include "transport/listener.h"
 
 #include <sodium.h>

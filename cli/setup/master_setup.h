@@ -15,7 +15,7 @@
 #pragma once
 
 #include "actors/protocol/messages/config.h"
-#include "cli/options.h"
+#include "cli/common/options.h"
 
 #define MASTER_UNFINISHED "unfinished"
 #define MASTER_LOGIN_PENDING "login-pending"

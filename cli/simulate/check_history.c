@@ -1,6 +1,6 @@
 /*  check_history - the command nexus check-history: checks whether a history is linearizable */
 #include "cli/client/files.h"
-#include "cli/command.h"
+#include "cli/common/command.h"
 #include "cli/simulate/linearizability.h"
 
 #include <inttypes.h>

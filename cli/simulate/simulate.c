@@ -3,7 +3,7 @@
 #include "cli/simulate/seeds.h"
 #include "cli/simulate/shrink.h"
 #include "cli/simulate/simulation.h"
-#include "cli/command.h"
+#include "cli/common/command.h"
 #include "runtime/planted.h"
 
 #include <errno.h>

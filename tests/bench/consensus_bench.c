@@ -12,7 +12,7 @@
 #include "tests/bench/consensus/report.h"
 #include "tests/bench/consensus/usage.h"
 
-#include "cli/options.h"
+#include "cli/common/options.h"
 #include "runtime/clock.h"
 
 #include <assert.h>

@@ -6,7 +6,7 @@
     connected to the first master, and share the processors with the cluster. */
 #include "tests/bench/events/readers.h"
 
-#include "cli/options.h"
+#include "cli/common/options.h"
 
 #include <limits.h>
 #include <stdio.h>

@@ -2,7 +2,7 @@
 #include "actors/executor/mask.h"
 #include "actors/executor/task_secrets.h"
 #include "actors/protocol/tables/secret.h"
-#include "cli/secret_value.h"
+#include "cli/access/secret_value.h"
 
 #include <assert.h>
 #include <stdlib.h>

@@ -8,7 +8,7 @@
     continues under another name. At the end the history (history.h) is written for nexus
     check-history. Prints how many operations were answered, and the longest time without an
     answer. */
-#include "cli/client_options.h"
+#include "cli/common/client_options.h"
 #include "cli/simulate/history.h"
 #include "runtime/clock.h"
 #include "runtime/random.h"

@@ -1,5 +1,5 @@
 /*  aggregators_test - what nexus job show says about aggregators */
-#include "cli/aggregators.h"
+#include "cli/job/aggregators.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -10,7 +10,7 @@
 #include "actors/protocol/messages/command.h"
 #include "actors/protocol/messages/consensus.h"
 #include "actors/protocol/messages/api.h"
-#include "cli/command.h"
+#include "cli/common/command.h"
 #include "runtime/host.h"
 #include "tests/unit/temp_dir.h"
 

@@ -1,5 +1,5 @@
 /*  job_source_test - the job that a command line describes */
-#include "cli/job_source.h"
+#include "cli/job/job_source.h"
 #include "temp_dir.h"
 
 #include <setjmp.h>

@@ -2,8 +2,8 @@
 
     The times of the lines are set by the test. */
 #include "actors/executor/log_lines.h"
-#include "cli/job_lines.h"
-#include "cli/time_text.h"
+#include "cli/job/job_lines.h"
+#include "cli/common/time_text.h"
 #include "temp_dir.h"
 
 #include <inttypes.h>

@@ -1,5 +1,5 @@
 /*  options_test - parsing the command line, and the text of --help */
-#include "cli/options.h"
+#include "cli/common/options.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,6 +1,6 @@
 /*  table_test - tables, numbers and curves as users see them */
-#include "cli/curve.h"
-#include "cli/table.h"
+#include "cli/job/curve.h"
+#include "cli/common/table.h"
 
 #include <math.h>
 #include <setjmp.h>

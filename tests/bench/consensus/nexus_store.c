@@ -3,7 +3,7 @@
 #include "tests/bench/consensus/nexus_client.h"
 
 #include "actors/node/node.h"
-#include "cli/local_cluster.h"
+#include "cli/local/local_cluster.h"
 
 #include <assert.h>
 #include <limits.h>

@@ -1,5 +1,5 @@
 /*  doctor_test - findings of nexus doctor that the topology tests cannot cause */
-#include "cli/doctor_findings.h"
+#include "cli/local/doctor_findings.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,6 +1,6 @@
 /*  protection_text_test - what worker list, worker show and doctor say about protection */
-#include "cli/doctor_findings.h"
-#include "cli/protection_text.h"
+#include "cli/local/doctor_findings.h"
+#include "cli/common/protection_text.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,5 +1,5 @@
 /*  secret_value_test - the value of a secret, from a file as editors and shells save it */
-#include "cli/secret_value.h"
+#include "cli/access/secret_value.h"
 
 #include "actors/protocol/tables/secret.h"
 

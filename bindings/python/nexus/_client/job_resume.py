@@ -1,4 +1,4 @@
-"""Continues an ended job as a new one, as cli/job_resume.c does."""
+"""Continues an ended job as a new one, as cli/job/job_resume.c does."""
 
 from __future__ import annotations
 

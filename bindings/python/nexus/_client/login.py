@@ -1,4 +1,4 @@
-"""Stores how this user reaches a cluster, in the files of ``nexus login`` (cli/login.c)."""
+"""Stores how this user reaches a cluster, in the files of ``nexus login`` (cli/access/login.c)."""
 
 from __future__ import annotations
 

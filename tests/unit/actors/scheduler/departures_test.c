@@ -1,7 +1,7 @@
 /*  departures_test - ephemeral workers leave the cluster, with the scheduler and the ledger */
 #include "actors/agent/leaving.h"
 #include "actors/scheduler/departures.h"
-#include "cli/ephemeral.h"
+#include "cli/worker/ephemeral.h"
 #include "tests/simulation/gang_world.h"
 
 static world_t world;

@@ -1,6 +1,6 @@
 /*  job_files_test - which files travel with a job, where they arrive, and how they are cut */
 #include "cli/client/job_files.h"
-#include "cli/left_behind.h"
+#include "cli/job/left_behind.h"
 #include "runtime/memory.h"
 
 #include "temp_dir.h"
