@@ -45,7 +45,7 @@ add_compile_options (-Wall -Wextra -Wconversion -Wshadow -Wstrict-prototypes -Wm
 if (NOT CMAKE_SYSTEM_PROCESSOR STREQUAL x86_64)
     add_compile_options (-fsigned-char) # as on x86_64: masters of both kinds must apply a command alike
 endif ()
-# Symbols are bound at the start: a task's shim (actors/executor/shim.c) gives the linker's memory back.
+# Symbols are bound at the start: a task's shim (actors/executor/process/shim.c) gives the linker's memory back.
 add_link_options (-Wl,-z,relro,-z,now)
 if (CMAKE_C_COMPILER_ID MATCHES Clang)
     add_compile_options (-Wno-initializer-overrides)

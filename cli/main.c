@@ -2,7 +2,7 @@
 #include "actors/agent/cuda_probe.h"
 #include "actors/agent/nvml_probe.h"
 #include "actors/aggregator/cuda/cuda.h"
-#include "actors/executor/launcher.h"
+#include "actors/executor/process/launcher.h"
 #include "actors/executor/session/server.h"
 #include "actors/executor/setup/preparer.h"
 #include "actors/executor/setup/puller.h"

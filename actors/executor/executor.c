@@ -1,7 +1,7 @@
 /*  executor - the actor that makes a worker's tasks follow its orders */
 #include "actors/executor/executor.h"
 
-#include "actors/executor/memory_watch.h"
+#include "actors/executor/resources/memory_watch.h"
 #include "actors/protocol/rules/gang.h"
 #include "actors/protocol/rules/job_image.h"
 #include "actors/executor/setup/preparer.h"

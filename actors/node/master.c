@@ -6,7 +6,7 @@
 #include "actors/chunks/chunks.h"
 #include "actors/drills/drills.h"
 #include "actors/drills/participant.h"
-#include "actors/executor/logs.h"
+#include "actors/executor/logs/logs.h"
 #include "actors/election/election.h"
 #include "actors/election/log_reader.h"
 #include "actors/gateway/api/gateway.h"

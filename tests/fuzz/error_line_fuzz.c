@@ -1,5 +1,5 @@
 /*  The output of a task. Its error goes into the ledger, which takes only valid text. */
-#include "actors/executor/error_line.h"
+#include "actors/executor/logs/error_line.h"
 #include "actors/executor/sandbox/unshared.h"
 
 #include <assert.h>

@@ -1,5 +1,5 @@
 /*  The lines of /proc and of cgroups. A task chooses its own name, which is in them. */
-#include "actors/executor/kernel_file.h"
+#include "actors/executor/resources/kernel_file.h"
 
 #include <assert.h>
 #include <stdlib.h>

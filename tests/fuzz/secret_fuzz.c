@@ -1,5 +1,5 @@
 /*  Secrets: a file with a value, the secrets of an order, and output that contains them. */
-#include "actors/executor/mask.h"
+#include "actors/executor/logs/mask.h"
 #include "actors/executor/task_secrets.h"
 #include "actors/protocol/tables/secret.h"
 #include "cli/access/secret_value.h"

@@ -1,5 +1,5 @@
 /*  environment_test - the GPUs, the settings and the proxies that a task gets */
-#include "actors/executor/environment.h"
+#include "actors/executor/process/environment.h"
 
 #include "actors/executor/settings/settings.h"
 #include "temp_dir.h"

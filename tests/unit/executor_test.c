@@ -2,7 +2,7 @@
 
     It covers orders, starts and ends of tasks that happen at the same time. */
 #include "actors/executor/executor.h"
-#include "actors/executor/memory_watch.h"
+#include "actors/executor/resources/memory_watch.h"
 #include "actors/protocol/messages/adopted.h"
 #include "actors/protocol/messages/bundle.h"
 #include "actors/protocol/messages/kept.h"

@@ -1,6 +1,6 @@
 /*  log_copies_test - copies of output on a master, and the end of old logs */
-#include "actors/executor/log_copies.h"
-#include "actors/executor/logs.h"
+#include "actors/executor/logs/log_copies.h"
+#include "actors/executor/logs/logs.h"
 #include "actors/protocol/tables/ledger.h"
 #include "runtime/simulator/harness.h"
 #include "temp_dir.h"

@@ -1,7 +1,7 @@
 /*  log_lines_test - output of several runs as lines, and where a reader begins
 
     The times of the lines are set by the test. */
-#include "actors/executor/log_lines.h"
+#include "actors/executor/logs/log_lines.h"
 #include "cli/job/job_lines.h"
 #include "cli/common/time_text.h"
 #include "temp_dir.h"

@@ -1,7 +1,7 @@
 /*  output_test - notices in a log where output could not be stored
 
     Both live readers and later readers must see where output is missing, and how much. */
-#include "actors/executor/output.h"
+#include "actors/executor/logs/output.h"
 #include "temp_dir.h"
 
 #include <inttypes.h>

@@ -1,6 +1,6 @@
 /*  process_test - real processes: their environment, their output, how they end, and that none
     is left */
-#include "actors/executor/process.h"
+#include "actors/executor/process/process.h"
 #include "runtime/host.h"
 #include "temp_dir.h"
 

@@ -1,7 +1,7 @@
 /*  apparmor - the remedy where a program needs a profile of AppArmor for user namespaces, as on Ubuntu 24.04 */
 #include "actors/executor/sandbox/apparmor.h"
 
-#include "actors/executor/kernel_file.h"
+#include "actors/executor/resources/kernel_file.h"
 #include "runtime/buffer.h"
 #include "runtime/durable_file.h"
 

@@ -1,9 +1,9 @@
 /*  enclosure - what those tasks of a worker share that may reach each other */
 #include "actors/executor/sandbox/enclosure.h"
 
-#include "actors/executor/kernel_file.h"
+#include "actors/executor/resources/kernel_file.h"
 #include "actors/executor/setup/cache.h"
-#include "actors/executor/shim.h"
+#include "actors/executor/process/shim.h"
 #include "runtime/memory.h"
 #include "storage/tree.h"
 

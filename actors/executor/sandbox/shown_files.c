@@ -1,7 +1,7 @@
 /*  shown_files - which files of its machine an isolated task needs */
 #include "actors/executor/sandbox/shown_files.h"
 
-#include "actors/executor/kernel_file.h"
+#include "actors/executor/resources/kernel_file.h"
 #include "actors/executor/settings/settings.h"
 
 #include <errno.h>

@@ -1,6 +1,6 @@
 #include "actors/executor/session/entrance.h"
 
-#include "actors/executor/cgroup.h"
+#include "actors/executor/resources/cgroup.h"
 
 #include <fcntl.h>
 #include <signal.h>

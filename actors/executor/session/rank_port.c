@@ -1,6 +1,6 @@
 #include "actors/executor/session/rank_port.h"
 
-#include "actors/executor/memory_usage.h"
+#include "actors/executor/resources/memory_usage.h"
 
 #include <dirent.h>
 #include <errno.h>

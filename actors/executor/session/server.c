@@ -2,7 +2,7 @@
 
 #include "actors/executor/session/passing.h"
 #include "actors/executor/session/rank_port.h"
-#include "actors/executor/shim.h"
+#include "actors/executor/process/shim.h"
 #include "runtime/clock.h"
 #include "transport/session/channel_io.h"
 

@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/executor/mask.h"
+#include "actors/executor/logs/mask.h"
 #include "actors/executor/setup/inputs.h"
 
 enum { CONSOLE_TAIL_MAX = 1 << 17 };

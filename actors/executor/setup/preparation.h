@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/executor/launch.h"
+#include "actors/executor/process/launch.h"
 #include "actors/protocol/messages/adopted.h"
 
 enum { PREPARATION_TEXT_MAX = 200 };

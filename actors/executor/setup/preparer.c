@@ -1,7 +1,7 @@
 /*  preparer - gives a rank its environment: the job's requirements, then its setup command */
 #include "actors/executor/setup/preparer.h"
 
-#include "actors/executor/kernel_file.h"
+#include "actors/executor/resources/kernel_file.h"
 #include "actors/executor/setup/cache.h"
 #include "actors/executor/setup/console.h"
 #include "actors/executor/setup/copy.h"

@@ -1,7 +1,7 @@
 /*  capture - reads the commands, states and stacks of the processes of tasks */
 #include "actors/executor/stacks/capture.h"
 
-#include "actors/executor/mask.h"
+#include "actors/executor/logs/mask.h"
 #include "actors/executor/shorten.h"
 #include "actors/executor/stacks/faulthandler.h"
 #include "actors/executor/stacks/process_state.h"

@@ -4,7 +4,7 @@
 */
 #pragma once
 
-#include "actors/executor/memory_usage.h"
+#include "actors/executor/resources/memory_usage.h"
 #include "actors/executor/stacks/inspector.h"
 #include "actors/executor/stacks/py_spy.h"
 #include "actors/protocol/rules/hang.h"

@@ -1,7 +1,7 @@
 /*  process_state - what /proc says about a process of a task */
 #include "actors/executor/stacks/process_state.h"
 
-#include "actors/executor/kernel_file.h"
+#include "actors/executor/resources/kernel_file.h"
 #include "actors/executor/session/server.h"
 #include "actors/executor/stacks/downloads.h"
 #include "runtime/memory.h"

@@ -1,7 +1,7 @@
 /*  process_state - what /proc says about a process of a task */
 #pragma once
 
-#include "actors/executor/memory_usage.h"
+#include "actors/executor/resources/memory_usage.h"
 #include "actors/executor/stacks/activity.h"
 #include "runtime/arena.h"
 

@@ -1,7 +1,7 @@
 /*  py_spy - reads the stacks of a Python process with the worker's py-spy */
 #include "actors/executor/stacks/py_spy.h"
 
-#include "actors/executor/shim.h"
+#include "actors/executor/process/shim.h"
 #include "runtime/behaviour.h"
 #include "runtime/clock.h"
 

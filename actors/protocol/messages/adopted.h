@@ -79,7 +79,7 @@ RECORD_DECLARE (adopted_client, ADOPTED_CLIENT)
 RECORD_DECLARE (adopted_run, ADOPTED_RUN)
 #define ADOPTED_TASK(F) \
     F (INT, shim, _, .min = 2, .max = 2147483647, .doc = "Process id of its shim, a child of the worker.") \
-    F (INT, control, _, .doc = "Descriptor of the socket to the shim (actors/executor/shim.h).") \
+    F (INT, control, _, .doc = "Descriptor of the socket to the shim (actors/executor/process/shim.h).") \
     F (INT, exit_code, _, .doc = "Of the first process, with left.") \
     F (BOOL, left, _, .doc = "The first process has ended, and others run.") \
     F (BOOL, killed, _, .doc = "SIGKILL was sent.") \

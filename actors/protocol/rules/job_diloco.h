@@ -1,7 +1,7 @@
 /*  job_diloco - a job whose command gets DiLoCo without a change
 
     Pure. The worker gives the ranks NEXUS_DILOCO, with which nexus/_tools.py joins the command's trainer.
-    actors/executor/join_file.h says whether that has happened.
+    actors/executor/process/join_file.h says whether that has happened.
 */
 #pragma once
 

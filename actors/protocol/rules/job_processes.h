@@ -1,6 +1,6 @@
 /*  job_processes - how many processes the worker starts for a rank
 
-    Pure. actors/executor/launcher.h starts them.
+    Pure. actors/executor/process/launcher.h starts them.
 */
 #pragma once
 

@@ -32,7 +32,7 @@ class _State:
 _state = _State()
 
 
-# ---- what the worker learns: actors/executor/join_file.h ----
+# ---- what the worker learns: actors/executor/process/join_file.h ----
 
 def _write(ending: str, mode: str, text: str) -> None:
     with suppress(OSError, KeyError), open(os.environ["NEXUS_TASK_FILE"] + ending, mode) as file:

@@ -1,4 +1,4 @@
-"""Tells the log and the worker why the PyTorch of a rank cannot use its GPUs. actors/executor/error_file.h is the other side.
+"""Tells the log and the worker why the PyTorch of a rank cannot use its GPUs. actors/executor/process/error_file.h is the other side.
 
 A question to CUDA would break a later fork of the program. So this module asks none first: it looks at the answers that the
 program gets. It stops no program, because another library may use the GPUs.

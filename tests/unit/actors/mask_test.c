@@ -1,5 +1,5 @@
 /*  mask_test - secrets in the output of a task, and in its order */
-#include "actors/executor/mask.h"
+#include "actors/executor/logs/mask.h"
 
 #include "actors/executor/task_secrets.h"
 

@@ -1,5 +1,5 @@
 /*  adoption_test - the state between two programs of one process */
-#include "actors/executor/mask.h"
+#include "actors/executor/logs/mask.h"
 #include "actors/protocol/messages/adopted.h"
 #include "actors/registry/liveness.h"
 

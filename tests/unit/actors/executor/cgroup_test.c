@@ -1,8 +1,8 @@
 /*  cgroup_test - when a worker uses its cgroup, and what it writes there
 
     A plain folder stands for /proc and /sys. topologies/cgroup_test.sh uses the kernel. */
-#include "actors/executor/cgroup.h"
-#include "actors/executor/kernel_file.h"
+#include "actors/executor/resources/cgroup.h"
+#include "actors/executor/resources/kernel_file.h"
 #include "actors/protocol/messages/adopted.h"
 #include "temp_dir.h"
 

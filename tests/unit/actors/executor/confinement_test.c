@@ -1,5 +1,5 @@
 /*  confinement_test - the files, image and cores that a task gets, and what it is told about the rest */
-#include "actors/executor/cores.h"
+#include "actors/executor/resources/cores.h"
 #include "actors/executor/sandbox/image_files.h"
 #include "actors/executor/sandbox/reach.h"
 #include "actors/executor/sandbox/shown_files.h"

@@ -1,5 +1,5 @@
 /*  cpu_usage_test - the processor time of real processes */
-#include "actors/executor/cpu_usage.h"
+#include "actors/executor/resources/cpu_usage.h"
 
 #include <setjmp.h>
 #include <signal.h>

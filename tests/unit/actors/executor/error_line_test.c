@@ -1,5 +1,5 @@
 /*  error_line_test - which line of an output says why its program has failed */
-#include "actors/executor/error_line.h"
+#include "actors/executor/logs/error_line.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

@@ -1,5 +1,5 @@
 /*  log_sender_test - a worker sends the end of each log at once, and knows when the masters have it */
-#include "actors/executor/log_copies.h"
+#include "actors/executor/logs/log_copies.h"
 #include "actors/executor/messages.h"
 #include "runtime/simulator/harness.h"
 #include "temp_dir.h"

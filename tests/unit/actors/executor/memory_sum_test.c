@@ -1,5 +1,5 @@
 /*  memory_sum_test - which task must go if a worker uses more than it offers */
-#include "actors/executor/memory_sum.h"
+#include "actors/executor/resources/memory_sum.h"
 
 #include <setjmp.h>
 #include <stdarg.h>

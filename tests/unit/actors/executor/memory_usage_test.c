@@ -1,5 +1,5 @@
 /*  memory_usage_test - what counts as the memory of real processes */
-#include "actors/executor/memory_usage.h"
+#include "actors/executor/resources/memory_usage.h"
 
 #include <sched.h>
 #include <setjmp.h>

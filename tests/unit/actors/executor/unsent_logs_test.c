@@ -1,6 +1,6 @@
 /*  unsent_logs_test - what a worker does at its start and its end about logs that the masters lack */
-#include "actors/executor/log_copies.h"
-#include "actors/executor/logs.h"
+#include "actors/executor/logs/log_copies.h"
+#include "actors/executor/logs/logs.h"
 #include "actors/node/node.h"
 #include "runtime/simulator/harness.h"
 #include "temp_dir.h"

@@ -114,7 +114,7 @@ def call_at_exit(group: Group, finish: Callable[[], None], is_training: Callable
 def _show(error: Error) -> None:
     """Gives the error to ``nexus job show``."""
     process = os.environ.get("NEXUS_PROCESS", "0")
-    ending = ".error" if process == "0" else f".error.{process}"  # as in actors/executor/error_file.h
+    ending = ".error" if process == "0" else f".error.{process}"  # as in actors/executor/process/error_file.h
     with suppress(OSError, KeyError):
         Path(os.environ["NEXUS_TASK_FILE"] + ending).write_text(json.dumps({"message": str(error)}))
 

@@ -1,5 +1,5 @@
 /*  log_relay - a master passes a worker's copies of output on to other masters */
-#include "actors/executor/log_relay.h"
+#include "actors/executor/logs/log_relay.h"
 
 enum { ANSWER_MS = 3000, OPEN_MAX = 1024 };
 

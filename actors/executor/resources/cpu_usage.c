@@ -1,7 +1,7 @@
 /*  cpu_usage - how many cores the processes below a shim, or all of this machine, keep busy */
-#include "actors/executor/cpu_usage.h"
+#include "actors/executor/resources/cpu_usage.h"
 
-#include "actors/executor/kernel_file.h"
+#include "actors/executor/resources/kernel_file.h"
 #include "actors/executor/stacks/process_state.h"
 
 #include <fcntl.h>

@@ -1,5 +1,5 @@
 /*  join_file - whether the command of a job with diloco has trained with the other ranks */
-#include "actors/executor/join_file.h"
+#include "actors/executor/process/join_file.h"
 
 #include "actors/protocol/rules/gang.h"
 

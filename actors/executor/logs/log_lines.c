@@ -1,5 +1,5 @@
 /*  log_lines - reads the output of several runs as lines, in the order of time */
-#include "actors/executor/log_lines.h"
+#include "actors/executor/logs/log_lines.h"
 
 #include "runtime/array.h"
 

@@ -1,7 +1,7 @@
 /*  memory_usage - how much memory all processes below a shim use */
-#include "actors/executor/memory_usage.h"
+#include "actors/executor/resources/memory_usage.h"
 
-#include "actors/executor/kernel_file.h"
+#include "actors/executor/resources/kernel_file.h"
 
 #include <dirent.h>
 #include <fcntl.h>

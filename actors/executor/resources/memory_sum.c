@@ -1,5 +1,5 @@
 /*  memory_sum - which task must go if the work on a worker uses more memory than the worker offers */
-#include "actors/executor/memory_sum.h"
+#include "actors/executor/resources/memory_sum.h"
 
 size_t memory_sum_choose (uint64_t offer, uint64_t own, const memory_user_t *tasks, size_t count,
                           uint64_t *ret_total)

@@ -1,7 +1,7 @@
 /*  environment - the environment variables of a task */
-#include "actors/executor/environment.h"
+#include "actors/executor/process/environment.h"
 
-#include "actors/executor/error_file.h"
+#include "actors/executor/process/error_file.h"
 #include "actors/executor/settings/settings.h"
 #include "actors/executor/setup/cache.h"
 #include "actors/executor/task_secrets.h"

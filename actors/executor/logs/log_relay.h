@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/executor/log_copies.h"
+#include "actors/executor/logs/log_copies.h"
 
 typedef struct {
     message_t *request;

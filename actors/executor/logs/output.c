@@ -1,5 +1,5 @@
 /*  output - the stored output of a run, with notices where a part is missing */
-#include "actors/executor/output.h"
+#include "actors/executor/logs/output.h"
 
 #include "runtime/memory.h"
 

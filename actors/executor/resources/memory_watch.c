@@ -1,8 +1,8 @@
 /*  memory_watch - the I/O actor that measures the memory of tasks */
-#include "actors/executor/memory_watch.h"
+#include "actors/executor/resources/memory_watch.h"
 
-#include "actors/executor/cpu_usage.h"
-#include "actors/executor/memory_sum.h"
+#include "actors/executor/resources/cpu_usage.h"
+#include "actors/executor/resources/memory_sum.h"
 #include "actors/protocol/messages/machine_status.h"
 #include "actors/protocol/messages/worker_terms.h"
 

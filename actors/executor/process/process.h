@@ -20,7 +20,7 @@
 */
 #pragma once
 
-#include "actors/executor/launch.h"
+#include "actors/executor/process/launch.h"
 #include "actors/executor/messages.h"
 #include "runtime/adoption.h"
 #include "runtime/behaviour.h"

@@ -1,7 +1,7 @@
 /*  error_file - the exception that has ended a program */
-#include "actors/executor/error_file.h"
+#include "actors/executor/process/error_file.h"
 
-#include "actors/executor/mask.h"
+#include "actors/executor/logs/mask.h"
 #include "actors/executor/shorten.h"
 #include "actors/protocol/rules/job_processes.h"
 #include "runtime/memory.h"

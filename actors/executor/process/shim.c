@@ -1,5 +1,5 @@
 /*  shim - the process between a worker and one of its tasks */
-#include "actors/executor/shim.h"
+#include "actors/executor/process/shim.h"
 
 #include "actors/executor/session/entrance.h"
 #include "actors/executor/session/passing.h"

@@ -1,7 +1,7 @@
 /*  cgroup - a control group (v2) for each task, below the one that was delegated to the worker */
-#include "actors/executor/cgroup.h"
+#include "actors/executor/resources/cgroup.h"
 
-#include "actors/executor/kernel_file.h"
+#include "actors/executor/resources/kernel_file.h"
 #include "actors/protocol/messages/adopted.h"
 #include "runtime/memory.h"
 

@@ -1,8 +1,8 @@
 /*  launcher - starts the command of a rank several times, as torchrun --standalone does */
-#include "actors/executor/launcher.h"
+#include "actors/executor/process/launcher.h"
 
-#include "actors/executor/error_file.h"
-#include "actors/executor/error_line.h"
+#include "actors/executor/process/error_file.h"
+#include "actors/executor/logs/error_line.h"
 #include "actors/protocol/rules/gang.h"
 #include "actors/protocol/rules/job_processes.h"
 #include "actors/protocol/rules/task_variables.h"

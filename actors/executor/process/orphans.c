@@ -1,5 +1,5 @@
 /*  orphans - kills processes that a task has left behind */
-#include "actors/executor/orphans.h"
+#include "actors/executor/process/orphans.h"
 
 #include "runtime/memory.h"
 

@@ -1,11 +1,11 @@
 /*  logs - the I/O actor that stores the output of a worker's tasks */
-#include "actors/executor/logs.h"
+#include "actors/executor/logs/logs.h"
 
-#include "actors/executor/error_line.h"
-#include "actors/executor/log_copies.h"
-#include "actors/executor/log_relay.h"
-#include "actors/executor/mask.h"
-#include "actors/executor/output.h"
+#include "actors/executor/logs/error_line.h"
+#include "actors/executor/logs/log_copies.h"
+#include "actors/executor/logs/log_relay.h"
+#include "actors/executor/logs/mask.h"
+#include "actors/executor/logs/output.h"
 #include "actors/executor/sandbox/unshared.h"
 #include "actors/protocol/messages/adopted.h"
 #include "actors/protocol/messages/restart.h"

@@ -1,7 +1,7 @@
 /*  cpu_usage - how many cores the processes below a shim, or all of this machine, keep busy */
 #pragma once
 
-#include "actors/executor/memory_usage.h"
+#include "actors/executor/resources/memory_usage.h"
 
 /*  The last reading of a processor time. All zero: there is none. */
 typedef struct {

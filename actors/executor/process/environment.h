@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/executor/launch.h"
+#include "actors/executor/process/launch.h"
 
 enum { ENVIRONMENT_MAX = 1024 };
 

@@ -1,5 +1,5 @@
 /*  kernel_file - reads the small files of /proc and of cgroups, whose lines are "KEY VALUE" */
-#include "actors/executor/kernel_file.h"
+#include "actors/executor/resources/kernel_file.h"
 
 #include <fcntl.h>
 #include <stdlib.h>

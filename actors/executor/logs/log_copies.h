@@ -15,7 +15,7 @@
 */
 #pragma once
 
-#include "actors/executor/log_lines.h"
+#include "actors/executor/logs/log_lines.h"
 #include "actors/protocol/messages/config.h"
 #include "runtime/array.h"
 #include "runtime/behaviour.h"

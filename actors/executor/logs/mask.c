@@ -1,5 +1,5 @@
 /*  mask - replaces the secrets of a task by *** in what it prints */
-#include "actors/executor/mask.h"
+#include "actors/executor/logs/mask.h"
 
 #include "actors/executor/task_secrets.h"
 #include "actors/protocol/tables/secret.h"

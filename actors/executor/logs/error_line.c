@@ -1,5 +1,5 @@
 /*  error_line - the line of a program's output that says why it has failed */
-#include "actors/executor/error_line.h"
+#include "actors/executor/logs/error_line.h"
 
 #include "actors/executor/shorten.h"
 #include "runtime/memory.h"

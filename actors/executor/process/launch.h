@@ -6,7 +6,7 @@
 */
 #pragma once
 
-#include "actors/executor/cgroup.h"
+#include "actors/executor/resources/cgroup.h"
 #include "actors/executor/sandbox/sandbox.h"
 #include "actors/protocol/rules/job_image.h"
 #include "actors/protocol/gpu_names.h"

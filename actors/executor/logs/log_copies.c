@@ -1,5 +1,5 @@
 /*  log_copies - copies the output of ranks from their worker to all masters */
-#include "actors/executor/log_copies.h"
+#include "actors/executor/logs/log_copies.h"
 
 #include "actors/protocol/tables/ledger.h"
 #include "storage/disk_room.h"
