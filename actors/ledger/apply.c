@@ -1,11 +1,10 @@
 /*  apply - finds the function that applies a command */
-#include "actors/ledger/application.h"
+#include "actors/ledger/apply_drills.h"
 #include "actors/ledger/apply_models.h"
 #include "actors/ledger/apply_roots.h"
-#include "actors/ledger/apply_drills.h"
 #include "actors/ledger/apply_sites.h"
 #include "actors/ledger/chains.h"
-#include "actors/ledger/resize.h"
+#include "actors/ledger/commands.h"
 #include "actors/ledger/sharing.h"
 #include "actors/protocol/tables/anomaly.h"
 #include "actors/protocol/messages/cluster_version.h"
@@ -15,6 +14,7 @@
 #include "actors/protocol/messages/rotation.h"
 #include "actors/protocol/messages/scaling.h"
 #include "actors/protocol/tables/secret.h"
+#include "actors/protocol/rules/resize.h"
 #include "actors/protocol/rules/sizing.h"
 
 enum { CHORE_STEPS = 256 }; /* jobs that are changed without a pause: a few milliseconds */

@@ -37,11 +37,20 @@ typedef struct {
 /*  Writes the tree if it has grown, and resets *self. Call it before the transaction's commit. */
 int audit_tree_flush (audit_tree_t *self, tables_txn_t *txn, nexus_error_t *error);
 
+/*  A job that a command has ended. Other jobs may wait for that. */
+typedef struct ended_job {
+    struct ended_job *next;
+    const char *id, *array_id;
+    job_phase_t phase;
+    bool was_blocked;
+    int64_t time_ms;
+} ended_job_t;
+
 /*  What a command has still to do to other jobs: it may write thousands. All zero: nothing. */
 typedef struct chore chore_t;
 typedef struct {
     chore_t *first, *last; /* in this order; then ... */
-    chore_t *ended;        /* ... what follows from the end of jobs, the newest first */
+    ended_job_t *ended;    /* ... what follows from the end of jobs, the newest first */
     uint64_t index, events;
     int64_t time_ms;
     arena_t arena;

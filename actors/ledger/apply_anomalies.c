@@ -1,5 +1,5 @@
 /*  apply_anomalies - commands that record anomalies and the networks of nodes */
-#include "actors/ledger/application.h"
+#include "actors/ledger/commands.h"
 #include "actors/protocol/tables/anomaly.h"
 
 enum { ORPHANS_MAX = 64 }; /* rows of removed nodes in "networks" */

@@ -1,7 +1,9 @@
 /*  apply_jobs - commands that submit, end and place jobs */
-#include "actors/ledger/application.h"
 #include "actors/ledger/apply_models.h"
 #include "actors/ledger/chains.h"
+#include "actors/ledger/commands.h"
+#include "actors/ledger/job_rules.h"
+#include "actors/ledger/phases.h"
 #include "actors/ledger/resize.h"
 #include "actors/ledger/sharing.h"
 #include "actors/protocol/messages/cluster_version.h"
@@ -40,38 +42,6 @@ static const char *make_id (arena_t *arena, const char *name, uint64_t tag, uint
     for (size_t i = 1; text[i]; i++, tag /= sizeof (letters) - 1)
         text[i] = letters[tag % (sizeof (letters) - 1)];
     return arena_printf (arena, "%s%s-%" PRIu64, name, text, number);
-}
-
-static void put_rows (application_t *self, const job_state_t *state, size_t first_rank)
-{
-    for (size_t i = first_rank; i < state->task_count; i++)
-        application_put_task (self, &state->tasks[i]);
-    for (size_t i = 0; i < state->shard_count; i++)
-        application_put_shard (self, &state->shards[i]);
-}
-
-void application_add_job (application_t *self, const job_t *job, bool with_rows)
-{
-    job_state_t state = {.job = *job};
-    self->phase_before = -1;
-    if (ledger_make_rows (&state, &self->scratch, NULL))
-        return;
-    if (with_rows)
-        put_rows (self, &state, 0);
-    application_update_phase (self, &state, job->submitted_ms);
-}
-
-void application_add_rows (application_t *self, const job_state_t *state, size_t first_rank)
-{
-    if (state->job.epoch || ledger_has_rows (self->txn, state->job.id))
-        return;
-    const ledger_key_t key = ledger_key_queued (state->job.owner);
-    const uint64_t queued = application_number (self, key);
-    if (queued > 1)
-        application_put_number (self, key, queued - 1);
-    else
-        application_erase (self, LEDGER_META, key);
-    put_rows (self, state, first_rank);
 }
 
 int apply_submit_job (application_t *self, const void *body)

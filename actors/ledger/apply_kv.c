@@ -1,5 +1,5 @@
 /*  apply_kv - commands that change the key-value store */
-#include "actors/ledger/application.h"
+#include "actors/ledger/commands.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -1,6 +1,6 @@
 /*  apply_masters - commands that change the masters and their votes */
-#include "actors/ledger/application.h"
 #include "actors/ledger/apply_roots.h"
+#include "actors/ledger/commands.h"
 #include "actors/protocol/messages/cluster_version.h"
 #include "runtime/planted.h"
 

@@ -1,6 +1,7 @@
 /*  apply_models - keeps the list of each job's models */
 #include "actors/ledger/apply_models.h"
 
+#include "actors/ledger/job_rows.h"
 #include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/messages/kept.h"
 #include "actors/protocol/tables/purge.h"

@@ -1,6 +1,8 @@
-/*  apply_nodes - commands that change workers and join tokens */
-#include "actors/ledger/application.h"
+/*  apply_nodes - commands that change workers and join tokens, and note the need for workers */
 #include "actors/ledger/apply_roots.h"
+#include "actors/ledger/commands.h"
+#include "actors/ledger/job_rules.h"
+#include "actors/ledger/phases.h"
 #include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/consent.h"
 #include "actors/protocol/rules/constraints.h"
@@ -19,51 +21,6 @@ enum {
 };
 
 /*  ---- the jobs of a worker ------------------------------------------------------- */
-
-typedef struct {
-    arena_t *arena;
-    const char **jobs; /* each once */
-    size_t count, room;
-} placed_jobs_t;
-
-/*  Adds the job of a row to the list. Rows are sorted by job, so it compares only with the last
-    one. */
-static bool note_job (void *context, slice_t key, slice_t value)
-{
-    placed_jobs_t *self = context;
-    const char *job_id = (const char *)key.data + sizeof (record_key_t);
-    (void)value;
-    if (self->count && !strcmp (self->jobs[self->count - 1], job_id))
-        return true;
-    if (self->count == self->room) {
-        size_t room = self->room ? self->room * 2 : 16;
-        const char **jobs = arena_alloc (self->arena, room * sizeof (*jobs));
-        if (!jobs)
-            return false;
-        if (self->count)
-            memcpy (jobs, self->jobs, self->count * sizeof (*jobs));
-        self->jobs = jobs;
-        self->room = room;
-    }
-    self->jobs[self->count] = arena_strdup (self->arena, job_id);
-    return self->jobs[self->count++] != NULL;
-}
-
-bool application_admits (application_t *self, const worker_t *worker, const job_t *job)
-{
-    placed_jobs_t placed = {.arena = &self->scratch};
-    job_t other;
-    if (worker->protection.one_user)
-        tables_each (self->txn, LEDGER_PLACEMENTS,
-                     (slice_t){worker->key.bytes, sizeof (worker->key.bytes)}, (slice_t){NULL, 0},
-                     note_job, &placed);
-    /*  They all have one owner, so the first one tells. */
-    if (placed.count && placed.jobs[0] && strcmp (placed.jobs[0], job->id) != 0 &&
-        application_get (self, LEDGER_JOBS, ledger_key_text (placed.jobs[0]), &other) &&
-        strcmp (other.owner, job->owner) != 0)
-        return false;
-    return consent_is_given (worker, job);
-}
 
 typedef struct {
     worker_t *items;
@@ -235,13 +192,11 @@ typedef enum {
 static void change_jobs (application_t *self, const worker_t *worker, change_t change,
                          const workers_t *others, const char *why, int64_t time_ms)
 {
-    placed_jobs_t placed = {.arena = &self->arena};
     worker_t kept = *worker; /* its texts are in the command's arena, or constant */
     why = application_clip (self, arena_printf (&self->arena, "worker %s: %s", worker->name, why),
                             200);
     kept.name = arena_strdup (&self->arena, worker->name);
-    tables_each (self->txn, LEDGER_PLACEMENTS, (slice_t){kept.key.bytes, sizeof (kept.key.bytes)},
-                 (slice_t){NULL, 0}, note_job, &placed);
+    const placed_jobs_t placed = application_list_jobs (self, &kept.key, &self->arena);
     for (size_t i = 0; i < placed.count; i++)
         if (change == RELEASE)
             release_job (self, placed.jobs[i], time_ms);
@@ -295,12 +250,10 @@ static bool loses_training (application_t *self, const job_state_t *state,
 static int check_trainings (application_t *self, worker_t *worker, const workers_t *others,
                             const char *verb)
 {
-    placed_jobs_t placed = {.arena = &self->arena};
     job_state_t state;
     record_key_t key = worker->key;
     const char *name = arena_strdup (&self->arena, worker->name);
-    tables_each (self->txn, LEDGER_PLACEMENTS, (slice_t){key.bytes, sizeof (key.bytes)},
-                 (slice_t){NULL, 0}, note_job, &placed);
+    const placed_jobs_t placed = application_list_jobs (self, &key, &self->arena);
     for (size_t i = 0; i < placed.count; i++)
         if (application_load (self, placed.jobs[i], &state) &&
             loses_training (self, &state, &key, others))
@@ -362,10 +315,8 @@ static int check_identity (application_t *self, const add_worker_t *command, boo
     move to a new worker of any name. */
 static const char *find_waiting_job (application_t *self, const record_key_t *key, bool is_lost)
 {
-    placed_jobs_t placed = {.arena = &self->arena};
     job_state_t state;
-    tables_each (self->txn, LEDGER_PLACEMENTS, (slice_t){key->bytes, sizeof (key->bytes)},
-                 (slice_t){NULL, 0}, note_job, &placed);
+    const placed_jobs_t placed = application_list_jobs (self, key, &self->arena);
     for (size_t i = 0; i < placed.count && application_load (self, placed.jobs[i], &state); i++) {
         bool waits = !state.job.spec.restart.replace_lost;
         for (size_t k = 0; k < state.task_count; k++)
@@ -822,5 +773,13 @@ int apply_add_join_token (application_t *self, const void *body)
         return -1;
     delete_old_tokens (self);
     application_put (self, LEDGER_TOKENS, key, &join_token_entry_record, &command->token);
+    return 0;
+}
+
+int apply_note_scaling (application_t *self, const void *body)
+{
+    const note_scaling_t *command = body;
+    application_add_event (self, EVENT_SCALING, "cluster", -1, "changed", command->summary);
+    application_put_number (self, ledger_key_text (LEDGER_LAST_SCALING), self->index);
     return 0;
 }

@@ -1,5 +1,5 @@
 /*  apply_plugins - commands that add and remove the keys of plugins */
-#include "actors/ledger/application.h"
+#include "actors/ledger/commands.h"
 
 #include <string.h>
 

@@ -1,6 +1,7 @@
 /*  apply_purge - the command that marks ended jobs, so that the masters delete their files */
-#include "actors/ledger/application.h"
 #include "actors/ledger/apply_models.h"
+#include "actors/ledger/commands.h"
+#include "actors/ledger/job_rows.h"
 #include "actors/protocol/tables/purge.h"
 
 #include <stdio.h>

@@ -1,6 +1,8 @@
-/*  apply_reports - commands with reports of tasks, aggregators and metrics */
-#include "actors/ledger/application.h"
+/*  apply_reports - commands with reports of tasks, aggregators, metrics and the clock */
 #include "actors/ledger/apply_models.h"
+#include "actors/ledger/commands.h"
+#include "actors/ledger/job_rules.h"
+#include "actors/ledger/phases.h"
 #include "actors/ledger/resize.h"
 #include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/consent.h"
@@ -561,5 +563,11 @@ int apply_add_metrics (application_t *self, const void *body)
         if (taken && metric_name_valid (report->point.name))
             add_point (self, report->job_id, &report->point);
     }
+    return 0;
+}
+
+int apply_advance_clock (application_t *self, const void *body)
+{
+    application_clock (self, ((const advance_clock_t *)body)->clock_ms);
     return 0;
 }

@@ -1,5 +1,5 @@
 /*  apply_rotation - commands that replace the keys of workers (actors/protocol/messages/rotation.h) */
-#include "actors/ledger/application.h"
+#include "actors/ledger/commands.h"
 #include "actors/protocol/messages/rotation.h"
 #include "runtime/planted.h"
 

@@ -1,8 +1,8 @@
 /*  apply_secrets - commands that change the secrets of users
 
     The ledger has no key. It sees only encrypted values. */
-#include "actors/ledger/application.h"
 #include "actors/ledger/apply_roots.h"
+#include "actors/ledger/commands.h"
 #include "actors/protocol/tables/secret.h"
 
 #include <stdio.h>

@@ -4,6 +4,7 @@
     then. So the time of ranks needs no command of its own, and a change of leader loses none of it. */
 #include "actors/ledger/apply_sites.h"
 
+#include "actors/ledger/job_rows.h"
 #include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/gpu_range.h"
 

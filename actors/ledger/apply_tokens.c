@@ -1,5 +1,5 @@
 /*  apply_tokens - commands that change the tokens for the API */
-#include "actors/ledger/application.h"
+#include "actors/ledger/commands.h"
 
 #include <stdio.h>
 

@@ -1,5 +1,5 @@
 /*  audit - adds entries to the audit, and to its hash tree */
-#include "actors/ledger/application.h"
+#include "actors/ledger/commands.h"
 #include "actors/protocol/tables/audit_tree.h"
 
 #include <string.h>

@@ -1,6 +1,7 @@
 /*  chains - jobs that wait for other jobs: dependencies, and arrays with a limit */
 #include "actors/ledger/chains.h"
 
+#include "actors/ledger/phases.h"
 #include "actors/protocol/tables/dependencies.h"
 #include "actors/protocol/rules/job_array.h"
 #include "runtime/planted.h"
@@ -26,11 +27,6 @@ struct chore {
         struct {
             const char *reason, *message;
         } why;
-        struct {
-            const char *array_id;
-            job_phase_t phase;
-            bool was_blocked;
-        } end;
         struct {
             const job_t *model;
             const job_array_t *array;
@@ -68,27 +64,6 @@ static void add_chore (application_t *self, chore_t chore)
         return;
     *(backlog->first ? &backlog->last->next : &backlog->first) = added;
     backlog->last = added;
-}
-
-/*  A loop, not recursion: a chain may have any length. */
-void chains_settle (application_t *self, size_t steps)
-{
-    ledger_backlog_t *backlog = self->backlog;
-    for (; steps && ledger_backlog_is_open (backlog); steps--) {
-        if (self->fatal || self->arena.failed || self->scratch.failed || backlog->arena.failed)
-            return;
-        chore_t *chore = backlog->first ? backlog->first : backlog->ended;
-        if (!backlog->first) {
-            backlog->ended = chore->next;
-            (void)chore->step (self, chore);
-        } else if (chore->step (self, chore))
-            backlog->first = chore->next;
-    }
-    if (!ledger_backlog_is_open (backlog))
-        return;
-    backlog->index = self->index;
-    backlog->events = self->events;
-    backlog->time_ms = application_time (self);
 }
 
 /*  ---- rows ------------------------------------------------------------------------------ */
@@ -335,15 +310,15 @@ static void review_dependents (application_t *self, const char *id, bool has_end
                  note_dependent, &dependents);
 }
 
-static bool follow_end (application_t *self, chore_t *ended)
+static void follow_end (application_t *self, const ended_job_t *ended)
 {
-    const job_phase_t phase = ended->end.phase;
+    const job_phase_t phase = ended->phase;
     job_array_t array;
-    if (!ended->end.was_blocked || !PLANTED (CHAIN_ENDS_EARLY))
+    if (!ended->was_blocked || !PLANTED (CHAIN_ENDS_EARLY))
         review_dependents (self, ended->id, true, ended->time_ms);
-    if (!*ended->end.array_id || !get_array (self, ended->end.array_id, &array))
-        return true;
-    array.active -= !ended->end.was_blocked || PLANTED (STOP_FREES_A_TURN);
+    if (!*ended->array_id || !get_array (self, ended->array_id, &array))
+        return;
+    array.active -= !ended->was_blocked || PLANTED (STOP_FREES_A_TURN);
     array.succeeded += phase == JOB_SUCCEEDED;
     array.cancelled += phase == JOB_CANCELLED;
     array.failed += phase == JOB_FAILED || phase == JOB_TIMED_OUT;
@@ -354,20 +329,29 @@ static bool follow_end (application_t *self, chore_t *ended)
     if (array.next < array.size && has_room (&array))
         add_chore (self, (chore_t){.step = release_member, .id = array.id});
     if (has_ended || is_first_loss)
-        review_dependents (self, ended->end.array_id, has_ended, ended->time_ms);
-    return true;
+        review_dependents (self, ended->array_id, has_ended, ended->time_ms);
 }
 
-void chains_note_end (application_t *self, job_t *job)
+/*  A loop, not recursion: a chain may have any length. */
+void chains_settle (application_t *self, size_t steps)
 {
-    const chore_t chore = {.next = self->backlog->ended,
-                           .step = follow_end,
-                           .id = keep_text (self, job->id),
-                           .time_ms = job->ended_ms,
-                           .end = {keep_text (self, job->array_id ? job->array_id : ""),
-                                   (job_phase_t)job->phase, job->blocked}};
-    self->backlog->ended = arena_copy (&self->backlog->arena, &chore, sizeof (chore));
-    job->blocked = false;
+    ledger_backlog_t *backlog = self->backlog;
+    for (; steps && ledger_backlog_is_open (backlog); steps--) {
+        if (self->fatal || self->arena.failed || self->scratch.failed || backlog->arena.failed)
+            return;
+        chore_t *chore = backlog->first;
+        if (!chore) {
+            const ended_job_t *ended = backlog->ended;
+            backlog->ended = ended->next;
+            follow_end (self, ended);
+        } else if (chore->step (self, chore))
+            backlog->first = chore->next;
+    }
+    if (!ledger_backlog_is_open (backlog))
+        return;
+    backlog->index = self->index;
+    backlog->events = self->events;
+    backlog->time_ms = application_time (self);
 }
 
 /*  ---- submitting ------------------------------------------------------------------------ */

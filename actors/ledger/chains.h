@@ -18,7 +18,5 @@ uint64_t chains_submit (application_t *self, const job_t *job, int64_t clock_ms)
 /*  Stops all members of an array. */
 int chains_stop_array (application_t *self, const end_job_t *command);
 
-/*  Notes that the job has ended just now, and clears its field blocked. */
-void chains_note_end (application_t *self, job_t *job);
 /*  Does at most so many steps of the backlog. Call it after the command. */
 void chains_settle (application_t *self, size_t steps);

@@ -2,7 +2,7 @@
 
     actors/protocol/rules/gang.h has the rules. A rank leaves in two steps, so that it can send its work:
     first it is `leaving` and gets the order to stop; when its worker reports the end, it is vacant. */
-#include "actors/ledger/application.h"
+#include "actors/ledger/job_rules.h"
 #include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/gang.h"
 #include "actors/protocol/rules/gpu_range.h"
@@ -18,28 +18,6 @@ static gang_counts_t count_gang (const job_state_t *state)
     return gang_count (&state->job, state->tasks, state->task_count);
 }
 
-/*  ---- events ---------------------------------------------------------------------- */
-
-void application_note_member (application_t *self, const job_state_t *state, task_t *task,
-                              const char *what, const char *why)
-{
-    size_t running = count_gang (state).running;
-    const char *name = task->runs.count ? task->runs.items[task->runs.count - 1].worker_name : "";
-    const char *worker = arena_printf (&self->arena, "worker %s", name);
-    bool has_silent =
-        job_is_stalled (&state->job) && !strcmp (state->job.stall.reason, "WorkerUnreachable");
-    const char *doubt = has_silent && running ? ", counting those on unreachable workers" : "";
-    if (!worker)
-        return;
-    if (!strncmp (why, worker, strlen (worker)) && why[strlen (worker)] == ':')
-        worker = "";
-    task->changed_clock_ms = application_clock (self, 0);
-    application_add_event (self, EVENT_RANK, task->job_id, (int64_t)task->rank, what,
-                           arena_printf (&self->arena, "%s%s%s; %zu %s%s", worker,
-                                         *worker && *why ? ": " : "", why, running,
-                                         running == 1 ? "rank runs" : "ranks run", doubt));
-}
-
 /*  ---- ranks that leave -------------------------------------------------------------- */
 
 static bool yields_to_rank_0 (const task_t *task)
@@ -47,7 +25,7 @@ static bool yields_to_rank_0 (const task_t *task)
     return !strcmp (task->yields_to, task->job_id);
 }
 
-static const char *describe_yield (application_t *self, const task_t *task)
+const char *application_describe_yield (application_t *self, const task_t *task)
 {
     if (!strcmp (task->yields_to, SIZING_YIELDS_TO))
         return SIZING_RANK_RESTARTS;
@@ -68,7 +46,7 @@ void application_leave (application_t *self, job_state_t *state, task_t *task)
     bool hides_drain = job_is_elastic (&state->job) && strncmp (worker.reason, "drained", 7) != 0 &&
                        worker.state == WORKER_DRAINING && worker.drain;
     const char *why = *task->yields_to
-                          ? describe_yield (self, task)
+                          ? application_describe_yield (self, task)
                           : arena_printf (&self->arena, "worker %s: %s%s", worker.name,
                                           hides_drain ? "drained: " : "", worker.reason);
     if (job_is_elastic (&state->job))
@@ -80,89 +58,6 @@ void application_leave (application_t *self, job_state_t *state, task_t *task)
     application_place_again (self, state, first, &worker.key,
                              task_resources (&state->job.spec, task).gpus);
     application_put_task (self, first);
-}
-
-static int reject (application_t *self, const job_t *job, const char *why)
-{
-    return nexus_error_set (self->error, NEXUS_CONFLICT, "job %s cannot shrink: %s", job->id, why);
-}
-
-static int check_ranks (application_t *self, const job_state_t *state, const shrink_job_t *command)
-{
-    const gang_counts_t counts = count_gang (state);
-    const bool yields = *command->yields_to;
-    bool *named = arena_alloc (&self->scratch, state->task_count + 1);
-    for (size_t i = 0; named && i < command->tasks.count; i++) {
-        const place_t *place = &command->tasks.items[i];
-        const task_t *task =
-            place->number < state->task_count ? &state->tasks[place->number] : NULL;
-        if (!task || named[place->number] || !task_is_placed (task) ||
-            !record_key_equal (&task->worker, &place->worker) || task->lost == yields ||
-            (yields && (task->leaving || !task->rank)))
-            return reject (self, &state->job, "a rank of it has changed");
-        named[place->number] = true;
-    }
-    bool has_new_rank_0 =
-        !strcmp (command->yields_to, state->job.id) && state->tasks[0].phase == TASK_WAITING;
-    bool is_enough = yields ? !counts.is_finished && counts.staying + has_new_rank_0 >=
-                                                         counts.needed + command->tasks.count
-                            : !counts.missing;
-    if (command->tasks.count && !is_enough)
-        return reject (self, &state->job, "it needs these ranks");
-    return named ? 0 : -1;
-}
-
-/*  Checks that each part keeps a copy with its state. */
-static int check_shards (application_t *self, const job_state_t *state, const shrink_job_t *command)
-{
-    size_t count = state->shard_count;
-    bool *named = arena_alloc (&self->scratch, count + 1);
-    for (size_t i = 0; named && i < command->shards.count; i++) {
-        const place_t *place = &command->shards.items[i];
-        if (place->number >= count ||
-            !record_key_equal (&state->shards[place->number].worker, &place->worker))
-            return reject (self, &state->job, "an aggregator of it has changed");
-        size_t other = job_other_copy (&state->job.spec.aggregation, count, (size_t)place->number);
-        if (other == count || named[other] || state->shards[other].phase != SHARD_READY ||
-            state->shards[other].lost)
-            return reject (self, &state->job, "it needs this copy of an aggregator");
-        named[place->number] = true;
-    }
-    return named ? 0 : -1;
-}
-
-int apply_shrink_job (application_t *self, const void *body)
-{
-    const shrink_job_t *command = body;
-    job_state_t state;
-    if (!application_load (self, command->job_id, &state))
-        return application_no_job (self, command->job_id);
-    job_t *job = &state.job;
-    if (!job_is_elastic (job) || !job->epoch || job->phase == JOB_STOPPING ||
-        job_phase_ended ((job_phase_t)job->phase))
-        return reject (self, job, "it is not an elastic job that runs");
-    if (check_ranks (self, &state, command) || check_shards (self, &state, command))
-        return -1;
-    application_clock (self, command->clock_ms);
-    for (size_t i = 0; i < command->tasks.count; i++) {
-        task_t *task = &state.tasks[command->tasks.items[i].number];
-        if (task->lost)
-            application_end_run (self, &state, task, TASK_WAITING, task->reason);
-        else {
-            task->leaving = true;
-            task->yields_to = command->yields_to;
-            task->reason = describe_yield (self, task);
-        }
-        application_put_task (self, task);
-    }
-    for (size_t i = 0; i < command->shards.count; i++) {
-        shard_t *shard = &state.shards[command->shards.items[i].number];
-        shard->last_worker = (record_key_t){{0}};
-        application_free_shard (self, shard);
-    }
-    job->epoch++;
-    application_update_phase (self, &state, command->time_ms);
-    return 0;
 }
 
 /*  ---- the job ------------------------------------------------------------------------ */

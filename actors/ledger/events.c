@@ -1,6 +1,5 @@
 /*  events - adds what has happened to the table "events" */
 #include "actors/ledger/application.h"
-#include "actors/protocol/messages/scaling.h"
 
 #include <string.h>
 
@@ -44,12 +43,4 @@ void application_add_event (application_t *self, event_topic_t topic, const char
     tables_each (self->txn, LEDGER_EVENTS, (slice_t){NULL, 0}, (slice_t){NULL, 0}, copy_first,
                  &first);
     application_erase (self, LEDGER_EVENTS, first);
-}
-
-int apply_note_scaling (application_t *self, const void *body)
-{
-    const note_scaling_t *command = body;
-    application_add_event (self, EVENT_SCALING, "cluster", -1, "changed", command->summary);
-    application_put_number (self, ledger_key_text (LEDGER_LAST_SCALING), self->index);
-    return 0;
 }

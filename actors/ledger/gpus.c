@@ -2,7 +2,7 @@
 
     The rows of "held" have the GPUs of all ranks on a worker. A rank gets the lowest healthy
     numbers that no other rank has, among the GPUs that its job accepts. */
-#include "actors/ledger/application.h"
+#include "actors/ledger/placement.h"
 #include "actors/protocol/rules/constraints.h"
 
 typedef struct {

@@ -1,5 +1,5 @@
 /*  hangs - names the ranks that hang, and has them killed (actors/protocol/rules/hang.h) */
-#include "actors/ledger/application.h"
+#include "actors/ledger/job_rules.h"
 #include "actors/protocol/rules/failures.h"
 #include "actors/protocol/rules/hang.h"
 #include "runtime/record/units.h"

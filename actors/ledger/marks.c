@@ -1,5 +1,6 @@
 /*  marks - workers on which a rank kept failing that ran well elsewhere (actors/protocol/rules/failures.h) */
-#include "actors/ledger/application.h"
+#include "actors/ledger/commands.h"
+#include "actors/ledger/job_rules.h"
 #include "actors/protocol/rules/failures.h"
 
 #include <inttypes.h>

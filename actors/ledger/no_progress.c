@@ -2,7 +2,7 @@
 
     The workers tell which ranks are idle (actors/agent/rank_progress.h). Such a rank may evaluate or save.
     hangs.c handles those that do nothing. */
-#include "actors/ledger/application.h"
+#include "actors/ledger/job_rules.h"
 #include "actors/protocol/rules/failures.h"
 #include "actors/protocol/rules/gang.h"
 #include "actors/protocol/rules/hang.h"
@@ -14,13 +14,6 @@ typedef struct {
     size_t count, idle, blocked;
     const task_t *awaited; /* is not blocked, and best explains the wait; or NULL */
 } signs_t;
-
-const char *application_name_rank (application_t *self, const task_t *task)
-{
-    return arena_printf (&self->arena, "rank %" PRIu64 " on worker %s", task->rank,
-                         task->runs.count ? task->runs.items[task->runs.count - 1].worker_name
-                                          : "");
-}
 
 static int weigh (const task_t *task)
 {

@@ -1,6 +1,7 @@
 /*  resize - changes the size of a job with launch: torchrun and gang.elastic */
 #include "actors/ledger/resize.h"
 
+#include "actors/ledger/job_rows.h"
 #include "actors/protocol/rules/failures.h"
 #include "actors/protocol/tables/job_resume.h"
 #include "runtime/planted.h"
@@ -174,9 +175,7 @@ void resize_note_copy (application_t *self, const task_t *task, const run_files_
     application_put_job (self, &job);
 }
 
-/*  ---- the command ----------------------------------------------------------------------- */
-
-static void note_room (application_t *self, job_state_t *state, uint64_t ranks, int64_t clock_ms)
+void resize_note_room (application_t *self, job_state_t *state, uint64_t ranks, int64_t clock_ms)
 {
     job_t *job = &state->job;
     const bool had_room = job->resizing.room;
@@ -186,44 +185,4 @@ static void note_room (application_t *self, job_state_t *state, uint64_t ranks, 
     explain_delay (self, job, state->tasks, state->task_count);
     if (!had_room && job->resizing.room)
         add_event (self, job, "growth_delayed", job->resizing.delay);
-}
-
-static void restart (application_t *self, job_state_t *state, uint64_t ranks)
-{
-    job_t *job = &state->job;
-    job_resizing_t *resizing = &job->resizing;
-    application_restart_together (self, state, 0);
-    resizing->opens = true;
-    job->epoch++;
-    if (ranks <= state->task_count)
-        return; /* the lost worker remains the reason */
-    if (state->task_count > resizing->grown_from)
-        resizing->setbacks = 0;
-    resizing->setbacks += resizing->setbacks < RESIZE_SETBACKS_MAX;
-    resizing->grown_from = state->task_count;
-    application_explain (self, job, REASON_NEW_SIZE,
-                         arena_printf (&self->arena,
-                                       "%" PRIu64 " ranks fit now, so it starts again from its "
-                                       "checkpoints; this uses no attempt",
-                                       ranks));
-}
-
-int apply_resize_job (application_t *self, const void *body)
-{
-    const resize_job_t *command = body;
-    job_state_t state;
-    if (!application_load (self, command->job_id, &state))
-        return application_no_job (self, command->job_id);
-    job_t *job = &state.job;
-    if (!resize_is_due (job, state.tasks, state.task_count, command->ranks) ||
-        job->restarts != command->restarts)
-        return nexus_error_set (self->error, NEXUS_CONFLICT,
-                                "job %s keeps its size: it has changed", job->id);
-    const int64_t clock_ms = application_clock (self, command->clock_ms);
-    if (command->now)
-        restart (self, &state, command->ranks);
-    else
-        note_room (self, &state, command->ranks, clock_ms);
-    application_update_phase (self, &state, command->time_ms);
-    return 0;
 }

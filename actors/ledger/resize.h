@@ -7,8 +7,6 @@
 #include "actors/ledger/application.h"
 #include "actors/protocol/rules/resize.h"
 
-int apply_resize_job (application_t *self, const void *body);
-
 /*  Adds the retired ranks to the state of an open job, and writes nothing. Returns true if the job is open. */
 bool resize_open (application_t *self, job_state_t *state);
 /*  Gives a new or open job the size of its plan. Call it before its ranks get their workers. */
@@ -17,3 +15,5 @@ void resize_take_plan (application_t *self, job_state_t *state, const place_job_
 void resize_note_start (application_t *self, job_t *job);
 /*  Notes a copy of a rank's checkpoints, before the rank gets it. */
 void resize_note_copy (application_t *self, const task_t *task, const run_files_t *files);
+/*  Notes that so many ranks fit now, and explains why the job does not grow yet. */
+void resize_note_room (application_t *self, job_state_t *state, uint64_t ranks, int64_t clock_ms);

@@ -11,7 +11,7 @@
 
     Each start has another port, because ranks of the last start, or the kernel, may still use the
     old one. */
-#include "actors/ledger/application.h"
+#include "actors/ledger/job_rules.h"
 #include "actors/ledger/resize.h"
 
 /*  Below the ports that Linux gives to outgoing connections (32768) and Kubernetes to services

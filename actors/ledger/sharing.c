@@ -9,6 +9,7 @@
     3. It is placed as a whole, within its owner's quota. */
 #include "actors/ledger/sharing.h"
 
+#include "actors/ledger/job_rules.h"
 #include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/gang.h"
 #include "actors/protocol/rules/gpu_range.h"
@@ -222,31 +223,6 @@ void sharing_stop_ranks (application_t *self, job_state_t *state, const char *yi
         application_put_task (self, task);
     }
     state->job.epoch++;
-}
-
-int apply_preempt_job (application_t *self, const void *body)
-{
-    const preempt_job_t *command = body;
-    job_state_t state;
-    job_t urgent;
-    if (!application_load (self, command->job_id, &state))
-        return application_no_job (self, command->job_id);
-    job_t *job = &state.job;
-    if (!job_may_be_preempted (job, state.tasks, state.task_count) ||
-        !application_get (self, LEDGER_JOBS, ledger_key_text (command->yields_to), &urgent) ||
-        (urgent.phase != JOB_QUEUED && urgent.phase != JOB_RECOVERING) ||
-        urgent.spec.priority <= job->spec.priority)
-        return self->fatal ? -1
-                           : nexus_error_set (self->error, NEXUS_CONFLICT,
-                                              "job %s cannot be preempted for job %s", job->id,
-                                              command->yields_to);
-    application_clock (self, command->clock_ms);
-    job->preemptions++;
-    const char *why = arena_printf (
-        &self->arena, "makes room for job %s, which has a higher priority", command->yields_to);
-    sharing_stop_ranks (self, &state, command->yields_to, why ? why : "");
-    application_update_phase (self, &state, command->time_ms);
-    return 0;
 }
 
 static void explain_preemption (application_t *self, job_t *job, const char *next)

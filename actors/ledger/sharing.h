@@ -5,7 +5,6 @@
 #include "actors/protocol/tables/user.h"
 
 int apply_set_user (application_t *self, const void *body);
-int apply_preempt_job (application_t *self, const void *body);
 /*  Stops all ranks of a job at no cost, and then returns it to the queue. application_update_phase must
     follow. */
 void sharing_stop_ranks (application_t *self, job_state_t *state, const char *yields_to,

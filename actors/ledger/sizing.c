@@ -4,7 +4,9 @@
 #include "actors/protocol/rules/constraints.h"
 #include "actors/protocol/rules/sizing.h"
 
-#include "actors/ledger/application.h"
+#include "actors/ledger/commands.h"
+#include "actors/ledger/phases.h"
+#include "actors/ledger/placement.h"
 #include "actors/ledger/sharing.h"
 #include "actors/protocol/rules/gang.h"
 
