@@ -97,9 +97,6 @@ typedef void (job_log_visit_t) (void *context, const job_log_run_t *run);
 /*  Calls visit for each log that has the mark. */
 void job_log_list_unsent (const char *dir, job_log_visit_t *visit, void *context);
 
-/*  Deletes the logs of all runs of a job. Succeeds if there are none. */
-int job_log_remove (const char *dir, const char *job, nexus_error_t *error);
-
 /*  Deletes the logs of runs that have not changed for keep_ms, and then the oldest ones until all
     together have at most bytes_max. The logs of these runs stay. Returns the number of deleted
     logs. */

@@ -419,14 +419,6 @@ void state_file_save (state_file_t *self, state_t *state)
     state_free (&dropped);
 }
 
-bool state_file_is_busy (state_file_t *self)
-{
-    pthread_mutex_lock (&self->store->lock);
-    bool busy = self->busy || self->saves;
-    pthread_mutex_unlock (&self->store->lock);
-    return busy;
-}
-
 void state_file_close (state_file_t **self_p)
 {
     state_file_t *self = *self_p;

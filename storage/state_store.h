@@ -50,8 +50,6 @@ bool state_file_read (state_file_t *self, state_t *ret_state);
 /*  Saves a state. Takes over *state, which becomes empty. If an earlier one still waits, it is
     dropped. */
 void state_file_save (state_file_t *self, state_t *state);
-/*  Returns whether the last state still waits, or is being written. */
-bool state_file_is_busy (state_file_t *self);
 /*  Accepts NULL. What was given to state_file_save is still written. */
 void state_file_close (state_file_t **self_p);
 

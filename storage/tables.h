@@ -142,10 +142,4 @@ int tables_replace (tables_t *self, const char *file, nexus_error_t *error);
     NULL discards it. */
 int tables_prepare (tables_t *self, const char *file, nexus_error_t *error);
 
-/*  Appends the content of all tables to out. For small tables and any backing. */
-void tables_dump (tables_t *self, buffer_t *out);
-/*  Replaces the content of all tables with a dump. Returns -1 and changes nothing if the dump is
-    damaged. */
-int tables_load (tables_t *self, const void *dump, size_t size, nexus_error_t *error);
-
 #define SLICE(text) ((slice_t){(text), strlen (text)})

@@ -29,7 +29,6 @@ struct keyring {
     domain_t domains[DOMAINS_MAX];
     size_t domain_count;
     _Atomic uint64_t generation;
-    _Atomic uint32_t references;
 };
 
 /*  ---- entries ---------------------------------------------------------------- */
@@ -82,13 +81,6 @@ keyring_t *keyring_new (void)
     keyring_t *self = memory_new (sizeof *self);
     pthread_rwlock_init (&self->lock, NULL);
     atomic_init (&self->generation, 1);
-    atomic_init (&self->references, 1);
-    return self;
-}
-
-keyring_t *keyring_retain (keyring_t *self)
-{
-    atomic_fetch_add_explicit (&self->references, 1, memory_order_relaxed);
     return self;
 }
 
@@ -96,7 +88,7 @@ void keyring_release (keyring_t **self_p)
 {
     keyring_t *self = *self_p;
     *self_p = NULL;
-    if (!self || atomic_fetch_sub_explicit (&self->references, 1, memory_order_acq_rel) > 1)
+    if (!self)
         return;
     for (size_t i = 0; i < self->domain_count; i++) {
         array_free (&self->domains[i].entries);

@@ -2,8 +2,7 @@
 
     The ZAP actor checks it at each handshake, and links check it for each frame. So a removed
     key can neither send nor receive from that moment, even on open connections. Each ZAP domain
-    has its own table (a worker's masters, a worker's own tasks). Thread-safe; shared by
-    reference count.
+    has its own table (a worker's masters, a worker's own tasks). Thread-safe.
 
     A node's first public key is its ID for good. The key with which it authenticates, its
     credential, can be replaced. Actors and the functions here name nodes by their IDs.
@@ -37,7 +36,6 @@ credentials_t keyring_entry_credentials (const keyring_entry_t *entry);
 bool keyring_entry_accepts (const keyring_entry_t *entry, const record_key_t *credential);
 
 keyring_t *keyring_new (void);
-keyring_t *keyring_retain (keyring_t *self);
 void keyring_release (keyring_t **self_p);
 
 /*  Replaces all keys of the domain at once. Returns -1 and changes nothing if there are too many

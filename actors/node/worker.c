@@ -745,11 +745,6 @@ void worker_node_destroy (worker_node_t **self_p)
     free (self);
 }
 
-runtime_t *worker_node_runtime (worker_node_t *self)
-{
-    return self->runtime;
-}
-
 void worker_node_pipes (worker_node_t *self, zsock_t *ret_pipes[2])
 {
     ret_pipes[0] = zactor_sock (self->services);

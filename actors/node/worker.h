@@ -25,8 +25,6 @@ void worker_node_restart (worker_node_t *self);
 /*  Stops the worker's actors, and kills tasks that still run, unless a restart has begun. Accepts NULL. */
 void worker_node_destroy (worker_node_t **self_p);
 
-/*  Returns the runtime, for messages to the worker's actors. */
-runtime_t *worker_node_runtime (worker_node_t *self);
 /*  Returns the sockets of its two hosts. One of them becomes readable when the node has ended by
     itself. It then contains one message: "DOWN", the reason, and a nexus_code_t. */
 void worker_node_pipes (worker_node_t *self, zsock_t *ret_pipes[2]);

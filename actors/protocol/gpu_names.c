@@ -104,11 +104,6 @@ static void lock_when_set (gpu_names_t *self)
         rc = pthread_cond_timedwait (&self->changed, &self->lock, &until);
 }
 
-const char *gpu_names_list (gpu_names_t *self, const record_ints_t *gpus, arena_t *arena)
-{
-    return gpu_names_list_among (self, gpus, NULL, arena);
-}
-
 const char *gpu_names_list_among (gpu_names_t *self, const record_ints_t *gpus,
                                   const record_ints_t *visible, arena_t *arena)
 {

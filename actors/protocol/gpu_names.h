@@ -29,14 +29,13 @@ void gpu_names_destroy (gpu_names_t **self_p);
 /*  Replaces the table by a copy of this one. */
 void gpu_names_set (gpu_names_t *self, const gpu_name_t *names, size_t count);
 /*  Returns the value of CUDA_VISIBLE_DEVICES for these GPUs, in the arena. If the worker has just started,
-    waits up to 5 s for the first table. With self NULL, returns the numbers. */
-const char *gpu_names_list (gpu_names_t *self, const record_ints_t *gpus, arena_t *arena);
-/*  As gpu_names_list, for a process that can open only the device files of visible, which includes gpus (unsorted,
+    waits up to 5 s for the first table. With self NULL, returns the numbers.
+    The process can open only the device files of visible, which includes gpus (unsorted,
     may repeat; NULL: all). CUDA then counts only those, so numbers become positions among them; UUIDs stay. */
 const char *gpu_names_list_among (gpu_names_t *self, const record_ints_t *gpus,
                                   const record_ints_t *visible, arena_t *arena);
 /*  Returns the device files of these GPUs, each once, in the arena; none, with *ret_known false, if one is
-    unknown. Waits for the first table as gpu_names_list does. Accepts self NULL. */
+    unknown. Waits for the first table as gpu_names_list_among does. Accepts self NULL. */
 record_strings_t gpu_names_devices (gpu_names_t *self, const record_ints_t *gpus, arena_t *arena,
                                     bool *ret_known);
 

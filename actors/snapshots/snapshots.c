@@ -43,7 +43,7 @@ static int snapshots_start (void *state, context_t *ctx, const void *args, nexus
     self->args->store.current (self->args->store.self, &copy);
     if (copy.index)
         snapshots_stored (self, ctx, &copy, false);
-    self->poll_timer = context_after (ctx, self->poll_ns, TIMER_POLL);
+    context_after (ctx, self->poll_ns, TIMER_POLL);
     return 0;
 }
 
@@ -191,7 +191,7 @@ static void look (snapshots_t *self, context_t *ctx)
         make (self, ctx);
     if (self->copy.index)
         compact (self, ctx, &position);
-    self->poll_timer = context_after (ctx, self->poll_ns, TIMER_POLL);
+    context_after (ctx, self->poll_ns, TIMER_POLL);
 }
 
 /*  ---- messages ------------------------------------------------------------------------------- */

@@ -68,7 +68,7 @@ typedef struct {
     int64_t poll_ns;
     snapshot_info_t copy; /* the durable one, as reported to the election */
     snapshot_info_t made; /* made, but maybe not durable yet */
-    uint64_t poll_timer, make_timer;
+    uint64_t make_timer;
     message_t *make_request; /* waits for the snapshot that is being made, or NULL */
     uint64_t compacting;     /* correlation of the running log_compact; 0: none */
     int64_t retry_ns;        /* after a failure: no new snapshot before this time */

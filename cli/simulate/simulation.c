@@ -131,8 +131,7 @@ static void fill_report (simulation_t *self, simulation_report_t *report)
                                     .changes = self->checks.changes,
                                     .restored = self->checks.restored,
                                     .rotten = self->faults.rotten,
-                                    .copies = self->faults.copies,
-                                    .dead_letters = simulator_dead_letters (self->sim, NULL)};
+                                    .copies = self->faults.copies};
     self->scenario->report (self, report);
 }
 

@@ -78,7 +78,6 @@ typedef struct {
     uint64_t restored; /* ledgers that were replaced by another master's snapshot */
     uint64_t rotten;   /* entries of Raft logs that a disk altered */
     uint64_t copies;   /* masters that were copied while they ran */
-    uint64_t dead_letters;
 
     /* Without workers: requests of clients, by outcome */
     uint64_t done, refused, unknown;

@@ -56,12 +56,6 @@ static record_key_t hash_of (const uint8_t *bytes, size_t size)
     return key;
 }
 
-typedef struct {
-    tables_txn_t *txn;
-    uint32_t table;
-    bool gone; /* an entry was erased: there may be more */
-} eraser_t;
-
 static bool first_key (void *context, slice_t key, slice_t value)
 {
     (void)value;

@@ -502,11 +502,6 @@ const record_key_t *simulator_key (const simulator_t *self, unsigned node)
     return &self->nodes[node].key;
 }
 
-const char *simulator_name (const simulator_t *self, unsigned node)
-{
-    return self->nodes[node].name;
-}
-
 uint64_t simulator_dead_letters (const simulator_t *self, const char *reason)
 {
     uint64_t count = 0;

@@ -237,7 +237,6 @@ context_t *simulator_context (const simulator_t *self, unsigned node, const char
 sim_disk_t *simulator_disk (simulator_t *self, unsigned node);
 metrics_t *simulator_metrics (const simulator_t *self, unsigned node);
 const record_key_t *simulator_key (const simulator_t *self, unsigned node);
-const char *simulator_name (const simulator_t *self, unsigned node);
 /*  Returns the number of dead letters with that reason ("no_actor", "overflow", "late", "link_full"
     ...); NULL: of all. */
 uint64_t simulator_dead_letters (const simulator_t *self, const char *reason);

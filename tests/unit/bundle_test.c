@@ -61,7 +61,7 @@ static void test_lists (void **state)
     check_rejected (bundle, "relative path");
     /* "a" is a file and a folder, with another file between them. */
     files[2] = (bundle_file_t){.path = "a/b"};
-    bundle_sort (&bundle);
+    bundle_entries_sort (&(bundle_entries_t){bundle.files.items, bundle.files.count, 0});
     check_rejected (bundle, "a part of this path is a file");
 }
 
@@ -91,7 +91,7 @@ static void make_files (bundle_t *bundle, size_t count, arena_t *arena)
     for (size_t i = 0; i < count; i++)
         bundle->files.items[i] =
             (bundle_file_t){.path = arena_printf (arena, "folder/file-%zu", i), .mode = 0600};
-    bundle_sort (bundle);
+    bundle_entries_sort (&(bundle_entries_t){bundle->files.items, count, 0});
 }
 
 static void check_round_trip (size_t count, size_t expected_chunks)

@@ -158,7 +158,8 @@ static void expect_numbers (const gpu_states_t *states, const char *expected)
 
 static void expect_name (int64_t number, const char *name)
 {
-    assert_string_equal (gpu_names_list (args.names, &(record_ints_t){&number, 1}, &arena), name);
+    assert_string_equal (
+        gpu_names_list_among (args.names, &(record_ints_t){&number, 1}, NULL, &arena), name);
 }
 
 static void test_gpus_keep_their_numbers (void **state)

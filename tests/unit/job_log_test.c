@@ -153,11 +153,6 @@ static void test_each_run_has_its_own_log (void **state)
         assert_int_equal (job_log_read (dir, &runs[i], 0, bytes, 10, &position, &error), 1);
         assert_int_equal (bytes[0], "vwxyz"[i]);
     }
-    assert_int_equal (job_log_remove (dir, "a", &error), 0);
-    assert_int_equal (job_log_remove (dir, "a", &error), 0);
-    for (size_t i = 0; i < 5; i++)
-        assert_int_equal (job_log_read (dir, &runs[i], 0, bytes, 10, &position, &error),
-                          i < 3 ? -1 : 1);
     temp_dir_remove (dir);
 }
 
@@ -200,9 +195,7 @@ static void test_no_id_leads_out_of_the_directory (void **state)
         job_log_run_t hostile = {.job = ids[i]};
         assert_int_equal (job_log_read (inner, &hostile, 0, bytes, 10, &position, &error), 1);
         assert_int_equal (bytes[0], 'A' + i);
-        assert_int_equal (job_log_remove (inner, ids[i], &error), 0);
     }
-    assert_int_equal (count_files (inner), 0);
     char longest[65];
     memset (longest, '/', sizeof longest);
     longest[64] = 0;

@@ -241,6 +241,15 @@ static void await_compaction (cluster_t *self, unsigned master, uint64_t index)
     fail_msg ("m%u never compacted its log", master + 1);
 }
 
+static bool dump_entry (void *dump, slice_t key, slice_t value)
+{
+    const size_t sizes[] = {key.size, value.size};
+    buffer_append (dump, sizes, sizeof sizes);
+    buffer_append (dump, key.data, key.size);
+    buffer_append (dump, value.data, value.size);
+    return true;
+}
+
 /*  All masters are stopped. Ledgers at the same index must be equal. Returns false if a master
     has stopped before an entry that the leader has added by itself, such as a measurement. */
 static bool check_equal (cluster_t *self)
@@ -259,9 +268,12 @@ static bool check_equal (cluster_t *self)
         assert_int_equal (origin, TABLES_KEPT);
         tables_txn_t *txn = tables_begin (tables, false, &error);
         uint64_t index = ledger_number (txn, LEDGER_APPLIED);
-        tables_abort (&txn);
         buffer_t dump = {0};
-        tables_dump (tables, &dump);
+        for (size_t table = 0; table < LEDGER_TABLES; table++) {
+            size_t count = tables_each (txn, table, (slice_t){0}, (slice_t){0}, dump_entry, &dump);
+            buffer_append (&dump, &count, sizeof count);
+        }
+        tables_abort (&txn);
         tables_close (&tables);
         if (i == 0) {
             first = dump;

@@ -662,43 +662,6 @@ static void test_full_disk (void **state)
     assert_int_equal (WEXITSTATUS (status), 0);
 }
 
-/*  ---- through memory --------------------------------------------------------------------- */
-
-static void test_dump_and_load (void **state)
-{
-    (void)state;
-    char dir[64];
-    tables_t *disk = open_cache (temp_dir_new (dir), TABLES_EMPTY);
-    tables_t *memory = tables_open_memory (names, TABLES);
-    put_number (disk, 5);
-    put_many (disk, 300);
-    put_number (memory, 6);
-    buffer_t dump = {0}, again = {0};
-    tables_dump (disk, &dump);
-    nexus_error_t error = {0};
-    assert_int_equal (tables_load (memory, dump.data, dump.size, &error), 0);
-    assert_int_equal (number_of (memory), 5);
-    tables_dump (memory, &again);
-    assert_int_equal (dump.size, again.size);
-    assert_memory_equal (dump.data, again.data, dump.size);
-    /*  Loading an incomplete dump changes nothing. */
-    put_number (memory, 6);
-    for (size_t cut = dump.size - 1; cut > dump.size - 60; cut--)
-        if (tables_load (memory, dump.data, cut, &error) == 0)
-            put_number (memory, 6); /* cut between two entries */
-        else {
-            assert_int_equal (error.code, NEXUS_CORRUPT);
-            assert_int_equal (number_of (memory), 6);
-        }
-    assert_int_equal (tables_load (disk, NULL, 0, &error), 0);
-    assert_int_equal (number_of (disk), 0);
-    buffer_free (&dump);
-    buffer_free (&again);
-    tables_close (&memory);
-    tables_close (&disk);
-    temp_dir_remove (dir);
-}
-
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -712,7 +675,6 @@ int main (void)
         cmocka_unit_test (test_killed_at_any_moment),
         cmocka_unit_test (test_full_disk),
         cmocka_unit_test (test_little_room),
-        cmocka_unit_test (test_dump_and_load),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

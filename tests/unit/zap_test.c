@@ -86,13 +86,11 @@ static void readers_and_writers_meet (void **state)
     keyring_entry_t first = entry_of (2, ROLE_WORKER, 0), found;
     keyring_allow (ring, "a", &first, NULL);
     pthread_t thread;
-    pthread_create (&thread, NULL, flip, keyring_retain (ring));
+    pthread_create (&thread, NULL, flip, ring);
     for (int i = 0; i < 20000; i++)
         assert_true (keyring_find (ring, "a", &first.key, 0, &found));
     pthread_join (thread, NULL);
-    keyring_t *second = ring;
     keyring_release (&ring);
-    keyring_release (&second);
 }
 
 /*  ---- the actor, asked as libzmq asks ------------------------------------------ */

@@ -73,7 +73,6 @@ struct raft {
     bool hurry;                    /* they don't wait: raft_skip_apply_delay */
     int64_t commit_deadline_ms;    /* leader: when followers get the commit index; INT64_MAX: they
                                    have it */
-    int64_t contact_ms;            /* last contact with a leader, or the start */
 
     uint64_t transferee;
     int64_t transfer_deadline_ms;

@@ -19,7 +19,6 @@ typedef struct {
     job_log_run_t run;
     log_position_t *position; /* offset: where the next line begins */
     log_line_t line;          /* the next line, if there is one */
-    bool has_line;
     uint64_t after; /* the offset after that line */
     uint64_t first; /* the offset that the request has named; 0: none */
 
@@ -71,7 +70,7 @@ static bool set_line (const collector_t *self, reader_t *reader, size_t size, si
     reader->line.offset = offset;
     reader->line.text = (record_bytes_t){reader->buffer + reader->start, size};
     reader->after = offset + size + end_size;
-    return reader->has_line = true;
+    return true;
 }
 
 /*  Makes a notice the next line, because what comes next was deleted, or never copied. It has the
@@ -93,7 +92,7 @@ static bool set_notice (const collector_t *self, reader_t *reader, uint64_t firs
     reader->line.text = (record_bytes_t){(const uint8_t *)text, text ? strlen (text) : 0};
     reader->after = first;
     reader->size = 0;
-    return reader->has_line = true;
+    return true;
 }
 
 /*  Reads more output into the buffer. Returns true if the next line is a notice. */
@@ -151,7 +150,6 @@ static bool ends_earlier_line (const collector_t *self, const reader_t *reader)
 /*  Finds the next line. Returns false if there is none now. */
 static bool find_line (const collector_t *self, reader_t *reader)
 {
-    reader->has_line = false;
     for (;;) {
         const uint8_t *line = reader->buffer + reader->start;
         size_t size = reader->size < LINE_MAX_BYTES ? reader->size : LINE_MAX_BYTES;

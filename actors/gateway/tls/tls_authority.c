@@ -176,22 +176,6 @@ tls_authority_name_t tls_authority_issuer (gnutls_x509_crt_t certificate)
     return name;
 }
 
-int tls_authority_fingerprint (const cluster_root_t *root, char ret_hex[65], nexus_error_t *error)
-{
-    tls_authority_t authority;
-    unsigned char id[32];
-    size_t size = sizeof (id);
-    if (tls_authority_init (&authority, root, error))
-        return -1;
-    int rc = gnutls_x509_crt_get_key_id (authority.certificate, GNUTLS_KEYID_USE_SHA256, id, &size);
-    tls_authority_free (&authority);
-    if (rc < 0)
-        return nexus_error_set (error, NEXUS_IO, "cannot compute the authority's fingerprint: %s",
-                                gnutls_strerror (rc));
-    sodium_bin2hex (ret_hex, 2 * sizeof (id) + 1, id, sizeof (id));
-    return 0;
-}
-
 int tls_authority_write_all (const cluster_root_t *const *roots, size_t count, buffer_t *out,
                              nexus_error_t *error)
 {

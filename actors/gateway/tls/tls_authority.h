@@ -37,9 +37,6 @@ tls_authority_name_t tls_authority_name (const cluster_root_t *root);
     the authority of a cluster. */
 tls_authority_name_t tls_authority_issuer (gnutls_x509_crt_t certificate);
 
-/*  Writes the fingerprint that nexus login shows while the authority of this root signs. */
-int tls_authority_fingerprint (const cluster_root_t *root, char ret_hex[65], nexus_error_t *error);
-
 /*  Appends the certificates of these roots' authorities in PEM form, in reverse order: clients take
     the last one in a file for the one that signs. */
 int tls_authority_write_all (const cluster_root_t *const *roots, size_t count, buffer_t *out,

@@ -14,7 +14,6 @@
 
 enum {
     API_TOKENS_MAX = 10000, /* in a cluster */
-    API_TOKEN_SITES_MAX = 32,
     API_TOKEN_TEXT_MAX = 200
 };
 

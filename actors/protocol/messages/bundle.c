@@ -148,11 +148,6 @@ static int compare_files (const void *a, const void *b)
     return order ? order : x->kind - y->kind;
 }
 
-void bundle_sort (bundle_t *bundle)
-{
-    bundle_entries_sort (&(bundle_entries_t){bundle->files.items, bundle->files.count, 0});
-}
-
 void bundle_entries_sort (bundle_entries_t *entries)
 {
     if (entries->count)

@@ -104,9 +104,6 @@ const char *bundle_read_link (int dir, const char *name, const char *path, const
     "." and "..". Returns -1 with an error that contains the path. */
 int bundle_path_check (const char *path, nexus_error_t *error);
 
-/*  Sorts files as a bundle needs them: by the bytes of their paths. */
-void bundle_sort (bundle_t *bundle);
-
 /*  Checks a list of files: paths, order, no path twice, no file or link that is also a folder, no link
     that leads out, and as many chunks as each size needs. *ret_bytes gets the size of all files; it may be NULL. */
 int bundle_check (const bundle_t *bundle, uint64_t *ret_bytes, nexus_error_t *error);

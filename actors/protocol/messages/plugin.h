@@ -15,7 +15,6 @@ enum {
     PLUGIN_KEYS_MAX = 64,         /* of all plugins */
     PLUGIN_CALLS_MAX = 64,        /* open calls of a process on a master */
     PLUGIN_ANSWER_MS = 30000,     /* for a process to answer */
-    PLUGIN_BODY_MAX = 1048576,    /* of a request, and of an answer */
     PLUGIN_DOCUMENT_MAX = 262144, /* the description of its operations */
     PLUGIN_NAME_MAX = 40
 };

@@ -7,6 +7,7 @@
 #include "tests/unit/temp_dir.h"
 
 #include <setjmp.h>
+#include <sodium.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
@@ -90,6 +91,18 @@ static authorities_state_t compare (const char *path)
     return authority_file_compare (path, fixture.master.announced);
 }
 
+static void make_fingerprint (const cluster_root_t *root, char ret_hex[FINGERPRINT_SIZE + 1])
+{
+    tls_authority_t authority;
+    unsigned char id[FINGERPRINT_SIZE / 2];
+    size_t size = sizeof (id);
+    assert_int_equal (tls_authority_init (&authority, root, NULL), 0);
+    int rc = gnutls_x509_crt_get_key_id (authority.certificate, GNUTLS_KEYID_USE_SHA256, id, &size);
+    assert_int_equal (rc, 0);
+    tls_authority_free (&authority);
+    sodium_bin2hex (ret_hex, FINGERPRINT_SIZE + 1, id, sizeof (id));
+}
+
 /*  nexus login takes the last certificate of the handshake, and nexus fingerprint that of a file. */
 static void assert_signer (size_t index)
 {
@@ -97,7 +110,7 @@ static void assert_signer (size_t index)
     gnutls_datum_t last = {0}, pem = {0};
     buffer_t file = {0};
     unsigned count = 0;
-    assert_int_equal (tls_authority_fingerprint (&fixture.root[index], expected, NULL), 0);
+    make_fingerprint (&fixture.root[index], expected);
     while (!gnutls_certificate_get_crt_raw (fixture.master.credentials, 0, count, &last))
         count++;
     assert_int_equal (gnutls_pem_base64_encode2 ("CERTIFICATE", &last, &pem), 0);
