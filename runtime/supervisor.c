@@ -12,33 +12,16 @@
 
 typedef struct {
     const supervisor_spec_t *spec;
-    bool *running;
-    bool *removed;    /* temporary, and ended */
     int64_t *history; /* the times of the last restarts, a ring of intensity */
     unsigned intensity;
     uint64_t restarts; /* in all */
-    bool restarting;
-    size_t first, last; /* the children to stop, then to start again */
 } supervisor_t;
-
-static address_t address_of (const child_t *child)
-{
-    return address_local (child->name, child->instance);
-}
-
-static void release (supervisor_t *self)
-{
-    free (self->running);
-    free (self->removed);
-    free (self->history);
-}
 
 static int spawn (supervisor_t *self, context_t *ctx, size_t i, nexus_error_t *error)
 {
     const child_t *child = &self->spec->children[i];
     if (context_spawn (ctx, child, error) == -1)
         return nexus_error_prefix (error, "%s: ", child->name);
-    self->running[i] = true;
     return 0;
 }
 
@@ -48,13 +31,10 @@ static int supervisor_start (void *state, context_t *ctx, const void *args, nexu
     self->spec = args;
     self->intensity = self->spec->intensity ? self->spec->intensity : INTENSITY_DEFAULT;
     assert (self->intensity <= INTENSITY_MAX);
-    size_t count = self->spec->count ? self->spec->count : 1;
-    self->running = memory_new (count * sizeof *self->running);
-    self->removed = memory_new (count * sizeof *self->removed);
     self->history = memory_new (self->intensity * sizeof *self->history);
     for (size_t i = 0; i < self->spec->count; i++) {
         if (spawn (self, ctx, i, error) == -1) {
-            release (self); /* the shell ends those that have started */
+            free (self->history); /* the shell ends those that have started */
             return -1;
         }
     }
@@ -63,8 +43,9 @@ static int supervisor_start (void *state, context_t *ctx, const void *args, nexu
 
 static void supervisor_stop (void *state, context_t *ctx)
 {
+    supervisor_t *self = state;
     (void)ctx;
-    release (state);
+    free (self->history);
 }
 
 /*  Takes note of a restart. False if there were too many: the supervisor fails. */
@@ -90,63 +71,18 @@ static bool may_restart (supervisor_t *self, context_t *ctx, size_t i, const cha
     return true;
 }
 
-/*  Asks the last running child of the range to stop; false if none runs. */
-static bool stop_one (const supervisor_t *self, context_t *ctx)
-{
-    for (size_t i = self->last + 1; i-- > self->first;) {
-        if (self->running[i]) {
-            address_t address = address_of (&self->spec->children[i]);
-            context_stop_child (ctx, &address);
-            return true;
-        }
-    }
-    return false;
-}
-
-/*  Goes on with a restart: stops the range in reverse, a child at a time, then
-    starts it in order. A start that fails counts as a restart, as in OTP. */
-static void resume (supervisor_t *self, context_t *ctx)
-{
-    while (!stop_one (self, ctx)) {
-        nexus_error_t error = {0};
-        size_t i = self->first;
-        while (i <= self->last && (self->removed[i] || spawn (self, ctx, i, &error) == 0))
-            i++;
-        if (i > self->last) {
-            self->restarting = false;
-            return;
-        }
-        if (!may_restart (self, ctx, i, error.text))
-            return;
-    }
-}
-
-/*  The children that go with child i. */
-static size_t range_first (const supervisor_t *self, size_t i)
-{
-    return self->spec->strategy == SUPERVISE_ONE_FOR_ALL ? 0 : i;
-}
-
-static size_t range_last (const supervisor_t *self, size_t i)
-{
-    return self->spec->strategy == SUPERVISE_ONE_FOR_ONE ? i : self->spec->count - 1;
-}
-
+/*  A start that fails counts as a restart, as in OTP. */
 static void child_down (supervisor_t *self, context_t *ctx, size_t i, const down_t *down)
 {
     restart_t restart = self->spec->children[i].restart;
-    self->running[i] = false;
-    self->removed[i] = restart == RESTART_TEMPORARY;
-    bool expected = self->restarting && i >= self->first && i <= self->last;
-    bool wanted = restart == RESTART_PERMANENT || (restart == RESTART_TRANSIENT && down->failed);
-    if (!expected) {
-        if (!wanted || !may_restart (self, ctx, i, down->reason))
+    if (restart == RESTART_TEMPORARY || (restart == RESTART_TRANSIENT && !down->failed))
+        return;
+    nexus_error_t error;
+    for (const char *why = down->reason; may_restart (self, ctx, i, why); why = error.text) {
+        error = (nexus_error_t){0};
+        if (spawn (self, ctx, i, &error) == 0)
             return;
-        self->first = range_first (self, i);
-        self->last = range_last (self, i);
-        self->restarting = true;
     }
-    resume (self, ctx);
 }
 
 static void supervisor_receive (void *state, context_t *ctx, const message_t *message)

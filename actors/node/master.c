@@ -476,8 +476,7 @@ static void compose (master_node_t *self, size_t me)
     memcpy (self->services, services, sizeof (services));
     for (size_t i = 0; i < sizeof (services) / sizeof (services[0]); i++)
         self->services[i].thread = true;
-    self->supervisor = (supervisor_spec_t){.strategy = SUPERVISE_ONE_FOR_ONE,
-                                           .intensity = 5,
+    self->supervisor = (supervisor_spec_t){.intensity = 5,
                                            .period_ms = 10000,
                                            .children = self->services,
                                            .count = sizeof (services) / sizeof (services[0])};

@@ -285,11 +285,8 @@ static child_t make_services (simulation_t *simulation, simulated_master_t *mast
         (child_t){.behaviour = &scheduler_behaviour, .name = "scheduler", .args = &self->scheduler};
     self->children[2] =
         (child_t){.behaviour = &job_client_behaviour, .name = "client", .args = self};
-    self->supervisor = (supervisor_spec_t){.strategy = SUPERVISE_ONE_FOR_ONE,
-                                           .intensity = 5,
-                                           .period_ms = 10000,
-                                           .children = self->children,
-                                           .count = 3};
+    self->supervisor = (supervisor_spec_t){
+        .intensity = 5, .period_ms = 10000, .children = self->children, .count = 3};
     return (child_t){
         .behaviour = &supervisor_behaviour, .name = "services", .args = &self->supervisor};
 }

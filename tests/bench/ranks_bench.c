@@ -201,10 +201,8 @@ static child_t make_services (simulation_t *simulation, simulated_master_t *mast
     self->children[0] = (child_t){&registry_behaviour, "registry", .args = &self->registry};
     self->children[1] = (child_t){&scheduler_behaviour, "scheduler", .args = &self->scheduler};
     self->children[2] = (child_t){&client, "client"};
-    self->supervisor = (supervisor_spec_t){.strategy = SUPERVISE_ONE_FOR_ONE,
-                                           .period_ms = 10000,
-                                           .children = self->children,
-                                           .count = 3};
+    self->supervisor =
+        (supervisor_spec_t){.period_ms = 10000, .children = self->children, .count = 3};
     return (child_t){&supervisor_behaviour, "services", .args = &self->supervisor};
 }
 

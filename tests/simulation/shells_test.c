@@ -187,8 +187,7 @@ static const child_t crew[] = {
     {.behaviour = &worker_behaviour, .name = "second", .restart = RESTART_TRANSIENT},
     {.behaviour = &worker_behaviour, .name = "third", .restart = RESTART_TEMPORARY},
 };
-static const supervisor_spec_t crew_spec = {
-    .strategy = SUPERVISE_REST_FOR_ONE, .intensity = 2, .children = crew, .count = 3};
+static const supervisor_spec_t crew_spec = {.intensity = 2, .children = crew, .count = 3};
 static const child_t crew_supervisor = {
     .behaviour = &supervisor_behaviour, .name = "crew", .args = &crew_spec};
 

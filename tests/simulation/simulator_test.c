@@ -550,11 +550,8 @@ static void supervised (void **state)
     offspring_init (&kids[0], "one");
     offspring_init (&kids[1], "two");
     child_t children_of[] = {kids[0].child, kids[1].child};
-    supervisor_spec_t spec = {.strategy = SUPERVISE_ONE_FOR_ALL,
-                              .intensity = 2,
-                              .period_ms = 5000,
-                              .children = children_of,
-                              .count = 2};
+    supervisor_spec_t spec = {
+        .intensity = 2, .period_ms = 5000, .children = children_of, .count = 2};
     child_t root = {.behaviour = &supervisor_behaviour, .name = "root", .args = &spec};
     assert_int_equal (simulator_spawn (w->sim, 0, &root, NULL), 0);
     run_ms (w, 0);
@@ -562,7 +559,8 @@ static void supervised (void **state)
     for (int i = 0; i < 2; i++) {
         tell (w, "two", "fail");
         run_ms (w, 100);
-        assert_string_equal (offspring_diary (&kids[0]), "stop;start;|");
+        assert_string_equal (offspring_diary (&kids[0]), "");
+        assert_non_null (strstr (offspring_diary (&kids[1]), "stop;start;|"));
         assert_non_null (simulator_state (w->sim, 0, "two", 0));
     }
     /* The third failure within the period exceeds the limit. The root fails, so its process ends

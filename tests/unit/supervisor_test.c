@@ -1,6 +1,6 @@
 /*  supervisor_test - the supervisor in the production shell, which is the code that runs actors
 
-    It covers every strategy with every restart type, the order of starts and stops, and the
+    It covers every restart type, the order of starts and stops, and the
     limit on restarts. */
 #include "runtime/supervisor.h"
 
@@ -107,8 +107,7 @@ typedef struct {
     supervisor_spec_t spec;
 } tree_t;
 
-static void begin (tree_t *self, strategy_t strategy, restart_t restart, unsigned intensity,
-                   bool thread)
+static void begin (tree_t *self, restart_t restart, unsigned intensity, bool thread)
 {
     static const char *const names[] = {"a", "b", "c"};
     nexus_error_t error = {0};
@@ -118,11 +117,8 @@ static void begin (tree_t *self, strategy_t strategy, restart_t restart, unsigne
     for (int i = 0; i < 3; i++)
         self->children[i] = (child_t){
             .behaviour = &kid_behaviour, .name = names[i], .restart = restart, .thread = thread};
-    self->spec = (supervisor_spec_t){.strategy = strategy,
-                                     .intensity = intensity,
-                                     .period_ms = 60000,
-                                     .children = self->children,
-                                     .count = 3};
+    self->spec = (supervisor_spec_t){
+        .intensity = intensity, .period_ms = 60000, .children = self->children, .count = 3};
     child_t root = {.behaviour = &supervisor_behaviour, .name = "sup", .args = &self->spec};
     self->host = host_new (self->runtime, &root, &error);
     if (!self->host)
@@ -144,13 +140,13 @@ static void tell (tree_t *self, const char *name, uint64_t how)
 }
 
 /*  The middle child ends. expected lists the events after that. */
-static void scenario (strategy_t strategy, restart_t restart, uint64_t how, const char *expected)
+static void scenario (restart_t restart, uint64_t how, const char *expected)
 {
     for (int thread = 0; thread < 2; thread++) {
         tree_t tree;
         char text[256];
         reset (0);
-        begin (&tree, strategy, restart, 5, thread);
+        begin (&tree, restart, 5, thread);
         expect ("+a +b +c ");
         tell (&tree, "b", how);
         snprintf (text, sizeof text, "+a +b +c -b %s", expected);
@@ -164,48 +160,12 @@ static void scenario (strategy_t strategy, restart_t restart, uint64_t how, cons
 static void test_one_for_one (void **state)
 {
     (void)state;
-    scenario (SUPERVISE_ONE_FOR_ONE, RESTART_PERMANENT, END_DONE, "+b ");
-    scenario (SUPERVISE_ONE_FOR_ONE, RESTART_PERMANENT, END_FAILED, "+b ");
-    scenario (SUPERVISE_ONE_FOR_ONE, RESTART_TRANSIENT, END_DONE, "");
-    scenario (SUPERVISE_ONE_FOR_ONE, RESTART_TRANSIENT, END_FAILED, "+b ");
-    scenario (SUPERVISE_ONE_FOR_ONE, RESTART_TEMPORARY, END_DONE, "");
-    scenario (SUPERVISE_ONE_FOR_ONE, RESTART_TEMPORARY, END_FAILED, "");
-}
-
-static void test_one_for_all (void **state)
-{
-    (void)state;
-    scenario (SUPERVISE_ONE_FOR_ALL, RESTART_PERMANENT, END_DONE, "-c -a +a +b +c ");
-    scenario (SUPERVISE_ONE_FOR_ALL, RESTART_PERMANENT, END_FAILED, "-c -a +a +b +c ");
-    scenario (SUPERVISE_ONE_FOR_ALL, RESTART_TRANSIENT, END_DONE, "");
-    scenario (SUPERVISE_ONE_FOR_ALL, RESTART_TRANSIENT, END_FAILED, "-c -a +a +b +c ");
-    scenario (SUPERVISE_ONE_FOR_ALL, RESTART_TEMPORARY, END_DONE, "");
-    scenario (SUPERVISE_ONE_FOR_ALL, RESTART_TEMPORARY, END_FAILED, "");
-}
-
-static void test_rest_for_one (void **state)
-{
-    (void)state;
-    scenario (SUPERVISE_REST_FOR_ONE, RESTART_PERMANENT, END_DONE, "-c +b +c ");
-    scenario (SUPERVISE_REST_FOR_ONE, RESTART_PERMANENT, END_FAILED, "-c +b +c ");
-    scenario (SUPERVISE_REST_FOR_ONE, RESTART_TRANSIENT, END_DONE, "");
-    scenario (SUPERVISE_REST_FOR_ONE, RESTART_TRANSIENT, END_FAILED, "-c +b +c ");
-    scenario (SUPERVISE_REST_FOR_ONE, RESTART_TEMPORARY, END_DONE, "");
-    scenario (SUPERVISE_REST_FOR_ONE, RESTART_TEMPORARY, END_FAILED, "");
-}
-
-/*  A temporary child that was stopped together with the others is not restarted. */
-static void test_temporary_among_permanent (void **state)
-{
-    (void)state;
-    tree_t tree;
-    reset (0);
-    begin (&tree, SUPERVISE_ONE_FOR_ALL, RESTART_PERMANENT, 5, false);
-    tree.children[2].restart = RESTART_TEMPORARY;
-    expect ("+a +b +c ");
-    tell (&tree, "a", END_FAILED);
-    expect ("+a +b +c -a -c -b +a +b ");
-    end (&tree);
+    scenario (RESTART_PERMANENT, END_DONE, "+b ");
+    scenario (RESTART_PERMANENT, END_FAILED, "+b ");
+    scenario (RESTART_TRANSIENT, END_DONE, "");
+    scenario (RESTART_TRANSIENT, END_FAILED, "+b ");
+    scenario (RESTART_TEMPORARY, END_DONE, "");
+    scenario (RESTART_TEMPORARY, END_FAILED, "");
 }
 
 static void test_stops_in_reverse (void **state)
@@ -213,7 +173,7 @@ static void test_stops_in_reverse (void **state)
     (void)state;
     tree_t tree;
     reset (0);
-    begin (&tree, SUPERVISE_ONE_FOR_ONE, RESTART_PERMANENT, 1, true);
+    begin (&tree, RESTART_PERMANENT, 1, true);
     expect ("+a +b +c ");
     end (&tree);
     expect ("+a +b +c -c -b -a ");
@@ -225,7 +185,7 @@ static void test_intensity (void **state)
     (void)state;
     tree_t tree;
     reset (0);
-    begin (&tree, SUPERVISE_ONE_FOR_ONE, RESTART_PERMANENT, 1, false);
+    begin (&tree, RESTART_PERMANENT, 1, false);
     tell (&tree, "b", END_FAILED);
     expect ("+a +b +c -b +b ");
     tell (&tree, "b", END_FAILED);
@@ -246,7 +206,7 @@ static void test_period (void **state)
     (void)state;
     tree_t tree;
     reset (0);
-    begin (&tree, SUPERVISE_ONE_FOR_ONE, RESTART_PERMANENT, 2, false);
+    begin (&tree, RESTART_PERMANENT, 2, false);
     tree.spec.period_ms = 50;
     tell (&tree, "b", END_FAILED);
     expect ("+a +b +c -b +b ");
@@ -264,15 +224,15 @@ static void test_start_fails_at_restart (void **state)
     (void)state;
     tree_t tree;
     reset (1);
-    begin (&tree, SUPERVISE_REST_FOR_ONE, RESTART_PERMANENT, 3, false);
+    begin (&tree, RESTART_PERMANENT, 3, false);
     tell (&tree, "b", END_FAILED);
-    expect ("+a +b +c -b -c !b +b +c ");
+    expect ("+a +b +c -b !b +b ");
     end (&tree);
 
     reset (10);
-    begin (&tree, SUPERVISE_REST_FOR_ONE, RESTART_PERMANENT, 3, false);
+    begin (&tree, RESTART_PERMANENT, 3, false);
     tell (&tree, "b", END_FAILED);
-    expect ("+a +b +c -b -c !b !b !b -a ");
+    expect ("+a +b +c -b !b !b !b -c -a ");
     end (&tree);
 }
 
@@ -298,9 +258,6 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_one_for_one),
-        cmocka_unit_test (test_one_for_all),
-        cmocka_unit_test (test_rest_for_one),
-        cmocka_unit_test (test_temporary_among_permanent),
         cmocka_unit_test (test_stops_in_reverse),
         cmocka_unit_test (test_intensity),
         cmocka_unit_test (test_period),
