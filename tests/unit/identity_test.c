@@ -256,25 +256,55 @@ static void a_damaged_token_is_refused (void **state)
     join_token_text_free (&text);
 }
 
-/*  If a token has a valid checksum and any other content, the parser never reads outside the
-    token. */
+/*  Parses a token with a valid checksum. It claims count masters and has so many. Each endpoint has
+    size times this letter. Then the token grows or shrinks by extra bytes. */
+static void check_forged_token (size_t count, size_t masters, size_t size, char letter, int extra)
+{
+    uint8_t binary[3000], hash[32];
+    char text[4100] = JOIN_TOKEN_PREFIX;
+    size_t end = 66, prefix = strlen (text);
+    memset (binary, letter, sizeof binary);
+    binary[0] = 1;
+    binary[65] = (uint8_t)count;
+    for (size_t i = 0; i < masters; i++, end += 33 + size)
+        binary[end + 32] = (uint8_t)size;
+    end = (size_t)((int)end + extra);
+    crypto_generichash (hash, sizeof hash, binary, end, NULL, 0);
+    memcpy (binary + end, hash, 4);
+    sodium_bin2base64 (text + prefix, sizeof text - prefix, binary, end + 4,
+                       sodium_base64_VARIANT_URLSAFE_NO_PADDING);
+
+    join_token_t parsed, before;
+    nexus_error_t error;
+    memset (&parsed, 0x55, sizeof parsed);
+    memset (&before, 0x55, sizeof before);
+    bool has_good_endpoints =
+        !masters || !size || (letter && size < sizeof parsed.masters->endpoint);
+    if (count == masters && count <= JOIN_TOKEN_MASTERS_MAX && has_good_endpoints && !extra) {
+        assert_int_equal (join_token_parse (&parsed, text, &error), 0);
+        char *again = join_token_text (&parsed);
+        assert_string_equal (again, text);
+        join_token_text_free (&again);
+    } else {
+        assert_int_equal (join_token_parse (&parsed, text, &error), -1);
+        assert_int_equal (error.code, NEXUS_INVALID);
+        assert_memory_equal (&parsed, &before, sizeof parsed);
+    }
+}
+
+/*  Anybody can compute the checksum. The parser accepts only a token that join_token_text could have
+    written, and leaves its output unchanged for any other. */
 static void a_hostile_token_is_harmless (void **state)
 {
     (void)state;
-    for (unsigned round = 0; round < 2000; round++) {
-        uint8_t binary[400], hash[32];
-        size_t size = 66 + randombytes_uniform (300);
-        randombytes_buf (binary, size);
-        binary[0] = 1;
-        binary[65] = (uint8_t)randombytes_uniform (10);
-        crypto_generichash (hash, sizeof hash, binary, size, NULL, 0);
-        memcpy (binary + size, hash, 4);
-        char text[800] = "nexus-join-";
-        sodium_bin2base64 (text + 11, sizeof text - 11, binary, size + 4,
-                           sodium_base64_VARIANT_URLSAFE_NO_PADDING);
-        join_token_t parsed;
-        join_token_parse (&parsed, text, NULL);
-    }
+    static const size_t sizes[] = {0, 1, 199, 200, 255};
+    for (size_t count = 0; count <= JOIN_TOKEN_MASTERS_MAX + 1; count++)
+        for (size_t masters = 0; masters <= JOIN_TOKEN_MASTERS_MAX + 1; masters++)
+            for (size_t i = 0; i < sizeof sizes / sizeof sizes[0]; i++) {
+                check_forged_token (count, masters, sizes[i], 0, 0);
+                for (int extra = -1; extra <= 1; extra++)
+                    check_forged_token (count, masters, sizes[i], 'x', extra);
+            }
 }
 
 int main (void)
