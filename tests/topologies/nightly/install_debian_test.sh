@@ -13,7 +13,7 @@ fi
 if [ $# = 1 ]; then
     # With the compiler flags of the given build, a compiler cache has all objects.
     mapfile -t flags < <(sed -nE 's/^(CMAKE_BUILD_TYPE|NEXUS_WERROR):/-D&/p' "$build/CMakeCache.txt")
-    packages=$root/build/package-test
+    packages=$root/build/package-test XDG_CACHE_HOME=$USER_CACHE_HOME
     rm -f "$packages"/*.deb
     { cmake -S "$root" --preset package -B "$packages" "${flags[@]}" && cmake --build "$packages" --target package; } \
         >"$work/build.log" 2>&1 || fail "$(tail -40 "$work/build.log")"

@@ -9,7 +9,7 @@ newest=$("$root/tests/conda" pip) && oldest=$("$root/tests/conda" oldest-pip) ||
 uv=$newest/bin/uv
 mkdir "$work/tmp" "$work/origin"
 # With the same relative paths in all builds, a compiler cache serves the later ones.
-export TMPDIR=$work/tmp CCACHE_BASEDIR=$work CCACHE_NOHASHDIR=1 SKBUILD_BUILD_DIR=build/wheel
+export TMPDIR=$work/tmp XDG_CACHE_HOME=$USER_CACHE_HOME CCACHE_BASEDIR=$work CCACHE_NOHASHDIR=1 SKBUILD_BUILD_DIR=build/wheel
 export PIP_NO_INDEX=1 PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 export UV_OFFLINE=1 UV_CACHE_DIR=$work/uv UV_PYTHON=/usr/bin/python3
 
@@ -67,7 +67,8 @@ dashboard='without the dashboard'
 [ ! -e "$build/dashboard/pages.c" ] || dashboard='<script'
 
 new_environment "git URL"
-"$env/bin/python3" -m pip install -q --find-links "$work/oldest" "git+file://$work/origin"
+nvcc=$(sed -n 's/^NEXUS_NVCC:[A-Z]*=//p' "$build/CMakeCache.txt") # that of tests/conda is not on the PATH
+PATH=$PATH:${nvcc%/*} "$env/bin/python3" -m pip install -q --find-links "$work/oldest" "git+file://$work/origin"
 expect 0 "\($(git -C origin rev-parse --short=12 HEAD)\)" "$env/bin/nexus" version
 [ ! -e "$build/libnexus-cuda.so" ] || [ -e "$lib/libnexus-cuda.so" ] || fail "the module for GPUs is missing"
 check_environment "$dashboard"
