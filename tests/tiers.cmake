@@ -31,13 +31,15 @@ set (depend_on_torch_version test_data_order test_fragments test_group_checkpoin
      test_torch_distributed)
 
 # These are about the stand-in for a GPU. It needs a PyTorch without CUDA, so they run only on that of conda-forge. Other
-# files may use it in their nightly tests.
+# files may use it in their nightly tests. Those get the mark standin, and run there.
 set (need_standin test_ddp_device test_device test_torch_nccl)
 
-# The nightly tier repeats these on the oldest PyTorch 2 and Transformers that the manual names, and on the newest ones.
-string (JOIN | on_conda assumptions checkpoints compile data_order ddp diloco elastic explicit private_interfaces
-        process_group torch_distributed trainers trainer_elastic)
-string (JOIN | on_newest ${on_conda} replicas tests_of_pytorch trainer_programs trainer_replicas trainer_tools)
+# The nightly tier repeats the files that reach into PyTorch or a trainer: on 1.13, on the oldest PyTorch 2 and Transformers
+# that the manual names, and on the newest ones.
+string (JOIN | on_debian assumptions ddp ddp_checkpoints diloco elastic frames process_group snapshots streams tensors undoing)
+string (JOIN | on_conda assumptions checkpoints compile data_order ddp private_interfaces process_group torch_distributed
+        trainers trainer_elastic)
+string (JOIN | on_newest ${on_conda} replicas trainer_tools)
 
 # ThreadSanitizer runs the unit tests, and the topologies that reach the threads of the command and of ranks. It leaves
 # out those that are slow there and run no threads of Nexus.

@@ -29,6 +29,12 @@ def pytest_configure(config: pytest.Config) -> None:
     gc.set_threshold(100_000)  # as in QUICK_START: this process imports PyTorch, too
     atexit.register(gc.freeze)
     config.addinivalue_line("markers", "nightly: takes minutes or is a further variant, and runs only with ctest -C nightly")
+    config.addinivalue_line("markers", "standin: needs the stand-in for a GPU")
+
+
+def pytest_itemcollected(item: pytest.Function) -> None:
+    if "standin_path" in item.fixturenames:
+        item.add_marker("standin")
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -105,15 +105,13 @@ def accelerate(folder, inside, dies):
     net.show(run.progress if run.group.min_ranks else run.steps)
 
 
-def cases():
-    for program in (hugging_face, lightning, accelerate):
-        for inside in ("ddp", "fsdp"):
-            for kind in ("fixed", "elastic"):
-                is_nightly = (program, inside, kind) != (lightning, "fsdp", "fixed")
-                yield pytest.param(program, inside, kind, marks=[pytest.mark.nightly] * is_nightly)
-
-
-@pytest.mark.parametrize("program, inside, kind", list(cases()))
+@pytest.mark.parametrize("program, inside, kind", [  # each pair of choices
+    (lightning, "fsdp", "fixed"),
+    pytest.param(lightning, "ddp", "elastic", marks=pytest.mark.nightly),
+    pytest.param(hugging_face, "ddp", "fixed", marks=pytest.mark.nightly),
+    pytest.param(hugging_face, "fsdp", "elastic", marks=[pytest.mark.nightly, pytest.mark.standin]),
+    pytest.param(accelerate, "ddp", "elastic", marks=pytest.mark.nightly),
+    pytest.param(accelerate, "fsdp", "fixed", marks=[pytest.mark.nightly, pytest.mark.standin])])
 def test_the_replicas_of_a_trainer_train_each_sample(request, tmp_path, program, inside, kind):
     pytest.importorskip({"hugging_face": "transformers"}.get(program.__name__, program.__name__))
     is_on_device = inside == "fsdp" and program is not lightning  # Accelerate shards only on GPUs
