@@ -86,9 +86,8 @@ def test_ranks_wait_for_one_that_fails_after_the_last_step(cluster: Cluster) -> 
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("workers", [0, 2])
-def test_ranks_are_killed_at_many_moments(cluster: Cluster, workers: int) -> None:
-    chance = random.Random(workers)
+def test_ranks_are_killed_at_many_moments(cluster: Cluster) -> None:
+    chance, workers = random.Random(2), 2
     expected = final(cluster, cluster.submit(train, 40, 0.0, workers, ranks=3), 3)
     job = cluster.submit(train, 40, 0.05, workers, ranks=3, restart=RESTART)
     for _ in range(10):

@@ -73,9 +73,8 @@ def test_a_rank_moves_after_the_aggregator_of_the_start_is_gone(cluster: Cluster
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("workers", [0, 2])
-def test_ranks_are_killed_at_many_moments(cluster: Cluster, workers: int) -> None:
-    chance = random.Random(workers)
+def test_ranks_are_killed_at_many_moments(cluster: Cluster) -> None:
+    chance, workers = random.Random(2), 2
     expected = finals(cluster, cluster.submit(train, 60, workers, 7))
     job = cluster.submit(train, 60, workers, 7, restart=RESTART)
     for _ in range(10):

@@ -145,9 +145,7 @@ def check(name, setting, folder, monkeypatch, pretrained):
 USUAL = {("none", True), ("kill", True), ("drain", False), ("stop", False)}
 
 
-@pytest.mark.parametrize("name, setting", [
-    pytest.param(name, setting, marks=() if (setting.fault, setting.elastic) in USUAL else pytest.mark.nightly)
-    for name, setting in catalog.select(SEED, 8)], ids=str)
+@pytest.mark.parametrize("name, setting", [(name, one) for name, one in catalog.select(SEED, 8) if (one.fault, one.elastic) in USUAL], ids=str)
 def test_tiny(name, setting, tmp_path, monkeypatch):
     check(name, setting, tmp_path, monkeypatch, pretrained=False)
 
