@@ -88,6 +88,7 @@ function (nexus_assign_tiers)
     nexus_label_tests (quick "${quick}" "${slow};unit.nccl_test") # that one needs nvcc
     nexus_label_tests (threads "${threads}" "${single_threaded}")
     nexus_label_tests (long_under_sanitizers "${long_under_sanitizers}" "")
+    nexus_label_tests (seeded "simulation\\..*;unit.queue_index_test" "") # these get all their seeds in the nightly tier
     nexus_set_for_tests ("${alone}" RUN_SERIAL ON)
     if (NEXUS_SANITIZE STREQUAL thread)
         nexus_set_for_tests ("unit\\..*" ENVIRONMENT TSAN_OPTIONS=suppressions=${CMAKE_CURRENT_SOURCE_DIR}/tsan.supp)
