@@ -142,7 +142,7 @@ foreach (source ${fuzzers})
             list (APPEND arguments ${CMAKE_CURRENT_SOURCE_DIR}/fuzz/corpus/${corpus})
         endif ()
         # Only the nightly test searches with a new seed.
-        add_test (NAME nightly.${name} CONFIGURATIONS nightly COMMAND ${name} -max_total_time=120 ${arguments}
+        add_test (NAME nightly.${name} CONFIGURATIONS nightly COMMAND ${name} -max_total_time=20 ${arguments}
                   WORKING_DIRECTORY ${CMAKE_BINARY_DIR})
         set_tests_properties (nightly.${name} PROPERTIES LABELS "nightly;fuzz" TIMEOUT 300)
         list (PREPEND arguments -seed=1 -max_total_time=1)

@@ -73,6 +73,11 @@ def cover(seed):
     return trials
 
 
+def cover_on_day(seed, day):
+    """Returns a quarter of these trials, with each program once. Four days in a row have all."""
+    return [trial for at, trial in enumerate(cover(seed)) if (at + at // 12 - day) % 4 == 0]
+
+
 def select(seed, count):
     """Returns trials of different programs. Eight of them have each fault in both kinds of job."""
     draw = random.Random(seed)

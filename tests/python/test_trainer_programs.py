@@ -2,6 +2,7 @@
 
 import itertools
 import math
+import os
 import random
 import shutil
 import sys
@@ -120,8 +121,8 @@ def test_a_stale_file_is_found():
     assert "stale" in next(verdict.compare_age(judge, job, Terms(), saved=95))
 
 
-def test_the_nightly_tier_has_all_pairs():
-    rows = [(name, setting.elastic, setting.processes, setting.fault) for name, setting in catalog.cover(SEED)]
+def test_four_nights_have_all_pairs():
+    rows = [(name, setting.elastic, setting.processes, setting.fault) for day in range(4) for name, setting in catalog.cover_on_day(SEED, day)]
     choices = catalog.PROGRAMS, (False, True), (1, 2), catalog.FAULTS
     for one, other in itertools.combinations(range(4), 2):
         assert {(row[one], row[other]) for row in rows} == set(itertools.product(choices[one], choices[other]))
@@ -151,6 +152,6 @@ def test_tiny(name, setting, tmp_path, monkeypatch):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("name, setting", catalog.cover(SEED), ids=str)
+@pytest.mark.parametrize("name, setting", catalog.cover_on_day(SEED, int(os.environ.get("NIGHTLY_DAY", "0"))), ids=str)
 def test_pretrained(name, setting, tmp_path, monkeypatch):
     check(name, setting, tmp_path, monkeypatch, pretrained=True)

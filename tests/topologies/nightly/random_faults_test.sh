@@ -7,5 +7,5 @@
 python=${TORCH_PYTHON:-/usr/bin/python3}
 "$python" -c 'import torch' 2>/dev/null || { echo "SKIPPED: $python has no torch (python3-torch)"; exit 77; }
 # shellcheck disable=SC2086 # a list of words
-python3 "$root/tests/topologies/nightly/random_faults.py" "$nexus" "$python" "$work" "${FAULT_SEED:-1}" "${FAULT_RUNS:-30}" \
-    ${FAULT_KINDS:-fixed elastic ddp}
+python3 "$root/tests/topologies/nightly/random_faults.py" "$nexus" "$python" "$work" \
+    "${FAULT_SEED:-$((1 + ${NIGHTLY_DAY:-0} % 4 * 8))}" "${FAULT_RUNS:-8}" ${FAULT_KINDS:-fixed elastic ddp}

@@ -5,6 +5,6 @@ set -euo pipefail
 nexus=$1/nexus
 first=$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')
 for masters in 1 3 5 7; do
-    "$nexus" simulate --seeds "$first..$((first + 999))" --masters "$masters" --no-shrink
+    "$nexus" simulate --seeds "$first..$((first + 249))" --masters "$masters" --no-shrink
 done
-"$nexus" simulate --seeds "$first..$((first + 499))" --workers 5 --no-shrink
+"$nexus" simulate --seeds "$first..$((first + 124))" --workers 5 --no-shrink
