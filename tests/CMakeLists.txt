@@ -77,7 +77,8 @@ function (nexus_cluster_test name configurations)
     string (REGEX MATCH "^[a-z0-9]+" label ${name})
     set_tests_properties (${name} PROPERTIES LABELS ${label} TIMEOUT 1500 SKIP_RETURN_CODE 77)
     if (nightly IN_LIST configurations)
-        set_tests_properties (${name} PROPERTIES LABELS "${label};nightly" TIMEOUT 7200)
+        set_tests_properties (${name} PROPERTIES TIMEOUT 3600)
+        nexus_label_nightly (${name})
     endif ()
 endfunction ()
 
@@ -314,7 +315,7 @@ if (NOT NEXUS_SANITIZE AND NOT NEXUS_FUZZ)
     add_test (NAME quick.lint CONFIGURATIONS quick COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/lint --changed)
     set_tests_properties (lint nightly.lint quick.lint PROPERTIES LABELS lint TIMEOUT 3600 SKIP_RETURN_CODE 77
                           ENVIRONMENT NEXUS_BUILD=${CMAKE_BINARY_DIR})
-    set_property (TEST nightly.lint APPEND PROPERTY LABELS nightly)
+    nexus_label_nightly (nightly.lint)
 endif ()
 
 nexus_assign_tiers ()

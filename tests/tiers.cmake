@@ -7,8 +7,19 @@ set (quick "(unit|simulation|fuzz)\\..*" quick.lint python.killed_rank
      "python\\.test_(client|durable_file|fragments|group_checkpoint|interface|merge|needs|package|plugin|private_interfaces|recipe|twins)")
 set (killed_rank "test_diloco_failures.py::test_killed_ranks_return_with_the_same_bits[3]")
 
+# The parts of the nightly tier in the preset dev; tests/run reads their names here. A test is in the first one that matches.
+set (part_install "nightly\\.(lint|(install_.*|source_.*|old_libraries|dependencies)_test)")
+set (part_portable "nightly\\.(net_)?(portable|aarch64)_.*")
+set (part_versions "(python|(nightly\\.)?conda|newest)\\..*|topology.torchrun_test|.*test_interpreters")
+set (part_trainers ".*\\.test_trainer.*")
+set (part_python ".*\\.test_.*")
+set (part_clusters ".*")
+set (nightly_parts install portable versions trainers python clusters)
+
 # These need the processor for long. They start first, in this order, so that no core is idle at the end.
-set (slow "nightly\\.(seeds|install_pip|install_debian|old_libraries|source_.*|aarch64_units|net_portable|portable_image|dependencies|three_sites|total_loss|preemption|gigabytes)_test"
+set (slow "nightly\\.(install_pip_test|random_faults_test|three_sites_test|torch2.test_(trainer_programs|tests_of_pytorch))"
+     "nightly\\.(llama|many_flows|slow_link|stored_releases|two_bits|upgrade_diloco)_test"
+     "nightly\\.(seeds|install_debian|old_libraries|source_.*|aarch64_units|net_portable|portable_image|dependencies|total_loss|preemption|gigabytes)_test"
      "nightly\\.(torch2|python|conda|newest)\\..*" "(conda|newest)\\..*" "(nightly\\.)?lint"
      "(torch2|python)\\.test_assumptions" ".*\\.torchrun_test" "torch2\\.test_trainer.*"
      "(torch2|python)\\.test_(diloco.*|ddp.*|elastic|torch_distributed|checkpoints|compile)"
@@ -84,6 +95,15 @@ function (nexus_set_for_tests entry)
     set_property (TEST ${tests} PROPERTY ${ARGN})
 endfunction ()
 
+function (nexus_label_nightly name)
+    foreach (part ${nightly_parts})
+        if (name MATCHES "^(${part_${part}})$")
+            set_property (TEST ${name} APPEND PROPERTY LABELS nightly-${part})
+            return ()
+        endif ()
+    endforeach ()
+endfunction ()
+
 function (nexus_assign_tiers)
     nexus_label_tests (quick "${quick}" "${slow};unit.nccl_test") # that one needs nvcc
     nexus_label_tests (threads "${threads}" "${single_threaded}")
@@ -98,11 +118,12 @@ function (nexus_assign_tiers)
 
     # tests/run gives ctest six slots for each core. A topology uses about a sixth of a core, and takes one slot.
     nexus_set_for_tests ("(unit|simulation|fuzz|python|quick)\\..*" PROCESSORS 3)
-    list (LENGTH slow cost)
+    list (REVERSE slow) # the first entry that matches decides
+    set (cost 0)
     foreach (entry ${slow})
-        nexus_set_for_tests (${entry} COST ${cost}000)
+        math (EXPR cost "${cost} + 1000")
+        nexus_set_for_tests (${entry} COST ${cost})
         nexus_set_for_tests (${entry} PROCESSORS 3)
-        math (EXPR cost "${cost} - 1")
     endforeach ()
     nexus_set_for_tests (${long} COST 1000000)
     nexus_set_for_tests ("(nightly\\.)?(lint|(torch2|conda|newest)\\..*)|.*\\.torchrun_test" PROCESSORS 5)
