@@ -154,6 +154,9 @@ typedef struct {
     size_t mailbox_bytes_max; /* and their bytes; 0: 256 MiB */
 } child_t;
 
+/*  Returns -1 with an error if the name is invalid. The host and the simulator call it. */
+int actor_check (const child_t *child, nexus_error_t *error);
+
 /*  Starts a child and returns when its start function has returned. This actor gets a down record
     when the child ends. Returns -1 with an error if the start failed or the address is in use. */
 int context_spawn (context_t *ctx, const child_t *child, nexus_error_t *error);

@@ -11,5 +11,10 @@
     while the machine is suspended. */
 int64_t clock_now_ns (void);
 
+static inline int64_t clock_now_ms (void)
+{
+    return clock_now_ns () / 1000000;
+}
+
 /*  Returns milliseconds since 1970, to show or store. */
 int64_t clock_wall_ms (void);

@@ -3,6 +3,7 @@
 #include "runtime/behaviour.h"
 #include "runtime/record/record_private.h"
 
+#include <assert.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
@@ -153,6 +154,17 @@ void context_cancel (context_t *ctx, uint64_t timer)
 }
 
 /*  ---- other actors ------------------------------------------------------ */
+
+int actor_check (const child_t *child, nexus_error_t *error)
+{
+    assert (child->behaviour && child->behaviour->receive);
+    size_t length = child->name ? strlen (child->name) : 0;
+    if (length == 0 || length >= sizeof ((address_t *)0)->actor)
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "actor \"%s\": a name must have 1 to %zu characters",
+                                child->name ? child->name : "", sizeof ((address_t *)0)->actor - 1);
+    return 0;
+}
 
 int context_spawn (context_t *ctx, const child_t *child, nexus_error_t *error)
 {

@@ -3,7 +3,6 @@
 #include "runtime/clock.h"
 #include "runtime/memory.h"
 
-#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -34,17 +33,6 @@ void actor_report_depth (actor_t *actor, double depth)
 }
 
 /*  ---- start ------------------------------------------------------------------- */
-
-int actor_check (const child_t *child, nexus_error_t *error)
-{
-    assert (child->behaviour && child->behaviour->receive);
-    size_t length = child->name ? strlen (child->name) : 0;
-    if (length == 0 || length >= sizeof ((address_t *)0)->actor)
-        return nexus_error_set (error, NEXUS_INVALID,
-                                "actor \"%s\": a name must have 1 to %zu characters",
-                                child->name ? child->name : "", sizeof ((address_t *)0)->actor - 1);
-    return 0;
-}
 
 static metric_t *depth_gauge (runtime_t *runtime, const char *name)
 {

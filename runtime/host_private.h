@@ -121,8 +121,6 @@ void host_release (host_t *self);
 
 /*  ---- host_actor.c --------------------------------------------------------- */
 
-/*  Returns -1 with an error if the name is not valid. */
-int actor_check (const child_t *child, nexus_error_t *error);
 /*  Creates and starts an actor. watcher may be NULL, and gets a down record when the actor ends. */
 actor_t *actor_begin (host_t *self, const child_t *child, actor_t *parent, mailbox_t *watcher,
                       nexus_error_t *error);

@@ -147,6 +147,20 @@ size_t tables_each (tables_txn_t *txn, size_t table, slice_t prefix, slice_t fro
     return visited;
 }
 
+static bool stop_at_first (void *context, slice_t key, slice_t value)
+{
+    (void)key, (void)value;
+    *(bool *)context = true;
+    return false;
+}
+
+bool tables_has_prefix (tables_txn_t *txn, size_t table, slice_t prefix)
+{
+    bool found = false;
+    tables_each (txn, table, prefix, (slice_t){NULL, 0}, stop_at_first, &found);
+    return found;
+}
+
 size_t tables_count (tables_txn_t *txn, size_t table)
 {
     assert (table < txn->tables->count);

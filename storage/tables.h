@@ -86,6 +86,8 @@ bool tables_delete (tables_txn_t *txn, size_t table, slice_t key);
     the number of visited entries. */
 size_t tables_each (tables_txn_t *txn, size_t table, slice_t prefix, slice_t from,
                     bool (*visit) (void *context, slice_t key, slice_t value), void *context);
+/*  Returns true if a key begins with prefix. */
+bool tables_has_prefix (tables_txn_t *txn, size_t table, slice_t prefix);
 
 size_t tables_count (tables_txn_t *txn, size_t table);
 

@@ -25,11 +25,6 @@ int self_query_answer (const record_t *kind, const void *answer)
     return is_written ? 0 : 1;
 }
 
-static int64_t now_ms (void)
-{
-    return clock_now_ns () / 1000000;
-}
-
 static int spawn_child (self_query_t *self, nexus_error_t *error)
 {
     assert (!self->pid && !self->is_open);
@@ -56,7 +51,7 @@ static int spawn_child (self_query_t *self, nexus_error_t *error)
     self->pid = pid;
     self->is_open = true;
     self->fd = ends[0];
-    self->since_ms = now_ms ();
+    self->since_ms = clock_now_ms ();
     self->answer = (buffer_t){.limit = ANSWER_BYTES_MAX};
     return 0;
 }
@@ -66,7 +61,7 @@ static bool read_answer (self_query_t *self, int64_t until_ms)
 {
     for (;;) {
         uint8_t piece[4096];
-        int64_t left_ms = until_ms - now_ms ();
+        int64_t left_ms = until_ms - clock_now_ms ();
         int ready = poll (&(struct pollfd){.fd = self->fd, .events = POLLIN}, 1,
                           left_ms > 0 ? (int)left_ms : 0);
         ssize_t size = ready > 0 ? read (self->fd, piece, sizeof (piece)) : -1;
@@ -81,10 +76,10 @@ static bool read_answer (self_query_t *self, int64_t until_ms)
 static int reap_child (self_query_t *self, int wait_ms)
 {
     int status = 0;
-    for (int64_t until_ms = now_ms () + wait_ms; self->pid;)
+    for (int64_t until_ms = clock_now_ms () + wait_ms; self->pid;)
         if (waitpid (self->pid, &status, WNOHANG))
             self->pid = 0;
-        else if (now_ms () >= until_ms)
+        else if (clock_now_ms () >= until_ms)
             break;
         else
             poll (NULL, 0, 2);
@@ -134,7 +129,7 @@ int self_query_ask (self_query_t *self, int wait_ms, int limit_ms, arena_t *aren
             return -1;
     }
     if (self->is_open) {
-        int64_t limit_at_ms = self->since_ms + limit_ms, until_ms = now_ms () + wait_ms;
+        int64_t limit_at_ms = self->since_ms + limit_ms, until_ms = clock_now_ms () + wait_ms;
         if (read_answer (self, until_ms < limit_at_ms ? until_ms : limit_at_ms))
             return take_answer (self, arena, ret_answer, error);
         if (until_ms < limit_at_ms)

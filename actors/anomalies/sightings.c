@@ -40,8 +40,8 @@ static bool is_known (tables_txn_t *txn, const char *master, const waiting_t *wa
     arena_init (&arena, 0, NULL, 0);
     bool found = ledger_get (txn, LEDGER_NETWORKS, ledger_key_node (&waiting->node), &arena, &known,
                              NULL) > 0 &&
-                 known_networks_has (&known.masters, master) &&
-                 known_networks_has (&known.networks, waiting->network);
+                 record_strings_has (&known.masters, master) &&
+                 record_strings_has (&known.networks, waiting->network);
     arena_reset (&arena);
     return found;
 }

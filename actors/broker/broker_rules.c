@@ -120,14 +120,6 @@ const broker_host_t *broker_choose_host (tables_txn_t *txn, const broker_host_t 
     return chosen;
 }
 
-static bool contains (const record_strings_t *list, const char *text)
-{
-    for (size_t i = 0; i < list->count; i++)
-        if (strcmp (list->items[i], text) == 0)
-            return true;
-    return false;
-}
-
 record_strings_t broker_list_doors (const worker_t *worker, const char *first, arena_t *arena)
 {
     record_strings_t doors = {arena_alloc (arena, TUNNEL_DOORS_MAX * sizeof (char *)), 0};
@@ -139,7 +131,7 @@ record_strings_t broker_list_doors (const worker_t *worker, const char *first, a
             continue;
         const char *door =
             arena_printf (arena, "tcp://%s", host_port_text (host, (uint16_t)worker->door, text));
-        if (door && doors.count < TUNNEL_DOORS_MAX && !contains (&doors, door))
+        if (door && doors.count < TUNNEL_DOORS_MAX && !record_strings_has (&doors, door))
             doors.items[doors.count++] = door;
     }
     return doors;
@@ -150,7 +142,7 @@ record_strings_t broker_list_doors_back (const broker_pair_t *pair, arena_t *are
     record_strings_t all = broker_list_doors (&pair->caller, NULL, arena), doors = {all.items, 0};
     record_strings_t own = broker_list_doors (&pair->callee, NULL, arena);
     for (size_t i = 0; i < all.count; i++)
-        if (!contains (&own, all.items[i]))
+        if (!record_strings_has (&own, all.items[i]))
             doors.items[doors.count++] = all.items[i];
     return doors;
 }

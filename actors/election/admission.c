@@ -28,11 +28,6 @@
 /*  Minimum time between two log messages about the same problem. */
 enum { COMPLAIN_MS = 60000 };
 
-static bool election_same_key (const record_key_t *a, const record_key_t *b)
-{
-    return memcmp (a, b, sizeof (*a)) == 0;
-}
-
 static election_peer_t *election_peer (election_t *self, uint64_t id)
 {
     for (size_t i = 0; i < self->peers_count; i++)
@@ -47,7 +42,7 @@ uint64_t election_on_record (const election_t *self, const record_key_t *key)
     const conf_member_t *members = self->conf.index ? self->members : self->initial_members;
     size_t count = self->conf.index ? self->conf.members.count : self->initial_members_count;
     for (size_t i = 0; i < count; i++)
-        if (election_same_key (&members[i].key, key))
+        if (record_key_equal (&members[i].key, key))
             return members[i].incarnation;
     return 0;
 }

@@ -42,11 +42,6 @@ const record_key_t *election_key (const election_t *self, uint64_t id)
     return NULL;
 }
 
-static bool election_same_key (const record_key_t *a, const record_key_t *b)
-{
-    return memcmp (a, b, sizeof (*a)) == 0;
-}
-
 bool election_is_member (const raft_conf_state_t *conf, uint64_t id)
 {
     return quorum_set_has (&conf->voters, id) || quorum_set_has (&conf->voters_outgoing, id) ||
@@ -70,7 +65,7 @@ bool election_add_peer (election_t *self, const record_key_t *key)
     uint64_t id = election_id (key);
     const record_key_t *known = election_key (self, id);
     if (known || id == 0)
-        return known && election_same_key (known, key);
+        return known && record_key_equal (known, key);
     election_peer_t *peer = free_place (self);
     if (peer)
         *peer = (election_peer_t){.id = id, .key = *key};
@@ -84,7 +79,7 @@ static conf_member_t *election_member (election_t *self, cluster_conf_t *conf, u
     const record_key_t *key = election_key (self, id);
     assert (key); /* each member's key was added with the member */
     for (size_t i = 0; i < conf->members.count; i++)
-        if (election_same_key (&conf->members.items[i].key, key))
+        if (record_key_equal (&conf->members.items[i].key, key))
             return &conf->members.items[i];
     assert (conf->members.count < ELECTION_MEMBERS_MAX);
     conf->members.items[conf->members.count] =
@@ -389,7 +384,7 @@ static bool election_may (election_t *self, context_t *ctx, const message_t *mes
     bool member = election_is_member (raft_conf (self->raft), id);
     if (id == 0)
         return refuse_change (ctx, message, NEXUS_INVALID, "a master's key is missing");
-    if (known && member && !election_same_key (known, &op->master.key))
+    if (known && member && !record_key_equal (known, &op->master.key))
         return refuse_change (ctx, message, NEXUS_CONFLICT,
                               "the first 8 bytes of the key of %s are the same as in another "
                               "master's key: create a new key",

@@ -45,6 +45,22 @@ void application_erase (application_t *self, ledger_table_t table, ledger_key_t 
     *self->changed |= UINT64_C (1) << table;
 }
 
+static bool copy_first (void *context, slice_t key, slice_t value)
+{
+    (void)value;
+    ledger_key_t *first = context;
+    memcpy (first->bytes, key.data, key.size);
+    first->size = key.size;
+    return false;
+}
+
+void application_erase_first (application_t *self, ledger_table_t table, slice_t prefix)
+{
+    ledger_key_t first = {.size = 0};
+    if (tables_each (self->txn, table, prefix, (slice_t){NULL, 0}, copy_first, &first))
+        application_erase (self, table, first);
+}
+
 uint64_t application_number (application_t *self, ledger_key_t key)
 {
     slice_t found;

@@ -48,6 +48,8 @@ void application_put (application_t *self, ledger_table_t table, ledger_key_t ke
 void application_put_bytes (application_t *self, ledger_table_t table, ledger_key_t key,
                             slice_t value);
 void application_erase (application_t *self, ledger_table_t table, ledger_key_t key);
+/*  Erases the first row whose key begins with prefix, if there is one. */
+void application_erase_first (application_t *self, ledger_table_t table, slice_t prefix);
 /*  Returns a number of the table meta; 0 if it is missing. */
 uint64_t application_number (application_t *self, ledger_key_t key);
 void application_put_number (application_t *self, ledger_key_t key, uint64_t number);

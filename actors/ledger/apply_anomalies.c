@@ -32,15 +32,6 @@ static void read_history (history_t *self)
     }
 }
 
-static bool copy_first (void *context, slice_t key, slice_t value)
-{
-    (void)value;
-    ledger_key_t *first = context;
-    memcpy (first->bytes, key.data, key.size);
-    first->size = key.size;
-    return false;
-}
-
 static void store (history_t *self, finding_t finding, bool last)
 {
     application_t *application = self->application;
@@ -63,10 +54,7 @@ static void store (history_t *self, finding_t finding, bool last)
                            anomaly->message);
     if (tables_count (application->txn, LEDGER_ANOMALIES) <= ANOMALIES_MAX)
         return;
-    ledger_key_t first = {.size = 0};
-    tables_each (application->txn, LEDGER_ANOMALIES, (slice_t){NULL, 0}, (slice_t){NULL, 0},
-                 copy_first, &first);
-    application_erase (application, LEDGER_ANOMALIES, first);
+    application_erase_first (application, LEDGER_ANOMALIES, (slice_t){NULL, 0});
 }
 
 /*  The limit for each rule keeps many addresses from pushing other events out of the ledger. */
@@ -146,7 +134,7 @@ static void erase_orphans (application_t *self)
 static void remember (application_t *self, record_strings_t *list, const char *text, size_t max)
 {
     const char **items = arena_alloc (&self->scratch, (list->count + 1) * sizeof *items);
-    if (!items || known_networks_has (list, text))
+    if (!items || record_strings_has (list, text))
         return;
     size_t count = 0;
     for (size_t i = list->count >= max; i < list->count; i++)
@@ -181,8 +169,8 @@ static void note_network (history_t *history, const char *master, const sighting
         return;
     if (!application_get (self, LEDGER_NETWORKS, ledger_key_node (&sighting->node), &known))
         known = (known_networks_t){.networks.count = 0};
-    if (known.networks.count && known_networks_has (&known.masters, master) &&
-        !known_networks_has (&known.networks, sighting->network))
+    if (known.networks.count && record_strings_has (&known.masters, master) &&
+        !record_strings_has (&known.networks, sighting->network))
         raise_new_place (history, name, sighting, known.networks.items[known.networks.count - 1]);
     remember (self, &known.networks, sighting->network, KNOWN_NETWORKS_MAX);
     remember (self, &known.masters, master, 96);

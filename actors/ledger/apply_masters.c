@@ -8,15 +8,10 @@
 #include <stdio.h>
 #include <string.h>
 
-static bool same_key (const record_key_t *a, const record_key_t *b)
-{
-    return memcmp (a, b, sizeof (*a)) == 0;
-}
-
 static const conf_member_t *find_member (const cluster_conf_t *conf, const record_key_t *key)
 {
     for (size_t i = 0; i < conf->members.count; i++)
-        if (same_key (&conf->members.items[i].key, key))
+        if (record_key_equal (&conf->members.items[i].key, key))
             return &conf->members.items[i];
     return NULL;
 }
@@ -53,7 +48,8 @@ static int check_master (application_t *self, const master_t *master, const mast
                                 "name: expected letters, digits, '.', '_' and '-'; found \"%s\"",
                                 master->name);
     for (size_t i = 0; i < count; i++)
-        if (strcmp (others[i].name, master->name) == 0 && !same_key (&others[i].key, &master->key))
+        if (strcmp (others[i].name, master->name) == 0 &&
+            !record_key_equal (&others[i].key, &master->key))
             return nexus_error_set (self->error, NEXUS_EXISTS,
                                     "there is a master \"%s\" with another key: choose another "
                                     "name, or remove it first",
@@ -99,7 +95,8 @@ static int check_name (application_t *self, const cluster_conf_t *conf, const ma
     if (!find_member (conf, &master->key))
         return 0;
     for (size_t i = 0; i < count; i++)
-        if (same_key (&others[i].key, &master->key) && strcmp (others[i].name, master->name) != 0)
+        if (record_key_equal (&others[i].key, &master->key) &&
+            strcmp (others[i].name, master->name) != 0)
             return nexus_error_set (self->error, NEXUS_EXISTS,
                                     "this key is master \"%s\"'s already", others[i].name);
     return 0;
@@ -114,7 +111,7 @@ static int check_conf (application_t *self, const change_masters_t *command)
         const conf_member_t *member = &conf->members.items[i];
         bool known = application_has (self, LEDGER_MASTERS, ledger_key_node (&member->key));
         for (size_t j = 0; j < command->masters.count && !known; j++)
-            known = same_key (&command->masters.items[j].key, &member->key);
+            known = record_key_equal (&command->masters.items[j].key, &member->key);
         if (!known || find_member (conf, &member->key) != member ||
             !(member->voter || member->outgoing || member->learner))
             return nexus_error_set (self->error, NEXUS_INVALID,
@@ -208,7 +205,7 @@ int apply_change_masters (application_t *self, const void *body)
 static int find_health (const report_masters_t *report, const record_key_t *key)
 {
     for (size_t i = 0; i < report->problems.count; i++)
-        if (same_key (&report->problems.items[i].key, key))
+        if (record_key_equal (&report->problems.items[i].key, key))
             return report->problems.items[i].health;
     return MASTER_HEALTHY;
 }

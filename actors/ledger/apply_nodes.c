@@ -332,30 +332,19 @@ static const char *find_waiting_job (application_t *self, const record_key_t *ke
     return NULL;
 }
 
-static bool stop_at_first (void *context, slice_t key, slice_t value)
-{
-    (void)key, (void)value;
-    *(bool *)context = true;
-    return false;
-}
-
 /*  Returns why the bearer of the token may not take the name of this worker, or NULL. A join token
     proves nothing about a machine. So its bearer gets only a name that nothing depends on. */
 static const char *find_obstacle (application_t *self, const add_worker_t *command,
                                   const worker_t *former)
 {
     const char *entries = arena_printf (&self->arena, "workers/%s/", former->name);
-    bool has_entries = false;
     join_token_entry_t token;
     if (!worker_is_silent (former))
         return "it is running";
     if (application_get (self, LEDGER_TOKENS, ledger_key_node (&command->token), &token) &&
         *token.site && strcmp (token.site, former->site) != 0)
         return "the join token is not for its site";
-    if (entries)
-        tables_each (self->txn, LEDGER_KV, SLICE (entries), (slice_t){NULL, 0}, stop_at_first,
-                     &has_entries);
-    if (has_entries)
+    if (entries && tables_has_prefix (self->txn, LEDGER_KV, SLICE (entries)))
         return arena_printf (
             &self->arena, "the new one would get its entries of the key-value store, %s", entries);
     return find_waiting_job (self, &command->replaces, former->state == WORKER_LOST);
@@ -705,9 +694,8 @@ int apply_remove_worker (application_t *self, const void *body)
 static int advance_departure (application_t *self, worker_t *worker, departure_step_t step,
                               int64_t time_ms)
 {
-    bool has_work = false;
-    tables_each (self->txn, LEDGER_PLACEMENTS, (slice_t){worker->key.bytes, sizeof (record_key_t)},
-                 (slice_t){NULL, 0}, stop_at_first, &has_work);
+    bool has_work = tables_has_prefix (self->txn, LEDGER_PLACEMENTS,
+                                       (slice_t){worker->key.bytes, sizeof (record_key_t)});
     if (step == DEPARTURE_RELEASE && !has_work)
         remove_worker (self, worker, "it is ephemeral, and has left", "left", time_ms);
     if (step == DEPARTURE_FORGET && worker->state == WORKER_LOST)

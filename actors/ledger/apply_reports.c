@@ -497,21 +497,10 @@ int apply_set_run_files (application_t *self, const void *body)
 
 /*  ---- metrics ---------------------------------------------------------------------- */
 
-static bool take_first (void *context, slice_t key, slice_t value)
-{
-    ledger_key_t *first = context;
-    (void)value;
-    memcpy (first->bytes, key.data, key.size);
-    first->size = key.size;
-    return false;
-}
-
 static void drop_first (application_t *self, ledger_key_t key)
 {
-    ledger_key_t first = {.size = 0};
     slice_t prefix = {key.bytes, key.size - 8}; /* without the step */
-    if (tables_each (self->txn, LEDGER_METRICS, prefix, (slice_t){NULL, 0}, take_first, &first))
-        application_erase (self, LEDGER_METRICS, first);
+    application_erase_first (self, LEDGER_METRICS, prefix);
 }
 
 static void add_point (application_t *self, const char *job_id, const metric_point_t *point)

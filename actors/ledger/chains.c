@@ -90,15 +90,6 @@ static bool get_job (application_t *self, const char *id, job_t *job)
     return application_get (self, LEDGER_JOBS, ledger_key_text (id), job);
 }
 
-static ledger_key_t make_dependent_key (const char *id, const char *dependent)
-{
-    ledger_key_t key = ledger_key_job (id);
-    const size_t size = strlen (dependent);
-    memcpy (key.bytes + key.size, dependent, size);
-    key.size += size;
-    return key;
-}
-
 /*  ---- why a job waits ------------------------------------------------------------------- */
 
 static void set_wait (application_t *self, job_t *job, bool blocked, const char *reason,
@@ -273,8 +264,7 @@ static void review_array (application_t *self, const char *id, int64_t time_ms)
 static bool review_dependent (application_t *self, chore_t *chore)
 {
     if (chore->ended_id)
-        application_erase (self, LEDGER_DEPENDENTS,
-                           make_dependent_key (chore->ended_id, chore->id));
+        application_erase (self, LEDGER_DEPENDENTS, ledger_key_pair (chore->ended_id, chore->id));
     (job_array_is_id (chore->id) ? review_array : review_job) (self, chore->id, chore->time_ms);
     return true;
 }
@@ -469,8 +459,7 @@ uint64_t chains_submit (application_t *self, const job_t *job, int64_t clock_ms)
         application_add_job (self, &model, !clock_ms);
     for (size_t i = 0; i < dependencies.open.count; i++)
         application_put_bytes (self, LEDGER_DEPENDENTS,
-                               make_dependent_key (dependencies.open.items[i], id),
-                               (slice_t){"", 0});
+                               ledger_key_pair (dependencies.open.items[i], id), (slice_t){"", 0});
     /*  Not a refusal: a script must get the same result whether the other job ends before or after
         this submission. */
     if (dependencies.state == DEPENDENCIES_FAILED)

@@ -14,15 +14,6 @@ int64_t application_time (const application_t *self)
     return 0;
 }
 
-static bool copy_first (void *context, slice_t key, slice_t value)
-{
-    (void)value;
-    ledger_key_t *first = context;
-    memcpy (first->bytes, key.data, key.size);
-    first->size = key.size;
-    return false;
-}
-
 void application_add_event (application_t *self, event_topic_t topic, const char *name,
                             int64_t rank, const char *state, const char *message)
 {
@@ -39,8 +30,5 @@ void application_add_event (application_t *self, event_topic_t topic, const char
         application_put_number (self, ledger_key_text (LEDGER_LAST_EVENT), self->index);
     if (tables_count (self->txn, LEDGER_EVENTS) <= EVENTS_MAX)
         return;
-    ledger_key_t first = {.size = 0};
-    tables_each (self->txn, LEDGER_EVENTS, (slice_t){NULL, 0}, (slice_t){NULL, 0}, copy_first,
-                 &first);
-    application_erase (self, LEDGER_EVENTS, first);
+    application_erase_first (self, LEDGER_EVENTS, (slice_t){NULL, 0});
 }

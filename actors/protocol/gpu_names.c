@@ -119,9 +119,8 @@ static bool add_device (record_strings_t *files, const gpu_name_t *name, arena_t
 {
     if (!name || !name->device[0])
         return false;
-    for (size_t i = 0; i < files->count; i++)
-        if (!strcmp (files->items[i], name->device))
-            return true;
+    if (record_strings_has (files, name->device))
+        return true;
     return (files->items[files->count++] = arena_strdup (arena, name->device)) != NULL;
 }
 

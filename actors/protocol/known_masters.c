@@ -6,15 +6,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-static bool same_key (const record_key_t *a, const record_key_t *b)
-{
-    return memcmp (a, b, sizeof (*a)) == 0;
-}
-
 static const master_t *find (const master_t *masters, size_t count, const record_key_t *key)
 {
     for (size_t i = 0; i < count; i++)
-        if (same_key (&masters[i].key, key))
+        if (record_key_equal (&masters[i].key, key))
             return &masters[i];
     return NULL;
 }
@@ -69,7 +64,7 @@ static void dial (context_t *ctx, const master_t *before, const master_t *master
 {
     const char *endpoints[2];
     address_t link = address_local ("link", 0);
-    if (same_key (&master->key, context_node (ctx)) || same_text (master->endpoint, "") ||
+    if (record_key_equal (&master->key, context_node (ctx)) || same_text (master->endpoint, "") ||
         (before && same_text (master->endpoint, before->endpoint) &&
          same_text (master->api, before->api)))
         return;
@@ -98,7 +93,7 @@ bool known_masters_take (known_masters_t *self, context_t *ctx, uint64_t index,
         dial (ctx, known_masters_find (self, &masters[i].key), &masters[i]);
     for (size_t i = 0; i < self->count; i++)
         if (!find (masters, count, &self->items[i].key) &&
-            !same_key (&self->items[i].key, context_node (ctx)))
+            !record_key_equal (&self->items[i].key, context_node (ctx)))
             context_send (ctx, &link, &link_hangup_record,
                           &(link_hangup_t){.node = self->items[i].key});
     arena_t old = self->arena;

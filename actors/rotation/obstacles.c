@@ -46,21 +46,11 @@ static void list_obstacles (obstacles_t *self)
     self->is_listed = true;
 }
 
-static bool stop_at_first (void *context, slice_t key, slice_t value)
-{
-    (void)key, (void)value;
-    *(bool *)context = true;
-    return false;
-}
-
 static bool has_job (const obstacles_t *self, const worker_t *worker, const char *job_id)
 {
     ledger_key_t row = ledger_key_placement (&worker->key, job_id, false, 0);
-    bool found = false;
-    tables_each (self->txn, LEDGER_PLACEMENTS,
-                 (slice_t){row.bytes, sizeof (record_key_t) + strlen (job_id) + 1},
-                 (slice_t){NULL, 0}, stop_at_first, &found);
-    return found;
+    return tables_has_prefix (self->txn, LEDGER_PLACEMENTS,
+                              (slice_t){row.bytes, sizeof (record_key_t) + strlen (job_id) + 1});
 }
 
 static const obstacle_t *find_obstacle (obstacles_t *self, const worker_t *worker,

@@ -13,19 +13,10 @@ static void finish (routes_t *routes)
     routes->knows_uses = true;
 }
 
-static bool note_row (void *context, slice_t key, slice_t value)
-{
-    (void)key, (void)value;
-    *(bool *)context = true;
-    return false;
-}
-
 static bool has_work (tables_txn_t *txn, const worker_t *worker)
 {
-    bool found = false;
-    tables_each (txn, LEDGER_PLACEMENTS, (slice_t){worker->key.bytes, sizeof (worker->key)},
-                 (slice_t){NULL, 0}, note_row, &found);
-    return found;
+    return tables_has_prefix (txn, LEDGER_PLACEMENTS,
+                              (slice_t){worker->key.bytes, sizeof (worker->key)});
 }
 
 bool path_poll_start (path_poll_t *self, context_t *ctx, tables_txn_t *txn,

@@ -29,10 +29,7 @@ typedef struct {
 
 static bool allows_site (const demand_t *demand, const char *site)
 {
-    for (size_t i = 0; i < demand->sites.count; i++)
-        if (strcmp (demand->sites.items[i], site) == 0)
-            return true;
-    return !demand->sites.count;
+    return !demand->sites.count || record_strings_has (&demand->sites, site);
 }
 
 static bool hosts_aggregators (const bin_t *bin)

@@ -449,11 +449,6 @@ static int describe_failure (const client_t *self, const char *endpoint, CURLcod
 
 /*  ---- any master ------------------------------------------------------------------------- */
 
-static int64_t now_ms (void)
-{
-    return clock_now_ns () / 1000000;
-}
-
 /*  Returns whether another master may succeed, because this one was unreachable or cannot answer
     now. */
 static bool is_passing (const sending_t *sending, CURLcode code, long status)
@@ -502,12 +497,12 @@ static int send_round (client_t *self, bool first, int64_t until_ms, const sendi
 {
     if (!self->resolved)
         find_targets (self);
-    int64_t round_ms = until_ms - now_ms ();
+    int64_t round_ms = until_ms - clock_now_ms ();
     bool untrusted = false;
     for (size_t i = 0; i < self->target_count; i++) {
         size_t at = (self->target + i) % self->target_count;
         const target_t *target = &self->targets[at];
-        int connect_ms = connect_ms_of (self, first, first ? round_ms : until_ms - now_ms ());
+        int connect_ms = connect_ms_of (self, first, first ? round_ms : until_ms - clock_now_ms ());
         client_response_free (response);
         CURLcode code = send_once (self, target, connect_ms, sending, response);
         if (code == CURLE_OK && !is_passing (sending, code, response->status)) {
@@ -536,7 +531,7 @@ static int send_to_any (client_t *self, const client_request_t *request,
     sending_t sending = {
         .request = *request, .write = request->method || request->body, .after = self->index};
     unsigned char random[16];
-    int64_t until = now_ms () + (self->patience_ms ? self->patience_ms : CONNECT_MS);
+    int64_t until = clock_now_ms () + (self->patience_ms ? self->patience_ms : CONNECT_MS);
     randombytes_buf (random, sizeof (random));
     sodium_bin2hex (sending.key, sizeof (sending.key), random, sizeof (random));
     *response = (client_response_t){0};
@@ -549,9 +544,9 @@ static int send_to_any (client_t *self, const client_request_t *request,
         if (rc > 0)
             break;
         if (first && self->patient) /* a broken connection may have used up the time */
-            until = now_ms () + self->patience_ms;
+            until = clock_now_ms () + self->patience_ms;
         /*  If all masters refuse connections, waiting rarely helps. */
-        bool again = self->patience_ms && now_ms () < until && !is_cancelled (self) &&
+        bool again = self->patience_ms && clock_now_ms () < until && !is_cancelled (self) &&
                      (answered || self->insists || (first && self->target_count > 1));
         if (rc < 0 || !again) {
             client_response_free (response);

@@ -236,14 +236,6 @@ bool job_needs_is_sent (const job_draft_t *source, const char *path)
     return named;
 }
 
-static bool has_word (const record_strings_t *names, const char *name)
-{
-    for (size_t i = 0; i < names->count; i++)
-        if (!strcmp (names->items[i], name))
-            return true;
-    return false;
-}
-
 record_strings_t job_needs_find_named (const record_strings_t *command, const char *folder,
                                        arena_t *arena)
 {
@@ -264,7 +256,7 @@ record_strings_t job_needs_find_named (const record_strings_t *command, const ch
             word = module.top ? module.top : word;
             if (*word != '/' && *word != '.' && found.count < NAMED_MAX &&
                 !stat (arena_printf (arena, "%s/%s", folder, word), &status) &&
-                (module.top || S_ISREG (status.st_mode)) && !has_word (&found, word))
+                (module.top || S_ISREG (status.st_mode)) && !record_strings_has (&found, word))
                 items[found.count++] = word;
         }
     return found;

@@ -45,11 +45,6 @@ struct progress {
     bool shown, drawn, hidden, ends;
 };
 
-static int64_t now_ms (void)
-{
-    return clock_now_ns () / 1000000;
-}
-
 void progress_format (const progress_state_t *state, size_t columns, char line[PROGRESS_LINE_SIZE])
 {
     char bar[BAR_COLUMNS + 4] = "", rest[80] = "";
@@ -92,7 +87,7 @@ static uint64_t measure (progress_t *self, int64_t now)
 static void tick (progress_t *self)
 {
     char line[PROGRESS_LINE_SIZE];
-    int64_t now = now_ms ();
+    int64_t now = clock_now_ms ();
     progress_state_t state = {.verb = self->verb,
                               .done = self->moved + self->skipped,
                               .total = self->total,
@@ -139,7 +134,7 @@ static void *run_ticks (void *argument)
 progress_t *progress_new (const char *verb, uint64_t bytes)
 {
     const char *term = getenv ("TERM");
-    int64_t now = now_ms ();
+    int64_t now = clock_now_ms ();
     pthread_condattr_t monotonic;
     progress_t *self = memory_new (sizeof (*self));
     *self = (progress_t){.terminal = isatty (STDERR_FILENO) && !(term && !strcmp (term, "dumb")),
@@ -162,7 +157,7 @@ progress_t *progress_new (const char *verb, uint64_t bytes)
 static void sum_up (const progress_t *self, const char *past)
 {
     char rate[64] = "", skipped[64] = "";
-    int64_t ms = now_ms () - self->begun_ms + 1;
+    int64_t ms = clock_now_ms () - self->begun_ms + 1;
     if (self->moved >= SMALL_BYTES) /* fewer say nothing about the link */
         snprintf (rate, sizeof (rate), " (%s/s)",
                   figure_bytes (self->moved * 1000 / (uint64_t)ms).text);
@@ -197,7 +192,7 @@ void progress_set_verb (progress_t *self, const char *verb)
     pthread_mutex_lock (&self->mutex);
     if (strcmp (self->verb, verb) != 0) {
         self->verb = verb;
-        self->begun_ms = now_ms ();
+        self->begun_ms = clock_now_ms ();
         self->samples[0] = (sample_t){self->begun_ms, self->moved, self->skipped};
         self->ticks = 1;
     }
@@ -208,7 +203,7 @@ static void count (progress_t *self, uint64_t *counter, uint64_t bytes)
 {
     pthread_mutex_lock (&self->mutex);
     *counter += bytes;
-    self->changed_ms = now_ms ();
+    self->changed_ms = clock_now_ms ();
     pthread_mutex_unlock (&self->mutex);
 }
 

@@ -85,18 +85,6 @@ static const char *find_folder (fetch_t *self, const task_t *task)
                : self->folder;
 }
 
-/*  Returns true if the entries have a file or link in place of a folder of this path. */
-static bool is_replaced (const bundle_entries_t *chosen, const char *path)
-{
-    for (const char *slash = strchr (path, '/'); slash; slash = strchr (slash + 1, '/')) {
-        const bundle_file_t *found =
-            bundle_find (chosen->items, chosen->count, path, (size_t)(slash - path));
-        if (found && found->kind != BUNDLE_FOLDER)
-            return true;
-    }
-    return false;
-}
-
 static bool has_kept (const task_run_t *run)
 {
     return !record_key_is_zero (&run->kept.bundle);
@@ -266,7 +254,7 @@ static void add_newest (fetch_t *self, const task_t *task, outputs_t *outputs, s
         const char *path = items[first].file.path;
         while (end < outputs->count && strcmp (items[end].file.path, path) == 0)
             end++;
-        if (is_replaced (&chosen, path))
+        if (bundle_is_below_file (&chosen, path))
             continue;
         const output_t *newest = find_newest (items + first, end - first);
         for (const output_t *note = items + first; note < items + end; note++)

@@ -48,14 +48,6 @@ static const option_t resume_options[] = {
 };
 /* clang-format on */
 
-static bool has_text (const record_strings_t *list, const char *text)
-{
-    for (size_t i = 0; i < list->count; i++)
-        if (strcmp (list->items[i], text) == 0)
-            return true;
-    return false;
-}
-
 static const char *find_last_name (const char *path)
 {
     const char *slash = strrchr (path, '/');
@@ -70,7 +62,7 @@ static void inspect_files (void *owner, const job_files_t *files, const bundle_t
     (void)files;
     for (size_t i = 0; i < bundle->files.count; i++) {
         const char *path = bundle->files.items[i].path;
-        if (!has_text (&draft->spec.files, path) ||
+        if (!record_strings_has (&draft->spec.files, path) ||
             bundle_find (base->files.items, base->files.count, path, strlen (path)))
             continue;
         for (size_t k = 0; k < base->files.count; k++)
@@ -94,7 +86,7 @@ static int read_former_files (client_t *client, const job_spec_t *former, job_dr
     if (error->code != NEXUS_NOT_FOUND || !former->files.count)
         return -1;
     for (size_t i = 0; i < former->files.count; i++)
-        if (!has_text (&draft->spec.files, former->files.items[i]))
+        if (!record_strings_has (&draft->spec.files, former->files.items[i]))
             return nexus_error_prefix (error, "the former files are gone; --files lacks %.100s: ",
                                        former->files.items[i]);
     return 0;
@@ -107,7 +99,7 @@ static record_strings_t join_names (const record_strings_t *former, const record
         (const char **)arena_alloc (arena, (former->count + added->count + 1) * sizeof (char *)), 0};
     for (size_t i = 0; i < former->count + added->count; i++) {
         const char *name = i < former->count ? former->items[i] : added->items[i - former->count];
-        if (!has_text (&all, name))
+        if (!record_strings_has (&all, name))
             all.items[all.count++] = name;
     }
     return all;

@@ -391,17 +391,12 @@ typedef struct {
     block_t block;
 } watch_t;
 
-static int64_t now_ms (void)
-{
-    return clock_now_ns () / 1000000;
-}
-
 /*  Waits until the job has changed, but for at most one interval, because metrics and traffic are
     no changes of the job. */
 static int fetch_job (watch_t *self, nexus_error_t *error)
 {
     char path[100];
-    int64_t left_ms = self->begun_ms + self->timeout_ms - now_ms ();
+    int64_t left_ms = self->begun_ms + self->timeout_ms - clock_now_ms ();
     int64_t wait_ms = self->timeout_ms && left_ms < INTERVAL_MS ? left_ms : INTERVAL_MS;
     snprintf (path, sizeof (path), "/api/v1/jobs/{}?index=%" PRIu64 "&wait=%" PRIi64, self->index,
               self->index && wait_ms > 0 ? wait_ms : 0);
@@ -419,7 +414,7 @@ static void show_progress (watch_t *self)
 {
     const job_t *job = &self->view.detail.job;
     nexus_error_t error;
-    int64_t age_ms = now_ms () - self->shown_ms;
+    int64_t age_ms = clock_now_ms () - self->shown_ms;
     int64_t interval_ms = terminal_width () ? INTERVAL_MS : PRINT_MS;
     /*  Most jobs get their files at once, which is not worth a line. */
     bool is_same =
@@ -429,7 +424,7 @@ static void show_progress (watch_t *self)
         return;
     if (age_ms >= SHORT_MS && fetch_rest (self->client, self->id, &self->view, &error))
         return;
-    self->shown_ms = now_ms ();
+    self->shown_ms = clock_now_ms ();
     self->shown_phase = job->phase;
     self->shown_preparing = job->preparing_clock_ms != 0;
     fill (&self->block, &self->view);
@@ -471,7 +466,7 @@ static void show_retry (watch_t *self)
 static int take_job (watch_t *self)
 {
     const job_detail_t *detail = &self->view.detail;
-    self->answered_ms = now_ms ();
+    self->answered_ms = clock_now_ms ();
     self->started = detail->job.started_ms != 0;
     if (!self->quiet)
         show_retry (self);
@@ -490,7 +485,7 @@ static int take_job (watch_t *self)
 /*  Returns the exit code if it is useless to ask again, otherwise -1. */
 static int take_error (watch_t *self, const nexus_error_t *error)
 {
-    int64_t outage_ms = now_ms () - self->answered_ms;
+    int64_t outage_ms = clock_now_ms () - self->answered_ms;
     if ((error->code != NEXUS_UNAVAILABLE && error->code != NEXUS_DEADLINE) ||
         outage_ms > OUTAGE_MS)
         return command_fail (error);
@@ -502,7 +497,7 @@ static int take_error (watch_t *self, const nexus_error_t *error)
 
 static int end_in_time (const watch_t *self)
 {
-    if (!self->timeout_ms || now_ms () - self->begun_ms < self->timeout_ms)
+    if (!self->timeout_ms || clock_now_ms () - self->begun_ms < self->timeout_ms)
         return -1;
     fprintf (stderr, "nexus: job %s %s; it continues: nexus job watch %s\n", self->id,
              self->started ? "has not ended in time" : "is accepted, but not started yet",
@@ -516,8 +511,8 @@ int watch_job (client_t *client, const char *id, int64_t timeout_ms, bool quiet,
                     .id = id,
                     .quiet = quiet,
                     .notes = notes ? fopen (notes, "re") : NULL,
-                    .begun_ms = now_ms (),
-                    .answered_ms = now_ms (),
+                    .begun_ms = clock_now_ms (),
+                    .answered_ms = clock_now_ms (),
                     .timeout_ms = timeout_ms,
                     .shown_phase = -1};
     nexus_error_t error;

@@ -478,6 +478,14 @@ bool record_field_is_default (const record_field_t *field, const void *member)
     return record_field_equal (field, member, &def);
 }
 
+bool record_strings_has (const record_strings_t *list, const char *text)
+{
+    for (size_t i = 0; i < list->count; i++)
+        if (strcmp (list->items[i], text) == 0)
+            return true;
+    return false;
+}
+
 bool record_key_is_zero (const record_key_t *key)
 {
     unsigned all = 0;

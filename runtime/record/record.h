@@ -102,6 +102,8 @@ typedef struct {
     size_t count;
 } record_strings_t;
 
+bool record_strings_has (const record_strings_t *list, const char *text);
+
 typedef struct {
     int64_t *items;
     size_t count;

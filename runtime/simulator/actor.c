@@ -540,21 +540,10 @@ static sim_actor_t *new_actor (simulator_t *self, unsigned node, sim_actor_t *pa
     return actor;
 }
 
-static int check_child (const child_t *child, nexus_error_t *error)
-{
-    assert (child->behaviour && child->behaviour->receive);
-    size_t length = child->name ? strlen (child->name) : 0;
-    if (length == 0 || length >= sizeof ((address_t *)0)->actor)
-        return nexus_error_set (error, NEXUS_INVALID,
-                                "actor \"%s\": a name must have 1 to %zu characters",
-                                child->name ? child->name : "", sizeof ((address_t *)0)->actor - 1);
-    return 0;
-}
-
 int sim_actor_spawn (simulator_t *self, unsigned node, sim_actor_t *parent, const child_t *child,
                      nexus_error_t *error)
 {
-    if (check_child (child, error) == -1)
+    if (actor_check (child, error) == -1)
         return -1;
     address_t address = address_local (child->name, child->instance);
     if (find (self, node, &address)) {

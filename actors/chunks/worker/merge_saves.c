@@ -394,17 +394,6 @@ static void merge_series (merge_t *self, save_t *saves, size_t count)
 
 /*  ---- the result ---------------------------------------------------------------------------- */
 
-static bool is_below_data (const bundle_entries_t *entries, const char *path)
-{
-    for (const char *slash = strchr (path, '/'); slash; slash = strchr (slash + 1, '/')) {
-        const bundle_file_t *above =
-            bundle_find (entries->items, entries->count, path, (size_t)(slash - path));
-        if (above && above->kind != BUNDLE_FOLDER)
-            return true;
-    }
-    return false;
-}
-
 /*  Lets a link such as "latest" lead to the newest whole save, if its own is not whole. */
 static void redirect (const merge_t *self, bundle_file_t *link)
 {
@@ -443,7 +432,7 @@ static void list_result (merge_t *self)
                 own = save_is_same (&entry, &items[end]->entry);
                 entry = own ? items[end]->entry : entry;
             }
-        if (is_below_data (&self->out->entries, entry.path))
+        if (bundle_is_below_file (&self->out->entries, entry.path))
             continue;
         if (entry.kind == BUNDLE_LINK)
             redirect (self, &entry);
@@ -466,7 +455,7 @@ static void add_former (merge_t *self)
         const char *series = save_series (self->input->patterns, entry.path, self->input->arena);
         const bundle_entries_t newer = {out->entries.items, count, 0};
         if (bundle_find (newer.items, count, entry.path, strlen (entry.path)) ||
-            is_below_data (&newer, entry.path) ||
+            bundle_is_below_file (&newer, entry.path) ||
             (was_deleted (self, &entry) &&
              !bundle_find (self->lacking.items, self->lacking.count, series, strlen (series))))
             continue;

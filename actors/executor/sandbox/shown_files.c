@@ -305,10 +305,7 @@ bool shown_files_hide_gpus (view_t *view, const record_strings_t *gpus)
     if (glob ("/dev/nvidia[0-9]*", 0, NULL, &found))
         return false;
     for (char **path = found.gl_pathv; *path; path++) {
-        bool is_own = false;
-        for (size_t i = 0; i < gpus->count; i++)
-            is_own |= !strcmp (gpus->items[i], *path);
-        if (!is_own)
+        if (!record_strings_has (gpus, *path))
             view_add (view, VIEW_HIDDEN, *path);
     }
     globfree (&found);

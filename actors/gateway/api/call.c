@@ -48,19 +48,11 @@ int call_await_event (call_t *call, uint64_t index, uint64_t wait_ms, call_step_
     return call_ask_change (call, "", index, (int64_t)wait_ms, next);
 }
 
-static bool has_text (const record_strings_t *list, const char *text)
-{
-    for (size_t i = 0; i < list->count; i++)
-        if (strcmp (list->items[i], text) == 0)
-            return true;
-    return false;
-}
-
 int call_check_sites (call_t *call, const record_strings_t *sites)
 {
     bool allowed = !call->sites.count || sites->count;
     for (size_t i = 0; call->sites.count && i < sites->count; i++)
-        allowed = allowed && has_text (&call->sites, sites->items[i]);
+        allowed = allowed && record_strings_has (&call->sites, sites->items[i]);
     return allowed
                ? 0
                : nexus_error_set (&call->error, NEXUS_DENIED,

@@ -44,9 +44,7 @@ void terms_check_users (context_t *ctx, tables_t *tables, const message_t *messa
 static bool may_see_shares (const call_t *call, const worker_t *worker)
 {
     const api_call_t *caller = call->request;
-    bool has_site = !call->sites.count;
-    for (size_t i = 0; i < call->sites.count; i++)
-        has_site |= !strcmp (call->sites.items[i], worker->site);
+    bool has_site = !call->sites.count || record_strings_has (&call->sites, worker->site);
     return has_site && (caller->role == API_ADMIN || (caller->role >= API_SUBMITTER &&
                                                       consent_accepts_user (worker, caller->user)));
 }

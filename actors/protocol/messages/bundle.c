@@ -148,6 +148,17 @@ static int compare_files (const void *a, const void *b)
     return order ? order : x->kind - y->kind;
 }
 
+bool bundle_is_below_file (const bundle_entries_t *entries, const char *path)
+{
+    for (const char *slash = strchr (path, '/'); slash; slash = strchr (slash + 1, '/')) {
+        const bundle_file_t *above =
+            bundle_find (entries->items, entries->count, path, (size_t)(slash - path));
+        if (above && above->kind != BUNDLE_FOLDER)
+            return true;
+    }
+    return false;
+}
+
 void bundle_entries_sort (bundle_entries_t *entries)
 {
     if (entries->count)

@@ -87,6 +87,8 @@ void bundle_entries_sort (bundle_entries_t *entries);
 /*  Returns the first of sorted entries whose path is the first size bytes of path, or NULL. */
 const bundle_file_t *bundle_find (const bundle_file_t *entries, size_t count, const char *path,
                                   size_t size);
+/*  Returns true if the sorted entries have a file or link in place of a folder of this path. */
+bool bundle_is_below_file (const bundle_entries_t *entries, const char *path);
 /*  Sorts the entries, and returns their bundle. Its lists are in the arena. */
 bundle_t bundle_of_entries (bundle_entries_t *entries, arena_t *arena);
 

@@ -36,8 +36,5 @@ bool missing_path_concerns (const missing_path_t *self, const char *job_id, bool
 {
     if (self->job_id && *self->job_id)
         return !strcmp (self->job_id, job_id);
-    for (size_t i = 0; i < self->jobs.count; i++)
-        if (!strcmp (self->jobs.items[i], job_id))
-            return true;
-    return has_aggregators;
+    return record_strings_has (&self->jobs, job_id) || has_aggregators;
 }

@@ -56,8 +56,5 @@ bool rotation_is_due (const worker_t *worker, int64_t lifetime_ms, int64_t wall_
 
 bool rotation_covers (const record_strings_t *sites, const worker_t *worker)
 {
-    for (size_t i = 0; i < sites->count; i++)
-        if (strcmp (sites->items[i], worker->site) == 0)
-            return true;
-    return !sites->count;
+    return !sites->count || record_strings_has (sites, worker->site);
 }

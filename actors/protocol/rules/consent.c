@@ -1,17 +1,12 @@
 /*  consent - whether a job trusts a worker, and whether the worker's owner accepts the job */
 #include "actors/protocol/rules/consent.h"
 
-#include "actors/protocol/tables/user.h"
-
 #include <string.h>
 
 /*  An empty list permits all. */
 static bool permits (const record_strings_t *names, const char *name)
 {
-    for (size_t i = 0; i < names->count; i++)
-        if (strcmp (names->items[i], name) == 0)
-            return true;
-    return !names->count;
+    return !names->count || record_strings_has (names, name);
 }
 
 bool consent_accepts_user (const worker_t *worker, const char *user)

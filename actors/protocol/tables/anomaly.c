@@ -47,11 +47,3 @@ const char *known_networks_master (const record_key_t *master, char text[KNOWN_M
         snprintf (text + 2 * i, 3, "%02x", master->bytes[i]);
     return text;
 }
-
-bool known_networks_has (const record_strings_t *list, const char *text)
-{
-    for (size_t i = 0; i < list->count; i++)
-        if (strcmp (list->items[i], text) == 0)
-            return true;
-    return false;
-}

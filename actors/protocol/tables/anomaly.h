@@ -101,5 +101,3 @@ ledger_key_t anomaly_counter_key (const char *rule);
 enum { KNOWN_MASTER_SIZE = 17 };
 /*  Writes a master as known_networks names it. Returns text. */
 const char *known_networks_master (const record_key_t *master, char text[KNOWN_MASTER_SIZE]);
-/*  Returns whether a list of known_networks has the text. */
-bool known_networks_has (const record_strings_t *list, const char *text);

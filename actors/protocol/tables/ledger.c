@@ -117,6 +117,13 @@ ledger_key_t ledger_key_job (const char *job)
     return key;
 }
 
+ledger_key_t ledger_key_pair (const char *first, const char *second)
+{
+    ledger_key_t key = ledger_key_job (first);
+    key_append (&key, second, strlen (second));
+    return key;
+}
+
 ledger_key_t ledger_key_number (const char *job, uint64_t n)
 {
     ledger_key_t key = ledger_key_job (job);
@@ -522,20 +529,10 @@ ledger_key_t ledger_key_kv_counter (const char *key)
     return ledger_key_text (name);
 }
 
-static bool note_entry (void *context, slice_t key, slice_t value)
-{
-    (void)key, (void)value;
-    *(bool *)context = true;
-    return false;
-}
-
 static bool runs_rank_of (tables_txn_t *txn, const record_key_t *worker, const char *job)
 {
     ledger_key_t first = ledger_key_placement (worker, job, false, 0);
-    bool found = false;
-    tables_each (txn, LEDGER_PLACEMENTS, (slice_t){first.bytes, first.size - 4}, (slice_t){NULL, 0},
-                 note_entry, &found);
-    return found;
+    return tables_has_prefix (txn, LEDGER_PLACEMENTS, (slice_t){first.bytes, first.size - 4});
 }
 
 bool ledger_is_workers_key (const char *key)

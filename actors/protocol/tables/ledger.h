@@ -107,6 +107,8 @@ ledger_key_t ledger_key_number (const char *job, uint64_t n); /* tasks, shards *
 ledger_key_t ledger_key_metric (const char *job, const char *name, uint64_t step);
 /*  Returns the prefix of all keys of a job in tasks, shards and metrics. */
 ledger_key_t ledger_key_job (const char *job);
+/*  Returns two texts with a zero byte between them. */
+ledger_key_t ledger_key_pair (const char *first, const char *second);
 /*  Returns the key of a rank (or a shard) on a worker in LEDGER_PLACEMENTS. */
 ledger_key_t ledger_key_placement (const record_key_t *worker, const char *job, bool is_shard,
                                    uint64_t number);

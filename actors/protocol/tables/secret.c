@@ -3,7 +3,6 @@
 
 #include "actors/protocol/rules/task_variables.h"
 
-#include <assert.h>
 #include <sodium.h>
 
 /* clang-format off */
@@ -143,12 +142,7 @@ const char *secret_open (const secret_t *self, const cluster_root_t *root, arena
 
 ledger_key_t secret_key (const char *owner, const char *name)
 {
-    ledger_key_t key = ledger_key_job (owner);
-    size_t size = strlen (name);
-    assert (size <= sizeof (key.bytes) - key.size); /* the fields of the records have limits */
-    memcpy (key.bytes + key.size, name, size);
-    key.size += size;
-    return key;
+    return ledger_key_pair (owner, name);
 }
 
 int secret_list_owned (tables_txn_t *txn, const char *owner, arena_t *arena, secret_t **ret_secrets,

@@ -1,7 +1,6 @@
 /*  site - prices of sites, the measured paths between them, and what jobs have cost */
 #include "actors/protocol/tables/site.h"
 
-#include <assert.h>
 #include <ctype.h>
 #include <math.h>
 #include <stdio.h>
@@ -78,12 +77,7 @@ bool site_path_is_empty (const site_path_t *path)
 
 ledger_key_t site_path_key (const char *from, const char *to)
 {
-    ledger_key_t key = ledger_key_job (from);
-    size_t size = strlen (to);
-    assert (size <= sizeof (key.bytes) - key.size); /* the fields of the records have limits */
-    memcpy (key.bytes + key.size, to, size);
-    key.size += size;
-    return key;
+    return ledger_key_pair (from, to);
 }
 
 double site_share (const resources_t *claim, const resources_t *worker)
