@@ -4,4 +4,4 @@ set -euo pipefail
 # shellcheck source=../../order.sh
 source "$(dirname "$0")/../../order.sh"
 
-list_symbols "$1" nexus_actors actors/ledger | check_order actors/ledger/phases actors/ledger/placement
+list_symbols "$1" nexus_actors actors/ledger | check_no_circle actors/ledger/phases actors/ledger/placement
