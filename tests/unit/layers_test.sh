@@ -17,8 +17,24 @@ check storage '(transport|actors|bindings|cli)/'
 check actors '(bindings|cli)/'
 check bindings 'cli/'
 
-# The command's client takes plain arguments: it knows no options.h, command.h or other header of a command.
-check cli/client 'cli/([a-z_]+\.h|autoscale/|setup/|simulate/)'
+check_layers() { # DIRECTORY LAYER...: each folder there includes only itself and the folders of earlier layers
+    local parent=$1 permitted='' layer folder
+    for layer in "${@:2}"; do
+        for folder in $layer; do
+            check "$parent/$folder" "$parent/($(ls "$parent" | grep -vxE "$permitted$folder" | paste -sd'|'))[/\"]"
+        done
+        permitted+="${layer// /|}|"
+    done
+    for folder in "$parent"/*/; do
+        [[ "|$permitted" = *"|$(basename "$folder")|"* ]] || { echo "$folder is in no layer"; bad=1; }
+    done
+}
+check_layers cli 'client launcher' common setup 'access autoscale cluster job simulate worker' local manual
+[ "$(echo cli/*.[ch])" = cli/main.c ] || { echo "a command belongs in a folder of cli"; bad=1; }
+check_layers actors/protocol messages rules tables
+for folder in messages rules; do
+    check actors/protocol/$folder 'storage/tables|runtime/(behaviour|clock)'
+done
 # The Raft core knows no actor, no message and no file.
 check actors/election/raft 'runtime/(behaviour|host|message|record|runtime)|actors/(protocol|election/[a-z_]+\.h)'
 # A rank and a shard know each other only by messages, and the loops over elements know neither.

@@ -1,8 +1,6 @@
 /*  job - defines the records of jobs */
 #include "actors/protocol/messages/job.h"
 
-#include "actors/protocol/rules/job_phase.h"
-
 #include <string.h>
 
 /* clang-format off */
@@ -285,4 +283,9 @@ bool job_could_not_start (const task_t *tasks, size_t count, const record_key_t 
             if (!memcmp (&runs[r].worker, worker, sizeof (*worker)))
                 return true;
     return false;
+}
+
+const char *user_name (const char *owner)
+{
+    return owner && *owner ? owner : "-";
 }

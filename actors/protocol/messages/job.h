@@ -495,3 +495,6 @@ size_t job_other_copy (const aggregation_t *aggregation, size_t count, size_t in
 RECORD_DECLARE (metric_point, METRIC_POINT)
 
 /* clang-format on */
+
+/*  Returns the user of a job with this owner, which may be NULL or empty. */
+const char *user_name (const char *owner);

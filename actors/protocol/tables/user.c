@@ -96,11 +96,6 @@ int user_limits_check (const user_limits_t *self, nexus_error_t *error)
     return 0;
 }
 
-const char *user_name (const char *owner)
-{
-    return owner && *owner ? owner : "-";
-}
-
 int user_read_limits (tables_txn_t *txn, const char *owner, user_limits_t *ret_limits,
                       nexus_error_t *error)
 {

@@ -96,8 +96,6 @@ bool user_is_set (double value);
 user_limits_t user_limits_merge (user_limits_t own, const user_limits_t *other);
 /*  Returns -1 with NEXUS_INVALID if a setting is out of its range. */
 int user_limits_check (const user_limits_t *self, nexus_error_t *error);
-/*  Returns the user of a job with this owner, which may be NULL or empty. */
-const char *user_name (const char *owner);
 /*  Reads the settings in force. Returns -1 if a row is damaged. */
 int user_read_limits (tables_txn_t *txn, const char *owner, user_limits_t *ret_limits,
                       nexus_error_t *error);
