@@ -21,6 +21,7 @@ static const planted_bug_t bugs[PLANTED_COUNT + 1] = {
     PLANTED_SIZING_BUGS (PLANTED_BUG)
     PLANTED_RESIZE_BUGS (PLANTED_BUG)
     PLANTED_DIAL_BUGS (PLANTED_BUG)
+    PLANTED_RUN_BUGS (PLANTED_BUG)
 };
 /* clang-format on */
 

@@ -24,6 +24,7 @@
 #include "runtime/planted/resize.h"
 #include "runtime/planted/root.h"
 #include "runtime/planted/rotation.h"
+#include "runtime/planted/run.h"
 #include "runtime/planted/sharing.h"
 #include "runtime/planted/sizing.h"
 
@@ -87,6 +88,7 @@ typedef enum {
     PLANTED_SIZING,       PLANTED_SIZING_BUGS (PLANTED_ID)
     PLANTED_RESIZE,       PLANTED_RESIZE_BUGS (PLANTED_ID)
     PLANTED_DIAL,         PLANTED_DIAL_BUGS (PLANTED_ID)
+    PLANTED_RUN,          PLANTED_RUN_BUGS (PLANTED_ID)
     PLANTED_COUNT
 } planted_t;
 /* clang-format on */

@@ -18,22 +18,15 @@
     Before a restart of the worker it pauses: it starts and signals nothing. The next process adopts all
     runs, except those that wait for their files: these begin again.
 
-    launch.h        starts the program of a task
-    setup/          requirements and setup commands (preparer.h)
-    environment.h   the environment variables of a task
-    settings/       which settings of the machine it gets (settings.h)
-    error_file.h    the exception that has ended a program
-    error_line.h    the line of its output that says why it has failed
-    process.h       watches, signals and reaps the processes of tasks
-    shim.h          the process above each task, which holds all its processes together
-    memory_watch.h  measures the memory of tasks
-    cgroup.h        limits it, where the worker may use cgroups
-    orphans.h       kills processes that tasks left behind
-    sandbox.h       keeps tasks from the files and processes of nodes
-    hidden_files.h  which files those are
-    landlock.h      the kernel's sandbox
-    logs.h          stores the output of tasks
-    output.h        one stored output, with notices where a part is missing
+    run/        decides what happens next to each task (run.h)
+    process/    starts, signals and reaps its processes (process.h)
+    setup/      its image, requirements and setup commands (preparer.h)
+    settings/   which settings of the machine it gets (settings.h)
+    sandbox/    keeps it from the files and processes of nodes (sandbox.h)
+    resources/  measures and limits its memory and cores (memory_watch.h)
+    logs/       stores its output, and copies that to the masters (logs.h)
+    session/    lets a user in (sessions.h)
+    stacks/     reads its stacks (inspector.h)
 
     Sends: process_start, process_signal, preparation_drop to "process"; task_states to "agent";
     rank_notice to "logs"; tasks_stopped.

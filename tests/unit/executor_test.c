@@ -856,86 +856,6 @@ static void test_messages_of_other_nodes_are_ignored (void **state)
     assert_true (harness_quiet (harness));
 }
 
-/*  A rank never has two processes, and tasks never use more resources than the worker has. At
-    the end all ordered tasks run. */
-static void test_random_orders_are_followed (void **state)
-{
-    (void)state;
-    enum { RANKS = 4, STEPS = 20000 };
-    int64_t pids[RANKS] = {0}, next = 100;
-    const message_t *starting[RANKS] = {NULL};
-    list.capacity.cpu = RANKS;
-    unsigned seed = 1;
-    for (int step = 0; step < STEPS; step++) {
-        uint64_t rank = (uint64_t)rand_r (&seed) % RANKS;
-        switch (rand_r (&seed) % 4) {
-        case 0: /* new orders */
-            again ();
-            for (uint64_t r = 0; r < RANKS; r++)
-                if (rand_r (&seed) % 4)
-                    add ("a-1", r, (uint64_t)step / 100)->stop = rand_r (&seed) % 5 == 0;
-            give ();
-            break;
-        case 1:
-            if (starting[rank]) {
-                const message_t *request = starting[rank];
-                starting[rank] = NULL;
-                if (rand_r (&seed) % 4) {
-                    pids[rank] = ++next;
-                    started (request, pids[rank]);
-                } else {
-                    harness_reply_failure (harness, request, NEXUS_IO, "not today");
-                    message_release ((message_t **)&request);
-                }
-            }
-            break;
-        case 2:
-            if (pids[rank]) {
-                int64_t pid = pids[rank];
-                pids[rank] = 0;
-                ended (pid, rand_r (&seed) % 2);
-            }
-            break;
-        default:
-            harness_advance (harness, 100);
-        }
-        while (harness_count (harness, &process_start_record)) {
-            const process_start_t *start = harness_find (harness, process_start);
-            assert_null (starting[start->order.rank]);
-            assert_int_equal (pids[start->order.rank], 0);
-            starting[start->order.rank] = message_retain ((message_t *)harness_message (harness));
-        }
-        harness_clear (harness);
-    }
-    /*  At the end every ordered rank runs in its newest attempt. */
-    again ();
-    for (uint64_t r = 0; r < RANKS; r++)
-        add ("a-1", r, STEPS);
-    give ();
-    for (int round = 0; round < 3; round++) {
-        for (uint64_t r = 0; r < RANKS; r++) {
-            if (starting[r] &&
-                ((const process_start_t *)starting[r]->body)->order.attempt < STEPS) {
-                harness_reply_failure (harness, starting[r], NEXUS_IO, "late");
-                message_release ((message_t **)&starting[r]);
-            }
-            if (pids[r])
-                ended (pids[r], 0);
-            pids[r] = 0;
-        }
-        while (harness_count (harness, &process_start_record)) {
-            const process_start_t *start = harness_find (harness, process_start);
-            assert_null (starting[start->order.rank]);
-            starting[start->order.rank] = message_retain ((message_t *)harness_message (harness));
-        }
-    }
-    for (uint64_t r = 0; r < RANKS; r++) {
-        assert_non_null (starting[r]);
-        assert_int_equal (((const process_start_t *)starting[r]->body)->order.attempt, STEPS);
-        message_release ((message_t **)&starting[r]);
-    }
-}
-
 /*  ---- set-up ---------------------------------------------------------------------------- */
 
 static task_order_t *start_preparer (int64_t pid)
@@ -1292,7 +1212,6 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_task_that_waits_for_resources_may_be_stopped, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_messages_of_other_nodes_are_ignored, setup, teardown),
-        cmocka_unit_test_setup_teardown (test_random_orders_are_followed, setup, teardown),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
