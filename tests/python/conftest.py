@@ -44,6 +44,14 @@ def user_cache(tmp_path_factory: pytest.TempPathFactory) -> None:
     os.environ["XDG_CACHE_HOME"] = str(tmp_path_factory.mktemp("user-cache"))
 
 
+def build_release(commit: str) -> str:
+    built = subprocess.run([Path(__file__).parents[1] / "releases/build", commit], stdout=subprocess.PIPE, text=True)
+    if built.returncode == 69:
+        pytest.skip("the git history lacks the release")
+    built.check_returncode()
+    return built.stdout.strip()
+
+
 def pause(began: float, longest: float = 0.3) -> None:
     """Sleeps longer as a wait goes on, because each call of nexus takes 30 ms of processor time from the ranks."""
     time.sleep(min(0.05 + (time.monotonic() - began) / 5, longest))

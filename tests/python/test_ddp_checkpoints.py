@@ -5,14 +5,13 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 import sys
 import time
 from pathlib import Path
 
 import pytest
 import torch
-from conftest import until
+from conftest import build_release, until
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
@@ -20,7 +19,6 @@ import nexus.torch
 
 RANK, ATTEMPT = int(os.environ.get("NEXUS_RANK", "0")), int(os.environ.get("NEXUS_ATTEMPT", "0"))
 RESTART = {"attempts": 4, "delay": "100ms"}
-CACHE = os.environ.get("XDG_CACHE_HOME", str(Path.home() / ".cache"))  # before a fixture replaces it
 STEPS, CHECKPOINT = 64, 21  # a pass has 16 steps
 END = STEPS + 1
 
@@ -214,11 +212,7 @@ def train_plainly(faults):
 @pytest.mark.nightly
 @pytest.mark.parametrize("old_rank", [0, 1])
 def test_ranks_of_two_releases_give_each_other_their_state(cluster, old_rank):
-    built = subprocess.run([Path(__file__).parent.parent / "releases" / "build", "ff1c2ee2"], stdout=subprocess.PIPE,
-                           text=True, env={**os.environ, "USER_CACHE_HOME": CACHE})
-    if built.returncode == 69:
-        pytest.skip("the git history lacks the release")
-    old, faults = built.stdout.strip(), {(0, 0): (1, 5), (1, 0): (2, 0)}
+    old, faults = build_release("ff1c2ee2"), {(0, 0): (1, 5), (1, 0): (2, 0)}
     choose = f'[ "$NEXUS_RANK" != {old_rank} ] || export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}"; exec "$@"'
     program = f"import {__name__}, nexus; print(nexus.__file__); {__name__}.train_plainly({faults})"
     job = cluster.submit(train_plainly, command=["sh", "-c", choose, "sh", sys.executable, "-c", program], restart=RESTART)

@@ -5,7 +5,6 @@ import os
 import re
 import shutil
 import signal
-import subprocess
 import sys
 import time
 from contextlib import suppress
@@ -14,6 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 import torch
+from conftest import build_release
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
@@ -22,7 +22,6 @@ import nexus.torch
 RANK, ATTEMPT = int(os.environ.get("NEXUS_RANK", "0")), int(os.environ.get("NEXUS_ATTEMPT", "0"))
 RESTART = {"attempts": 3, "delay": "100ms"}
 ELASTIC = {"min": 1, "max": 2, "elastic": True}
-CACHE = os.environ.get("XDG_CACHE_HOME", str(Path.home() / ".cache"))  # before a fixture replaces it
 SCALES = 1 << 19  # 2 MiB
 
 
@@ -275,11 +274,7 @@ def test_ddp_gives_a_restarted_rank_only_the_frozen_weights_that_have_changed(cl
 @pytest.fixture
 def mix(cluster):
     """Submits a job in which the attempts that match a pattern "RANK-ATTEMPT" run release 0.2.0."""
-    built = subprocess.run([Path(__file__).parent.parent / "releases" / "build", "ff1c2ee2"], stdout=subprocess.PIPE,
-                           text=True, env={**os.environ, "USER_CACHE_HOME": CACHE})
-    if built.returncode == 69:
-        pytest.skip("the git history lacks the release")
-    old = built.stdout.strip()
+    old = build_release("ff1c2ee2")
 
     def submit(pattern, function, *arguments, **fields):
         choose = (f'case $NEXUS_RANK-$NEXUS_ATTEMPT in {pattern}) echo "old release"; '

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 import torch
+from conftest import build_release
 from torch.utils.data import DataLoader
 
 import nexus.torch
 
 pytestmark = pytest.mark.nightly
 
-CACHE = os.environ.get("XDG_CACHE_HOME", str(Path.home() / ".cache"))  # before a fixture replaces it
 SAMPLES, BATCH, EPOCHS = 90, 4, 4  # a rank has 12 steps in a pass
 
 
@@ -109,11 +109,7 @@ def run_mixed(cluster, function, *arguments, is_old="0.0", **fields):
 
     is_old: matches RANK.ATTEMPT of those that run release 0.3.0.
     """
-    built = subprocess.run([Path(__file__).parent.parent / "releases" / "build", "6c9be5b2"], stdout=subprocess.PIPE,
-                           text=True, env={**os.environ, "USER_CACHE_HOME": CACHE})
-    if built.returncode == 69:
-        pytest.skip("the git history lacks the release")
-    old = built.stdout.strip()
+    old = build_release("6c9be5b2")
     choose = f'case $NEXUS_RANK.$NEXUS_ATTEMPT in {is_old}) export PYTHONPATH="{old}/python:$PYTHONPATH";; esac; exec "$@"'
     call = f"import {__name__}; {__name__}.{function.__name__}(*{arguments!r})"
     job = cluster.submit(function, command=["sh", "-c", choose, "sh", sys.executable, "-c", call], **fields)

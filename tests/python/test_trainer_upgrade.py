@@ -3,20 +3,18 @@
 import hashlib
 import os
 import re
-import subprocess
 import sys
 import time
-from pathlib import Path
 
 import pytest
 import torch
+from conftest import build_release
 from torch.optim.lr_scheduler import CosineAnnealingLR, StepLR
 
 import nexus.torch
 
 pytestmark = pytest.mark.nightly
 
-CACHE = os.environ.get("XDG_CACHE_HOME", str(Path.home() / ".cache"))  # before a fixture replaces it
 INPUTS = torch.randn(256, 8, generator=torch.Generator().manual_seed(0))
 SAMPLES = [{"x": x, "labels": x[:1] - x[1:2]} for x in INPUTS]
 
@@ -77,11 +75,7 @@ def lightning():
 @pytest.mark.parametrize("function", [hugging_face, lightning])
 def test_the_next_attempt_continues_with_this_release(cluster, function, is_elastic):
     pytest.importorskip("transformers" if function is hugging_face else "lightning")
-    built = subprocess.run([Path(__file__).parent.parent / "releases" / "build", "ff1c2ee2"], stdout=subprocess.PIPE,
-                           text=True, env={**os.environ, "USER_CACHE_HOME": CACHE})
-    if built.returncode == 69:
-        pytest.skip("the git history lacks the release")
-    old, gang = built.stdout.strip(), {"min": 1, "max": 1, "elastic": True} if is_elastic else {"min": 2}
+    old, gang = build_release("ff1c2ee2"), {"min": 1, "max": 1, "elastic": True} if is_elastic else {"min": 2}
     choose = f'[ "$NEXUS_ATTEMPT" != 0 ] || export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}"; exec "$@"'
     command = ["sh", "-c", choose, "sh", sys.executable, "-c", f"import {__name__}; {__name__}.{function.__name__}()"]
     calm, *_ = cluster.run(function, ranks=gang["min"], gang=gang, command=command, env={"CALM": "1"})  # it keeps its order of the data
