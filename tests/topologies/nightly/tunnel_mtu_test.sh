@@ -3,18 +3,16 @@
 # shellcheck disable=SC1091
 . "$(dirname "$0")/../internet.sh"
 . "$(dirname "$0")/../narrow.sh"
+. "$(dirname "$0")/../tunnels.sh"
 
 add_public server 1
-add_router east 11 192.168.1
-add_router west 12 192.168.1
-add_private east w1 192.168.1.10
-add_private west w2 192.168.1.20
+add_two_homes
 single_packets server wan
 single_packets w1 eth
 single_packets w2 eth
 start_master server 198.51.100.1
-start_worker w1 east
-start_worker w2 west
+start_worker w1 home1
+start_worker w2 home2
 await_workers w1 w2
 start_training 2
 advances 60
@@ -23,7 +21,7 @@ tunnels() { at w2 ss -Htn state established 'dport = :7443' | awk '{ print $3 }'
 advances 30
 before=$(tunnels)
 [ -n "$before" ] || fail "w2 has no tunnel"
-narrow west
+narrow home2
 at w2 bash -c 'head -c 1400 /dev/zero >/dev/udp/198.51.100.1/9'
 advances 30
 advances 30
