@@ -20,6 +20,7 @@ static bool parse_zone (const char *text, struct tm *time, int64_t *ret_ms)
         *ret_ms = (int64_t)mktime (time) * 1000 + ms;
     else if (strcmp (text, "Z") == 0)
         *ret_ms = (int64_t)timegm (time) * 1000 + ms;
+    /* NOLINTNEXTLINE(cert-err34-c): two digits cannot overflow */
     else if (strchr ("+-", *text) && sscanf (text + 1, "%2d:%2d%n", &hours, &minutes, &used) == 2 &&
              !text[1 + used]) {
         int64_t offset = (int64_t)(hours * 60 + minutes) * 60000;
