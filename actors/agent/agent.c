@@ -119,18 +119,12 @@ static void retain (const message_t **slot, const message_t *message)
     *slot = message_retain ((message_t *)message);
 }
 
-static void tell_paths (const agent_t *self, context_t *ctx, const record_t *kind, const void *body)
+static void tell_actor (const agent_t *self, context_t *ctx, const char *actor,
+                        const record_t *kind, const void *body)
 {
-    address_t paths = address_local ("paths", 0);
+    address_t to = address_local (actor, 0);
     if (self->args->tells_paths)
-        context_send (ctx, &paths, kind, body);
-}
-
-static void tell_drill (const agent_t *self, context_t *ctx, const record_t *kind, const void *body)
-{
-    address_t drill = address_local ("drill", 0);
-    if (self->args->tells_paths)
-        context_send (ctx, &drill, kind, body);
+        context_send (ctx, &to, kind, body);
 }
 
 static const assignment_t *get_assignment (const agent_t *self)
@@ -554,7 +548,7 @@ static void take_task_profile (agent_t *self, context_t *ctx, const message_t *m
     retain (&client->profile, message);
     const exchange_profile_t *profile = message->body;
     rank_progress_take_profile (&client->progress, profile, context_now (ctx));
-    tell_drill (self, ctx, &exchange_profile_record,
+    tell_actor (self, ctx, "drill", &exchange_profile_record,
                 &(exchange_profile_t){
                     .job_id = client->job_id, .rank = client->rank, .stalled_ms = profile->stalled_ms});
 }
@@ -639,9 +633,9 @@ static void take_assignment (agent_t *self, context_t *ctx, const message_t *mes
         return;
     follow_pause (self, ctx, DRAIN_MS);
     retain (&self->assignment, message);
-    tell_paths (self, ctx, &assignment_record,
+    tell_actor (self, ctx, "paths", &assignment_record,
                 &(assignment_t){.groups = {assignment->groups.items, assignment->groups.count}});
-    tell_drill (self, ctx, &assignment_record,
+    tell_actor (self, ctx, "drill", &assignment_record,
                 &(assignment_t){.groups = {assignment->groups.items, assignment->groups.count}});
     address_t torchrun = address_local ("torchrun", 0), meter = address_local ("meter", 0);
     if (self->args->tells_paths) {
@@ -681,7 +675,7 @@ static void take_masters (agent_t *self, context_t *ctx, const master_list_t *ma
               LOG_UINT ("count", self->masters.count), LOG_UINT ("index", self->masters.index));
     context_send (ctx, &file, &master_list_record, masters);
     context_send (ctx, &auditor, &master_list_record, masters);
-    tell_paths (self, ctx, &master_list_record, masters);
+    tell_actor (self, ctx, "paths", &master_list_record, masters);
 }
 
 /*  ---- the end of a removed worker ------------------------------------------------------- */
@@ -919,7 +913,7 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
     } else if (message->role == ROLE_LOCAL) {
         if (message_body (message, task_states)) {
             retain (&self->tasks, message);
-            tell_paths (self, ctx, &task_states_record, message->body);
+            tell_actor (self, ctx, "paths", &task_states_record, message->body);
             remove_ended_clients (self);
             answer_early_joins (self, ctx);
             self->changed = true;

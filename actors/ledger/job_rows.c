@@ -3,7 +3,6 @@
 
 #include "actors/protocol/rules/failures.h"
 #include "actors/protocol/rules/gang.h"
-#include "actors/protocol/rules/job_phase.h"
 
 #include <inttypes.h>
 #include <string.h>

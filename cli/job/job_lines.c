@@ -4,7 +4,6 @@
 #include "cli/common/command.h"
 #include "runtime/clock.h"
 #include "runtime/memory.h"
-#include "runtime/record/units.h"
 
 #include <inttypes.h>
 #include <stdio.h>

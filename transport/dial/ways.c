@@ -5,9 +5,8 @@ bool ways_is_shared (const dialer_t *self, const char *endpoint)
     const record_strings_t *shared = self->all->shared_endpoints;
     if (!self->facts.is_master)
         return false;
-    for (size_t i = 0; i < shared->count; i++)
-        if (strcmp (shared->items[i], endpoint) == 0)
-            return true;
+    if (record_strings_has (shared, endpoint))
+        return true;
     for (const dialer_t *other = self->all->first; other; other = other->next)
         if (!record_key_equal (&other->key, &self->key) && endpoints_have (&other->given, endpoint))
             return true;

@@ -83,10 +83,8 @@ static int fill (const sandbox_t *self, enclosure_t *enclosure, bool isolates, c
 /*  The masters place no such task, unless they are of an older release. */
 static const char *find_refusal (const protection_t *protection, const task_order_t *order)
 {
-    bool is_listed = !protection->users.count;
-    for (size_t i = 0; i < protection->users.count; i++)
-        is_listed |= order->owner && !strcmp (protection->users.items[i], order->owner);
-    if (!is_listed)
+    bool is_listed = order->owner && record_strings_has (&protection->users, order->owner);
+    if (protection->users.count && !is_listed)
         return "its owner accepts only the jobs of other users";
     return job_has_image (&order->spec) && *protection->no_images ? protection->no_images : NULL;
 }

@@ -2,7 +2,6 @@
 #include "actors/protocol/messages/audit.h"
 
 #include <assert.h>
-#include <inttypes.h>
 #include <string.h>
 
 /* clang-format off */

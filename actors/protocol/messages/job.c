@@ -255,9 +255,7 @@ int64_t job_backoff_ms (const restart_policy_t *policy, uint64_t failures)
 
 bool job_matches (const job_spec_t *spec, const char *site, const resources_t *room)
 {
-    bool allowed = !spec->sites.count;
-    for (size_t i = 0; i < spec->sites.count && !allowed; i++)
-        allowed = !strcmp (spec->sites.items[i], site);
+    bool allowed = !spec->sites.count || record_strings_has (&spec->sites, site);
     return allowed && room->cpu + 1e-9 >= spec->resources.cpu &&
            room->memory >= spec->resources.memory && room->gpus >= spec->resources.gpus;
 }

@@ -1,8 +1,6 @@
 /*  api_sites - the records of the operations on sites */
 #include "actors/protocol/tables/api_sites.h"
 
-#include "actors/protocol/messages/api_cost.h"
-
 /* clang-format off */
 #define RECORD_SELF site_request_t
 RECORD_DEFINE (site_request, 0, 0, "New prices of a site.", SITE_REQUEST)
