@@ -23,7 +23,7 @@ from accuracy.trainings import ALONE, SYNCHRONOUS, Result, Results, read_result
 WORKLOADS, SIZES, RATIOS, KINDS = ("all weights", "LoRA", "random weights"), (4, 8), (1, 50, 400), ("fixed", "elastic")
 STEPS = 300
 #: By ratio. A step lasts so long for each rank, because all share two cores. The first is the time of an exchange on the loopback device.
-RANK_SECONDS = {1: 0.04, 50: 0.02, 400: 0.02}
+RANK_SECONDS = {1: 0.04, 50: 0.04, 400: 0.02}
 FRAGMENT_BYTES = 384 << 10
 KEEP_MEMORY = ("MALLOC_TRIM_THRESHOLD_=2000000000", "MALLOC_MMAP_THRESHOLD_=30000000")  # page faults would take a fifth of a step
 
