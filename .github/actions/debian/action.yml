@@ -27,5 +27,5 @@ runs:
       run: |
         docker run --rm --init --privileged --shm-size 8g --env CI=true --env LANG=C.UTF-8 --volume /tmp \
           --volume "$PWD:/checkout:ro" --volume "$PWD/dist:/dist" \
-          --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro" --workdir /work/nexus \
+          --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro" --workdir /src/nexus \
           buildpack-deps:bookworm bash -ec "cp -r /checkout/. .; apt-get update -qq; $COMMAND"
