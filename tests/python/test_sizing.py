@@ -31,14 +31,14 @@ def announces(parameters, stop):
     values = array.array("f", [group.rank] * 300_000)
     group.all_reduce(values, "sum")
     assert set(values) == {sum(range(group.world_size))}
-    print("trains")
+    print("has a result")
     until(lambda: os.path.exists(stop))
 
 
 @pytest.mark.parametrize(("share", "attempt"), [(0.1, 0), (1.1, 1)])
 def test_a_model_gets_the_aggregators_that_it_needs(cluster, tmp_path, share, attempt):
     job = cluster.submit(announces, fill(cluster, share), str(tmp_path / "stop"), ranks=4, **AUTO)
-    cluster.wait_for(job, 0, "trains")
+    cluster.wait_for(job, 0, "has a result")
     detail = show(cluster, job)
     assert detail["job"]["spec"]["aggregation"]["shards"] == 1 + attempt
     assert {task["attempt"] for task in detail["tasks"]} == {attempt}
@@ -52,7 +52,7 @@ def test_a_model_that_cannot_fit_fails_before_it_trains(cluster):
     assert cluster.wait(job) == "failed"
     detail = show(cluster, job)
     assert detail["job"]["reason"] == "ModelTooLarge" and "the aggregators need " in detail["job"]["message"]
-    assert len(detail["tasks"][0]["runs"]) == 1 and "trains" not in cluster.logs(job, 0)
+    assert len(detail["tasks"][0]["runs"]) == 1 and "has a result" not in cluster.logs(job, 0)
 
 
 def merges(stop):
@@ -70,7 +70,7 @@ def merges(stop):
             group.merge(base, sent, name="model", learning_rate=1, momentum=0.5, codec="none", timeline=1, round=number,
                         grace=5, expected=[0]).wait()
             assert min(base) == max(base) == pytest.approx(before - 2 + 0.5**number, abs=0.01), number
-            print("trains")
+            print("has a result")
 
 
 @pytest.mark.nightly
@@ -82,14 +82,14 @@ def test_aggregators_move_to_new_workers_with_their_state(tmp_path):
         cluster.nexus("worker", "drain", late["name"])
         job = cluster.submit(merges, str(tmp_path / "stop"), gang={"min": 2, "max": 3, "elastic": True},
                              resources={"cpu": 1}, aggregation={"shards": 3})
-        cluster.wait_for(job, 0, "trains")
+        cluster.wait_for(job, 0, "has a result")
         cluster.nexus("worker", "undrain", late["name"])
         end = time.monotonic() + 200
         while sum(shard["worker"] == late["key"] and shard["phase"] == "ready" for shard in show(cluster, job)["shards"]) < 2:
             assert time.monotonic() < end and cluster.phase(job) == "running", cluster.logs(job, 0)[-2000:]
             time.sleep(1)
-        count = cluster.logs(job, 0).count("trains")
-        until(lambda: cluster.logs(job, 0).count("trains") > count + 20)
+        count = cluster.logs(job, 0).count("has a result")
+        until(lambda: cluster.logs(job, 0).count("has a result") > count + 20)
         (tmp_path / "stop").touch()
         assert cluster.wait(job) == "succeeded"
     finally:
