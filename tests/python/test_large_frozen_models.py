@@ -229,7 +229,7 @@ def test_ranks_that_have_made_different_entries_get_those_of_rank_0_or_stop(clus
     assert len(set(results(cluster, cluster.submit(train, (), False, False, True)))) == 1
     job = cluster.submit(train, (), False, False, True, 0.1, gang={**ELASTIC, "min": 2})
     cluster.wait_for(job, 1, "rank 1 has other values than the group in 0.weight.absmax")
-    cluster.nexus("job", "cancel", job, check=False)
+    cluster.nexus("job", "stop", job, check=False)
 
 
 @pytest.mark.nightly
@@ -310,7 +310,7 @@ def test_ranks_without_files_find_the_layout(cluster, mix, old, dying, gang, tex
 def test_a_rank_of_release_0_2_0_fails_at_once_in_a_lean_training(cluster, mix, gang):
     job = mix("1-[1-9]", train, (1,), False, False, False, 0.05, gang=gang)
     cluster.wait_for(job, 1, f"{SCALES + 17} elements, but the job's parameters of that name have 80")
-    cluster.nexus("job", "cancel", job, check=False)
+    cluster.nexus("job", "stop", job, check=False)
 
 
 @pytest.mark.nightly
