@@ -9,6 +9,7 @@
     B (KILLED_SUCCEEDS,         "killed-succeeds",         "a program that was killed for its memory succeeds",    "actors/executor/run/processes.c, run_take_ended") \
     B (SUCCESS_WITHOUT_OUTPUTS, "success-without-outputs", "a worker that ends at once reports success too early", "actors/executor/run/files.c, run_store_outputs") \
     B (GRACE_GIVEN_UP,          "grace-given-up",          "a worker without masters does not wait for a grace",   "actors/executor/run/run.c, run_delays_end") \
+    B (STAYS_GIVEN_UP,          "stays-given-up",          "a worker ends early although its masters are back",    "actors/executor/run/files.c, run_take_copied") \
     B (PULLED_IS_PREPARED,      "pulled-is-prepared",      "after a restart, a pulled image counts as a set-up",   "actors/executor/run/adopt.c, run_leave") \
     B (STOP_FORGOTTEN,          "stop-forgotten",          "after a restart, a stopped program succeeds",          "actors/executor/run/adopt.c, run_leave") \
     B (GRACE_FORGOTTEN,         "grace-forgotten",         "a restart ends a grace",                               "actors/executor/run/adopt.c, run_leave") \

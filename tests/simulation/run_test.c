@@ -54,7 +54,7 @@ typedef struct {
     message_t *requests[REQUESTS];
     process_t process;
     bool has_image, has_environment;
-    bool owes_copy;
+    bool owes_copy, is_unheard;
     uint64_t started, succeeded, stored; /* the last attempt of which that is true */
     task_state_t reported;               /* without its texts */
 } rank_t;
@@ -160,6 +160,8 @@ static void see_pack (const bundle_pack_t *pack)
     rank_t *rank = &world.ranks[pack->rank];
     const request_t request = !pack->checkpoints ? STORE : pack->ended ? LAST_COPY : COPY;
     CHECK ((request == COPY) == (rank->process.id != 0));
+    CHECK (!harness_count (world.harness, &tasks_stopped_record) || rank->is_unheard ||
+           world.ends_now);
     hold_request (rank, request);
 }
 
@@ -268,6 +270,7 @@ static void answer (rank_t *rank, request_t request, bool fails)
         return;
     rank->requests[request] = NULL;
     rank->owes_copy &= request != LAST_COPY;
+    rank->is_unheard &= request != COPY || fails;
     if (request == STORE && !fails)
         rank->stored = ((const bundle_pack_t *)message->body)->attempt;
     if (request == START && fails) {
@@ -344,9 +347,11 @@ static void pass_time (int64_t ms)
     observe ();
     EACH_RANK ()
         for (request_t request = COPY; request < REQUESTS; request++)
-            if (rank->requests[request])
+            if (rank->requests[request]) {
+                rank->is_unheard = true;
                 DELIVER (pack_progress, .request = rank->requests[request]->correlation,
                          .text = PACK_WAITS);
+            }
 }
 
 /*  ---- the worker stops or restarts ------------------------------------------------------ */

@@ -51,6 +51,10 @@ void run_take_copied (run_t *self, const run_event_t *reply)
     const int64_t took_ns = self->facts.now_ns - self->copy.at_ns,
                   period_ns = MS_TO_NS (COPY_PERIOD_MS);
     char reason[RUN_REASON_SIZE];
+    if (!failure && !PLANTED (STAYS_GIVEN_UP)) {
+        self->unheard_ns = 0;
+        self->is_given_up = false;
+    }
     self->copy.is_open = false;
     self->copy.at_ns = self->facts.now_ns + (took_ns > period_ns ? took_ns : period_ns);
     self->has_news |= self->state.reason != self->reason;
