@@ -1,6 +1,7 @@
 /*  site - nexus site list and set */
 #include "actors/gateway/http/uri.h"
 #include "actors/protocol/tables/api_sites.h"
+#include "actors/protocol/tables/site_map.h"
 #include "cli/client/printable.h"
 #include "cli/common/client_options.h"
 #include "cli/common/command.h"
@@ -48,13 +49,6 @@ static void add_site (table_t *table, const site_info_t *site)
     table_cell (table, "%s", site->priced ? figure_price (site->price_gb).text : "no price");
 }
 
-static int compare_path (const void *wanted, const void *row)
-{
-    const site_path_t *a = wanted, *b = row;
-    int order = strcmp (a->from, b->from);
-    return order ? order : strcmp (a->to, b->to);
-}
-
 static void add_rate (table_t *table, uint64_t bytes_per_s)
 {
     table_cell (table, "%s%s", bytes_per_s ? figure_bytes (bytes_per_s).text : "",
@@ -82,13 +76,12 @@ static void add_path (table_t *table, const site_path_t *path, const site_path_t
 static void print_paths (const site_list_t *list)
 {
     table_t *table = table_new ("tunnels,kind,rate back");
+    const site_map_t map = {.paths = list->paths.items, .path_count = list->paths.count};
     bool estimated = false, has_rates = false;
     table_headers (table, "from,to,>round trip,>rate,>rate back,kind,>tunnels");
     for (size_t i = 0; i < list->paths.count; i++) {
         const site_path_t *path = &list->paths.items[i];
-        const site_path_t wanted = {.from = path->to, .to = path->from};
-        const site_path_t *back =
-            bsearch (&wanted, list->paths.items, list->paths.count, sizeof (wanted), compare_path);
+        const site_path_t *back = site_map_find_path (&map, path->to, path->from);
         if (!back || back >= path)
             add_path (table, path, back == path ? NULL : back);
         estimated |= path->estimated;

@@ -2,6 +2,7 @@
 #include "cli/simulate/history.h"
 #include "runtime/arena.h"
 #include "runtime/fnv.h"
+#include "runtime/memory.h"
 
 #include <assert.h>
 #include <inttypes.h>
@@ -26,13 +27,6 @@ struct history {
 
 /*  ---- the list ------------------------------------------------------------------------ */
 
-static void *resize (void *memory, size_t count, size_t size)
-{
-    void *grown = reallocarray (memory, count, size);
-    assert (grown);
-    return grown;
-}
-
 static uint32_t *texts_slot (const texts_t *self, const char *text)
 {
     size_t at = fnv_add (FNV_EMPTY, text, strlen (text)) & (self->slots_count - 1);
@@ -45,9 +39,8 @@ static void texts_grow (texts_t *self)
 {
     self->slots_count = self->slots_count ? self->slots_count * 2 : 64;
     free (self->slots);
-    self->slots = calloc (self->slots_count, sizeof *self->slots);
-    assert (self->slots);
-    self->texts = resize (self->texts, self->slots_count / 2, sizeof *self->texts);
+    self->slots = memory_new (self->slots_count * sizeof *self->slots);
+    self->texts = memory_grow (self->texts, self->slots_count / 2 * sizeof *self->texts);
     for (size_t i = 0; i < self->count; i++)
         *texts_slot (self, self->texts[i]) = (uint32_t)i + 1;
 }
@@ -68,8 +61,7 @@ static uint32_t texts_number (texts_t *self, const char *text, arena_t *arena)
 
 history_t *history_new (void)
 {
-    history_t *self = calloc (1, sizeof *self);
-    assert (self);
+    history_t *self = memory_new (sizeof *self);
     arena_init (&self->arena, 0, NULL, 0);
     return self;
 }
@@ -105,7 +97,8 @@ size_t history_add (history_t *self, const history_operation_t *operation)
     assert (operation->key && (operation->kind != HISTORY_PUT || operation->value));
     if (self->count == self->capacity) {
         self->capacity = self->capacity ? self->capacity * 2 : 64;
-        self->operations = resize (self->operations, self->capacity, sizeof *self->operations);
+        self->operations =
+            memory_grow (self->operations, self->capacity * sizeof *self->operations);
     }
     history_operation_t *added = &self->operations[self->count];
     *added = *operation;
@@ -307,7 +300,7 @@ static int cut_words (reader_t *self, const char *text, const char *end)
 {
     if ((size_t)(end - text) * 2 + WORDS_MAX > self->memory_size) {
         self->memory_size = (size_t)(end - text) * 2 + WORDS_MAX;
-        self->memory = resize (self->memory, self->memory_size, 1);
+        self->memory = memory_grow (self->memory, self->memory_size);
     }
     char *out = self->memory;
     self->count = self->at = 0;

@@ -1,5 +1,6 @@
 /*  linearizability - the search for an order, and the search for a small contradiction */
 #include "cli/simulate/linearizability.h"
+#include "runtime/memory.h"
 #include "runtime/random.h"
 
 #include <assert.h>
@@ -91,13 +92,6 @@ typedef struct {
     uint64_t *used; /* the current set */
     uint64_t work, work_max;
 } search_t;
-
-static void *allocate (size_t count, size_t size)
-{
-    void *memory = calloc (count ? count : 1, size);
-    assert (memory);
-    return memory;
-}
 
 /*  ---- the model: a key with versions ----------------------------------------------------- */
 
@@ -209,7 +203,7 @@ static void find_values (search_t *self)
     for (uint32_t i = 0; i < self->count; i++)
         if (self->items[i].operation->value_id > values)
             values = self->items[i].operation->value_id;
-    bool *is_read = allocate (values + 1, sizeof *is_read);
+    bool *is_read = memory_new ((values + 1) * sizeof *is_read);
     for (uint32_t i = 0; i < self->count; i++)
         if (!self->items[i].write)
             is_read[self->items[i].operation->value_id] = true;
@@ -229,7 +223,7 @@ static void find_twins (search_t *self)
     size_t slots = 64;
     while (slots < 2 * (size_t)self->count)
         slots *= 2;
-    uint32_t *last = allocate (slots, sizeof *last); /* number + 1 */
+    uint32_t *last = memory_new (slots * sizeof *last); /* number + 1 */
     for (uint32_t i = 0; i < self->count; i++) {
         item_t *item = &self->items[i];
         item->twin = NONE;
@@ -280,8 +274,8 @@ static bool has_number (const uint64_t *sorted, size_t count, uint64_t number)
     are excluded. */
 static void find_versions (search_t *self)
 {
-    uint64_t *told = allocate (self->count, sizeof *told);
-    uint64_t *seen = allocate (self->count, sizeof *seen);
+    uint64_t *told = memory_new (self->count * sizeof *told);
+    uint64_t *seen = memory_new (self->count * sizeof *seen);
     size_t told_count = 0, seen_count = 0;
     for (uint32_t i = 0; i < self->count; i++) {
         const item_t *item = &self->items[i];
@@ -292,7 +286,7 @@ static void find_versions (search_t *self)
     }
     qsort (told, told_count, sizeof *told, by_number);
     qsort (seen, seen_count, sizeof *seen, by_number);
-    self->versions = allocate (self->count, sizeof *self->versions);
+    self->versions = memory_new (self->count * sizeof *self->versions);
     for (uint32_t i = 0; i < self->count; i++) {
         const item_t *item = &self->items[i];
         /* If no client has read an unknown write, the write before it can have the same effect. So
@@ -349,12 +343,12 @@ static memory_t *memory_slot (const search_t *self, const uint64_t sum[2])
     return &self->memory[at];
 }
 
-static void memory_grow (search_t *self)
+static void widen_memory (search_t *self)
 {
     memory_t *old = self->memory;
     size_t slots = self->memory_slots;
     self->memory_slots *= 2;
-    self->memory = allocate (self->memory_slots, sizeof *self->memory);
+    self->memory = memory_new (self->memory_slots * sizeof *self->memory);
     for (size_t i = 0; i < slots; i++)
         if (old[i].set)
             *memory_slot (self, old[i].sum) = old[i];
@@ -406,7 +400,7 @@ static bool remember (search_t *self)
     *slot = (memory_t){.sum = {sum[0], sum[1]}, .set = add_set (self, slot->set)};
     self->memory_count += is_new;
     if (is_new && self->memory_count * 4 > self->memory_slots * 3)
-        memory_grow (self);
+        widen_memory (self);
     return true;
 }
 
@@ -414,21 +408,21 @@ static void search_begin (search_t *self, const subject_t *subjects, size_t coun
                           uint64_t work_max)
 {
     *self = (search_t){.work_max = work_max};
-    self->items = allocate (count, sizeof *self->items);
+    self->items = memory_new (count * sizeof *self->items);
     add_items (self, subjects, count);
     link_items (self);
     find_values (self);
     find_twins (self);
-    self->told = allocate (self->count, sizeof *self->told);
+    self->told = memory_new (self->count * sizeof *self->told);
     sort_told (self);
     find_versions (self);
     for (uint32_t i = 0; i < self->count; i++)
         give_versions (self, &self->items[i]);
-    self->done = allocate (self->count, sizeof *self->done);
-    self->places = allocate (self->count + 1, sizeof *self->places);
+    self->done = memory_new (self->count * sizeof *self->done);
+    self->places = memory_new ((self->count + 1) * sizeof *self->places);
     self->memory_slots = 1024;
-    self->memory = allocate (self->memory_slots, sizeof *self->memory);
-    self->used = allocate (self->set_words, sizeof *self->used);
+    self->memory = memory_new (self->memory_slots * sizeof *self->memory);
+    self->used = memory_new (self->set_words * sizeof *self->used);
     add_set (self, 0); /* index 0 means none */
 }
 
@@ -664,7 +658,7 @@ static int by_time (const void *a, const void *b)
 /*  Finds the shortest beginning of the history that is broken. Later operations can't repair it. */
 static void cut_end (core_t *self)
 {
-    int64_t *times = allocate (self->count, sizeof *times);
+    int64_t *times = memory_new (self->count * sizeof *times);
     for (size_t i = 0; i < self->count; i++)
         times[i] = self->subjects[i].operation->return_ns;
     qsort (times, self->count, sizeof *times, by_time);
@@ -685,7 +679,7 @@ static void cut_end (core_t *self)
     optional, reads are removed. Both can only repair a history. */
 static void relax (core_t *self)
 {
-    demand_t *before = allocate (self->count, sizeof *before);
+    demand_t *before = memory_new (self->count * sizeof *before);
     for (size_t size = self->count; size > 0; size /= 2)
         for (size_t at = 0; at < self->count; at += size) {
             size_t end = at + size < self->count ? at + size : self->count;
@@ -750,7 +744,7 @@ static int by_key (const void *a, const void *b)
 static subject_t *all_subjects (const history_t *history)
 {
     size_t count = history_count (history);
-    subject_t *subjects = allocate (count, sizeof *subjects);
+    subject_t *subjects = memory_new (count * sizeof *subjects);
     for (size_t i = 0; i < count; i++)
         subjects[i] = (subject_t){.operation = history_at (history, i), .number = i};
     qsort (subjects, count, sizeof *subjects, by_key);

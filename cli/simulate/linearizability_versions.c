@@ -1,16 +1,10 @@
 /*  linearizability_versions - the fast check that uses only versions */
 #include "cli/simulate/linearizability.h"
+#include "runtime/memory.h"
 
 #include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>
-
-static void *allocate (size_t count, size_t size)
-{
-    void *memory = calloc (count ? count : 1, size);
-    assert (memory);
-    return memory;
-}
 
 /*  The newest version that is known to exist, and the operation that shows it. */
 typedef struct {
@@ -80,7 +74,7 @@ static linearizability_verdict_t check_return (versions_t *self, size_t number)
 static linearizability_verdict_t check_order (versions_t *self)
 {
     size_t count = history_count (self->history), events_count = 0;
-    event_t *events = allocate (2 * count, sizeof *events);
+    event_t *events = memory_new (2 * count * sizeof *events);
     for (size_t i = 0; i < count; i++) {
         const history_operation_t *operation = history_at (self->history, i);
         events[events_count++] = (event_t){.time_ns = operation->call_ns, .number = i};
@@ -123,7 +117,7 @@ static int by_version (const void *a, const void *b)
 static linearizability_verdict_t check_unique (versions_t *self)
 {
     size_t count = history_count (self->history);
-    told_t *told = allocate (count, sizeof *told);
+    told_t *told = memory_new (count * sizeof *told);
     size_t told_count = 0;
     for (size_t i = 0; i < count; i++) {
         const history_operation_t *operation = history_at (self->history, i);
@@ -153,9 +147,9 @@ linearizability_verdict_t linearizability_check_versions (const history_t *histo
     linearizability_report_t unused;
     size_t count = history_count (history);
     versions_t self = {.history = history,
-                       .of_key = allocate (history_keys (history), sizeof (newest_t)),
-                       .key_at_call = allocate (count, sizeof (newest_t)),
-                       .any_at_call = allocate (count, sizeof (newest_t)),
+                       .of_key = memory_new (history_keys (history) * sizeof (newest_t)),
+                       .key_at_call = memory_new (count * sizeof (newest_t)),
+                       .any_at_call = memory_new (count * sizeof (newest_t)),
                        .report = ret_report ? ret_report : &unused};
     *self.report = (linearizability_report_t){.work = count};
     linearizability_verdict_t verdict = check_unique (&self);

@@ -3,6 +3,7 @@
 
 #include "actors/protocol/tables/ledger.h"
 #include "runtime/fnv.h"
+#include "runtime/memory.h"
 
 #include <assert.h>
 #include <stdlib.h>
@@ -189,8 +190,7 @@ static int part_begin (void *store, const snapshot_info_t *copy, nexus_error_t *
     part_drop (self);
     if (self->log->full)
         return nexus_error_set (error, NEXUS_EXHAUSTED, "the disk is full");
-    self->part = (simulated_copy_t){.info = *copy, .bytes = calloc (1, copy->size + 1)};
-    assert (self->part.bytes);
+    self->part = (simulated_copy_t){.info = *copy, .bytes = memory_new (copy->size + 1)};
     return 0;
 }
 
@@ -264,8 +264,7 @@ void simulated_store_copy (simulated_store_t *self, const simulated_store_t *fro
     if (i == SIMULATED_COPIES || !from->copies[i].info.index)
         return;
     self->copies[0] = from->copies[i];
-    self->copies[0].bytes = malloc (from->copies[i].info.size + 1);
-    assert (self->copies[0].bytes);
+    self->copies[0].bytes = memory_new (from->copies[i].info.size + 1);
     memcpy (self->copies[0].bytes, from->copies[i].bytes, from->copies[i].info.size);
 }
 

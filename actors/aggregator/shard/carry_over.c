@@ -139,13 +139,6 @@ void carry_over_write (part_t *part, merge_store_t *merged)
 
 /*  ---- reading -------------------------------------------------------------------------------- */
 
-static payload_t *take_floats (const uint8_t **data, size_t count)
-{
-    payload_t *copy = spilling_new (*data, count * sizeof (float));
-    *data += count * sizeof (float);
-    return copy;
-}
-
 static bool make_place (part_t *part, const round_terms_t *terms, uint64_t chunk,
                         place_t *ret_place)
 {
@@ -181,9 +174,9 @@ static void read_slot (part_t *part, const adopted_slot_t *item, const payload_t
         return;
     slot_t *slot = series_slot (place.series, place.local);
     store_clear_slot (&part->store, slot);
-    slot->arrays[SLOT_STATE] = take_floats (&at, item->state);
-    slot->arrays[SLOT_RESIDUAL] = take_floats (&at, item->residual);
-    slot->arrays[SLOT_SUM_RESIDUAL] = take_floats (&at, item->sum_residual);
+    slot->arrays[SLOT_STATE] = spilling_take (&at, item->state);
+    slot->arrays[SLOT_RESIDUAL] = spilling_take (&at, item->residual);
+    slot->arrays[SLOT_SUM_RESIDUAL] = spilling_take (&at, item->sum_residual);
     spilling_put_slot (part, &place);
     slot->sum_weight = item->sum_weight;
     for (size_t i = 0; i + 1 < item->tallies.count; i += 2)
@@ -232,7 +225,7 @@ static void read_merged (merge_store_t *merged, const adopted_merge_t *item, con
         merge_state_read (merged, &item->terms, item->chunk, item->stamp, &item->merged, &state);
     if (!chunk || item->mean_residual != chunk->count)
         return;
-    chunk->mean_residual = take_floats (&rest, chunk->count);
+    chunk->mean_residual = spilling_take (&rest, chunk->count);
     merge_store_settle (merged, chunk);
 }
 

@@ -77,14 +77,6 @@ void merge_state_free (merge_state_t *state)
 
 /*  ---- reading -------------------------------------------------------------------------------- */
 
-/*  Returns a copy of the next floats; NULL if there are none. */
-static payload_t *take_floats (const uint8_t **data, size_t count)
-{
-    payload_t *copy = spilling_new (*data, count * sizeof (float));
-    *data += count * sizeof (float);
-    return copy;
-}
-
 static void load (part_t *part, merged_chunk_t *chunk, const merge_state_t *state,
                   const uint8_t *data)
 {
@@ -96,10 +88,10 @@ static void load (part_t *part, merged_chunk_t *chunk, const merge_state_t *stat
     to->round = chunk->round.closed = state->round;
     to->restored = state->restored;
     to->moment_arrays = state->moments;
-    to->moments = take_floats (&data, state->moments * count);
-    to->residual = take_floats (&data, state->has_residual ? count : 0);
+    to->moments = spilling_take (&data, state->moments * count);
+    to->residual = spilling_take (&data, state->has_residual ? count : 0);
     if (state->late_weight > 0)
-        to->late = (weighted_sum_t){take_floats (&data, count), state->late_weight};
+        to->late = (weighted_sum_t){spilling_take (&data, count), state->late_weight};
     to->change_codec = (data_codec_t)state->codec;
     for (size_t i = 0; i < state->hashes.count; i++, data += size)
         to->changes[to->change_count++] =

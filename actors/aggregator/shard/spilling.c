@@ -114,3 +114,11 @@ void spilling_put_results (part_t *self, const place_t *place)
     if (spill_is_spilled (before.round->result))
         store_count_spilled (&self->store, &before);
 }
+
+/*  Returns a copy of the next floats; NULL if there are none. */
+payload_t *spilling_take (const uint8_t **data, size_t count)
+{
+    payload_t *copy = spilling_new (*data, count * sizeof (float));
+    *data += count * sizeof (float);
+    return copy;
+}

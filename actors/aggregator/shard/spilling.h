@@ -12,6 +12,8 @@
 
 /*  Returns a new array with a copy of these bytes; NULL if size is 0. */
 payload_t *spilling_new (const void *data, size_t size);
+/*  The same for so many floats. Moves the pointer behind them. */
+payload_t *spilling_take (const uint8_t **data, size_t count);
 /*  Moves an array to the file, if the shard is large. *array may be NULL, or spilled. */
 void spilling_put (part_t *self, payload_t **array);
 /*  Brings an array into memory, and returns its elements, which may be changed. Replaces it by zeros
