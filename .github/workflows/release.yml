@@ -39,6 +39,7 @@ jobs:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
         run: |
+          ls "nexus-${GITHUB_REF_NAME#v}-linux-x86_64.tar.gz" # the tag must be the version
           sha256sum nexus* >SHA256SUMS
           gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See CHANGELOG.md."
           gh release upload "$GITHUB_REF_NAME" --clobber nexus* SHA256SUMS

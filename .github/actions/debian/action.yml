@@ -14,7 +14,7 @@ runs:
       run: |
         sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup /opt/hostedtoolcache/CodeQL
         sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0 fs.inotify.max_user_instances=1024 \
-          net.ipv4.neigh.default.gc_thresh{2,3}=16384
+          net.ipv4.neigh.default.gc_thresh{2,3}=16384 kernel.yama.ptrace_scope=0
     - uses: mamba-org/setup-micromamba@v2
       with:
         micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
@@ -25,7 +25,7 @@ runs:
       env:
         COMMAND: ${{ inputs.command }}
       run: |
-        docker run --rm --init --privileged --shm-size 8g --env CI=true --env LANG=C.UTF-8 --volume /tmp \
+        docker run --rm --init --privileged --shm-size 8g --env CI=true --env MEGABYTES=1000 --env LANG=C.UTF-8 --volume /tmp \
           --volume "$PWD:/checkout:ro" --volume "$PWD/dist:/dist" \
           --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro" --workdir /src/nexus \
           buildpack-deps:bookworm bash -ec "cp -r /checkout/. .; apt-get update -qq; $COMMAND"
