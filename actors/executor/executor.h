@@ -1,7 +1,7 @@
 /*  executor - the actor that makes a worker's tasks follow its orders
 
     Takes the full list of orders (task_orders) and works towards it: starts what is missing,
-    replaces what has a higher attempt, stops what must stop or is no longer listed. It reports the
+    replaces what has another attempt, stops what must stop or is no longer listed. It reports the
     state of all tasks to the agent whenever one changes. It never tries again by itself: the ledger
     counts failures and orders the next attempt.
 
@@ -29,9 +29,9 @@
     stacks/     reads its stacks (inspector.h)
 
     Sends: process_start, process_signal, preparation_drop to "process"; task_states to "agent";
-    rank_notice to "logs"; tasks_stopped.
+    rank_notice to "logs"; bundle_unpack, bundle_pack to "task_files"; tasks_stopped.
     Takes: task_orders; preparation_phase, main_process_ended, process_ended; memory_peak, memory_excess;
-    tasks_stop; restart_pause.
+    pack_progress, copy_awaited; task_states_get; tasks_stop; restart_pause.
 */
 #pragma once
 

@@ -9,7 +9,7 @@
     - If most workers of a site or of the cluster stop together, a network failure is likely. They
       are unreachable, and their work stays where it is, until unreachable_timeout is over.
 
-    On every master it tells the scheduler which workers can't start tasks (health.h), and shows the
+    On every master it tells the scheduler which workers can't start tasks (failed_starts.h), and shows the
     gateway the load and the traffic of workers.
 
     Belongs to the registry, and runs in its thread.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Debian's Prometheus finds all nodes with the files in docs/operations, and their queries find metrics.
+# Debian's Prometheus finds all nodes with the files in docs/examples/monitoring, and their queries find metrics.
 . "$(dirname "$0")/lib.sh"
 command -v prometheus >/dev/null || { echo "skipped: prometheus is not installed"; exit 77; }
 LD_LIBRARY_PATH=$build/tests/doubles start_cluster --masters 3 --workers 2 # with the double of a GPU

@@ -2,7 +2,7 @@
 
     The ranks of this worker that use GPUs connect with NCCL. Their relay decides in which order they
     add (rendezvous.h). Then each rank sends the sums of a part of the chunks. For the other chunks it
-    only says that its contribution is in the sum (shard_combined.c).
+    only says that its contribution is in the sum (shard/round.h).
 
     A call is added in segments, so that the memory for the sums is limited. A rank offers a segment
     when the window has room for it.
