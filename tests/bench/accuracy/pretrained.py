@@ -20,11 +20,12 @@ from typing import NamedTuple
 from accuracy.cluster import BUILD, HERE, PYTHON, Job, local_cluster
 from accuracy.trainings import ALONE, SYNCHRONOUS, Result, Results, read_result
 
-WORKLOADS, SIZES, RATIOS, KINDS = ("all weights", "LoRA", "random weights"), (4, 8), (1, 50, 400), ("fixed", "elastic")
+#: The bytes of a fragment, 16 of which must hold the model, and a factor for the duration of a step.
+WORKLOADS = {"all weights": (384 << 10, 1), "LoRA": (384 << 10, 1), "wide, random weights": (720 << 10, 1.5)}
+SIZES, RATIOS, KINDS = (4, 8), (1, 50, 400), ("fixed", "elastic")
 STEPS = 300
 #: By ratio. A step lasts so long for each rank, because all share two cores. The first is the time of an exchange on the loopback device.
 RANK_SECONDS = {1: 0.04, 50: 0.04, 400: 0.02}
-FRAGMENT_BYTES = 384 << 10
 KEEP_MEMORY = ("MALLOC_TRIM_THRESHOLD_=2000000000", "MALLOC_MMAP_THRESHOLD_=30000000")  # page faults would take a fifth of a step
 
 
@@ -37,10 +38,10 @@ class Training(NamedTuple):
     ranks: int
     steps: int
     data: str  # a file
+    fragment_bytes: int
     ratio: int = 0  # 0: one process has the batches of all ranks
     step_seconds: float = 0.0
     rules: str = ""  # the file of the emulator
-    fragment_bytes: int = FRAGMENT_BYTES
 
     @property
     def command(self) -> list[str]:
@@ -56,7 +57,7 @@ def submit(training: Training) -> Result:
     gang = {"min": training.ranks} if training.way.startswith("fixed") else {"min": 2, "max": training.ranks, "elastic": True}
     if training.ratio == 1:
         return read_result(Job(training.command, gang=gang, aggregation={"shards": training.ranks}))
-    aggregation = {"shards": training.ranks, "chunk_size": FRAGMENT_BYTES // training.ranks}  # each fragment uses all aggregators
+    aggregation = {"shards": training.ranks, "chunk_size": training.fragment_bytes // training.ranks}  # each fragment uses all aggregators
     with tempfile.TemporaryDirectory() as folder:  # fragments of this size would not get their priority over a checkpoint
         return read_result(Job(training.command, gang=gang, aggregation=aggregation, checkpoint={"dir": folder}))
 
@@ -84,14 +85,14 @@ def describe(results: Results, row: str, way: str) -> str:
 def measure(options: argparse.Namespace) -> None:
     results, ways = Results(options), list(itertools.product(KINDS, RATIOS))
     data, steps = str(results.folder / "pythia.pt"), STEPS // (5 if options.quick else 1)
-    for seed, ranks, workload in itertools.product(range(1, options.seeds + 1), SIZES, WORKLOADS):
-        row, training = f"{workload}, {ranks} ranks", Training(SYNCHRONOUS, seed, workload, ranks, steps, data)
+    for seed, ranks, (workload, (fragment_bytes, cost)) in itertools.product(range(1, options.seeds + 1), SIZES, WORKLOADS.items()):
+        row, training = f"{workload}, {ranks} ranks", Training(SYNCHRONOUS, seed, workload, ranks, steps, data, fragment_bytes)
         if options.rows and row not in options.rows:
             continue
         results.measure(row, training._replace(way=ALONE, ranks=1), run, needed=True)
         results.measure(row, training, run, needed=True)
         for kind, ratio in ways:
-            results.measure(row, training._replace(way=f"{kind} {ratio}", ratio=ratio, step_seconds=RANK_SECONDS[ratio] * ranks), run)
+            results.measure(row, training._replace(way=f"{kind} {ratio}", ratio=ratio, step_seconds=RANK_SECONDS[ratio] * ranks * cost), run)
     print(f"\n| kept gain | {' | '.join(f'{kind} {ratio}' for kind, ratio in ways)} |\n{'| --- ' * (len(ways) + 1)}|")
     for row in (f"{workload}, {ranks} ranks" for workload in WORKLOADS for ranks in SIZES):
         print(f"| {row} | {' | '.join(describe(results, row, f'{kind} {ratio}') for kind, ratio in ways)} |")

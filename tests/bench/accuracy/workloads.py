@@ -1,4 +1,4 @@
-"""Three trainings of EleutherAI/pythia-14m on the Python documentation, which are quick enough for a processor.
+"""Trainings of EleutherAI/pythia-14m, and of a wider model of its kind, on the Python documentation. They are quick enough for a processor.
 
 The vocabulary is cut to the text's most frequent tokens, which leaves 1.5 million parameters. The model is written out here:
 importing Transformers takes a rank as long as its training.
@@ -16,7 +16,7 @@ from torch.nn import functional as F
 
 MODEL, TEXT = "EleutherAI/pythia-14m", "/usr/share/doc/python3.11/html/_sources"
 VOCABULARY, CONTEXT = 1024, 16
-WIDTH, LAYERS, HEADS, ROTARY = 128, 6, 4, 8
+WIDTH, HEAD_WIDTH, ROTARY = 128, 32, 8
 BATCH, TEST_SAMPLES, LORA_RANK = 4, 1024, 32
 
 
@@ -24,10 +24,13 @@ class Workload(NamedTuple):
     lr: float
     is_pretrained: bool = True
     lora_rank: int = 0
+    width: int = WIDTH
+    layers: int = 6
 
 
 WORKLOADS = {"all weights": Workload(5e-5), "LoRA": Workload(4e-4, lora_rank=LORA_RANK),
-             "random weights": Workload(2e-3, is_pretrained=False)}
+             "random weights": Workload(2e-3, is_pretrained=False),
+             "wide, random weights": Workload(1e-3, is_pretrained=False, width=256, layers=3)}  # 2.9 million parameters
 
 
 class Linear(nn.Linear):
@@ -48,24 +51,24 @@ class Linear(nn.Linear):
 def rotations() -> tuple[Tensor, Tensor]:
     """Returns the rotary embedding: factors for a head, and for the head with the halves of its first part swapped."""
     angles = torch.outer(torch.arange(CONTEXT), 10000 ** (-torch.arange(0, ROTARY, 2) / ROTARY))
-    rest = (0, WIDTH // HEADS - ROTARY)
+    rest = (0, HEAD_WIDTH - ROTARY)
     return F.pad(angles.cos().repeat(1, 2), rest, value=1.0), F.pad(torch.cat([-angles.sin(), angles.sin()], 1), rest)
 
 
 class Layer(nn.Module):
     """A layer of GPT-NeoX, with the last parts of its names."""
 
-    def __init__(self, rank: int):
+    def __init__(self, width: int, rank: int):
         super().__init__()
-        self.input_layernorm, self.post_attention_layernorm = nn.LayerNorm(WIDTH), nn.LayerNorm(WIDTH)
-        self.query_key_value, self.dense = Linear(WIDTH, 3 * WIDTH, rank), Linear(WIDTH, WIDTH, rank)
-        self.dense_h_to_4h, self.dense_4h_to_h = Linear(WIDTH, 4 * WIDTH, rank), Linear(4 * WIDTH, WIDTH, rank)
-        self.swap = torch.eye(WIDTH // HEADS)
+        self.input_layernorm, self.post_attention_layernorm = nn.LayerNorm(width), nn.LayerNorm(width)
+        self.query_key_value, self.dense = Linear(width, 3 * width, rank), Linear(width, width, rank)
+        self.dense_h_to_4h, self.dense_4h_to_h = Linear(width, 4 * width, rank), Linear(4 * width, width, rank)
+        self.swap = torch.eye(HEAD_WIDTH)
         self.swap[:ROTARY] = self.swap[:ROTARY].roll(ROTARY // 2, 0)
 
     def forward(self, x: Tensor) -> Tensor:
         cos, sin = rotations()
-        heads = self.query_key_value(self.input_layernorm(x)).unflatten(2, (HEADS, 3, -1)).permute(3, 0, 2, 1, 4)
+        heads = self.query_key_value(self.input_layernorm(x)).unflatten(2, (-1, 3, HEAD_WIDTH)).permute(3, 0, 2, 1, 4)
         query, key, value = heads.unbind()
         query, key = (one * cos + one @ self.swap * sin for one in (query, key))
         attended = F.scaled_dot_product_attention(query, key, value, is_causal=True).transpose(1, 2).flatten(2)
@@ -78,9 +81,9 @@ class Pythia(nn.Module):
 
     def __init__(self, workload: Workload, weights: dict[str, Tensor]):
         super().__init__()
-        self.embed_in = nn.Embedding(VOCABULARY, WIDTH)
-        self.layers = nn.Sequential(*(Layer(workload.lora_rank) for _ in range(LAYERS)))
-        self.final_layer_norm, self.embed_out = nn.LayerNorm(WIDTH), nn.Linear(WIDTH, VOCABULARY, bias=False)
+        self.embed_in = nn.Embedding(VOCABULARY, workload.width)
+        self.layers = nn.Sequential(*(Layer(workload.width, workload.lora_rank) for _ in range(workload.layers)))
+        self.final_layer_norm, self.embed_out = nn.LayerNorm(workload.width), nn.Linear(workload.width, VOCABULARY, bias=False)
         for name, parameter in self.named_parameters():
             if name in weights and workload.is_pretrained:
                 parameter.requires_grad_(not workload.lora_rank).data.copy_(weights[name])
