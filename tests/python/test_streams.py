@@ -99,6 +99,7 @@ def test_a_pass_over_a_stream_that_shuffles_itself_has_each_sample_once(options)
             stream.begin(number)
             seen += itertools.chain(*read(loader))
         assert len(loader) == 4 and random.random() == random.Random(rank).random()
+        loader._iterator = None  # in the garbage collector, the end of each worker would take five seconds
     assert sorted(passes[0]) == sorted(passes[1]) == list(range(48)) and passes[0] != passes[1]
     assert heads == heads[:1] * 3 and heads[0]
 

@@ -9,7 +9,7 @@ cd "$work"
 # The ranks use all cores, so none can move. They are slow until the file "fast" exists.
 cat >job.yaml <<YAML
 name: steps
-command: [$build/tests/stepper, "5000", "700", "250", $work/fast]
+command: [$build/tests/stepper, "5000", "350", "400", $work/fast]
 gang: {min: 6}
 resources: {cpu: 1}
 restart: {attempts: 0}

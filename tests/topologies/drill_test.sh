@@ -7,7 +7,7 @@ start_cluster --masters 3 --workers 3 --sites 3 >/dev/null
 
 # The ranks fill their workers, so none can move.
 submit() {
-    printf '%s\n' "name: $1" "command: [$build/tests/stepper, '10000', '500', '500', $work/hurry]" "gang: {min: 3}" \
+    printf '%s\n' "name: $1" "command: [$build/tests/stepper, '10000', '250', '500', $work/hurry]" "gang: {min: 3}" \
         "resources: {cpu: 2}" "placement: spread" "aggregation: {shards: 2, codec: none, exact: true}" >"$work/job.yaml"
     "$nexus" job submit "$work/job.yaml" --json | field id
 }

@@ -19,7 +19,7 @@ for step in itertools.count(1):
     values = array.array("f", [step + 2 * group.rank]) * floats
     group.all_reduce(values, step=step)
     expected = step + group.world_size - 1
-    assert abs(values[0] - expected) < 0.01 and values.count(values[0]) == floats, (step, values[0])
+    assert abs(values[0] - expected) < 0.01 and values.tobytes() == values[:1].tobytes() * floats, (step, values[0])
     with log.open("a") as out:
         print(step, os.getpid(), file=out)
     time.sleep(0.2)

@@ -1,5 +1,6 @@
 /*  raft_log_faults_test - the Raft log on failing disks: real LMDB, with faults.h between it and
-    the kernel */
+    the kernel. That emulates what a flush saves, so the files need no disk. */
+#define TEMP_DIR "/dev/shm"
 #include "runtime/simulator/harness.h"
 #include "storage/raft_log_actor.h"
 #include "temp_dir.h"
@@ -16,9 +17,9 @@
 
 #include <cmocka.h>
 
-#define FILES "/tmp/nexus-test-*/data.mdb"
-#define TAIL  "/tmp/nexus-test-*/tail"
-#define BOTH  "/tmp/nexus-test-*/[dt]a[ti][al]*" /* but not lock.mdb */
+#define FILES TEMP_DIR "/nexus-test-*/data.mdb"
+#define TAIL  TEMP_DIR "/nexus-test-*/tail"
+#define BOTH  TEMP_DIR "/nexus-test-*/[dt]a[ti][al]*" /* but not lock.mdb */
 
 enum { MAP_SIZE = 64 << 20 };
 

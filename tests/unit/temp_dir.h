@@ -6,9 +6,13 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#ifndef TEMP_DIR
+#define TEMP_DIR "/tmp"
+#endif
+
 static inline const char *temp_dir_new (char path[64])
 {
-    snprintf (path, 64, "/tmp/nexus-test-XXXXXX");
+    snprintf (path, 64, TEMP_DIR "/nexus-test-XXXXXX");
     char *made = mkdtemp (path);
     assert (made);
     return made;
