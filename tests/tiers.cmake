@@ -18,28 +18,27 @@ set (nightly_parts install portable versions trainers python clusters)
 
 # These need the processor for long. They start first, in this order, so that no core is idle at the end.
 set (slow "nightly\\.(install_pip_test|random_faults_test|three_sites_test|torch2.test_(trainer_programs|tests_of_pytorch))"
-     "nightly\\.(llama|many_flows|slow_link|stored_releases|two_bits|upgrade_diloco)_test"
+     "nightly\\.(llama|many_flows|net_site_views|slow_link|stored_releases|two_bits|upgrade_diloco)_test"
      "nightly\\.(seeds|install_debian|old_libraries|source_.*|aarch64_units|net_portable|portable_image|dependencies|total_loss|preemption|gigabytes)_test"
      "nightly\\.(torch2|python|conda|newest)\\..*" "(conda|newest)\\..*" "(nightly\\.)?lint"
      "(torch2|python)\\.test_assumptions" ".*\\.torchrun_test" "torch2\\.test_trainer.*"
      "(torch2|python)\\.test_(diloco.*|ddp.*|elastic|torch_distributed|checkpoints|compile)"
-     "topology\\.(training|images|same_bits|relays|nccl|net_site_views|all_keys|snapshot|stored_releases|released_programs|upgrade)_test"
+     "topology\\.(training|images|same_bits|relays|nccl|all_keys|snapshot|stored_releases|released_programs|upgrade)_test"
      "simulation\\.(election|masters|control|admission|breaks)_test" "unit\\.(raft_log_faults|cuda_codec)_test"
      fuzz.command_fuzz)
 
 # These wait for many minutes, and start before all others.
-set (long "nightly\\.(anomalies|long_cut|cuts|better_.*|dead_path|slow_files)_test")
+set (long "nightly\\.(anomalies|long_cut|wan_training|better_.*|dead_path|slow_files)_test")
 
 # These install from registries, so they get no network of their own.
 set (use_registries "^nightly\\.(dependencies|install_pip|install_debian)_test$")
 
 # These measure a rate, and run alone.
-set (alone "topology\\.(codec_auto|uplink)_test")
+set (alone "nightly\\.(codec_auto|uplink)_test")
 
-# Python files that also run on PyTorch 1.13 in the full tier. They use the parts of PyTorch that differ: process groups,
+# Python files that also run on PyTorch 1.13 in the full tier. They use the parts of PyTorch that differ:
 # the hooks of optimizers and of autograd, the insides of loaders, and the loading of states.
-set (depend_on_torch_version test_data_order test_fragments test_group_checkpoint test_package test_private_interfaces
-     test_torch_distributed)
+set (depend_on_torch_version test_data_order test_fragments test_group_checkpoint test_package test_private_interfaces)
 
 # These are about the stand-in for a GPU. It needs a PyTorch without CUDA, so they run only on that of conda-forge. Other
 # files may use it in their nightly tests. Those get the mark standin, and run there.
@@ -47,7 +46,7 @@ set (need_standin test_ddp_device test_device test_torch_nccl)
 
 # The nightly tier repeats the files that reach into PyTorch or a trainer: on 1.13, on the oldest PyTorch 2 and Transformers
 # that the manual names, and on the newest ones.
-string (JOIN | on_debian assumptions ddp ddp_checkpoints diloco elastic frames process_group snapshots streams tensors undoing)
+string (JOIN | on_debian assumptions ddp ddp_checkpoints diloco elastic frames process_group snapshots streams tensors torch_distributed undoing)
 string (JOIN | on_conda assumptions checkpoints compile data_order ddp private_interfaces process_group torch_distributed
         trainers trainer_elastic)
 string (JOIN | on_newest ${on_conda} replicas trainer_tools)
@@ -60,12 +59,9 @@ set (single_threaded apply audit choose_workers cuda_codec fault_kinds help inst
      scheduler shard subscribers tools)
 list (TRANSFORM single_threaded REPLACE ".+" "unit.\\0_test")
 
-# Under sanitizers these run only in the nightly tier. The full tier has them without, and the preset fuzz has ASan, too.
-set (long_under_sanitizers "fuzz\\..*" topology.torchrun_test "simulation\\.(breaks|election)_test"
-     "unit\\.(cuda_codec|help|install|layers|man|reference|tools)_test")
-if (NEXUS_SANITIZE STREQUAL thread)
-    set (long_under_sanitizers unit.shard_memory_test unit.queue_index_test unit.planner_test)
-endif ()
+# Under sanitizers these run only in the nightly tier. The full tier has them without.
+set (long_under_sanitizers "topology\\.(chaos|torchrun)_test" "simulation\\.(breaks|election)_test"
+     "unit\\.(apply|cuda_codec|help|install|layers|man|reference|tools)_test")
 
 # Under sanitizers these mostly wait, for timers or for the disk. They start first, and take half the slots of the others.
 set (waiting "topology\\.(chaos|files|jobs|net_threads)_test"

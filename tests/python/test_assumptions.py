@@ -193,6 +193,7 @@ def draw_batches(kill):
     show(model, *scheduler.get_last_lr(), state["drawn"], state["done"])
 
 
+@pytest.mark.nightly
 def test_a_restart_without_a_loader(cluster):
     check_restart(cluster, draw_batches)
 
@@ -327,6 +328,7 @@ def load_later(ranks):
     show(model, temperature.item())
 
 
+@pytest.mark.nightly
 def test_weights_that_a_script_loads_stay(cluster):
     assert len(finals(cluster.run(load_later, (0, 1)))) == 1
 

@@ -77,7 +77,8 @@ def train(what):
     show(model, model.mean.tolist())
 
 
-@pytest.mark.parametrize("what", ["a gradient", pytest.param("a buffer", marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("what", ["a gradient", "a buffer"])
 def test_the_step_of_an_accident_is_repeated(cluster, what):
     job = cluster.submit(train, what, restart=RESTART)
     expected = finals(cluster.run(train, ""))

@@ -223,10 +223,11 @@ def fail(how: str) -> None:
         print(f"error after {time.monotonic() - began:.3f} s:", error, flush=True)
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize("how, text", [
     ("width", "tensor 1 is 0.weight (float32, 5 x 6) on rank 0 and 0.weight (float32, 3 x 6) on rank 1"),
-    pytest.param("float64", "0.weight is torch.float64.*convert the model with .float", marks=pytest.mark.nightly),
-    pytest.param("nan", "0.weight contains NaN", marks=pytest.mark.nightly)])
+    ("float64", "0.weight is torch.float64.*convert the model with .float"),
+    ("nan", "0.weight contains NaN")])
 def test_errors_name_the_tensor(cluster: Cluster, how: str, text: str) -> None:
     for printed in cluster.run(fail, how):
         line = find(printed, "error")

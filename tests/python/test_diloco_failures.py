@@ -20,6 +20,8 @@ from torch.utils.data import DataLoader
 import nexus.torch
 from nexus.torch.fixed.store import Store
 
+pytestmark = pytest.mark.nightly
+
 
 def finals(cluster: Cluster, job: str, ranks: int = 2) -> set[str]:
     """Waits for the job. Returns the different final models of its ranks."""
@@ -30,7 +32,7 @@ def finals(cluster: Cluster, job: str, ranks: int = 2) -> set[str]:
 RESTART = {"attempts": 30, "delay": "100ms"}
 
 
-@pytest.mark.parametrize("overlap", [0, pytest.param(3, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("overlap", [0, 3])
 def test_killed_ranks_return_with_the_same_bits(cluster: Cluster, tmp_path: Path, overlap: int) -> None:
     undisturbed = cluster.submit(train, 16, 0, 7, overlap)
     make_holds(tmp_path, (1, 0, 3), (0, 0, 8), (1, 1, 14))
@@ -43,7 +45,6 @@ def test_killed_ranks_return_with_the_same_bits(cluster: Cluster, tmp_path: Path
     assert "rank 1 continues at step" in cluster.logs(job, 1)
 
 
-@pytest.mark.nightly
 def test_a_rank_without_its_state_gets_that_of_another(cluster: Cluster, tmp_path: Path) -> None:
     make_holds(tmp_path, (1, 0, 14))
     job = cluster.submit(train, 16, 0, 7, None, str(tmp_path), restart=RESTART)
@@ -55,7 +56,6 @@ def test_a_rank_without_its_state_gets_that_of_another(cluster: Cluster, tmp_pat
     assert "rank 1 continues at step" in cluster.logs(job, 1)
 
 
-@pytest.mark.nightly
 def test_a_rank_moves_after_the_aggregator_of_the_start_is_gone(cluster: Cluster, tmp_path: Path) -> None:
     holds = make_holds(tmp_path, (0, 0, 38), (1, 0, 38))
     job = cluster.submit(train, 40, 0, 7, None, str(tmp_path), restart=RESTART)
@@ -72,7 +72,6 @@ def test_a_rank_moves_after_the_aggregator_of_the_start_is_gone(cluster: Cluster
         cluster.nexus("worker", "undrain", worker)
 
 
-@pytest.mark.nightly
 def test_ranks_are_killed_at_many_moments(cluster: Cluster) -> None:
     chance, workers = random.Random(2), 2
     expected = finals(cluster, cluster.submit(train, 60, workers, 7))
@@ -119,7 +118,6 @@ def measure(layers: int, overlap: int) -> None:
     print("copies", (peak() - plain) / (4 << 20) / layers, flush=True)
 
 
-@pytest.mark.nightly
 def test_memory_of_a_rank(cluster: Cluster) -> None:
     """126 million parameters. The ranks join, save, restore, replay, and help one that has moved."""
     job = cluster.submit(measure, 120, 2, restart={"attempts": 2, "delay": "100ms"})
@@ -194,19 +192,16 @@ FAULTS: dict[str, Faults] = {
 }
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize("name", FAULTS)
 def test_each_step_counts_once(cluster: Cluster, name: str) -> None:
     check(cluster, cluster.submit(count, FAULTS[name], restart=RESTART))
 
 
-@pytest.mark.nightly
 def test_all_ranks_move_and_the_aggregators_stay(cluster: Cluster) -> None:
     """The masters may have no checkpoint yet. Then the training begins again, without the aggregators' parameters."""
     check(cluster, cluster.submit(count, {(0, 0): (20, "move"), (1, 0): (20, "move")}, restart=RESTART), lowest=0)
 
 
-@pytest.mark.nightly
 def test_a_part_of_the_aggregators_is_lost_with_all_ranks(cluster: Cluster) -> None:
     job = cluster.submit(count, {(0, 0): (20, "wait"), (1, 0): (20, "wait")}, restart=RESTART,
                          aggregation={"shards": 2, "replicas": 1, "chunk_size": "64KiB"})

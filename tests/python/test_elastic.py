@@ -578,7 +578,8 @@ def share_a_stream(folder, accumulation, is_late):
     show(model, scheduler.last_epoch)
 
 
-@pytest.mark.parametrize(("accumulation", "is_late"), [(1, True), pytest.param(2, False, marks=nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize(("accumulation", "is_late"), [(1, True), (2, False)])
 def test_ranks_share_a_stream_without_a_length(cluster, tmp_path, accumulation, is_late):
     logs = finish(cluster, submit(cluster, share_a_stream, str(tmp_path), accumulation, is_late), attempts=1)
     counts = Counter((step[0], sample) for text in logs.values() for step in steps(text) for sample in step[3])

@@ -39,6 +39,7 @@ def move_after_the_end(gate: str) -> None:
         os.kill(os.getpid(), 9)
 
 
+@pytest.mark.nightly
 def test_a_rank_gets_the_final_model_after_the_others_have_succeeded(cluster: Cluster, tmp_path: Path) -> None:
     job = cluster.submit(move_after_the_end, str(tmp_path / "gate"), restart={"attempts": 1, "delay": "100ms"})
     until(lambda: json.loads(cluster.nexus("job", "show", job, "--json"))["tasks"][1]["phase"] != "running"

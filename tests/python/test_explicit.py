@@ -410,7 +410,8 @@ def test_the_calls_of_scripts_and_of_frameworks_do_not_mix(model, call, words):
         call(nexus.torch.DiLoCo(model))
 
 
-@pytest.mark.parametrize("ranks", ["2", pytest.param("1:2", marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("ranks", ["2", "1:2"])
 def test_the_script_of_the_manual(cluster, tmp_path, ranks):
     (tmp_path / "train.py").write_text(read_example(1))
     printed = cluster.nexus("job", "submit", str(tmp_path / "train.py"), "--ranks", ranks, "--outputs", "model.pt", "--wait",

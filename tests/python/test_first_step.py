@@ -73,6 +73,7 @@ def draw(folder):
             time.sleep(0.02)
 
 
+@pytest.mark.nightly
 def test_the_explicit_loop_warns(cluster, tmp_path):
     job = cluster.submit(draw, str(tmp_path), gang={"min": 1, "max": 2, "elastic": True})
     phase, logs = cluster.wait(job), [cluster.logs(job, rank) for rank in range(2)]

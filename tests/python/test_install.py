@@ -51,6 +51,7 @@ def test_both_projects_describe_the_same_package() -> None:
         assert root[key] == alone[key]
 
 
+@pytest.mark.nightly
 def test_wheel_contains_the_command_and_its_libraries(venv: Path, tmp_path: Path) -> None:
     if not shutil.which("patchelf"):
         pytest.skip("patchelf is not installed")

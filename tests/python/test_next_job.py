@@ -23,6 +23,7 @@ print("resumed" if resumes else "saved", dist.get_world_size(), state["weight"].
 time.sleep(0 if resumes else 600)
 dist.destroy_process_group()
 """
+pytestmark = pytest.mark.nightly
 
 
 @pytest.mark.skipif(torch.__version__ < "2", reason="needs PyTorch 2")

@@ -110,7 +110,8 @@ def resume_by_itself():
         print("tested", sum(len(x) for x, _ in loader))
 
 
-@pytest.mark.parametrize("gang", [{"min": 1, "max": 1, "elastic": True}, pytest.param({"min": 2}, marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("gang", [{"min": 1, "max": 1, "elastic": True}, {"min": 2}])
 def test_a_script_that_resumes_by_itself_trains_all_epochs(cluster, gang):
     printed = cluster.run(resume_by_itself, ranks=gang["min"], gang=gang, restart=RESTART)
     assert re.findall("^progress (.*)", printed[0], re.MULTILINE) == [str(6 * 32)]
@@ -162,7 +163,8 @@ def read_a_stream_with_ddp(slices):
         print("seen", *seen)
 
 
-@pytest.mark.parametrize("slices", [False, pytest.param(True, marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("slices", [False, True])
 def test_ddp_deals_out_a_stream_unless_the_loop_does(cluster, slices):
     printed = cluster.run(read_a_stream_with_ddp, slices, restart=RESTART)
     last = [int(number) for text in printed for number in re.findall("^seen (.*)", text, re.MULTILINE)[-1].split()]

@@ -175,6 +175,7 @@ def read_an_older_copy():
                 time.sleep(0.05)
 
 
+@pytest.mark.nightly
 def test_an_older_copy_stops_an_elastic_job(cluster):
     assert "most samples agree" in reason(cluster, read_an_older_copy, gang={"min": 2, "max": 2, "elastic": True})
 

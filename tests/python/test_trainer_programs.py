@@ -142,8 +142,8 @@ def check(name, setting, folder, monkeypatch, pretrained):
     shutil.rmtree(folder)  # pytest would keep the checkpoints of all trials
 
 
-# The full tier has each fault once, each kind of job twice, and Accelerate, Lightning and TRL.
-USUAL = {("none", True), ("kill", True), ("drain", False), ("stop", False)}
+# The full tier has each fault once, both kinds of job, and Lightning and TRL.
+USUAL = {("kill", True), ("drain", False), ("stop", False)}
 
 
 @pytest.mark.parametrize("name, setting", [(name, one) for name, one in catalog.select(SEED, 8) if (one.fault, one.elastic) in USUAL], ids=str)

@@ -16,6 +16,8 @@ from torch.utils.data import DataLoader
 import nexus.torch
 from nexus.torch.core.model import shards
 
+pytestmark = pytest.mark.nightly
+
 
 class Net(nn.Module):
     """Notes the samples that it trains on."""
@@ -107,11 +109,11 @@ def accelerate(folder, inside, dies):
 
 @pytest.mark.parametrize("program, inside, kind", [  # each pair of choices
     (lightning, "fsdp", "fixed"),
-    pytest.param(lightning, "ddp", "elastic", marks=pytest.mark.nightly),
-    pytest.param(hugging_face, "ddp", "fixed", marks=pytest.mark.nightly),
-    pytest.param(hugging_face, "fsdp", "elastic", marks=[pytest.mark.nightly, pytest.mark.standin]),
-    pytest.param(accelerate, "ddp", "elastic", marks=pytest.mark.nightly),
-    pytest.param(accelerate, "fsdp", "fixed", marks=[pytest.mark.nightly, pytest.mark.standin])])
+    (lightning, "ddp", "elastic"),
+    (hugging_face, "ddp", "fixed"),
+    pytest.param(hugging_face, "fsdp", "elastic", marks=pytest.mark.standin),
+    (accelerate, "ddp", "elastic"),
+    pytest.param(accelerate, "fsdp", "fixed", marks=pytest.mark.standin)])
 def test_the_replicas_of_a_trainer_train_each_sample(request, tmp_path, program, inside, kind):
     pytest.importorskip({"hugging_face": "transformers"}.get(program.__name__, program.__name__))
     is_on_device = inside == "fsdp" and program is not lightning  # Accelerate shards only on GPUs

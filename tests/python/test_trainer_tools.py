@@ -226,6 +226,7 @@ def test_a_tool_trains_one_model(cluster, project, judge, tmp_path, request, com
     assert "a model of its own" not in log and log.count("the subclass begins") == (command == FIT) * (1 + bool(more))
 
 
+@pytest.mark.nightly
 def test_ranks_that_train_apart_get_a_note(cluster, project):
     command = 'if [ "$NEXUS_RANK" = 0 ]; then "$@"; fi'  # one rank shows it
     job = submit(cluster, project, "--ranks", "2", "--files", ".", "--", "sh", "-c", command, "sh", *FIT,

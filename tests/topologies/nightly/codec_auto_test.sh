@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # aggregation.codec: auto sends gradients as they are between workers of one site. When a worker at the end of a slow
 # link takes part, it encodes them, and nexus job top says why.
-. "$(dirname "$0")/wan.sh"
+. "$(dirname "$0")/../wan.sh"
 [ -d /usr/share/datasets/fashion-mnist ] || { echo "no Fashion-MNIST"; exit 77; }
 start_wan hq home
 for way in up down; do set_link home $way rate_kbit=20000 delay_ms=10; done

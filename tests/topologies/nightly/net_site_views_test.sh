@@ -2,8 +2,8 @@
 # Chromium shows the map of two homes that train through a tunnel, the cost of their job, and an anomaly.
 # With PICTURE=docs/dashboard-sites.webp, the test also writes the picture of the manual.
 # shellcheck disable=SC1091,SC2154
-. "$(dirname "$0")/internet.sh"
-. "$(dirname "$0")/tunnels.sh"
+. "$(dirname "$0")/../internet.sh"
+. "$(dirname "$0")/../tunnels.sh"
 
 chromium=$(command -v chromium || command -v google-chrome) || { echo "Chromium is missing" >&2; exit 77; }
 grep -q NEXUS_DASHBOARD "$build/build.ninja" || { echo "the dashboard is not built: npm is missing" >&2; exit 77; }

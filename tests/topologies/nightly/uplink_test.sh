@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Bulk data fills the uplink of a home, whose router has a deep queue. Small messages, such as heartbeats,
 # still arrive quickly, and the link is used.
-. "$(dirname "$0")/wan.sh"
+. "$(dirname "$0")/../wan.sh"
 start_wan hq home
 set_link home up rate_kbit=5000 queue_kib=1024 delay_ms=10
 set_link home down delay_ms=10

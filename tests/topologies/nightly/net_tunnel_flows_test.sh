@@ -2,8 +2,8 @@
 # Between two homes, each link opens further flows, and each flow has a tunnel of its own through the master.
 # The training goes on when one of them breaks.
 # shellcheck disable=SC1091,SC2154
-. "$(dirname "$0")/internet.sh"
-. "$(dirname "$0")/tunnels.sh"
+. "$(dirname "$0")/../internet.sh"
+. "$(dirname "$0")/../tunnels.sh"
 
 add_public server 1
 drop_new server input tcp dport != 7443

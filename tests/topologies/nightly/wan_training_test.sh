@@ -2,8 +2,8 @@
 # A training runs over two sites at a round trip of 100 ms, and fills the uplink of the second one, whose router
 # has a deep queue. The masters see both workers all the time. Then the second site loses its connection for several
 # seconds: the ranks run on, and the training goes on where it was.
-. "$(dirname "$0")/wan.sh"
-minutes=${2:-0} seed=${3:-1} RANDOM=${3:-1} # of further cuts, for nightly/cuts_test.sh
+. "$(dirname "$0")/../wan.sh"
+minutes=${2:-5} seed=${3:-$RANDOM} RANDOM=$seed # of further cuts, which last 1 to 20 seconds
 start_wan hq home
 set_link home up delay_ms=50
 set_link home down delay_ms=50
@@ -12,7 +12,7 @@ start_worker hq w1
 start_worker home w2
 until_true 60 "both workers" workers_are_up w1 w2
 set_link home up rate_kbit=5000 queue_kib=1024 delay_ms=50
-start_training 2 $((minutes ? 50000 : 100000))
+start_training 2 50000
 steps() { grep -c ^step "$work/out.1"; }
 began=$(steps)
 sleep 12
