@@ -27,7 +27,7 @@ while not os.path.exists("$work/end"):  # a slow test must still find the ranks
     time.sleep(0.2)
 os._exit(0)
 PYTHON
-killed=$(job killed "$python, $work/run.py, '2'")
+killed=$(job killed "$python, $work/run.py, '3'")
 other=$(job other "sh, -c, 'until [ -e $work/end ]; do sleep 0.5; done'")
 
 # variable ID NAME: the values that the processes of this job have, each once.
@@ -59,7 +59,7 @@ for id in "$killed" "$other"; do
     until_true 300 "$id ends" ended "$id"
     [ "$(phase "$id")" = succeeded ] || fail "$id: $("$nexus" job show "$id")"
 done
-expect 0 "epoch 1: test accuracy 8" "$nexus" job logs "$killed"
+expect 0 "epoch 2: test accuracy 8" "$nexus" job logs "$killed"
 
 # torchrun itself as the command: each rank is an agent, which starts processes of its own.
 agents=$(job agents "torchrun, --nproc_per_node=1, $script, '1'" 2)
