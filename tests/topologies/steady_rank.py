@@ -23,3 +23,5 @@ for step in itertools.count(1):
     with log.open("a") as out:
         print(step, os.getpid(), file=out)
     time.sleep(0.2)
+    if (gate := log.parent.with_name(f"gate-{os.getpid()}")).exists():
+        gate.read_bytes()  # a named pipe, which holds the rank between two steps
