@@ -1010,6 +1010,17 @@ static void test_lines_of_all_ranks (void **state)
     response = answer (fixture, asked);
     expect_lines (response, "1.1 1970-01-01T00:00:04.000Z d\n", "false");
     assert_non_null (strstr (header (response, "X-Nexus-Missing"), "rank 1: worker amy is gone"));
+    /*  A master that has just started has heard of no worker. It asks them before it reads its copy. */
+    put_worker (fixture, "amy", 12, WORKER_ACTIVE);
+    asked = ask_as (fixture, API_VIEWER, "GET", "/api/v1/jobs/mnist-1/lines",
+                    (record_map_t){query, 1}, (record_map_t){0}, NULL);
+    give_view (fixture, &(cluster_view_t){0});
+    give_lines (fixture, 0, NULL, 0, false); /* the ledger lacks worker 11 */
+    assert_non_null (harness_expect (fixture->harness, log_lines_read));
+    assert_int_equal (harness_message (fixture->harness)->to.node.bytes[0], 12);
+    harness_reply_failure (fixture->harness, harness_message (fixture->harness), NEXUS_DEADLINE, "");
+    give_lines (fixture, 0, zoe, 1, false);
+    expect_lines (answer (fixture, asked), "0.1 1970-01-01T00:00:01.000Z a\n", "false");
     query[1].value = "AAAA*";
     asked = ask_lines (fixture, query, 2, true);
     assert_int_equal (answer (fixture, asked)->status, 400);

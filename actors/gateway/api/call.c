@@ -96,6 +96,15 @@ int call_ask_view (call_t *call, const char *job_id, call_step_t *next)
     return call_ask (call, &to, &cluster_view_get_record, &get, VIEW_MS, next);
 }
 
+const worker_view_t *call_view_worker (const call_t *call, const record_key_t *key)
+{
+    const cluster_view_t *view = call_reply (call, cluster_view);
+    for (size_t i = 0; view && i < view->workers.count; i++)
+        if (record_key_equal (&view->workers.items[i].key, key))
+            return &view->workers.items[i];
+    return NULL;
+}
+
 int call_reply_failed (call_t *call)
 {
     const failure_t *failure = call_reply (call, failure);

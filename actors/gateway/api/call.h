@@ -86,6 +86,8 @@ int call_await_event (call_t *call, uint64_t index, uint64_t wait_ms, call_step_
 /*  Asks "registry" for data that is not in the ledger: which workers are alive, and the traffic
     of a job ("" for none). The answer is call_reply (call, cluster_view). */
 int call_ask_view (call_t *call, const char *job_id, call_step_t *next);
+/*  Finds a worker in that answer. NULL: it has not reported since this master has started. */
+const worker_view_t *call_view_worker (const call_t *call, const record_key_t *key);
 
 /*  Returns -1 with call->error if the caller is limited to some sites, and these are not among them
     or stand for all sites (count 0). */

@@ -225,14 +225,6 @@ void api_hide_files (const call_t *call, job_t *job)
 
 /*  ---- show ---------------------------------------------------------------------- */
 
-static bool is_alive (const cluster_view_t *view, const record_key_t *key)
-{
-    for (size_t i = 0; view && i < view->workers.count; i++)
-        if (record_key_equal (&view->workers.items[i].key, key))
-            return view->workers.items[i].alive;
-    return false;
-}
-
 /*  Adds the worker to the job's workers if it is not in the list yet. name is for one that has been
     removed; NULL: unknown. */
 static int add_worker_ref (call_t *call, const record_key_t *key, const char *name)
@@ -246,14 +238,10 @@ static int add_worker_ref (call_t *call, const record_key_t *key, const char *na
             return 0;
     int found = ledger_get (call->txn, LEDGER_WORKERS, ledger_key_node (key), &call->arena, &worker,
                             &call->error);
+    const worker_view_t *seen = call_view_worker (call, key);
     if (found > 0)
-        detail->workers.items[detail->workers.count++] =
-            (worker_ref_t){*key,
-                           worker.name,
-                           worker.site,
-                           worker.state,
-                           is_alive (call_reply (call, cluster_view), key),
-                           false};
+        detail->workers.items[detail->workers.count++] = (worker_ref_t){
+            *key, worker.name, worker.site, worker.state, seen && seen->alive, false};
     else if (found == 0 && name)
         detail->workers.items[detail->workers.count++] =
             (worker_ref_t){*key, name, "", WORKER_LOST, false, true};

@@ -26,6 +26,7 @@ typedef struct {
     log_position_t position;
     size_t source; /* of the run's worker, from 1 */
     bool copy;     /* the worker is gone: this master's copy is read */
+    bool unheard;  /* the worker has not reported here yet: it is gone only if it does not answer */
 } rank_t;
 
 /*  A worker that has output of the job. */
@@ -193,15 +194,6 @@ static size_t find_source (reading_t *self, const rank_t *rank)
     return i + 1;
 }
 
-static bool is_alive (const call_t *call, const record_key_t *worker)
-{
-    const cluster_view_t *view = call_reply (call, cluster_view);
-    for (size_t i = 0; view && i < view->workers.count; i++)
-        if (record_key_equal (&view->workers.items[i].key, worker))
-            return view->workers.items[i].alive;
-    return !view;
-}
-
 /*  Chooses the run of a rank, and the worker that has its output. */
 static void choose_run (call_t *call, reading_t *self, rank_t *rank)
 {
@@ -219,7 +211,13 @@ static void choose_run (call_t *call, reading_t *self, rank_t *rank)
         position->attempt = rank->run->attempt;
         position->offset = 0;
     }
-    rank->copy = !is_alive (call, &rank->run->worker);
+    const worker_view_t *seen = call_view_worker (call, &rank->run->worker);
+    worker_t worker;
+    rank->unheard = !seen &&
+                    ledger_get (call->txn, LEDGER_WORKERS, ledger_key_node (&rank->run->worker),
+                                &call->arena, &worker, &call->error) > 0 &&
+                    !worker_is_silent (&worker);
+    rank->copy = seen ? !seen->alive : !rank->unheard;
     rank->source = find_source (self, rank);
 }
 
@@ -487,12 +485,27 @@ static void take_answer (call_t *call, reading_t *self, size_t i)
         add_missing (self, arena_printf (&call->arena, "worker %s does not answer", source->name));
 }
 
+/*  Returns true if an unheard worker has not answered. Its ranks are then read from the copy. */
+static bool fall_back (const call_t *call, reading_t *self)
+{
+    bool any = false;
+    for (rank_t *rank = self->ranks; rank < self->ranks + self->rank_count; rank++)
+        if (rank->unheard && !rank->copy && rank->source &&
+            !message_body (call->answered.items[rank->source - 1].reply, log_lines))
+            any = rank->copy = true;
+    if (any)
+        drop_ended_runs (self);
+    return any;
+}
+
 static int merge_answers (call_t *call)
 {
     const lines_query_t *query = call->input;
     reading_t *self = call->state;
     job_lines_t *output = call->output;
     bool open = false;
+    if (!self->waited && fall_back (call, self))
+        return ask_sources (call, self, 0);
     for (size_t i = 0; i < self->source_count; i++)
         take_answer (call, self, i);
     if (write_lines (call, self, &output->text))

@@ -19,21 +19,12 @@ static int show_worker (call_t *call)
     return find_named (call, call->output);
 }
 
-static bool is_connected (const cluster_view_t *view, const worker_t *worker)
-{
-    for (size_t i = 0; i < view->workers.count; i++)
-        if (record_key_equal (&view->workers.items[i].key, &worker->key))
-            return view->workers.items[i].alive;
-    return false;
-}
-
 /*  A wrong key could displace the one that a connected worker is switching to. */
 static int vouch_for_key (call_t *call)
 {
     const rotation_request_t *request = call->input;
-    const cluster_view_t *view = call_reply (call, cluster_view);
     worker_t worker;
-    if (!view)
+    if (!call_reply (call, cluster_view))
         return call_reply_failed (call);
     if (find_named (call, &worker))
         return -1;
@@ -43,7 +34,8 @@ static int vouch_for_key (call_t *call)
             call, &ask_rotation_record,
             &(ask_rotation_t){.worker = worker.key, .time_ms = context_wall_ms (call->ctx)},
             show_worker);
-    if (is_connected (view, &worker))
+    const worker_view_t *seen = call_view_worker (call, &worker.key);
+    if (seen && seen->alive)
         return nexus_error_set (&call->error, NEXUS_CONFLICT,
                                 "worker %s is connected with another key. If that is your machine, "
                                 "leave out the key. If not, someone has a copy of its key: run "
