@@ -17,9 +17,7 @@ if [ $# = 1 ]; then
     rm -f "$packages"/*.deb
     { cmake -S "$root" --preset package -B "$packages" "${flags[@]}" && cmake --build "$packages" --target package; } \
         >"$work/build.log" 2>&1 || fail "$(tail -40 "$work/build.log")"
-    if command -v lintian >/dev/null; then
-        lintian --allow-root --fail-on error --suppress-tags bogus-mail-host "$packages"/*.deb
-    fi
+    lintian --allow-root --fail-on error --suppress-tags bogus-mail-host "$packages"/*.deb
     # shellcheck disable=SC2016
     unshare --mount --net --pid --fork --kill-child bash -euc '
         mount -t tmpfs tmpfs "$1" && cd "$1" && mkdir upper work root
