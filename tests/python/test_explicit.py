@@ -366,8 +366,9 @@ def test_ranks_of_an_elastic_job_begin_in_the_open_epoch_with_the_named_state(cl
     assert batches[1][0][0] == 2 and batches[2][0][0] in (2, 3)
     counts = Counter(number for some in batches for batch in some for number in batch[3:])
     assert len(counts) == len(DATA) and min(counts.values()) >= 5
-    for (_, before, *_), (_, progress, steps, *_) in [*pairwise(batches[0]), *pairwise(batches[1][2:])]:
-        assert before - 8 <= steps <= progress + 8, first + again  # the other rank trains on after the scheduler's step
+    # The other rank trains on after the step of the scheduler, even into later epochs. An epoch has 32 batches.
+    for (epoch, before, *_), (_, progress, steps, *_) in [*pairwise(batches[0]), *pairwise(batches[1][2:])]:
+        assert min(before, 32 * (epoch + 1)) - 8 <= steps <= progress + 8, first + again
     (final,) = finals([again, late])
     assert final.endswith(" 5 160") and float(re.findall(r"^loss (.*)$", again, re.MULTILINE)[0]) < 0.5
 
