@@ -14,6 +14,8 @@ unset NEXUS_DIR NO_COLOR
 left_out=(
     cgroup                   # it needs a second user
     grpc_server              # its client needs HTTP/2, which the portable build's curl lacks
+    confinement              # QEMU has no openat2
+    downloads                # QEMU has no NETLINK_SOCK_DIAG
     cut                      # QEMU has no IP_MINTTL
     link_budget link_flows   # QEMU returns only 4 bytes of TCP_INFO
     memory                   # QEMU ignores RLIMIT_AS
@@ -30,4 +32,4 @@ ln -sfn "$root/tests/unit" "$arm/tests/unit" # tests find their files by __FILE_
 # Debian's glibc for cross compilers lacks the modules of iconv.
 GCONV_PATH=$("$root/cmake/portable/libraries" aarch64)/tools/aarch64-conda-linux-gnu/sysroot/usr/lib64/gconv
 export GCONV_PATH
-ctest --test-dir "$arm" --parallel "$(nproc)" --no-tests=error --output-on-failure -R "^unit\.($(IFS='|' && echo "${names[*]}"))\$"
+ctest --test-dir "$arm" --parallel $((6 * $(nproc))) --no-tests=error --output-on-failure -R "^unit\.($(IFS='|' && echo "${names[*]}"))\$"
