@@ -73,7 +73,7 @@ until_true 60 "the note on silence" expect 0 "runs its setup command; no output 
 "$nexus" job stop "$id" >/dev/null
 
 # A power failure is another boot: an entry counts only if it was flushed.
-cached() { find_live "$dir/w1/environments" -maxdepth 3 -name "$1" | grep -q .; }
+cached() { [ -n "$(find_live "$dir/w1/environments" -maxdepth 3 -name "$1")" ]; }
 until_true 150 "the flush" eval '! cached "manifest.*"'
 cached manifest || fail "no entry was flushed"
 "$nexus" down --dir "$dir" >/dev/null
