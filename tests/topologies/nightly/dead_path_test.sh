@@ -21,6 +21,7 @@ advances 60
 # The report of w2 cannot pass either. So w1 must notice the fault, and its rank must not just wait for the other one.
 gate=$work/gate-$(sed -n 's/.*"task is running".* pid=//p' "$dir/w1/node.log")
 mkfifo "$gate"
+# shellcheck disable=SC2094 # the pipe is gone before the rank continues
 { sleep 4; narrow home2 1100; rm "$gate"; } >"$gate"
 narrowed=$SECONDS
 until_true 45 "the reason" expect 0 "recovering \(NoPath" admin job show "$job"
