@@ -216,7 +216,8 @@ def test_ranks_of_two_releases_give_each_other_their_state(cluster, old_rank):
     choose = f'[ "$NEXUS_RANK" != {old_rank} ] || export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}"; exec "$@"'
     program = f"import {__name__}, nexus; print(nexus.__file__); {__name__}.train_plainly({faults})"
     job = cluster.submit(train_plainly, command=["sh", "-c", choose, "sh", sys.executable, "-c", program], restart=RESTART)
-    assert result(cluster, job) == result(cluster, cluster.submit(train_plainly, {}))
+    calm = ["sh", "-c", choose.partition("||")[2], "sh", sys.executable, "-c", program.replace(str(faults), "{}")]
+    assert result(cluster, job) == result(cluster, cluster.submit(train_plainly, command=calm))  # the data has the older release's order
     assert old in cluster.logs(job, old_rank) and old not in cluster.logs(job, 1 - old_rank)
     assert "continues at step 21\n" in cluster.logs(job, 0) and "continues at step 32\n" in cluster.logs(job, 1)
 
