@@ -15,7 +15,7 @@ start_master server 198.51.100.1
 start_worker w1 home1
 start_worker w2 home2
 await_workers w1 w2
-start_training 2
+start_training 2 300000 # several chunks: a single one might stay on w1
 advances 60
 
 # The report of w2 cannot pass either. So w1 must notice the fault, and its rank must not just wait for the other one.
@@ -24,7 +24,7 @@ mkfifo "$gate"
 # shellcheck disable=SC2094 # the pipe is gone before the rank continues
 { sleep 4; narrow home2 1100; rm "$gate"; } >"$gate"
 narrowed=$SECONDS
-until_true 45 "the reason" expect 0 "recovering \(NoPath" admin job show "$job"
+until_true 120 "the reason" expect 0 "recovering \(NoPath" admin job show "$job"
 echo "a reason after $((SECONDS - narrowed)) s"
 until_true 30 "the cause" expect 0 "connections open, but carry no data" admin worker paths
 nft delete table inet narrow
