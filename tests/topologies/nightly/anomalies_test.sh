@@ -53,14 +53,14 @@ sleep 130 # the leader sees the direct path
 for site in c d; do
     at $site nft "add table inet firewall
         add chain inet firewall input { type filter hook input priority filter; }
-        add rule inet firewall input iifname wan ip saddr != $(address hq) drop" # no tunnel shares the uplink of a
+        add rule inet firewall input iifname wan ip saddr != $(address hq) drop" # the tunnel must not use the uplink of site a
 done
 await 5 "refused 0 handshakes .* from $(address c) "
 await 2 "refused [0-9]+ handshakes with unknown keys and 0 tokens from $(address d) "
 sleep 150 # the usual rate needs five minutes with a measurement; two more are in reserve
 [ -z "$("$nexus" anomalies --rule worse_path 2>/dev/null)" ] || fail "too early: $("$nexus" anomalies)"
 
-set_link a up rate_kbit=1500 delay_ms=10 queue_kib=24 # a longer queue would delay the acknowledgements for b
+set_link a up rate_kbit=1500 delay_ms=10 queue_kib=24 # a longer queue would delay the acknowledgements to site b
 await 9 "wc had a direct path to wd in site d"
 await 9 "wa has sent to site b at under half of its usual rate"
 "$nexus" anomalies
