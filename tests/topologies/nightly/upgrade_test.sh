@@ -15,7 +15,7 @@ for worker in "${workers[@]}"; do
     start worker "$worker"
     "$nexus" worker undrain "$worker" >/dev/null
     until_true 60 "$worker is back" all_live
-    expect 0 "has restarted" "$nexus" worker restart "$worker"
+    until_true 60 "the masters know the new release of $worker" expect 0 "has restarted" "$nexus" worker restart "$worker"
     check "$worker"
 done
 finish_load 3
