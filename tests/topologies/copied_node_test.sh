@@ -15,10 +15,10 @@ YAML
 both_run() { [ "$(wc -l <"$work/started")" = 2 ]; }
 until_true 20 "both ranks run" both_run
 
-# copy NODE: starts a copy of the node at another address.
+# copy NODE [WRAPPER...]: copies a node for another address. A running one must pause, or its ledger may get ahead of its log.
 copy() {
     rm -rf "$work/copy"
-    while_paused "$1" cp -a "$dir/$1" "$work/copy" # otherwise the ledger of the copy may be newer than its log
+    "${@:2}" cp -a "$dir/$1" "$work/copy"
     rm -f "$work/copy/node.lock" "$work/copy/agent.sock"
     sed -i -e "s|$dir/$1|$work/copy|" -e '/^ *bind:/s|127.0.0.1|127.0.0.2|' -e 's|^api:|&\n  bind: 127.0.0.2|' "$work"/copy/*er.yaml
 }
@@ -29,7 +29,7 @@ for attempt in {1..10}; do
     before=$(term) old=$(leader)
     for node in m1 m2 m3; do
         [ "$node" = "$old" ] && continue
-        copy "$node"
+        copy "$node" while_paused "$node"
         expect 80 "key of $node: it is connected from 127.0.0.1:[0-9]+, and this process from 127.0.0.1:[0-9]+" \
             timeout 20 "$nexus" master --config "$work/copy/master.yaml"
         follower=$node
@@ -46,7 +46,7 @@ kill -STOP "$(pid_of "$third")"
 "$nexus" kv put key value --endpoint "$(api_of "$old")" --patience 60 >/dev/null || fail "$follower does not take part"
 kill -CONT "$(pid_of "$third")"
 
-copy w2
+copy w2 while_paused w2
 expect 80 "another process uses the key of w2" timeout 20 "$nexus" worker --config "$work/copy/worker.yaml"
 sleep 1
 both_run || fail "a copied worker has restarted ranks"
@@ -59,9 +59,9 @@ kill_master() {
     kill -9 "$(cat "$1/node.lock")"
     flock --timeout 60 "$1/node.lock" true
 }
-copy "$follower"
 kill -STOP "$(cat "$dir/supervisor.pid")"
 kill_master "$dir/$follower"
+copy "$follower" # an earlier copy may lack an entry that the original has acknowledged
 run "$work/copy"
 # hears MASTER OTHER: the other one takes part, and has answered this master.
 hears() { expect 0 "^$2 +(follower|leader) " "$nexus" status --raft --endpoint "$(api_of "$1")"; }
