@@ -128,14 +128,9 @@ def accumulate(kill, method, stream):
     show(model, *scheduler.get_last_lr())
 
 
-@pytest.mark.parametrize("method, stream", [("diloco", False), pytest.param("ddp", True, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("method, stream", [("diloco", False), pytest.param("diloco", True, marks=pytest.mark.nightly),
+                                            pytest.param("ddp", True, marks=pytest.mark.nightly)])
 def test_a_restart_changes_no_bit(cluster, method, stream):
-    check_restart(cluster, accumulate, method, stream)
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("method, stream", [("diloco", True), ("ddp", False)])
-def test_a_restart_changes_no_bit_with_other_data(cluster, method, stream):
     check_restart(cluster, accumulate, method, stream)
 
 

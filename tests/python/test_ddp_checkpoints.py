@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 import torch
-from conftest import build_release, until
+from conftest import QUICK_START, build_release, until
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
@@ -210,15 +210,14 @@ def train_plainly(faults):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("old_rank", [0, 1])
-def test_ranks_of_two_releases_give_each_other_their_state(cluster, old_rank):
+def test_ranks_of_two_releases_give_each_other_their_state(cluster):
     old, faults = build_release("ff1c2ee2"), {(0, 0): (1, 5), (1, 0): (2, 0)}
-    choose = f'[ "$NEXUS_RANK" != {old_rank} ] || export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}"; exec "$@"'
-    program = f"import {__name__}, nexus; print(nexus.__file__); {__name__}.train_plainly({faults})"
+    choose = f'[ "$NEXUS_RANK" != 0 ] || export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}"; exec "$@"'
+    program = f"{QUICK_START}; import {__name__}, nexus; print(nexus.__file__); {__name__}.train_plainly({faults})"
     job = cluster.submit(train_plainly, command=["sh", "-c", choose, "sh", sys.executable, "-c", program], restart=RESTART)
     calm = ["sh", "-c", choose.partition("||")[2], "sh", sys.executable, "-c", program.replace(str(faults), "{}")]
     assert result(cluster, job) == result(cluster, cluster.submit(train_plainly, command=calm))  # the data has the older release's order
-    assert old in cluster.logs(job, old_rank) and old not in cluster.logs(job, 1 - old_rank)
+    assert old in cluster.logs(job, 0) and old not in cluster.logs(job, 1)
     assert "continues at step 21\n" in cluster.logs(job, 0) and "continues at step 32\n" in cluster.logs(job, 1)
 
 

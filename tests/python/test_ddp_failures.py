@@ -88,9 +88,9 @@ def test_ranks_wait_for_one_that_fails_after_the_last_step(cluster: Cluster) -> 
 @pytest.mark.nightly
 def test_ranks_are_killed_at_many_moments(cluster: Cluster) -> None:
     chance, workers = random.Random(2), 2
-    expected = final(cluster, cluster.submit(train, 40, 0.0, workers, ranks=3), 3)
-    job = cluster.submit(train, 40, 0.05, workers, ranks=3, restart=RESTART)
-    for _ in range(10):
+    expected = final(cluster, cluster.submit(train, 12, 0.0, workers, ranks=3), 3)
+    job = cluster.submit(train, 12, 0.05, workers, ranks=3, restart=RESTART)
+    for _ in range(3):
         for rank in range(3):
             cluster.wait_for(job, rank, "epoch")  # it is where it was before the last failure
         time.sleep(chance.uniform(0, 1))

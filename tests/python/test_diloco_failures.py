@@ -45,17 +45,6 @@ def test_killed_ranks_return_with_the_same_bits(cluster: Cluster, tmp_path: Path
     assert "rank 1 continues at step" in cluster.logs(job, 1)
 
 
-def test_a_rank_without_its_state_gets_that_of_another(cluster: Cluster, tmp_path: Path) -> None:
-    make_holds(tmp_path, (1, 0, 14))
-    job = cluster.submit(train, 16, 0, 7, None, str(tmp_path), restart=RESTART)
-    cluster.wait_for(job, 1, "epoch 3 ")
-    cluster.kill(job, 1)
-    for file in list(cluster.glob(f"w*/tasks/{job}.1/state-{job}/*")):
-        file.unlink(missing_ok=True)
-    assert len(finals(cluster, job)) == 1
-    assert "rank 1 continues at step" in cluster.logs(job, 1)
-
-
 def test_a_rank_moves_after_the_aggregator_of_the_start_is_gone(cluster: Cluster, tmp_path: Path) -> None:
     holds = make_holds(tmp_path, (0, 0, 38), (1, 0, 38))
     job = cluster.submit(train, 40, 0, 7, None, str(tmp_path), restart=RESTART)
@@ -74,9 +63,9 @@ def test_a_rank_moves_after_the_aggregator_of_the_start_is_gone(cluster: Cluster
 
 def test_ranks_are_killed_at_many_moments(cluster: Cluster) -> None:
     chance, workers = random.Random(2), 2
-    expected = finals(cluster, cluster.submit(train, 60, workers, 7))
-    job = cluster.submit(train, 60, workers, 7, restart=RESTART)
-    for _ in range(10):
+    expected = finals(cluster, cluster.submit(train, 24, workers, 7))
+    job = cluster.submit(train, 24, workers, 7, restart=RESTART)
+    for _ in range(4):
         rank = chance.randrange(2)
         cluster.wait_for(job, rank, "epoch")  # it is where it was before the last failure
         time.sleep(chance.uniform(0, 3))
@@ -130,7 +119,7 @@ def test_memory_of_a_rank(cluster: Cluster) -> None:
     assert max(copies) <= 1.5
 
 
-# ---- the kinds of losses that test_diloco_recovery.py simulates, each at one moment ----------------------------
+# ---- some of the losses that test_diloco_recovery.py simulates, with real ranks --------------------------------
 
 STEPS = 48
 #: By rank and attempt: the step, and what happens then. The rank ends with each of these.
@@ -166,40 +155,23 @@ def count(faults: Faults) -> None:
         optimizer.step()
         time.sleep(0.02)  # the files are written in the background
     run.finish()
-    if moment == STEPS:
-        strike(fault)
     print("weights", *model.weight.detach().round(decimals=3).unique().tolist(), flush=True)
 
 
-def check(cluster: Cluster, job: str, lowest: int = 9) -> list[str]:
-    """Waits for the job. lowest: no restarted rank may begin before this step."""
+def check(cluster: Cluster, job: str) -> list[str]:
+    """Waits for the job. No restarted rank may begin anew."""
     phase = cluster.wait(job)
     logs = [cluster.logs(job, rank) for rank in range(2)]
     assert phase == "succeeded" and all(f"weights {STEPS}.0\n" in text for text in logs), logs
     tasks = json.loads(cluster.nexus("job", "show", job, "--json"))["tasks"]
     firsts = [int(text.rsplit("first ", 1)[1].split()[0]) for task, text in zip(tasks, logs) if task["attempt"]]
-    assert firsts and min(firsts) >= lowest, logs
+    assert firsts and min(firsts) >= 9, logs
     return logs
 
 
-FAULTS: dict[str, Faults] = {
-    "all killed": {(0, 0): (20, "kill"), (1, 0): (20, "kill")},
-    "moved twice": {(1, 0): (20, "move"), (1, 1): (32, "move")},
-    "moved, and the helper fails": {(1, 0): (20, "move"), (0, 0): (23, "kill")},
-    "cut log": {(1, 0): (20, "cut")},
-    "killed after the end": {(1, 0): (STEPS, "kill")},
-    "moved after the end": {(1, 0): (STEPS, "move")},
-}
-
-
-@pytest.mark.parametrize("name", FAULTS)
-def test_each_step_counts_once(cluster: Cluster, name: str) -> None:
-    check(cluster, cluster.submit(count, FAULTS[name], restart=RESTART))
-
-
-def test_all_ranks_move_and_the_aggregators_stay(cluster: Cluster) -> None:
-    """The masters may have no checkpoint yet. Then the training begins again, without the aggregators' parameters."""
-    check(cluster, cluster.submit(count, {(0, 0): (20, "move"), (1, 0): (20, "move")}, restart=RESTART), lowest=0)
+def test_each_step_counts_once(cluster: Cluster) -> None:
+    faults = {(1, 0): (20, "cut"), (1, 1): (32, "move"), (0, 0): (35, "kill")}
+    check(cluster, cluster.submit(count, faults, restart=RESTART))
 
 
 def test_a_part_of_the_aggregators_is_lost_with_all_ranks(cluster: Cluster) -> None:

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 import torch
-from conftest import build_release
+from conftest import QUICK_START, build_release
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
@@ -279,7 +279,7 @@ def mix(cluster):
     def submit(pattern, function, *arguments, **fields):
         choose = (f'case $NEXUS_RANK-$NEXUS_ATTEMPT in {pattern}) echo "old release"; '
                   f'export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}";; esac; exec "$@"')
-        program = f"import {__name__}; {__name__}.{function.__name__}(*{arguments})"
+        program = f"{QUICK_START}; import {__name__}; {__name__}.{function.__name__}(*{arguments})"
         return cluster.submit(function, command=["sh", "-c", choose, "sh", sys.executable, "-c", program],
                               **{"restart": RESTART, **fields})
 
@@ -287,10 +287,11 @@ def mix(cluster):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("old, dying", [("0-*", (1,)), ("1-*", (1,)), ("*-0", (0, 1)), ("1-0", (1,))])
-def test_a_fixed_job_keeps_the_layout_of_release_0_2_0(cluster, mix, old, dying):
-    job, calm = mix(old, train, dying, False, True), mix("*", train, (), False, True)
-    assert results(cluster, job) == results(cluster, calm) and "continues at step" in cluster.logs(job, 1)
+def test_a_fixed_job_keeps_the_layout_of_release_0_2_0(cluster, mix):
+    calm = results(cluster, mix("*", train, (), False, True))
+    for old, dying in (("0-*", (1,)), ("1-*", (1,)), ("*-0", (0, 1))):
+        job = mix(old, train, dying, False, True)
+        assert results(cluster, job) == calm and "continues at step" in cluster.logs(job, 1), old
 
 
 @pytest.mark.nightly

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 import torch
-from conftest import build_release
+from conftest import QUICK_START, build_release
 from torch.utils.data import DataLoader
 
 import nexus.torch
@@ -111,7 +111,7 @@ def run_mixed(cluster, function, *arguments, is_old="0.0", **fields):
     """
     old = build_release("6c9be5b2")
     choose = f'case $NEXUS_RANK.$NEXUS_ATTEMPT in {is_old}) export PYTHONPATH="{old}/python:$PYTHONPATH";; esac; exec "$@"'
-    call = f"import {__name__}; {__name__}.{function.__name__}(*{arguments!r})"
+    call = f"{QUICK_START}; import {__name__}; {__name__}.{function.__name__}(*{arguments!r})"
     job = cluster.submit(function, command=["sh", "-c", choose, "sh", sys.executable, "-c", call], **fields)
     phase = cluster.wait(job)
     printed = cluster.logs(job, 0, "--attempt", "0"), cluster.logs(job, 0), cluster.logs(job, 1)

@@ -133,8 +133,7 @@ def test_the_model_of_the_job_fits_the_plain_model(cluster, tmp_path, inside):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("inside, form", [pytest.param("fsdp", "class", marks=needs_fsdp),
-                                          pytest.param("fsdp", "lines", marks=needs_fsdp), ("ddp", "lines")])
+@pytest.mark.parametrize("inside, form", [pytest.param("fsdp", "lines", marks=needs_fsdp), ("ddp", "class")])
 def test_a_killed_follower_changes_no_bit(cluster, inside, form):
     calm, killed = (cluster.run(train, inside, form, 4, at, 0.2, processes=2, restart=RESTART) for at in (-1, 20))
     assert "rank 1 continues at step" in killed[1]

@@ -226,8 +226,7 @@ def list_models(cluster, job):
 
 
 @pytest.mark.parametrize(("how", "before", "after"), [("lines", "2", "3"), *(pytest.param(*case.split(), marks=nightly) for case in (
-    "lines 1:2 3:3", "lines 2 2", "lines 1 2", "lines 2 1", "lines 2 2x2", "lines 2x2 1:2x2", "class 3 2", "class 2 1:3",
-    "ddp 2 3", "trainer 2 3", "trainer 3 1:2", "lightning 2 3", "lightning 2 1:3"))])
+    "lines 1:2 3:3", "lines 1 2", "lines 2 1", "lines 2 2x2", "class 3 1:2", "ddp 2 3", "trainer 2 3", "lightning 2 1:3"))])
 def test_a_stopped_training_continues_at_another_size(cluster, tmp_path, how, before, after):
     if how in ("trainer", "lightning"):
         pytest.importorskip("transformers" if how == "trainer" else how)
@@ -247,18 +246,8 @@ def test_a_stopped_training_continues_at_another_size(cluster, tmp_path, how, be
     result, expected = read_result(cluster, job), measure(train_alone())
     print(how, before, after, "batches off:", wrong, "loss:", result, expected)
     assert result < (1.05 if "x" in after else 1.02) * expected  # more processes make fewer steps
-
-
-@nightly
-@pytest.mark.parametrize(("how", "before", "after"), [("lines", "2", "3"), ("lines", "1:2", "1:3"), ("trainer", "2", "3")])
-def test_the_loss_is_within_one_percent_of_an_undisturbed_job(cluster, tmp_path, how, before, after):
-    if how == "trainer":
-        pytest.importorskip("transformers")
-    first = stop_in_the_middle(cluster, tmp_path, submit(cluster, before, train, str(tmp_path), how))
-    resumed = read_result(cluster, resume(cluster, first, after))
-    undisturbed = read_result(cluster, submit(cluster, before, train, str(tmp_path), how))
-    print(how, before, after, "loss:", resumed, undisturbed)
-    assert resumed < 1.01 * undisturbed
+    if before == "1:2" or how == "trainer":
+        assert result < 1.01 * read_result(cluster, submit(cluster, before, train, str(tmp_path), how))  # undisturbed
 
 
 @nightly

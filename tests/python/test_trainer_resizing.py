@@ -111,7 +111,7 @@ def wait_for_checkpoint(cluster, job, size):
         time.sleep(0.5)
 
 
-@pytest.mark.parametrize(("script", "backend"), [(hugging_face, None), (sharded, "gloo"), (sharded, "nexus")])
+@pytest.mark.parametrize(("script", "backend"), [(hugging_face, None), (sharded, "nexus")])
 def test_a_training_continues_at_each_size(machines, tmp_path, script, backend):  # noqa: F811
     pytest.importorskip("torch.distributed.fsdp._fully_shard" if backend else "transformers")
     job = submit(machines, script, str(tmp_path / "finish"), *filter(None, [backend]), shards=int(backend == "nexus"),

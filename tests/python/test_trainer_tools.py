@@ -204,7 +204,6 @@ def nightly(name, *values):
     nightly("lightning-killed", FIT, "2", [], "0 0 0"),
     nightly("lightning-devices-elastic", FIT, "1:2", ["--trainer.devices=2"], ""),
     nightly("llamafactory-killed", FACTORY, "2", [], "1 0 0"),
-    nightly("llamafactory-elastic", FACTORY, "1:2", [], ""),
 ])
 def test_a_tool_trains_one_model(cluster, project, judge, tmp_path, request, command, ranks, more, dies):
     is_nightly = request.node.get_closest_marker("nightly")

@@ -8,7 +8,7 @@ import time
 
 import pytest
 import torch
-from conftest import build_release
+from conftest import QUICK_START, build_release
 from torch.optim.lr_scheduler import CosineAnnealingLR, StepLR
 
 import nexus.torch
@@ -77,7 +77,7 @@ def test_the_next_attempt_continues_with_this_release(cluster, function, is_elas
     pytest.importorskip("transformers" if function is hugging_face else "lightning")
     old, gang = build_release("ff1c2ee2"), {"min": 1, "max": 1, "elastic": True} if is_elastic else {"min": 2}
     choose = f'[ "$NEXUS_ATTEMPT" != 0 ] || export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}"; exec "$@"'
-    command = ["sh", "-c", choose, "sh", sys.executable, "-c", f"import {__name__}; {__name__}.{function.__name__}()"]
+    command = ["sh", "-c", choose, "sh", sys.executable, "-c", f"{QUICK_START}; import {__name__}; {__name__}.{function.__name__}()"]
     calm, *_ = cluster.run(function, ranks=gang["min"], gang=gang, command=command, env={"CALM": "1"})  # it keeps its order of the data
     upgraded = cluster.run(function, ranks=gang["min"], gang=gang, command=command, restart={"attempts": 1, "delay": "100ms"})
     pattern = r"^final \d+ \S+" if is_elastic else "^final .*"  # only a fixed job promises the same bits
