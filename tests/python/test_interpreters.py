@@ -30,4 +30,4 @@ def test_restarts(version):
     run(version, "test_frames.py", "test_assumptions.py", "test_elastic.py", "-m", "not nightly", "-k",
         "test_frames or restart or returns or variables or after_a_break or joins or late_rank or replaying")
     run(version, "test_assumptions.py", "-m", "nightly", "-k",
-        "(changes_no_bit and not other_data) or restarted_script or a_rate or returns")
+        "(changes_no_bit and ddp) or restarted_script or a_rate or returns")
