@@ -318,5 +318,5 @@ def test_a_rank_of_release_0_2_0_fails_at_once_in_a_lean_training(cluster, mix, 
 @pytest.mark.parametrize("old", ["0-*", "1-*"])
 def test_ddp_sends_the_whole_model_to_a_rank_of_release_0_2_0(cluster, mix, old):
     job = mix(old, train_synchronously, True)
-    assert results(cluster, job) == results(cluster, cluster.submit(train_synchronously))
+    assert results(cluster, job) == results(cluster, mix("*", train_synchronously))  # the data has that release's order
     assert largest(cluster, job, "start") > 2 << 20
