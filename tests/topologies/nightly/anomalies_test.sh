@@ -36,7 +36,7 @@ guess_tokens() {
     local i=0
     while sleep 3; do
         # In the background, so that a busy machine does not lower the rate.
-        at c curl -sS -o /dev/null --cacert "$dir/authority.pem" -H "Authorization: Bearer wrong-$i" \
+        at c curl -sS --max-time 20 -o /dev/null --cacert "$dir/authority.pem" -H "Authorization: Bearer wrong-$i" \
             "https://$(address hq):$((7441 + i % 3))/api/v1/jobs" &
         i=$((i + 1))
     done
