@@ -27,7 +27,7 @@ finish() {
             [ -s "$log" ] && { echo "--- $log"; tail -25 "$log"; }
         done
     fi
-    pkill -CONT --pidfile "$dir/supervisor.pid" 2>/dev/null # nexus down would wait for a paused one
+    pkill -CONT --pidfile "$dir/supervisor.pid" 2>/dev/null # nexus down would wait for a paused supervisor
     "$nexus" down --dir "$dir" >/dev/null 2>&1
     rm -rf "$work"
     exit $status

@@ -69,7 +69,7 @@ start_wan() {
         ip -n "$site" route add 10.80.0.0/16 dev wan congctl lock "${WAN_CONGESTION:-cubic}"
     done
     write_wan_rules
-    # Linux divides the processors among sessions. In that of all other tests, the links would get slow on a busy machine.
+    # Linux divides the processors among sessions. With its own session, the emulator keeps its rates on a busy machine.
     setsid "$build/tests/wan_emulator" "$work/wan" "${WAN_SEED:-1}" "$@" >"$work/wan.log" &
     wan_pid=$!
     wan_started+=($!)
