@@ -58,7 +58,7 @@ class DiLoCo(Run):
                     run.step()
 
     A restarted rank gets its state back at the ``with`` statement, and begins at the saved epoch and batch. After the
-    block, all ranks have the same model. The class does not look into the script, and replaces no method of any object.
+    block, each rank has the common model. The class does not look into the script, and replaces no method of any object.
 
     model, optimizer: one, or lists of them that train together, as in a GAN. A framework that runs the loop itself
         leaves them out, and calls ``attach``.
