@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.nightly
 HERE = Path(__file__).parent
 OLDEST, NEWEST = "3.10", "3.14"
 ENVIRONMENT = dict(os.environ)  # before conftest.py hides the cache that has the environments
@@ -20,11 +21,6 @@ def run(version, *arguments):
                    cwd=HERE, check=True)
 
 
-def test_loops_and_variables_on_the_newest_python():
-    run(NEWEST, "test_frames.py")
-
-
-@pytest.mark.nightly
 @pytest.mark.parametrize("version", [OLDEST, "3.13", NEWEST])
 def test_restarts(version):
     run(version, "test_frames.py", "test_assumptions.py", "test_elastic.py", "-m", "not nightly", "-k",

@@ -2,7 +2,7 @@
 # A training across three sites keeps its final bits, and all its processes, while the keys of all workers, the root, the
 # API's authority and a token are replaced, and a drill cuts the leader's site off. A secret stays readable.
 # shellcheck source=tests/topologies/lib.sh
-. "$(dirname "$0")/lib.sh"
+. "$(dirname "$0")/../lib.sh"
 start_cluster --masters 3 --workers 6 --sites 3 --cpu 1 >/dev/null
 cd "$work"
 

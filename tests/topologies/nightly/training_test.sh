@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # A real training over a real cluster, with the leader and then a worker (with its rank and its
 # aggregator) killed in the middle: it goes on by itself and learns what it should.
-. "$(dirname "$0")/lib.sh"
+. "$(dirname "$0")/../lib.sh"
 data=/usr/share/datasets/fashion-mnist
 [ -d "$data" ] || { echo "Debian's dataset-fashion-mnist is not installed: skipped"; exit 77; }
 [ -x "$build/nexus-fashion-mnist" ] || { echo "nexus-fashion-mnist is not built"; exit 1; }
