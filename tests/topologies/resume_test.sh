@@ -124,11 +124,12 @@ stop "$idle"
 expect 66 "nothing to continue from" "$nexus" job resume "$idle"
 
 # The masters have 9 MiB. Two files of the second job exceed half of that, so its last copy needs a second try.
+# They leave no room for a third file, even if each new chunk is on only two of the masters.
 large=$("$nexus" job submit job.yaml --env BYTES=2000000)
 until_true 60 "a large model is listed" shows "$large" "^Model +progress 10,"
 stop "$large"
 expect 0 "^$large .* 3.8[0-9]* MiB" "$nexus" storage
-hungry=$("$nexus" job submit job.yaml --env BYTES=4000000)
+hungry=$("$nexus" job submit job.yaml --env BYTES=4600000)
 until_true 60 "its model fits" shows "$hungry" "^Model +progress 10,"
 expect 1 "" shows "$large" "^Dropped"
 stop "$hungry"
