@@ -18,12 +18,12 @@ set (nightly_parts install portable versions trainers python clusters)
 
 # These need the processor for long. They start first, in this order, so that no core is idle at the end.
 set (slow "nightly\\.(install_pip_test|random_faults_test|three_sites_test|torch2.test_(trainer_programs|tests_of_pytorch))"
-     "nightly\\.(all_keys|llama|many_flows|net_site_views|slow_link|stored_releases|training|two_bits|upgrade_diloco)_test"
+     "nightly\\.(all_keys|images|llama|many_flows|net_site_views|slow_link|stored_releases|training|two_bits|upgrade_diloco)_test"
      "nightly\\.(seeds|install_debian|old_libraries|source_.*|aarch64_units|net_portable|portable_image|dependencies|total_loss|preemption|gigabytes)_test"
      "nightly\\.(torch2|python|conda|newest)\\..*" "(conda|newest)\\..*" "(nightly\\.)?lint"
      "(torch2|python)\\.test_assumptions" ".*\\.torchrun_test" "torch2\\.test_trainer.*"
      "(torch2|python)\\.test_(diloco.*|ddp.*|elastic|torch_distributed|checkpoints|compile)"
-     "topology\\.(images|same_bits|relays|nccl|snapshot|stored_releases|released_programs|upgrade)_test"
+     "topology\\.(same_bits|relays|nccl|snapshot|stored_releases|released_programs|upgrade)_test"
      "simulation\\.(election|masters|control|admission|breaks)_test" "unit\\.(raft_log_faults|cuda_codec)_test"
      fuzz.command_fuzz)
 
@@ -62,6 +62,9 @@ list (TRANSFORM single_threaded REPLACE ".+" "unit.\\0_test")
 # Under sanitizers these run only in the nightly tier. The full tier has them without.
 set (long_under_sanitizers "topology\\.(chaos|torchrun)_test" "simulation\\.(breaks|election)_test"
      "unit\\.(apply|cuda_codec|help|install|layers|man|reference|tools)_test")
+
+# `tests/run full asan` runs the other unit tests, simulations and fuzz corpora only under ASan. These check more without it.
+set (partial_under_sanitizers "unit\\.(hostile|memory|process|nccl|.*gpu.*|cuda.*)_test")
 
 # Under sanitizers these mostly wait, for timers or for the disk. They start first, and take half the slots of the others.
 set (waiting "topology\\.(chaos|files|jobs|net_threads)_test"
@@ -104,6 +107,7 @@ function (nexus_assign_tiers)
     nexus_label_tests (quick "${quick}" "${slow};unit.nccl_test") # that one needs nvcc
     nexus_label_tests (threads "${threads}" "${single_threaded}")
     nexus_label_tests (long_under_sanitizers "${long_under_sanitizers}" "")
+    nexus_label_tests (covered_by_asan "(unit|simulation|fuzz)\\..*" "${long_under_sanitizers};${partial_under_sanitizers}")
     nexus_label_tests (seeded "simulation\\..*;unit.queue_index_test" "") # these get all their seeds in the nightly tier
     nexus_set_for_tests ("${alone}" RUN_SERIAL ON)
     if (NEXUS_SANITIZE STREQUAL thread)

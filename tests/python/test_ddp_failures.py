@@ -16,6 +16,8 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
 
+pytestmark = pytest.mark.nightly
+
 
 def train(epochs: int, pause: float = 0.0, workers: int = 0, holds: str = "") -> None:
     """A script with dropout, BatchNorm and schedulers. It knows nothing of ranks and restarts."""
@@ -76,7 +78,6 @@ def train_and_save() -> None:
     print("saved", flush=True)
 
 
-@pytest.mark.nightly
 def test_ranks_wait_for_one_that_fails_after_the_last_step(cluster: Cluster) -> None:
     job = cluster.submit(train_and_save, restart=RESTART)
     cluster.wait_for(job, 0, "saving")
@@ -85,7 +86,6 @@ def test_ranks_wait_for_one_that_fails_after_the_last_step(cluster: Cluster) -> 
     assert "rank 0 continues at step 50" in cluster.logs(job, 0) and "saved" in cluster.logs(job, 0)
 
 
-@pytest.mark.nightly
 def test_ranks_are_killed_at_many_moments(cluster: Cluster) -> None:
     chance, workers = random.Random(2), 2
     expected = final(cluster, cluster.submit(train, 12, 0.0, workers, ranks=3), 3)

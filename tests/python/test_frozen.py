@@ -105,10 +105,10 @@ def finish(cluster, job):
 
 
 needs_fsdp = pytest.mark.skipif(torch.__version__ < "2.6", reason="FSDP2 needs PyTorch 2.6")
-VARIANTS = [pytest.param(False, False), pytest.param(False, True, marks=pytest.mark.nightly),
-            pytest.param(True, False, marks=[pytest.mark.nightly, needs_fsdp])]
+VARIANTS = [(False, False), (False, True), pytest.param(True, False, marks=needs_fsdp)]
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(("inside", "is_explicit"), VARIANTS)
 def test_a_fixed_job_has_the_same_bits_after_a_restart(cluster, inside, is_explicit):
     fields = {"restart": RESTART, "aggregation": {"shards": 1, "codec": "none"}, **({"processes": 2} if inside else {})}

@@ -175,11 +175,9 @@ def have_an_accident(name, overlap):
 ALONE = {"min": 1, "max": 1, "elastic": True}
 
 
+@pytest.mark.nightly
 @pytest.mark.parametrize(("name", "overlap", "gang"), [
-    ("3.weight", 2, {"min": 2}),
-    pytest.param("3.weight", None, ALONE, marks=pytest.mark.nightly),
-    pytest.param("mean", 0, {"min": 2}, marks=pytest.mark.nightly),
-    pytest.param("mean", None, ALONE, marks=pytest.mark.nightly)])
+    ("3.weight", 2, {"min": 2}), ("3.weight", None, ALONE), ("mean", 0, {"min": 2}), ("mean", None, ALONE)])
 def test_a_rank_with_an_accident_is_named_and_the_model_stays_good(cluster, name, overlap, gang):
     job = cluster.submit(have_an_accident, name, overlap, gang=gang, restart=RESTART)
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)

@@ -204,6 +204,7 @@ def train_as_under_torchrun():
         print("seen", *seen)
 
 
+@pytest.mark.nightly
 def test_a_script_for_torchrun_survives_a_restart_and_is_told_its_faults(cluster):
     printed = cluster.run(train_as_under_torchrun, processes=2, restart=RESTART, env={"GLOO_SOCKET_IFNAME": "lo"})
     assert sorted(int(word) for line in re.findall("^seen (.*)", "".join(printed), re.MULTILINE) for word in line.split()) == [*range(64)]

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Ranks run in an image from a registry, on a worker without root. The image has a few programs of this machine.
 # shellcheck disable=SC1091,SC2154,SC2016
-. "$(dirname "$0")/setup_lib.sh"
+. "$(dirname "$0")/../setup_lib.sh"
 . "$root/tests/topologies/registry.sh"
 . "$root/tests/topologies/lent_machine.sh"
 
