@@ -301,7 +301,7 @@ if (NOT NEXUS_SANITIZE AND NOT NEXUS_FUZZ)
     endforeach ()
     # Nexus hooks other functions in a PyTorch without CUDA.
     nexus_pytest (nightly.python.test_torch_gpus nightly ${python} -m nightly ${CMAKE_CURRENT_SOURCE_DIR}/python/test_torch_gpus.py)
-    nexus_cluster_test (torch2.torchrun_test "" ${torchrun_test} torch2)
+    nexus_cluster_test (torch2.torchrun_test nightly ${torchrun_test} torch2)
     nexus_pytest (python.killed_rank "" /usr/bin/python3 ${CMAKE_CURRENT_SOURCE_DIR}/python/${killed_rank})
 
     add_test (NAME lint COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/lint --recent)

@@ -63,8 +63,8 @@ list (TRANSFORM single_threaded REPLACE ".+" "unit.\\0_test")
 set (long_under_sanitizers "topology\\.(chaos|torchrun)_test" "simulation\\.(breaks|election)_test"
      "unit\\.(apply|cuda_codec|help|install|layers|man|reference|tools)_test")
 
-# `tests/run full asan` runs the other unit tests, simulations and fuzz corpora only under ASan. These check more without it.
-set (partial_under_sanitizers "unit\\.(hostile|memory|process|nccl|.*gpu.*|cuda.*)_test")
+# `tests/run full asan` leaves unit tests, simulations and fuzz corpora to ASan, the long ones to the night. It runs these plain.
+set (also_plain simulation.election_test "unit\\.(apply|help|hostile|install|layers|man|memory|nccl|process|reference|tools|.*gpu.*)_test")
 
 # Under sanitizers these mostly wait, for timers or for the disk. They start first, and take half the slots of the others.
 set (waiting "topology\\.(chaos|files|jobs|net_threads)_test"
@@ -107,7 +107,7 @@ function (nexus_assign_tiers)
     nexus_label_tests (quick "${quick}" "${slow};unit.nccl_test") # that one needs nvcc
     nexus_label_tests (threads "${threads}" "${single_threaded}")
     nexus_label_tests (long_under_sanitizers "${long_under_sanitizers}" "")
-    nexus_label_tests (covered_by_asan "(unit|simulation|fuzz)\\..*" "${long_under_sanitizers};${partial_under_sanitizers}")
+    nexus_label_tests (covered_by_asan "(unit|simulation|fuzz)\\..*" "${also_plain}")
     nexus_label_tests (seeded "simulation\\..*;unit.queue_index_test" "") # these get all their seeds in the nightly tier
     nexus_set_for_tests ("${alone}" RUN_SERIAL ON)
     if (NEXUS_SANITIZE STREQUAL thread)

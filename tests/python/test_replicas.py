@@ -207,8 +207,8 @@ def train_elastic(inside, form, folder):
     print("end", RANK, run.processes, run.progress, len(batches), scheduler.last_epoch)
 
 
-@pytest.mark.parametrize("inside, form", [pytest.param("fsdp", "lines", marks=needs_fsdp),
-                                          pytest.param("ddp", "class", marks=pytest.mark.nightly)])
+@pytest.mark.nightly
+@pytest.mark.parametrize("inside, form", [pytest.param("fsdp", "lines", marks=needs_fsdp), ("ddp", "class")])
 def test_an_elastic_job_trains_each_sample_with_a_killed_follower(cluster, tmp_path, inside, form):
     printed = cluster.run(train_elastic, inside, form, str(tmp_path), processes=2, restart=RESTART, env={"VICTIM": "0"},
                           gang={"min": 1, "max": 2, "elastic": True})

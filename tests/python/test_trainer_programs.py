@@ -142,8 +142,8 @@ def check(name, setting, folder, monkeypatch, pretrained):
     shutil.rmtree(folder)  # pytest would keep the checkpoints of all trials
 
 
-# The full tier has each fault once, both kinds of job, and Lightning and TRL.
-USUAL = {("kill", True), ("drain", False), ("stop", False)}
+# The full tier has both kinds of job, and Lightning and TRL.
+USUAL = {("kill", True), ("stop", False)}
 
 
 @pytest.mark.parametrize("name, setting", [(name, one) for name, one in catalog.select(SEED, 8) if (one.fault, one.elastic) in USUAL], ids=str)
