@@ -59,11 +59,11 @@ set (single_threaded apply audit choose_workers cuda_codec fault_kinds help inst
      scheduler shard subscribers tools)
 list (TRANSFORM single_threaded REPLACE ".+" "unit.\\0_test")
 
-# Under sanitizers these run only in the nightly tier. The full tier has them without.
+# Under sanitizers these run only in the nightly tier.
 set (long_under_sanitizers "topology\\.(chaos|torchrun)_test" "simulation\\.(breaks|election)_test"
      "unit\\.(apply|cuda_codec|help|install|layers|man|reference|tools)_test")
 
-# `tests/run full asan` leaves unit tests, simulations and fuzz corpora to ASan, the long ones to the night. It runs these plain.
+# In `tests/run full asan`, the stage full leaves out unit tests, simulations and fuzz corpora, except these.
 set (also_plain simulation.election_test "unit\\.(apply|help|hostile|install|layers|man|memory|nccl|process|reference|tools|.*gpu.*)_test")
 
 # Under sanitizers these mostly wait, for timers or for the disk. They start first, and take half the slots of the others.
