@@ -15,6 +15,7 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from statistics import median
 
 import pytest
 from conftest import BUILD, NEXUS
@@ -136,7 +137,8 @@ def test_the_tutorial(reader):
     reader.follow("job show")
     wait(lambda: max(reader.losses("train-1")) > max(at_loss + 40, 200))
     losses = reader.losses("train-1")
-    assert losses[min(losses)] > 3 and max(value for step, value in losses.items() if step > max(losses) - 20) < 0.4
+    # Dropout gives a rare batch a loss far above 1, also without Nexus.
+    assert losses[min(losses)] > 3 and median(value for step, value in losses.items() if step > max(losses) - 20) < 0.1
 
     reader.follow("job model")
     reader.follow("ask.py early")
@@ -144,7 +146,7 @@ def test_the_tutorial(reader):
     at_stop = max(reader.losses("train-1"))
     wait(lambda: reader.has_trained("train-2", 0) and max(reader.losses("train-2")) > at_stop + 20)
     reader.follow("continues from the checkpoint")
-    assert max(value for step, value in reader.losses("train-2").items() if step > at_stop) < 0.4
+    assert median(value for step, value in reader.losses("train-2").items() if step > at_stop) < 0.1
 
     reader.follow("ask.py tuned")
     reader.follow("jobs -p")
