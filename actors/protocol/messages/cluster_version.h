@@ -13,14 +13,15 @@
     preferences for sites, rotation of keys, anomalies and drills. 4: quotas, requirements of
     workers, dependencies, arrays and deadlines of drains. 5: purged jobs, time limits of
     set-ups, the rules of failures.h, ranks without progress, and ephemeral workers. 6: jobs with diloco, the
-    work of a standstill, models, and resumed jobs.
+    work of a standstill, models, and resumed jobs. 7: the releases of workers and of the ranks of a job.
 
     A feature names the release that brought it. With CLUSTER_VERSION, it would stop during each upgrade. */
 enum {
     CLUSTER_VERSION_0_2 = 4,
     CLUSTER_VERSION_0_3 = 5,
     CLUSTER_VERSION_0_4 = 6,
-    CLUSTER_VERSION = CLUSTER_VERSION_0_4
+    CLUSTER_VERSION_0_5 = 7,
+    CLUSTER_VERSION = CLUSTER_VERSION_0_5
 };
 
 /*  In the table meta: the version that all masters have reached. */

@@ -1,0 +1,14 @@
+/*  release - which releases work together
+
+    The nodes of a cluster, and the ranks of one job, may differ by one release. etcd has the same rule.
+    A release has the number of its minor version, as in the attribute .since of fields.
+*/
+#pragma once
+
+enum {
+    RELEASE = 5,
+    RELEASE_OLDEST = RELEASE - 1 /* with which this one works */
+};
+
+/*  Ends each message about a node or a rank that is too old. */
+#define RELEASE_ADVICE "upgrade release by release, or stop all and upgrade in one step"
