@@ -13,6 +13,7 @@
 #include "actors/protocol/known_masters.h"
 #include "actors/protocol/rules/metric_name.h"
 #include "actors/protocol/messages/profile.h"
+#include "actors/protocol/messages/release.h"
 #include "actors/protocol/messages/restart.h"
 #include "actors/protocol/messages/usage_sample.h"
 #include "actors/protocol/messages/worker_terms.h"
@@ -51,6 +52,7 @@ typedef struct {
     const message_t *profile; /* its last exchange_profile, retained; or NULL */
     rank_progress_t progress;
     model_size_t model; /* as in its task_join */
+    uint64_t release;   /* the same */
 } client_t;
 
 typedef struct {
@@ -175,6 +177,7 @@ static void list_tasks (agent_t *self, int64_t now_ns, worker_report_t *out)
             task->bytes_pushed = client->pushed;
             task->bytes_pulled = client->pulled;
             task->model = client->model;
+            task->release = client->release;
             rank_progress_report (&client->progress, now_ns, task);
             facts.progress = &client->progress;
         }
@@ -239,6 +242,7 @@ static bool send_report (agent_t *self, context_t *ctx)
                     WORKER_FEATURE_CHANGES | WORKER_FEATURE_TERMS | WORKER_FEATURE_INT2 |
                     (args->runs_images ? WORKER_FEATURE_IMAGES : 0U),
         .protection = args->protection,
+        .release = RELEASE,
         .unsent_logs = self->unsent_logs,
         .leaving = (int)(args->is_ephemeral ? leaving_stage (&leaving) : LEAVING_NOT),
         .restart_ms = self->restart_ms,
@@ -383,6 +387,8 @@ static bool answer_join (agent_t *self, context_t *ctx, const message_t *message
     client->follows_keys = join->follows_keys;
     self->changed |= join->model.parameters != client->model.parameters;
     client->model = join->model;
+    self->changed |= !client->release && join->release < RELEASE; /* newer ranks may wait for it */
+    client->release = join->release;
     update_client (self, ctx, client);
     return true;
 }
@@ -809,7 +815,7 @@ static void leave_state (agent_t *self)
                       &(adopted_client_t){client->address.node, adopted_text (client->address.actor),
                                           client->job_id, client->rank, client->attempt,
                                           client->pushed, client->pulled, client->has_joined,
-                                          client->follows_keys});
+                                          client->follows_keys, client->release});
     }
     for (size_t i = 0; i < self->points.count; i++) {
         const pending_t *pending = &self->points.items[i];
@@ -828,7 +834,8 @@ static void adopt_client (agent_t *self, const adopted_client_t *former)
                          .pushed = former->pushed,
                          .pulled = former->pulled,
                          .has_joined = former->has_joined,
-                         .follows_keys = former->follows_keys};
+                         .follows_keys = former->follows_keys,
+                         .release = former->release};
     snprintf (client->job_id, sizeof (client->job_id), "%s", former->job_id);
 }
 

@@ -121,6 +121,7 @@ static void send_push (uplink_t *self, context_t *ctx, const address_t *to, tran
     chunk_push_t push = transfer->push;
     push.job_id = self->job_id;
     push.epoch = self->epoch;
+    push.release = self->release;
     push.mode = (int)mode;
     push.shard = peer->address.shard;
     push.generation = peer->address.generation;

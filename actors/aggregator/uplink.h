@@ -91,6 +91,7 @@ typedef struct {
     void *owner;
     const char *job_id;
     uint64_t member, incarnation; /* of the owner */
+    uint64_t release;             /* as in its pushes */
     uint64_t epoch;
     ARRAY (uplink_peer_t) peers;
     ARRAY (transfer_t *) transfers; /* by the lower half of the ticket; NULL: free */

@@ -516,6 +516,7 @@ static void take_heard (worker_t *worker, const worker_t *said)
     worker->addresses = said->addresses;
     worker->door = said->door;
     worker->features = said->features;
+    worker->release = said->release;
     worker->address = said->address;
     worker->gpus.items = said->gpus.items;
     worker->gpus.count = said->gpus.count;

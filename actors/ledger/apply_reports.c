@@ -349,6 +349,8 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
         note_progress (command, task, report);
         if (report->model.parameters > state->job.model.parameters)
             state->job.model = report->model;
+        if (report->release && report->release < state->job.oldest_release)
+            state->job.oldest_release = report->release;
         if (task_has_run_long (task, clock_ms))
             application_judge_suspect (self, state, task);
     } else if (stopping)

@@ -231,6 +231,8 @@ static void compare_report (context_t *ctx, member_t *member, uint64_t version)
     worker.gpus.count = report->gpus.count;
     worker.labels = report->labels;
     worker.session = report->session;
+    if (version >= CLUSTER_VERSION_0_5)
+        worker.release = report->release;
     if (version >= CLUSTER_VERSION_0_3)
         worker.protection = report->protection;
     else if (report->protection.users.count) { /* an older master would drop the list */

@@ -48,6 +48,7 @@ void assignment_make_view (const cluster_state_t *cluster, const cluster_job_t *
     if (!view->aggregation.quorum)
         view->aggregation.quorum = view->min_ranks;
     view->complete = true;
+    view->oldest_release = job->job.oldest_release;
     view->awaits_model = sizing_awaits_model (&job->job, job->tasks, job->task_count);
     view->waits_for = describe_wait (job, arena);
     view->awaited = describe_awaited (job, arena);

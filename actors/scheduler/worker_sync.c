@@ -170,6 +170,7 @@ static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
                !standstill_equal (&task->standstill, &state->standstill) ||
                (!record_key_is_zero (&task->suspect) && task_has_run_long (task, clock_ms)) ||
                state->model.parameters > job->job.model.parameters ||
+               (state->release && state->release < job->job.oldest_release) ||
                (task->runs.count &&
                 (state->memory_peak > task_memory_peak (task) ||
                  task_state_has_gpu_news (state, &task->runs.items[task->runs.count - 1])));

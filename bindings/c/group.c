@@ -482,6 +482,12 @@ uint64_t nexus_link_rate (const nexus_group_t *group)
     return usual ? usual : atomic_load (&group->shared.link_rate);
 }
 
+int nexus_require_release (nexus_group_t *group, int release)
+{
+    atomic_store (&group->shared.required_release, release);
+    return !contributor_has_older_rank (&group->shared);
+}
+
 int nexus_has_old_worker (const nexus_group_t *group)
 {
     return atomic_load (&group->shared.has_old_worker);

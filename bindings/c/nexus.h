@@ -138,6 +138,10 @@ NEXUS_EXPORT int nexus_quorum (const nexus_group_t *group);
 /*  Returns gang.min of an elastic job, or 0 if the job is not elastic. The world size of an elastic
     job is gang.max. */
 NEXUS_EXPORT int nexus_min_ranks (const nexus_group_t *group);
+/*  Says that the program needs this release on all ranks: 5 for 0.5.0, or 0 for any. Returns 0 if the job
+    may have an older rank, and otherwise 1. Once it may have one, open and new calls to the aggregators fail
+    with NEXUS_UNAVAILABLE. Only a job with several ranks and aggregators can meet a release above 4. */
+NEXUS_EXPORT int nexus_require_release (nexus_group_t *group, int release);
 /*  Returns 1 if a rank or an aggregator of the job is on a worker whose release has no merges. Ranks
     there may run an older library. */
 NEXUS_EXPORT int nexus_has_old_worker (const nexus_group_t *group);

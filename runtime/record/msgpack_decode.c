@@ -639,8 +639,11 @@ static int read_record (reader_t *self, const record_t *record, const record_pat
     for (size_t i = known; i < record->field_count; i++) {
         const record_field_t *field = &record->fields[i];
         step.name = field->name;
-        if (read_missing (self, field, &step, record_member_mutable (field, value)))
+        void *member = record_member_mutable (field, value);
+        if (read_missing (self, field, &step, member))
             return -1;
+        if (field->flags & RECORD_RELEASE && known)
+            *(uint64_t *)member = (uint64_t)record->fields[known - 1].since;
     }
     skip_objects (self, count - known);
     return 0;

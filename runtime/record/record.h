@@ -142,7 +142,8 @@ enum {
     RECORD_COLUMN = 8,   /* a column in the human-readable table */
     RECORD_COMMAND = 16, /* STRINGS: documents may have one text, a command line (words.h) */
     RECORD_SIGNAL = 32,  /* STRING: documents may have "SIGTERM" or "term" for "TERM" */
-    RECORD_NUMERAL = 64  /* STRING: JSON may have 2 for "2" */
+    RECORD_NUMERAL = 64, /* STRING: JSON may have 2 for "2" */
+    RECORD_RELEASE = 128 /* UINT: if msgpack lacks it, it is the .since of the last field there */
 };
 
 /*  Flags of a record. */

@@ -7,6 +7,7 @@
 #include "actors/aggregator/contributor/contributor_sum.h"
 #include "actors/aggregator/level.h"
 #include "actors/protocol/messages/coordination.h"
+#include "actors/protocol/messages/release.h"
 #include "actors/protocol/rules/reach.h"
 #include "transport/link.h"
 
@@ -246,6 +247,7 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
     atomic_store (&self->exchange.args->shared->epoch, copy.epoch);
     atomic_store (&self->exchange.args->shared->quorum, (int)copy.aggregation.quorum);
     atomic_store (&self->exchange.args->shared->min_ranks, (int)copy.min_ranks);
+    atomic_store (&self->exchange.args->shared->oldest_release, (int)copy.oldest_release);
     atomic_store (&self->exchange.args->shared->has_aggregators, copy.aggregation.shards > 0);
     atomic_store (&self->exchange.args->shared->has_old_worker, has_old_worker (&copy));
     for (size_t i = 0; new_epoch && i < self->exchange.open.count; i++)
@@ -254,6 +256,8 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
         use_view (self, ctx);
     pass_view_on (self, ctx);
     check_membership (self, ctx);
+    if (contributor_has_older_rank (self->exchange.args->shared))
+        open_calls_fail_all (&self->exchange, ctx, NEXUS_UNAVAILABLE, CONTRIBUTOR_OLDER_RANK);
     open_calls_pump (&self->exchange, ctx);
     check_join (self, ctx);
 }
@@ -447,6 +451,7 @@ static int contributor_start (void *state, context_t *ctx, const void *args, nex
     self->metrics.exchange = &self->exchange;
     series_table_init (&self->exchange.series);
     self->exchange.up.job_id = self->exchange.args->job_id;
+    self->exchange.up.release = RELEASE;
     profiler_init (&self->exchange.profiler, ctx);
     sums_start (&self->exchange, ctx);
     address_t lane = address_local ("lane", 0);

@@ -34,6 +34,8 @@
 #include "transport/keyring.h"
 #include "transport/shared_memory.h"
 
+#include <stdatomic.h>
+
 enum { CONTRIBUTOR_ROUNDS = 64 };
 
 /*  What other threads may read at any time. */
@@ -50,6 +52,8 @@ typedef struct {
     _Atomic int stopping;
     _Atomic int quorum;    /* aggregation.quorum of the job */
     _Atomic int min_ranks; /* of an elastic job; 0: it is not elastic */
+    _Atomic int oldest_release; /* as of the job */
+    _Atomic int required_release; /* written by the program: calls fail if that one is lower */
     _Atomic bool has_aggregators;
     _Atomic bool has_old_worker; /* a host of the view lacks WORKER_FEATURE_MERGE */
     /*  Written by the program, when it waits for calls. */
@@ -58,6 +62,15 @@ typedef struct {
     _Atomic int64_t waits_since_ns;
     _Atomic int64_t waited_ns; /* until waiters was 0 last */
 } contributor_shared_t;
+
+/*  Returns whether the job has a rank of an older release than the program requires. */
+static inline bool contributor_has_older_rank (const contributor_shared_t *shared)
+{
+    return atomic_load (&shared->oldest_release) < atomic_load (&shared->required_release);
+}
+#define CONTRIBUTOR_OLDER_RANK                                                                     \
+    "a rank of an older release has joined the job. This rank must start again, and then uses "    \
+    "only what that release knows"
 
 typedef struct {
     const char *job_id;

@@ -1,6 +1,7 @@
 /*  exchange - the open calls of a rank, and its way to the aggregators */
 #include "actors/aggregator/contributor/exchange.h"
 
+#include "actors/protocol/messages/release.h"
 #include "runtime/clock.h"
 #include "transport/loan.h"
 
@@ -18,7 +19,8 @@ void exchange_ask_view (exchange_t *self, context_t *ctx)
                         .rank = self->args->rank,
                         .attempt = self->args->attempt,
                         .follows_keys = true,
-                        .model = self->model};
+                        .model = self->model,
+                        .release = RELEASE};
     self->asked_at = now;
     context_send (ctx, &self->agent, &task_join_record, &join);
 }

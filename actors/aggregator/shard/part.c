@@ -36,6 +36,11 @@ static void use_view (part_t *self)
     self->roster = list_members (self, self->view.members.count);
     self->store.ranks = self->roster->ranks;
     self->up.epoch = self->view.epoch;
+    const member_release_t *newest = &self->newest;
+    if (newest->member >= self->roster->ranks || !self->roster->members[newest->member].exists ||
+        self->roster->members[newest->member].incarnation != newest->incarnation)
+        self->newest = (member_release_t){0};
+    self->up.release = self->newest.release;
     leases_set_view (&self->leases, self->args->memory, &self->view);
 }
 

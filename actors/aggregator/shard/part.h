@@ -10,6 +10,11 @@
 /*  The data of the timer at which rounds are polled. */
 enum { PART_TIMER_ROUNDS };
 
+/*  The process of a member, and the release that its pushes name. */
+typedef struct {
+    uint64_t member, incarnation, release;
+} member_release_t;
+
 typedef struct {
     const shard_args_t *args;
     char job_id[64];
@@ -21,6 +26,7 @@ typedef struct {
     group_view_t view;
     const roster_t *roster; /* of all ranks of the view */
     const roster_t *other;  /* of the last other group that a round has needed; or NULL */
+    member_release_t newest; /* of the members that have pushed, and still run; release 0: none */
     store_t store;
     spill_t *spill;      /* or NULL */
     nexus_error_t fault; /* why a spilled array is lost; all zero: none is */

@@ -47,7 +47,8 @@ RECORD_DECLARE (adopted_agent, ADOPTED_AGENT)
     F (UINT, pushed, _, .doc = "Bytes so far.") \
     F (UINT, pulled, _, .doc = "Bytes so far.") \
     F (BOOL, has_joined, _, .doc = "It has asked for its view.") \
-    F (BOOL, follows_keys, _, .doc = "As in its task_join.")
+    F (BOOL, follows_keys, _, .doc = "As in its task_join.") \
+    F (UINT, release, _, .since = 5, .def = "4", .doc = "As in its task_join.")
 RECORD_DECLARE (adopted_client, ADOPTED_CLIENT)
 
 /*  ---- "executor", "process" and "logs" -------------------------------------------- */

@@ -113,7 +113,8 @@ RECORD_DECLARE (protection, PROTECTION)
     F (UINT, idle_timeout_ms, _, .since = 3, .unit = "ms", .max = 31536000000, .doc = "With ephemeral: they also remove it when it has been idle for so long; 0: they do not.") \
     F (RECORD, protection, protection, .since = 3, .doc = "How it protects jobs and its machine, and whose jobs it accepts.") \
     F (UINT, first_job, _, .since = 3, .doc = "Number of the first job that was submitted after it joined. Earlier jobs do not trust it by its name.") \
-    F (BOOL, took_name, _, .since = 3, .doc = "It has the name of a worker that no operator has removed. No job trusts it by that name.")
+    F (BOOL, took_name, _, .since = 3, .doc = "It has the name of a worker that no operator has removed. No job trusts it by that name.") \
+    F (UINT, release, _, .since = 5, .def = "4", .doc = "Its release: 5 for 0.5.0. 4 also stands for earlier ones.")
 RECORD_DECLARE (worker, WORKER)
 /*  Returns true if the worker sends no heartbeats: it is lost or unreachable. */
 bool worker_is_silent (const worker_t *worker);
@@ -366,7 +367,8 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (STRING, image_digest, _, .since = 3, .max = 71, .doc = "Of the image that its worker has pulled; else empty.") \
     F (BOOL, sends_files, _, .since = 3, .doc = "With running: its checkpoint or its outputs are on their way to the masters.") \
     F (RECORD, standstill, standstill, .since = 3, .doc = "With running: whether it waits, or does nothing.") \
-    F (STRING, gpu_fault, _, .since = 4, .max = 200, .doc = "As of a task_run.")
+    F (STRING, gpu_fault, _, .since = 4, .max = 200, .doc = "As of a task_run.") \
+    F (UINT, release, _, .since = 5, .def = "4", .doc = "With running: as in its task_join; 0: it has not joined.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
@@ -407,7 +409,8 @@ RECORD_ENUM (leaving, LEAVINGS)
     F (UINT, made_ns, _, .since = 2, .unit = "ns", .doc = "When it was made, by the worker's monotonic clock. Higher in each report of a session; 0: unknown.") \
     F (UINT, unsent_logs, _, .since = 3, .doc = "Logs whose end the masters do not have yet, those of running ranks included.") \
     F (ENUM, leaving, leaving, .since = 3, .doc = "How far an ephemeral worker is on its way out.") \
-    F (RECORD, protection, protection, .since = 3, .doc = "As of a worker.")
+    F (RECORD, protection, protection, .since = 3, .doc = "As of a worker.") \
+    F (UINT, release, _, .since = 5, .def = "4", .doc = "As of a worker.")
 RECORD_DECLARE (worker_report, WORKER_REPORT)
 /*  Acknowledges a worker_report. */
 #define REPORT_ACK(F) \
@@ -472,7 +475,8 @@ RECORD_DECLARE (group_host, GROUP_HOST)
     F (STRING, waits_for, _, .since = 2, .max = 600, .doc = "REASON: MESSAGE while the ranks wait for a worker, a path or a master; else empty. The worker adds what only it knows.") \
     F (UINT, min_ranks, _, .since = 2, .max = 4096, .doc = "Of an elastic job: gang.min. Then members has gang.max entries, and complete needs only the shards. 0: the job is not elastic.") \
     F (BOOL, awaits_model, _, .since = 3, .doc = "A rank that has announced its model waits while this is true.") \
-    F (STRING, awaited, _, .since = 3, .max = 200, .doc = "REASON: MESSAGE while the job waits for a rank that is in no call; else empty. Workers then look for hangs.")
+    F (STRING, awaited, _, .since = 3, .max = 200, .doc = "REASON: MESSAGE while the job waits for a rank that is in no call; else empty. Workers then look for hangs.") \
+    F (UINT, oldest_release, _, .since = 5, .def = "4", .doc = "As of the job.")
 RECORD_DECLARE (group_view, GROUP_VIEW)
 
 /*  Where a rank is among the ranks of its job. Groups, address and port are only set with launch:
@@ -705,7 +709,8 @@ RECORD_DECLARE (task_file, TASK_FILE)
     F (UINT, rank, _, .doc = "Rank.") \
     F (UINT, attempt, _, .doc = "Incarnation.") \
     F (BOOL, follows_keys, _, .since = 2, .doc = "It dials workers by the credentials in the view. If false, the view names them by these.") \
-    F (RECORD, model, model_size, .since = 3, .doc = "The largest model that its program has announced.")
+    F (RECORD, model, model_size, .since = 3, .doc = "The largest model that its program has announced.") \
+    F (UINT, release, _, .since = 5, .def = "4", .doc = "The release of its library: 5 for 0.5.0. 4 also stands for earlier ones.")
 RECORD_DECLARE (task_join, TASK_JOIN)
 /*  Reports new metric values and the traffic so far. A request of a task to "agent". The reply is a
     done. */

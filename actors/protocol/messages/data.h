@@ -198,7 +198,8 @@ RECORD_DECLARE (collected_push, COLLECTED_PUSH)
     F (UINT, grace_us, _, .since = 2, .max = 3600000000, .unit = "us", .doc = "With a timeline: how long the round waits after its first contribution.") \
     F (BYTES, expected, _, .since = 2, .max = 512, .doc = "With a timeline: the ranks that the round waits for. Rank r is bit r % 8 of byte r / 8.") \
     F (RECORDS, collected, collected_push, .since = 3, .max = 4096, .doc = "With a timeline, from the relay of a site: the contributions whose mean this is.") \
-    F (BOOL, wants_int2, _, .since = 4, .doc = "Of a merge: the result is in int2 if all members of the round say this. No other member gets that codec.")
+    F (BOOL, wants_int2, _, .since = 4, .doc = "Of a merge: the result is in int2 if all members of the round say this. No other member gets that codec.") \
+    F (UINT, release, _, .since = 5, .flags = RECORD_RELEASE, .doc = "The release of the rank's library; from a relay: the newest one of its members. 0: not known.")
 RECORD_DECLARE (chunk_push, CHUNK_PUSH)
 
 #define CHUNK_RESULT(F) \

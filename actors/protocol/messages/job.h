@@ -287,7 +287,8 @@ RECORD_DECLARE (job_resizing, JOB_RESIZING)
     F (BOOL, keeps_models, _, .since = 4, .doc = "When it was submitted, all masters had a release that keeps models.") \
     F (UINT, model_wanted, _, .since = 4, .doc = "Number of the request for a fresh model that waits; 0: none does.") \
     F (RECORD, origin, job_origin, .since = 4, .doc = "With resume, or after a change of its size: what it begins with.") \
-    F (RECORD, resizing, job_resizing, .since = 4, .doc = "With launch: torchrun and gang.elastic: its size.")
+    F (RECORD, resizing, job_resizing, .since = 4, .doc = "With launch: torchrun and gang.elastic: its size.") \
+    F (UINT, oldest_release, _, .since = 5, .def = "4", .doc = "With several ranks and aggregators: the oldest release of the workers at its start, and of its ranks since then. 5 is 0.5.0; 4 also stands for earlier ones.")
 RECORD_DECLARE (job, JOB)
 /*  Returns true if the job waits for the network. */
 bool job_is_stalled (const job_t *job);

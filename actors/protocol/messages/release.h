@@ -6,7 +6,8 @@
 #pragma once
 
 enum {
-    RELEASE = 5,
+    RELEASE_0_5 = 5,
+    RELEASE = RELEASE_0_5,
     RELEASE_OLDEST = RELEASE - 1 /* with which this one works */
 };
 

@@ -103,6 +103,7 @@ _PLAIN: tuple[tuple[Any, ...], ...] = (
     ("nexus_job", c.c_char_p, _group),
     ("nexus_quorum", c.c_int, _group),
     ("nexus_min_ranks", c.c_int, _group),
+    ("nexus_require_release", c.c_int, _group, c.c_int),
     ("nexus_has_old_worker", c.c_int, _group),
     ("nexus_link_rate", c.c_uint64, _group),
     ("nexus_stopping", c.c_int, _group),

@@ -912,6 +912,9 @@ class JobInfo(Record):
     """With resume, or after a change of its size: what it begins with."""
     resizing: JobResizing = field(default_factory=JobResizing)
     """With launch: torchrun and gang.elastic: its size."""
+    oldest_release: int = 0
+    """With several ranks and aggregators: the oldest release of the workers at its start, and of
+    its ranks since then. 5 is 0.5.0; 4 also stands for earlier ones."""
 
     _converters = dict(spec=JobSpec.from_json, stall=JobStall.from_json, model=ModelSize.from_json,
                        origin=JobOrigin.from_json, resizing=JobResizing.from_json)
@@ -1976,6 +1979,8 @@ class Worker(Record):
     by its name."""
     took_name: bool = False
     """It has the name of a worker that no operator has removed. No job trusts it by that name."""
+    release: int = 0
+    """Its release: 5 for 0.5.0. 4 also stands for earlier ones."""
 
     _converters = dict(resources=Resources.from_json, certificate=b64decode, gpus=Gpu.from_json,
                        drain_wait=DrainWait.from_json, mark=WorkerMark.from_json,
