@@ -98,7 +98,7 @@ class Rank:
         patch.setenv("NEXUS_TASK_FILE", str(folder / "task"))
         patch.setattr(group_checkpoint.time, "sleep", lambda _: self.serve())
         self.group: Any = SimpleNamespace(**{"rank": 0, "attempt": 1, "min_ranks": 0, "stopping": False,
-                                             "has_old_worker": False, **fields})
+                                             **fields})
         self.checkpoint = GroupCheckpoint(self.group)
         self.folder = (shared or folder) / ".nexus-group"
         self.masters: dict[int, bool] = {}  # progress: it is whole

@@ -62,8 +62,6 @@ class Communicator:
     into equal parts. ``op`` is ``"mean"``, ``"sum"``, ``"product"``, ``"max"``, ``"min"``, ``"and"``, ``"or"`` or
     ``"xor"``. A method returns the array with its result; with ``async_op=True`` it returns a :class:`nexus.Call` at
     once. Any thread may use a communicator.
-
-    Raises :class:`nexus.Unavailable` on all members if the worker of one is of an older release.
     """
 
     def __init__(self, ranks: Iterable[int] | None = None, *, name: str = "default", timeout: float | None = None):

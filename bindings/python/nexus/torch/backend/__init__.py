@@ -19,8 +19,8 @@ from typing import Any
 from urllib.parse import parse_qs, urlparse
 
 from nexus import group as groups
-from nexus.errors import Invalid, Unavailable
-from nexus.torch.backend import compiler, fallback, nccl, profiler, store
+from nexus.errors import Invalid
+from nexus.torch.backend import compiler, nccl, profiler, store
 from nexus.torch.backend.base import DEVICES, NAME, BaseGroup, kept
 from nexus.torch.backend.group import ProcessGroup, offer_calls_to_nccl
 from nexus.torch.backend.work import Barrier, Work, dist, hand_works_to_reducers
@@ -60,27 +60,17 @@ def _new_process_group(options: Any, _: Any) -> BaseGroup:
     _check_size(dist.get_world_size() if dist.is_initialized() else options.group_size, group)
     ranks = tuple(options.global_ranks_in_group or range(group.world_size))
     compiler.register_kernels()
-    try:
-        return ProcessGroup(options.store, ranks, options.timeout)
-    except Unavailable as error:
-        if ranks != tuple(range(group.world_size)):
-            raise
-        return fallback.ProcessGroup(options.store, group, str(error))
+    return ProcessGroup(options.store, ranks, options.timeout)
 
 
 @functools.cache
-def _connect(group: groups.Group) -> store.Connection | None:
-    """Returns None if a worker is of an older release."""
-    try:
-        return store.Connection()
-    except Unavailable:
-        return None
+def _connect(group: groups.Group) -> store.Connection:
+    return store.Connection()
 
 
 def _rendezvous(url: str, **_: Any) -> Iterator[tuple[Any, int, int]]:
     group = _join_fixed()
-    connection = _connect(group)
-    made = store.Store(connection) if connection else fallback.Store(group.world_size)
+    made = store.Store(_connect(group))
     kept.add(made)
     yield made, group.rank, group.world_size
 
@@ -104,7 +94,8 @@ def _without_port(usual: Handler) -> Handler:
             return usual(url, **options)
         if size := parse_qs(urlparse(url).query).get("world_size", [os.environ.get("WORLD_SIZE", "")])[0]:
             _check_size(int(size), _join_fixed())
-        return _rendezvous(url) if _connect(_join()) else usual(url, **options)
+        _connect(_join())
+        return _rendezvous(url)
 
     return rendezvous
 
@@ -138,8 +129,7 @@ def register() -> None:
         _permit_monitored_barrier()
     hand_works_to_reducers()
     profiler.record_calls(ProcessGroup)
-    profiler.record_calls(fallback.ProcessGroup)
     offer_calls_to_nccl()  # after the profiler: NCCL has events of its own
     nccl.prevent_splits_from_nexus()
-    for kind in (BaseGroup, ProcessGroup, fallback.ProcessGroup, Work, Barrier, store.Store):
+    for kind in (BaseGroup, ProcessGroup, Work, Barrier, store.Store):
         compiler.not_traced(kind)

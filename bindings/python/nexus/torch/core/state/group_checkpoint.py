@@ -32,7 +32,6 @@ _NO_LIMIT = 2**63 - 1
 _FIRST_S = 2.0
 _PAUSE_MIN_S = 5.0
 _PAUSE_MAX_S = 600.0
-_OLD_WORKER_S = 5.0  # a worker of an older release never answers
 _NOTICE_S = 30.0
 _POLL_S = 0.05
 _ANSWER_POLLS = 200  # a worker that knows a request answers it within a second
@@ -165,7 +164,7 @@ class GroupCheckpoint:
                 log.info("the training has ended, and rank %d copies its final checkpoint to the masters, for at most %.0f s. "
                          "nexus job show has the progress", self._group.rank, seconds)
             if is_unseen and polls > _ANSWER_POLLS:
-                return "the worker does not answer; upgrade it if it runs an older release"
+                return "the worker does not answer"
             if time.monotonic() - began > seconds:
                 return f"the copy takes more than {seconds:.0f} s, and goes on while this rank runs"
             time.sleep(_POLL_S)
@@ -231,8 +230,6 @@ class GroupCheckpoint:
             now = time.monotonic()
             if self._group.stopping:
                 raise Cancelled("the rank must stop, and does not have its checkpoint yet")
-            if getattr(self._group, "has_old_worker", False) and now - began > _OLD_WORKER_S and wanted.exists():
-                wanted.unlink(missing_ok=True)
             if now - noticed > _NOTICE_S:
                 noticed = now
                 log.info("rank %d has waited %d s for the newest checkpoint from the masters; the log of its worker "
