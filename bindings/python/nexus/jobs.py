@@ -624,7 +624,7 @@ class AsyncSubmittedJob:
 
     async def models(self) -> list[SavedModel]:
         """Returns the models that the masters keep of the training, the newest last."""
-        return (await _model.read_list(self._connection, self.id)).models
+        return (await self._connection.list_job_models(self.id)).models
 
     async def model(self, path: str | os.PathLike[str], *, at: int | None = None, fresh: bool = False,
                     timeout: float | None = None) -> SavedModel:

@@ -356,12 +356,7 @@ class Connection(AsyncOperations):
                     data: bytes | None = None, **values: Any) -> T:
         """Runs an operation. Its values travel in the query of a GET, else as a JSON body."""
         if values.get("all_topics", False) is None:
-            try:
-                return await self._call(read, method, path, stale=stale, if_version=if_version, data=data,
-                                        **{**values, "all_topics": True})
-            except errors.Invalid as error:
-                if "all_topics" not in str(error):  # a master of release 7317fe0 refuses it
-                    raise
+            values["all_topics"] = True
         values = {name: value for name, value in values.items() if value is not None}
         if "command" not in values:  # a job may be the copy of a stored one, which has all fields
             check_empty({name: value for name, value in values.items() if not _may_be_empty(path, name)},

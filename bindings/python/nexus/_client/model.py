@@ -64,15 +64,6 @@ class _Part:
         self._locked.close(None if self.size else os.unlink)
 
 
-async def read_list(connection: Connection, job_id: str) -> ModelList:
-    try:
-        return await connection.list_job_models(job_id)
-    except NotFound as error:
-        if "/openapi.json" not in str(error):
-            raise
-    raise NotFound(f"job {job_id} has no model: the master has release 0.3.0 or an earlier one, which keeps no models")
-
-
 async def _wait_for_fresh(connection: Connection, job_id: str, timeout: float) -> None:
     """Asks for a fresh model, and returns when the masters have it, or when the job has ended."""
     listed = await connection.refresh_job_model(job_id)
@@ -125,7 +116,7 @@ async def _download(connection: Connection, job_id: str, model: SavedModel, part
 
 
 async def _take_into(connection: Connection, job_id: str, part: _Part, at: int | None, fresh: bool) -> SavedModel:
-    listed = await read_list(connection, job_id)
+    listed = await connection.list_job_models(job_id)
     model = _choose(listed, job_id, at)
     if at is None and not fresh and not listed.ended and part.recent:
         start = await connection.transport.call(part.read_start)
@@ -148,7 +139,7 @@ async def take(connection: Connection, job_id: str, target: Path, *, at: int | N
     if fresh and at is not None:
         raise Invalid("give either fresh or at")
     # The first request fails quickly if the cluster is not there. The later ones outlast a master.
-    listed = await read_list(connection, job_id)
+    listed = await connection.list_job_models(job_id)
     patient, call = connection.make_patient(threading.Event()), connection.transport.call
     part = await call(partial(_Part, target))
     try:

@@ -79,9 +79,10 @@ class Proxy:
     def explain(self, endpoint: str, error: httpx.TransportError) -> str:
         """Returns the text of an error, which has no password."""
         advice = "to connect directly, add"
-        if isinstance(error, httpx.ProxyError) and str(error).startswith(("401", "407")):
-            advice = ("check the user and the password in its URL, or add" if self.credentials else
-                      "write its user and password as in http://USER:PASSWORD@HOST:PORT, or add")
+        if isinstance(error, httpx.ProxyError):  # it has refused; httpx does not keep the status
+            login = ("check the user and the password in its URL" if self.credentials else
+                     "write its user and password as in http://USER:PASSWORD@HOST:PORT")
+            advice = f"if it asks for a login, {login}; {advice}"
         return (f"cannot reach {endpoint} through the proxy {self.name} ({self.variable}): "
                 f"{str(error) or type(error).__name__}; {advice} {httpx.URL(endpoint).host} to NO_PROXY")
 
