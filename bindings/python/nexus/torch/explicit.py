@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
+from dataclasses import dataclass
+from functools import partial
 from types import TracebackType
-from typing import Any, Literal
+from typing import Any, Literal, cast
 
 import torch
 
-from nexus.group import in_job
+from nexus.group import Group, in_job
 from nexus.torch.core.data import Share, Stream, find_length
-from nexus.torch.core.driver import Driver, Epochs, Loop
+from nexus.torch.core.driver import Driver, Epochs, JobDriver, Loop
 from nexus.torch.core.model import sample
 from nexus.torch.core.rank import DifferentWeights, Refusal, log, refusing, replica
 from nexus.torch.core.run import Run
@@ -23,12 +25,31 @@ from nexus.torch.elastic.passes import Epoch
 from nexus.torch.fixed import driver as fixed_driver
 from nexus.torch.fixed import loop as fixed_loop
 
-__all__ = ["Batches", "DiLoCo", "Epoch", "Refusal", "Run", "Share", "Stream", "find_length"]
+__all__ = ["Batches", "DiLoCo", "Epoch", "Frontend", "Refusal", "Run", "Share", "Stream", "find_length"]
 
 #: So many batches may pass without a call of ``step``.
 _BATCHES_WITHOUT_STEP_MAX = 4096
 _NO_STEP = ("the loop over run.batches does not call run.step(): call it after each step of the optimizer. To test the "
             "model, iterate over the loader itself")
+
+
+#: Makes a loop from its run and its driver.
+MakeLoop = Callable[["DiLoCo", Any], Any]
+
+
+@dataclass(frozen=True)
+class Frontend:
+    """The objects whose state a run saves, and the loop that its driver calls back in each kind of job."""
+
+    holders: Holders
+    alone: MakeLoop = lambda _, driver: Loop(driver)
+    fixed: MakeLoop = lambda _, driver: fixed_loop.Framework(driver)
+    elastic: MakeLoop = lambda _, driver: elastic_driver.Loop(driver)
+
+
+def _make_explicit_frontend(holders: Holders) -> Frontend:
+    return Frontend(holders, alone=lambda _, driver: Epochs(driver), fixed=lambda _, driver: fixed_loop.Epochs(driver),
+                    elastic=lambda _, driver: elastic_loop.Epochs(driver))
 
 
 class Batches:
@@ -76,26 +97,14 @@ class DiLoCo(Run):
                  optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None, *,
                  state: dict[str, Any] | None = None, every: int | None = None, overlap: int | None = None,
                  outer_lr: float | None = None, outer_momentum: float | None = None, codec: str = "auto",
-                 buffers: Literal["mean", "local"] = "mean"):
+                 buffers: Literal["mean", "local"] = "mean", _frontend: Frontend | None = None):
+        # _frontend is for diloco, which finds the state and the loop of a script by itself.
         models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
-        options, holders = Options(every, overlap, outer_lr, outer_momentum, codec, buffers), Holders((), (), state)
-        if models or optimizers:
-            self._join(options, holders, Epochs, fixed_loop.Epochs, elastic_loop.Epochs)
-            self._driver.attach(models, optimizers)
-        else:
-            self._join(options, holders)
-
-    def _join(self, options: Options, holders: Holders, alone: Callable[[Any], Loop] = Loop,
-              fixed: Callable[[Any], fixed_driver.Loop] = fixed_loop.Framework,
-              elastic: Callable[[Any], elastic_driver.Loop] = elastic_driver.Loop) -> None:
-        """Takes the driver for the kind of the job. alone, fixed, elastic: make its loop."""
-        if not in_job():
-            self._take(Driver(holders, alone))
-        elif (group := join_once()).min_ranks:
-            self._take(elastic_driver.Driver(group, options, holders, elastic))
-        else:
-            self._take(fixed_driver.Driver(group, options, holders, fixed))
-        self.is_elastic, self._epochs = self._driver.is_elastic, self._driver.loop if isinstance(self._driver.loop, Epochs) else None
+        options = Options(every, overlap, outer_lr, outer_momentum, codec, buffers)
+        make_frontend = _make_explicit_frontend if models or optimizers else Frontend
+        self._take(self._make_driver(options, _frontend or make_frontend(Holders((), (), state))))
+        self.is_elastic = self._driver.is_elastic
+        self._epochs = self._driver.loop if isinstance(self._driver.loop, Epochs) else None
         self._last: tuple[Any, Batches] | None = None  # the data of the last call of ``batches``, and its result
         self._epoch: int | None = None  # that ``epochs`` has given
         self._passed = -1  # the last epoch in which the script has taken batches
@@ -103,6 +112,21 @@ class DiLoCo(Run):
         self._unstepped = 0  # batches since the last step
         self._first: torch.Tensor | None = None  # a sample of the weights before the training
         self._has_started = self._has_stepped = self._has_finished = self._is_in_step = False
+        if models or optimizers:
+            self._driver.attach(models, optimizers)
+
+    def _make_driver(self, options: Options, frontend: Frontend) -> Driver:
+        if not in_job():
+            return Driver(frontend.holders, partial(frontend.alone, self))
+        group = join_once()
+        if group.min_ranks:
+            return elastic_driver.Driver(group, options, frontend.holders, partial(frontend.elastic, self))
+        return fixed_driver.Driver(group, options, frontend.holders, partial(frontend.fixed, self))
+
+    @property
+    def group(self) -> Group:
+        """The ranks of the job. Outside a job, the run lacks this attribute."""
+        return cast(JobDriver, self._driver).group
 
     @property
     def _loop(self) -> Epochs:
@@ -144,6 +168,10 @@ class DiLoCo(Run):
 
     def finish(self) -> None:
         """Ends the training: gives all ranks the common model. The end of the ``with`` statement calls it."""
+        if self._driver.loop.is_guessed:  # such a script saves its model itself, also if the rank must stop
+            if self._driver.is_attached:
+                self._finish()
+            return
         self.start()
         if not self._has_finished and not replica.has_to_stop():
             self._finish()
@@ -230,6 +258,9 @@ class DiLoCo(Run):
 
     def step(self) -> None:
         """Says that the optimizers have made a step, or that a ``GradScaler`` has skipped one."""
+        if self._driver.loop.is_guessed:  # such a script may make steps outside its loop, and after the end
+            self._driver.loop.count_step()
+            return
         if not (self._open or self._is_in_step) or self._has_finished:
             raise Refusal("call run.begin_step() before each step, and run.step() after it" if not self._epochs else
                           "call run.step() inside a loop over run.batches(loader). A loop that draws its batches itself "

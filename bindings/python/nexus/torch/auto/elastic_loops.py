@@ -16,7 +16,6 @@ import torch
 from nexus.torch.auto import frames
 from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
 from nexus.torch.auto.replay import Replay
-from nexus.torch.auto.run import ScriptRun
 from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step, replace_iteration
 from nexus.torch.auto.variables import shorten
 from nexus.torch.core.data import division, loaders
@@ -27,6 +26,7 @@ from nexus.torch.elastic.driver import Driver, Loop
 from nexus.torch.elastic.notes import Note
 from nexus.torch.elastic.passes import Pass
 from nexus.torch.elastic.rates import Rates
+from nexus.torch.explicit import DiLoCo
 
 
 @functools.cache
@@ -65,8 +65,9 @@ class _OwnLoop(ReplayLoop):
     """A loop that the script has written itself. In a void batch, the optimizers get no gradients."""
 
     is_framework = False
+    is_guessed = True
 
-    def __init__(self, run: ScriptRun, driver: Driver):
+    def __init__(self, run: DiLoCo, driver: Driver):
         super().__init__(driver)
         self._run, self._holders = run, cast(FoundHolders, driver.holders)
 
@@ -114,7 +115,7 @@ class _OwnLoop(ReplayLoop):
     def _after_step(self, is_last: bool) -> None:
         if not self._driver.is_finished:
             self._driver.rates.raise_again(has_stepped=True)
-            self._run.end_step(is_last)
+            self._driver.step(is_last)
             if is_last and not self._run.replaying:
                 self._holders.changes.step()
 
@@ -126,7 +127,7 @@ class LoaderLoop(_OwnLoop):
     a step: only then it becomes a pass of the group. A line of the script that has trained before begins its pass at once.
     """
 
-    def __init__(self, loader: Any, run: ScriptRun, driver: Driver):
+    def __init__(self, loader: Any, run: DiLoCo, driver: Driver):
         super().__init__(run, driver)
         before, batches = len(loader), driver.prepare(loader)
         assert batches is not None
@@ -227,7 +228,7 @@ class LoaderLoop(_OwnLoop):
 class FreeLoop(_OwnLoop):
     """A loop over a stream, or without a loader: see elastic/free.py."""
 
-    def __init__(self, loader: Any, run: ScriptRun, driver: Driver):
+    def __init__(self, loader: Any, run: DiLoCo, driver: Driver):
         super().__init__(run, driver)
         self._has_loader = loader is not None
         self._watches_counts = loader is None  # until the script has got its position, by asking or by its first step

@@ -14,18 +14,11 @@ from nexus.group import in_job
 from nexus.torch import trainers
 from nexus.torch.auto import accelerator, elastic_loops, fixed_loops
 from nexus.torch.auto.holders import FoundHolders
-from nexus.torch.auto.run import OwnLoop, ScriptRun, TrainerLoop
+from nexus.torch.auto.alone import OwnLoop, TrainerLoop
 from nexus.torch.core.data import can_divide
 from nexus.torch.core.rank import refusing
-from nexus.torch.core.start import Options, as_list
-from nexus.torch.explicit import DiLoCo
-
-
-class _TrainerRun(DiLoCo):
-    """It also finds the state of the script's own callbacks, such as a moving average."""
-
-    def __init__(self, options: Options, holders: FoundHolders):
-        self._join(options, holders, elastic=elastic_loops.ReplayLoop)
+from nexus.torch.core.start import as_list
+from nexus.torch.explicit import DiLoCo, Frontend
 
 
 @refusing()
@@ -75,16 +68,19 @@ def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
         raise Invalid("a trainer has its own optimizer and loader: call diloco(trainer)")
     models, optimizers = [] if connect else as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
     as_list("loader", loader, "dataset")
-    options, holders = Options(every, overlap, outer_lr, outer_momentum, codec, buffers), FoundHolders((), also, state)
-    if connect and not in_job():
-        return ScriptRun(options, holders, partial(TrainerLoop, model))
+    holders = FoundHolders((), also, state)  # they also find the state of a trainer's callbacks
+    make_run = partial(DiLoCo, every=every, overlap=overlap, outer_lr=outer_lr, outer_momentum=outer_momentum,
+                       codec=codec, buffers=buffers)
     if connect:
-        connect(run := _TrainerRun(options, holders), model)
+        run = make_run(_frontend=Frontend(holders, alone=partial(TrainerLoop, model),
+                                          elastic=lambda _, driver: elastic_loops.ReplayLoop(driver)))
+        if in_job():
+            connect(run, model)
         return run
     fixed: Any = fixed_loops.StepLoop if loader is None else partial(fixed_loops.LoaderLoop, loader)
     elastic = elastic_loops.LoaderLoop if loader is not None and can_divide(loader) else elastic_loops.FreeLoop
     holders.take((), optimizers)
-    script = ScriptRun(options, holders, partial(OwnLoop, loader), fixed, partial(elastic, loader))
+    script = make_run(_frontend=Frontend(holders, partial(OwnLoop, loader), fixed, partial(elastic, loader)))
     script.attach(models, optimizers)
     if in_job():
         accelerator.connect(script, holders)

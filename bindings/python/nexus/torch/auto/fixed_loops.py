@@ -14,7 +14,6 @@ from nexus.errors import Invalid
 from nexus.torch.auto.changes import Look
 from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
 from nexus.torch.auto.passes import ScriptPasses
-from nexus.torch.auto.run import ScriptRun
 from nexus.torch.auto.script import Script
 from nexus.torch.auto.steps import call_after_skipped_step, call_after_step
 from nexus.torch.auto.variables import Variables
@@ -23,6 +22,7 @@ from nexus.torch.core.data import Position, can_divide
 from nexus.torch.core.model import ByName, read_gradients
 from nexus.torch.core.rank import RESUMED, log, uncompiled
 from nexus.torch.core.state import AtStep, SavedScript, Snapshot, State, generators
+from nexus.torch.explicit import DiLoCo
 from nexus.torch.fixed.driver import Driver, Loop
 
 
@@ -30,8 +30,9 @@ class LoaderLoop(Loop):
     """A loop over a loader. Its batches decide about exchanges. It is the :class:`Owner` of their passes."""
 
     is_framework = False
+    is_guessed = True
 
-    def __init__(self, loader: Any, run: ScriptRun, driver: Driver):
+    def __init__(self, loader: Any, run: DiLoCo, driver: Driver):
         super().__init__(driver)
         self._loader, self._run, self._has_begun = loader, run, False
         self.begin_pass, self.restore_model, self.merge = driver.begin_pass, driver.load_model, run.merge
@@ -74,7 +75,7 @@ class LoaderLoop(Loop):
 
     def count_step(self) -> None:
         self._passes.count_step(max(len(self._driver.holders.optimizers), 1))
-        self._run.end_step()
+        self._driver.step()
 
     def after_batch(self) -> None:
         self._begin()
@@ -132,8 +133,9 @@ class StepLoop(Loop):
     """
 
     has_passes = False
+    is_guessed = True
 
-    def __init__(self, run: ScriptRun, driver: Driver):
+    def __init__(self, run: DiLoCo, driver: Driver):
         super().__init__(driver)
         self._run, self._holders = run, cast(FoundHolders, driver.holders)
         self._after_exchange: Snapshot | None = None  # what the next batch and forward pass change
@@ -209,7 +211,7 @@ class StepLoop(Loop):
         self.arrive()
         if is_last:
             self._holders.changes.step()
-        self._run.end_step(is_last)
+        self._driver.step(is_last)
 
     def _skip_step(self) -> None:
         self._before_step()

@@ -29,9 +29,11 @@ class Loop:
     """What a driver asks of the loop above it.
 
     is_framework: the loop tells only ``begin_step`` and ``step``, so these stand for its batches too.
+    is_guessed: the loop belongs to the two lines, which find the steps of a script by themselves.
     """
 
     is_framework = True
+    is_guessed = False
 
     def __init__(self, driver: Driver):
         self._driver = driver
