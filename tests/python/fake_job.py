@@ -180,6 +180,10 @@ class Rank:
         return self._push(name, base, (base - sent, weight, (learning_rate, momentum)), close)
 
     link_rate = 0
+    oldest_release = 5  # of the job
+
+    def require_release(self, release: int) -> bool:
+        return release <= self.oldest_release
 
     def announce_model(self, parameters: int, *, merges: bool) -> None:
         pass

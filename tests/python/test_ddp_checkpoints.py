@@ -211,12 +211,12 @@ def train_plainly(faults):
 
 @pytest.mark.nightly
 def test_ranks_of_two_releases_give_each_other_their_state(cluster):
-    old, faults = build_release("ff1c2ee2"), {(0, 0): (1, 5), (1, 0): (2, 0)}
+    old, faults = build_release("ffc1543a"), {(0, 0): (1, 5), (1, 0): (2, 0)}
     choose = f'[ "$NEXUS_RANK" != 0 ] || export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}"; exec "$@"'
     program = f"{QUICK_START}; import {__name__}, nexus; print(nexus.__file__); {__name__}.train_plainly({faults})"
     job = cluster.submit(train_plainly, command=["sh", "-c", choose, "sh", sys.executable, "-c", program], restart=RESTART)
     calm = ["sh", "-c", choose.partition("||")[2], "sh", sys.executable, "-c", program.replace(str(faults), "{}")]
-    assert result(cluster, job) == result(cluster, cluster.submit(train_plainly, command=calm))  # the data has the older release's order
+    assert result(cluster, job) == result(cluster, cluster.submit(train_plainly, command=calm))
     assert old in cluster.logs(job, 0) and old not in cluster.logs(job, 1)
     assert "continues at step 21\n" in cluster.logs(job, 0) and "continues at step 32\n" in cluster.logs(job, 1)
 

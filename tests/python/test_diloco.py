@@ -17,9 +17,7 @@ from torch.nn import functional as F
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
-from nexus.torch.fixed.exchange import Signs
 from nexus.torch.auto.holders import longest
-from nexus.torch.legacy.agreed import Notes, encode_signs
 
 
 def digest(model: nn.Module) -> str:
@@ -78,15 +76,6 @@ def test_schedulers_that_count_batches_are_recognized() -> None:
     assert longest(kinds.OneCycleLR(optimizer, 1.0, total_steps=800)) == 800
     assert longest(kinds.LambdaLR(optimizer, lambda step: 1 - step / total)) == 900
     assert longest(kinds.StepLR(optimizer, step_size=1)) < 10
-
-
-def test_notes_of_fewer_ranks() -> None:
-    """The aggregators leave a rank that has ended out of the mean. Version 0.1.0 gives no signs."""
-    signs = Signs(True, 63, 255)
-    for third, old in ((0.0, False), (0.01, True)):
-        table = torch.tensor([[0.01, 0.01, third], [0, 0, 0], [encode_signs(signs), 1, 0]]) / (2 + old)
-        notes = Notes.read(torch.cat([torch.zeros(6), table.flatten()]), 3)
-        assert (notes.signs, notes.lost, notes.has_old_rank) == ([signs, None, None], [False, True, False], old)
 
 
 def test_wrong_arguments() -> None:

@@ -188,7 +188,7 @@ FAULTS = {
     "all nodes": [lose("", kill(0, 1, 2))],
     "all nodes, and rank 0 moved": [lose("", lambda job: (move(0)(job), kill(1, 2)(job))[0]), kill(1)],
     "a part": [lose("fragment 1", kill(0, 1, 2))],
-    "the notes": [lose("notes", kill(0, 1, 2)), lose("fragment 2", kill(0, 1, 2))],
+    "the notes": [lose("named notes", kill(0, 1, 2)), lose("fragment 2", kill(0, 1, 2))],
     "all moved": [move(0, 1, 2)],
     "all disks": [lose("", move(0, 1, 2)), move(0)],
 }
@@ -222,11 +222,46 @@ def test_all_ranks_follow_one_with_a_slow_link(tmp_path: Path, monkeypatch: pyte
         assert job.parameters["fragment 0"].version <= 5
 
 
-def test_a_rank_of_an_earlier_release_keeps_the_earlier_cycles() -> None:
-    old = notes.Note(notes.Kind.TRAINING, step_seconds=1.0)
-    slow, fast = old.with_link(True), old.with_link(False)
-    said = [notes.decode((notes.encode(one, 0, 2) + notes.encode(other, 1, 2)) / 2) for one, other in ((fast, slow), (fast, fast), (slow, old))]
-    assert [one.is_slow for one in said] == [True, False, False]
+@pytest.mark.parametrize("name", ["moved", "all nodes"])
+def test_ranks_also_recover_with_the_notes_of_release_0_4(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    monkeypatch.setattr(Rank, "oldest_release", 4)
+    for job, results in disturb(tmp_path, MEAN, 3, 97, *FAULTS[name], thaws=(4, 10)):
+        assert [model for model, _ in results] == [[*FINAL, STEPS - 4, *[STEPS - 10] * 3]] * 3, job.folder
+        assert "notes" in job.parameters and not {"hello", "named notes"} & job.parameters.keys()
+
+
+def test_each_step_counts_once_if_a_rank_of_release_0_4_comes_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def go_back(job: Job) -> None:
+        if not any(rank.has_ended for rank in job.ranks.values()):
+            kill(0, 1)(job)
+            job.has_gone_back = True
+
+    monkeypatch.setattr(Rank, "oldest_release", property(lambda rank: 4 if hasattr(rank.job, "has_gone_back") else 5))
+    for job, results in disturb(tmp_path, MEAN, 2, 37, go_back):
+        assert [model for model, _ in results] == [FINAL] * 2, job.folder
+
+
+@pytest.mark.parametrize("donor", [0, 1])
+def test_the_aggregators_get_the_momentum_of_release_0_1(tmp_path: Path, donor: int) -> None:
+    """The other rank is one exchange behind. The donor fails at each moment of the start."""
+    def start(rank: Rank) -> None:
+        files, cycle = Store(rank.folder, rank.rank), 5 + (rank.rank == donor)
+        if not files.find_trail():
+            files.write_snapshot(cycle, dict, store.Result(torch.ones(3) * cycle, torch.ones(1), momentum=torch.ones(3) / 4))
+        tensors = Tensors({"weights": torch.zeros(3)}, {"mean": torch.zeros(1)})
+        exchange = streaming.Streaming(rank, files, tensors, MOMENTUM, "none")
+        exchange.join(lambda: None)
+        exchange.write_model()
+        exchange.begin(Cycle(Signs(False, 0, 0), 3, False, True), lambda _: None)
+        exchange.advance(0, True, True)
+        exchange.save(dict, True)
+        raise StopIteration(tensors.trained["weights"].tolist())
+
+    for moment in range(30):
+        job = Job(tmp_path / str(moment), 2, start, moment, partial(strike, {moment: kill(donor)}))
+        with pytest.raises(StopIteration) as ended:
+            job.run()
+        assert ended.value.value == pytest.approx([6 - 0.7 * 0.9**2 / 4] * 3, abs=0.002), moment
 
 
 def when(cycle: int, fault: Fault) -> Callable[[Job, int], None]:
@@ -353,13 +388,6 @@ def test_two_buffers_suffice(count: int, overlap: int) -> None:
 
 def test_pauses_are_no_part_of_an_exchange() -> None:
     assert busy_seconds([(10, 12), (1, 4), (2, 3), (3, 5)]) == 6
-
-
-def test_notes_survive_the_mean_of_many_ranks() -> None:
-    said = {rank: notes.Note(notes.Kind.TRAINING, cycle=2**32 - 1 - rank, step_seconds=0.25) for rank in range(1, 100)}
-    old = torch.rand(len(notes.new_table(100))) * 255 / 99
-    mean = sum(old - notes.encode(note, rank, 100) for rank, note in said.items()) / len(said)
-    assert notes.decode(old - mean).ranks == said
 
 
 def test_saving_takes_its_share_of_the_time(monkeypatch: pytest.MonkeyPatch) -> None:

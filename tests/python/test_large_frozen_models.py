@@ -110,37 +110,18 @@ def test_the_own_entries_in_a_snapshot_of_release_0_2_0_are_restored():
     assert "0.level" in tensors.own and "0.level" not in tensors.read_extra([make_model(5)])
 
 
-def test_a_lean_training_is_not_restored_with_a_rank_of_release_0_2_0(tmp_path, monkeypatch):
-    import fake_job
-
-    from nexus.torch.core.exchange.recipe import Wishes
-    from nexus.torch.fixed import joining, notes, store, streaming
-
-    def start(rank):
-        exchange = streaming.Streaming(rank, store.Store(rank.folder, rank.rank), find(make_model(5)), Wishes(3, 0, 1, 0), "none")
-        exchange.join(lambda: None)
-        exchange.save(dict, True)
-
-    monkeypatch.setattr(streaming.checkpoints, "open_checkpoint", lambda group, _: fake_job.GroupCheckpoint(group))
-    monkeypatch.setattr(streaming, "job_ends", lambda: False)
-    fake_job.Job(tmp_path, 2, start).run()
-    monkeypatch.setattr(joining.Joining, "_lost", lambda self: notes.Note(notes.Kind.LOST, True, is_set=not self._rank))
-    with pytest.raises(nexus.Invalid, match="rank 1 runs release 0.2.0, which would exchange 0.weight.absmax"):
-        fake_job.Job(tmp_path, 2, start).run()
-
-
 def test_equal_models_need_no_copy_at_the_start_of_ddp():
     from nexus.torch.core.model import same_model
+    from nexus.torch.core.rank import hello
 
     def resident(kind):
         return 1024 * int(Path("/proc/self/status").read_text().split(f"{kind}:")[1].split()[0])
 
     model = nn.Embedding.from_pretrained(torch.ones(4096, 4096).t())
-    group = SimpleNamespace(rank=0, world_size=1, all_reduce=lambda *_, name: None, broadcast=lambda *_: None,
-                            all_gather=lambda own, name: own[None])
+    group = SimpleNamespace(rank=0, world_size=1, broadcast=lambda *_: None, all_gather=lambda own, name=None: own[None])
     Path("/proc/self/clear_refs").write_text("5")  # resets the peak
     before = resident("VmRSS")
-    assert same_model.equalize(group, model, lambda _: None)
+    assert same_model.equalize(group, model, lambda _: None, hello.OWN)
     assert resident("VmHWM") - before < 16 << 20
 
 
@@ -289,34 +270,16 @@ def mix(cluster):
 @pytest.mark.nightly
 def test_a_fixed_job_keeps_the_layout_of_release_0_2_0(cluster, mix):
     calm = results(cluster, mix("*", train, (), False, True))
-    for old, dying in (("0-*", (1,)), ("1-*", (1,)), ("*-0", (0, 1))):
-        job = mix(old, train, dying, False, True)
-        assert results(cluster, job) == calm and "continues at step" in cluster.logs(job, 1), old
+    job = mix("*-0", train, (0, 1), False, True)
+    assert results(cluster, job) == calm and "continues at step" in cluster.logs(job, 1)
 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("old, dying, gang, text", [
     ("*-0", (0, 1), {"min": 2}, "has read the checkpoint"), ("none", (0, 1), {"min": 2}, "has read the checkpoint"),
-    ("*-0", (1,), {"min": 2}, "has got the state"), ("0-*", (1,), {**ELASTIC, "min": 2}, "joins after"),
     ("*-0", (0, 1), {**ELASTIC, "min": 2}, "from the checkpoint"),
     ("none", (0, 1), {**ELASTIC, "min": 2}, "from the checkpoint")])
 def test_ranks_without_files_find_the_layout(cluster, mix, old, dying, gang, text):
     job = mix(old, train, dying, True, False, False, 0.15, gang=gang)
     assert len(set(results(cluster, job))) == 1 and text in cluster.logs(job, 0) + cluster.logs(job, 1)
     assert (largest(cluster, job, "traffic") < SCALES) == (old == "none")
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("gang", [{"min": 2}, {**ELASTIC, "min": 2}])
-def test_a_rank_of_release_0_2_0_fails_at_once_in_a_lean_training(cluster, mix, gang):
-    job = mix("1-[1-9]", train, (1,), False, False, False, 0.05, gang=gang)
-    cluster.wait_for(job, 1, f"{SCALES + 17} elements, but the job's parameters of that name have 80")
-    cluster.nexus("job", "stop", job, check=False)
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("old", ["0-*", "1-*"])
-def test_ddp_sends_the_whole_model_to_a_rank_of_release_0_2_0(cluster, mix, old):
-    job = mix(old, train_synchronously, True)
-    assert results(cluster, job) == results(cluster, mix("*", train_synchronously))  # the data has that release's order
-    assert largest(cluster, job, "start") > 2 << 20

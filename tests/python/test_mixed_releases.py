@@ -1,4 +1,4 @@
-"""A rank of release 0.3.0 trains beside one of this release. This file imports only what both releases have."""
+"""A rank of the last release trains beside one of this release. This file imports only what all releases have."""
 
 import os
 import re
@@ -9,38 +9,22 @@ from pathlib import Path
 
 import pytest
 import torch
-from conftest import QUICK_START, build_release
+from conftest import QUICK_START, build_release, until
 from torch.utils.data import DataLoader
 
 import nexus.torch
 
 pytestmark = pytest.mark.nightly
 
+LAST = "0.4.0"
+COMMITS = {"0.1.0": "7317fe0", "0.3.0": "6c9be5b2", "0.4.0": "ffc1543a"}
+ONE_RESTART = {"attempts": 1, "delay": "100ms"}
 SAMPLES, BATCH, EPOCHS = 90, 4, 4  # a rank has 12 steps in a pass
 
 
 def show_release():
     library = re.search(r"libnexus\.so\.(\d+\.\d+\.\d+)", Path("/proc/self/maps").read_text())[1]
     print("package", nexus.__version__, "library", library)
-
-
-def count_samples():
-    """Each sample has a weight. Training it adds 2 there, which is 1 in the mean of the two ranks."""
-    model = torch.nn.Embedding.from_pretrained(torch.zeros(SAMPLES, 1), freeze=False)
-    optimizer, loader = torch.optim.SGD(model.parameters(), lr=2), DataLoader(range(SAMPLES), BATCH)
-    run = nexus.torch.diloco(model, optimizer, loader, every=4, overlap=0, outer_lr=1, outer_momentum=0, codec="none")
-    show_release()
-    for _ in range(EPOCHS):
-        for samples in loader:
-            print("step", run.steps, samples.tolist())
-            optimizer.zero_grad()
-            (-model(samples)).sum().backward()
-            optimizer.step()
-            if nexus.__version__ == "0.3.0":
-                time.sleep(0.1)  # a rank spends only a share of its time on snapshots
-                if run.steps == 30:
-                    os.kill(os.getpid(), 9)
-    print("counts", sorted({round(count, 3) for count in model.weight.flatten().tolist()}))
 
 
 def learn_behind_a_frozen_layer(folder, every=4):
@@ -104,68 +88,150 @@ def train_in_any_way(kind, dies):
     print("final", [one.tolist() for one in model.parameters()])
 
 
-def run_mixed(cluster, function, *arguments, is_old="0.0", **fields):
-    """Returns what rank 0 has printed in its first attempt, and what both have in their last one.
+def thaw_or_stream(kind):
+    """Ranks of the last release read these from the marks in a gather."""
+    class Samples(torch.utils.data.IterableDataset):
+        def __iter__(self):
+            return iter(inputs)
 
-    is_old: matches RANK.ATTEMPT of those that run release 0.3.0.
-    """
-    old = build_release("6c9be5b2")
+    torch.manual_seed(0)
+    model = torch.nn.Sequential(torch.nn.Linear(4, 16).requires_grad_(False), torch.nn.Linear(16, 1))
+    inputs, optimizer, trained = torch.randn(96, 4), torch.optim.SGD(model.parameters(), 0.03), model
+    loader = DataLoader(inputs if kind == "thaw" else Samples(), BATCH)
+    if kind == "synchronous stream":
+        trained = nexus.torch.DistributedDataParallel(model, optimizer, loader)
+    else:
+        nexus.torch.diloco(model, optimizer, loader, every=4)
+    for epoch in range(EPOCHS):
+        model[0].requires_grad_(kind == "thaw" and epoch > 1)
+        for x in loader:
+            optimizer.zero_grad()
+            (trained(x) - x[:, :1]).square().mean().backward()
+            optimizer.step()
+    show_release()
+    print("final", [one.tolist() for one in model.parameters()])
+
+
+def submit(cluster, function, *arguments, is_old, version=LAST, **fields):
+    """is_old: matches RANK.ATTEMPT of those that run the old version."""
+    old = build_release(COMMITS[version])
     choose = f'case $NEXUS_RANK.$NEXUS_ATTEMPT in {is_old}) export PYTHONPATH="{old}/python:$PYTHONPATH";; esac; exec "$@"'
     call = f"{QUICK_START}; import {__name__}; {__name__}.{function.__name__}(*{arguments!r})"
-    job = cluster.submit(function, command=["sh", "-c", choose, "sh", sys.executable, "-c", call], **fields)
+    return cluster.submit(function, command=["sh", "-c", choose, "sh", sys.executable, "-c", call], **fields)
+
+
+def run_mixed(cluster, function, *arguments, is_old="0.*", **fields):
+    """Returns what both ranks have printed in their last attempt."""
+    job = submit(cluster, function, *arguments, is_old=is_old, **fields)
     phase = cluster.wait(job)
-    printed = cluster.logs(job, 0, "--attempt", "0"), cluster.logs(job, 0), cluster.logs(job, 1)
+    printed = cluster.logs(job, 0), cluster.logs(job, 1)
     assert phase == "succeeded", "\n".join(printed)
-    if is_old == "0.0":
-        assert "package 0.3.0 library 0.3.0" in printed[0], printed[0]
-        assert f"package {nexus.__version__} library {nexus.__version__}" in printed[2], printed[2]
-    elif is_old == "*":
-        taken = subprocess.run([Path(os.environ["NEXUS_BUILD"], "nexus"), "job", "model", job, "--dir", cluster], capture_output=True, text=True)
-        assert taken.returncode and "release 0.3.0 or an earlier one" in taken.stderr, taken.stderr
+    if is_old == "0.*":
+        assert has_release(printed[0], LAST) and has_release(printed[1], nexus.__version__), printed
     return printed
 
 
+def has_release(printed, version):
+    return f"package {version} library {version}" in printed
+
+
+def find_model(*printed):
+    """Returns the model with which all these ranks have ended."""
+    models = re.findall("^final .*", "\n".join(printed), re.MULTILINE)
+    assert len(models) == len(printed) and len(set(models)) == 1, printed
+    return models[0]
+
+
 @pytest.mark.parametrize("kind", ["loader", "no loader", "class", "synchronous"])
-def test_a_rank_that_restarts_with_this_release_keeps_its_bits(cluster, kind):
-    calm = run_mixed(cluster, train_in_any_way, kind, False, is_old="*")[1]
-    _, new, old = run_mixed(cluster, train_in_any_way, kind, True, is_old="*.0", restart={"attempts": 1, "delay": "100ms"})
-    assert f"package {nexus.__version__}" in new and "package 0.3.0" in old and re.search("continues at step [1-9]", new), new
-    assert re.findall("^final .*", calm + new + old, re.MULTILINE) == re.findall("^final .*", calm, re.MULTILINE) * 3 != []
+def test_this_release_has_the_bits_of_the_last_one(cluster, kind):
+    """It has them alone, and if one rank restarts with it."""
+    before = find_model(*run_mixed(cluster, train_in_any_way, kind, False, is_old="*"))
+    alone = run_mixed(cluster, train_in_any_way, kind, False, is_old="none")
+    assert find_model(*alone) == before and LAST not in alone[0], alone[0]
+    new, old = run_mixed(cluster, train_in_any_way, kind, True, is_old="*.0", restart=ONE_RESTART)
+    assert has_release(new, nexus.__version__) and has_release(old, LAST) and re.search("continues at step [1-9]", new), new
+    assert find_model(new, old) == before
 
 
-def test_a_fixed_job_deals_out_single_samples_to_its_end(cluster):
-    old, returned, new = run_mixed(cluster, count_samples, restart={"attempts": 1, "delay": "100ms"})
-    steps = []
-    for rank in range(2):
-        own = list(range(rank, SAMPLES, 2))
-        batches = [own[first:first + BATCH] for first in range(0, len(own), BATCH)] * EPOCHS
-        steps.append([f"step {number} {batch}" for number, batch in enumerate(batches)])
-    assert re.findall("^step .*", old, re.MULTILINE) == steps[0][:31]
-    assert re.findall("^step .*", new, re.MULTILINE) == steps[1]
-    continued = re.search(r"continues at step ([1-9]\d*)", returned)
-    assert continued and f"package {nexus.__version__}" in returned, returned
-    rest = steps[0][int(continued[1]):]
-    assert re.findall("^step .*", returned, re.MULTILINE)[-len(rest):] == rest
-    assert f"counts [{EPOCHS}.0]" in returned and f"counts [{EPOCHS}.0]" in new, returned + new
+@pytest.mark.parametrize("kind, is_old", [("thaw", "0.*"), ("thaw", "1.*"), ("stream", "1.*"), ("synchronous stream", "0.*")])
+def test_two_releases_begin_together(cluster, kind, is_old):
+    before = find_model(*run_mixed(cluster, thaw_or_stream, kind, is_old="*"))
+    assert find_model(*run_mixed(cluster, thaw_or_stream, kind, is_old=is_old, restart={"attempts": 0})) == before
+
+
+@pytest.mark.parametrize("kind", ["loader", "synchronous"])
+def test_a_rank_restarts_with_the_last_release(cluster, kind):
+    """That happens if it moves to a worker that has joined since the start. The other rank must restart, too."""
+    job = submit(cluster, train_in_any_way, kind, True, is_old="0.[1-9]", restart={"attempts": 2, "delay": "100ms"})
+    assert cluster.wait(job) == "succeeded", cluster.logs(job, 0) + cluster.logs(job, 1)
+    old, new = cluster.logs(job, 0), cluster.logs(job, 1)
+    assert has_release(old, LAST) and find_model(old, new)
+    assert "a rank of an older release has joined the job" in cluster.logs(job, 1, "--attempt", "0")
+
+
+@pytest.mark.parametrize("kind, gang", [("loader", {"min": 2}), ("synchronous", {"min": 2}),
+                                        ("loader", {"min": 2, "max": 2, "elastic": True})])
+def test_a_rank_that_is_too_old_is_told_so_and_restarts(cluster, kind, gang):
+    job = submit(cluster, train_in_any_way, kind, True, is_old="*.0", version="0.3.0", gang=gang, restart=ONE_RESTART)
+    assert cluster.wait(job) == "succeeded", cluster.logs(job, 0) + cluster.logs(job, 1)
+    assert re.search("rank 1 has Nexus 0.3, which is too old for rank 0 .*: upgrade release by release, or stop all",
+                     cluster.logs(job, 1, "--attempt", "0"))
+    assert find_model(cluster.logs(job, 0), cluster.logs(job, 1))
+
+
+@pytest.mark.parametrize("version", ["0.1.0", "0.3.0"])
+def test_a_job_fails_if_a_rank_stays_too_old(cluster, version):
+    job = submit(cluster, learn_behind_a_frozen_layer, "unused", is_old="1.*", version=version, restart=ONE_RESTART)
+    assert cluster.wait(job) == "failed"
+    assert f"rank 1 has Nexus {version[:3]}, which is too old" in cluster.logs(job, 1)
+
+
+def train_with_momentum(dies):
+    torch.manual_seed(0)
+    model = torch.nn.Sequential(torch.nn.Linear(4, 16), torch.nn.BatchNorm1d(16), torch.nn.Linear(16, 1))
+    inputs, optimizer = torch.randn(96, 4), torch.optim.SGD(model.parameters(), 0.01, momentum=0.9)
+    loader = DataLoader(inputs, BATCH, shuffle=True)
+    nexus.torch.diloco(model, optimizer, loader, every=4, outer_lr=0.7, outer_momentum=0.9, codec="none")
+    scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.98)
+    for _ in range(EPOCHS):
+        for x in loader:
+            optimizer.zero_grad()
+            (model(x) - x[:, :1]).square().mean().backward()
+            optimizer.step()
+            scheduler.step()
+            if dies and os.environ["NEXUS_ATTEMPT"] == "0" and scheduler.last_epoch == 19:
+                until(lambda: nexus.join().load_checkpoint()[0] == 4)
+                Path(dies, os.environ["NEXUS_RANK"]).touch()
+                until(lambda: len(os.listdir(dies)) == int(os.environ["NEXUS_WORLD_SIZE"]))
+                os.kill(os.getpid(), 9)
+    print("final", *torch.cat([one.flatten() for one in model.state_dict().values()]).tolist())
+
+
+@pytest.mark.parametrize("ranks", [1, 2])
+def test_a_training_of_the_first_release_continues_with_its_momentum(cluster, tmp_path, ranks):
+    def train(dies):
+        job = submit(cluster, train_with_momentum, dies, is_old="*.0", version="0.1.0", ranks=ranks, restart=ONE_RESTART)
+        assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
+        printed = cluster.logs(job, ranks - 1)
+        assert not dies or "has converted its state" in printed and "continues at step 16" in printed, printed
+        return [float(word) for word in find_model(printed).split()[1:]]
+
+    assert train(str(tmp_path)) == pytest.approx(train(""), abs=1e-4)
 
 
 def test_an_elastic_job_with_a_frozen_layer_ends_with_one_model(cluster, tmp_path):
-    old, _, new = run_mixed(cluster, learn_behind_a_frozen_layer, str(tmp_path), gang={"min": 2, "max": 2, "elastic": True})
-    assert sorted(os.listdir(tmp_path)) == ["0", "1"]
-    assert re.findall("^final .*", old, re.MULTILINE) == re.findall("^final .*", new, re.MULTILINE) != []
+    old, new = run_mixed(cluster, learn_behind_a_frozen_layer, str(tmp_path), gang={"min": 2, "max": 2, "elastic": True})
+    assert sorted(os.listdir(tmp_path)) == ["0", "1"] and find_model(old, new)
     assert float(re.search("^loss (.*)", new, re.MULTILINE)[1]) < 0.01, new
 
 
-def learn_on_a_slow_link(folder):
-    """Only this release asks for the rate of its link."""
-    if nexus.__version__ != "0.3.0":
-        from nexus.torch.core.exchange import slow_link
-        nexus.Group.link_rate, slow_link.ELEMENTS_MIN = 10, 0
+def learn_on_a_slow_link(folder, slow_rank):
+    from nexus.torch.core.exchange import slow_link
+    nexus.Group.link_rate, slow_link.ELEMENTS_MIN = 10 * (os.environ["NEXUS_RANK"] == slow_rank), 0
     learn_behind_a_frozen_layer(folder, every=None)
 
 
-@pytest.mark.parametrize("gang", [{"min": 2}, {"min": 2, "max": 2, "elastic": True}])
-def test_both_releases_end_with_one_model_on_a_slow_link(cluster, tmp_path, gang):
-    old, _, new = run_mixed(cluster, learn_on_a_slow_link, str(tmp_path), gang=gang, aggregation={"shards": 2})
-    assert re.findall("^final .*", old, re.MULTILINE) == re.findall("^final .*", new, re.MULTILINE) != []
-    assert float(re.search("^loss (.*)", new, re.MULTILINE)[1]) < 0.01, new
+@pytest.mark.parametrize("slow_rank", ["0", "1"])
+def test_both_releases_follow_a_rank_with_a_slow_link(cluster, tmp_path, slow_rank):
+    old, new = run_mixed(cluster, learn_on_a_slow_link, str(tmp_path), slow_rank, aggregation={"shards": 2})
+    assert find_model(old, new) and float(re.search("^loss (.*)", new, re.MULTILINE)[1]) < 0.01, new

@@ -7,6 +7,7 @@ import pytest
 from nexus.torch.core.state import AtStep, SavedScript, SavedVariables, Snapshot, SynchronousSnapshot
 from nexus.torch.elastic import notes, timeline
 from nexus.torch.fixed import checkpoints, store
+from nexus.torch.fixed.notes import Notes
 
 HELD = "optimizers, schedulers, kinds, also, named, model rest, unsaved, thawed, libraries"
 DATA = "division, fingerprints, by batch, deals, trained"
@@ -18,8 +19,9 @@ KEYS = {
     SavedVariables: "numbers, changed, in place, first, roles, opened, devices, modules, copies",
     SavedScript: "variables, idle, history",
     AtStep: "variables, generators",
-    store.Result: "base, buffers, notes, seconds",
-    checkpoints.Checkpoint: "state, result, end, at exit, momentum",
+    store.Result: "base, buffers, notes, named notes, seconds, momentum",
+    store.Mark: "number, notes, named notes",
+    checkpoints.Checkpoint: "state, result, end, named end, at exit, momentum",
     timeline.Checkpoint: "model, shapes, position, base, buffers, late, momentum, time, state, own",
     notes.Note: "number, progress, steps, rates, variables, data, order, given, ended, rank, refusal, named, has_more, unsaved, "
                 "fingerprint, thawed, claims",
@@ -28,7 +30,8 @@ KEYS = {
 
 @pytest.mark.parametrize("kind", KEYS, ids=lambda kind: f"{kind.__module__.split('.')[2]}.{kind.__name__}")
 def test_the_keys_are_those_of_the_releases(kind):
-    assert set(kind(**{one.name: 1 for one in fields(kind)}).to_dict()) == set(KEYS[kind].split(", "))
+    values = {one.name: Notes({}) if "Notes" in one.type else 1 for one in fields(kind)}
+    assert set(kind(**values).to_dict()) == set(KEYS[kind].split(", "))
 
 
 def test_a_snapshot_of_another_release_opens():

@@ -9,8 +9,9 @@ import pytest
 PACKAGE = Path(__file__).parents[2] / "bindings/python/nexus/torch"
 SOURCES = {str(file.relative_to(PACKAGE)): file.read_text() for file in sorted(PACKAGE.rglob("*.py"))}
 #: What the files with each beginning may import, beside each other.
-USES = {"core/rank/": "", "core/model/": "core.rank", "core/state/": "core.rank core.model", "core/data/": "core.rank core.model core.state",
-        "core/exchange/": "core.rank core.model core.state", "core/": "", "fixed/": "core legacy", "legacy/": "core fixed.exchange",
+USES = {"legacy/notes.py": "", "release_0_4.py": "legacy.notes", "core/rank/": "", "core/model/": "core.rank",
+        "core/state/": "core.rank core.model", "core/data/": "core.rank core.model core.state",
+        "core/exchange/": "core.rank core.model core.state", "core/": "", "fixed/": "core legacy", "legacy/": "core",
         "elastic/": "core", "explicit.py": "core fixed.driver fixed.loop elastic.driver elastic.loop elastic.passes",
         "auto/": "core explicit trainers fixed.driver elastic.driver elastic.notes elastic.passes elastic.rates",
         "trainers/": "explicit", "ddp/module.py": "core ddp auto", "ddp/": "core", "backend/": "core.rank"}
@@ -21,12 +22,12 @@ HOMES = {
     "the start": (r"generators\.seed|shards\.take|replica\.connect|show_log", "core/start.py core/rank/"),
     "restoring": (r".*\.load_into|.*\.load_optimizer|.*\.add_param_group", "core/state/ auto/variables.py"),
     "the end": (r"atexit\.register|os\._exit|SavedModel|ScheduleWatch", "core/rank/ core/driver.py"),
-    "merging": (r".*group\.merge", "core/exchange/push.py fixed/notes.py"),
+    "merging": (r".*group\.merge", "core/exchange/push.py core/rank/table.py"),
 }
 #: The keys of the dicts of PyTorch, and the files that turn records into dicts.
 KEYS_OF_TORCH = {"lr", "momentum", "betas", "params", "param_groups", "state", "best", "last_epoch", "_schedulers", "dataset", "is_mapped", "__deepcopy__",
                  "__class__", "__name__", "is_refusal", "_stream", "self", "loss"}
-FORMATS = ("core/state/snapshots.py", "core/state/model_index.py", "core/state/joint_state.py", "core/state/generators.py", "auto/accelerator.py")
+FORMATS = ("core/rank/hello.py", "core/state/snapshots.py", "core/state/model_index.py", "core/state/joint_state.py", "core/state/generators.py", "auto/accelerator.py")
 
 
 def walk(beginning, exceptions=()):
@@ -46,7 +47,8 @@ def test_imports_point_down():
     faults = []
     for name, node in walk(tuple(USES)):
         part = next(part for part in USES if name.startswith(part))
-        allowed = tuple(f"nexus.torch.{one}." for one in (part.removesuffix(".py").strip("/").replace("/", "."), *USES[part].split()))
+        allowed = tuple(f"nexus.torch.{one}." for one in (part.removesuffix(".py").strip("/").replace("/", "."), *USES[part].split(),
+                                                          "release_0_4"))
         faults += [(name, path) for path in list_imports(node) if path.startswith("nexus.torch.") and not f"{path}.".startswith(allowed)]
     assert not faults
 
@@ -83,6 +85,15 @@ def test_the_two_lines_and_the_trainers_drive_the_class():
     assert not [found for found in list_members("auto/", "driver") if found[1] in offered] and not list_members("trainers/", "driver")
 
 
+def test_each_run_comes_from_the_constructor():
+    """A subclass could skip the constructor, replace methods, and call private ones through ``self``."""
+    bases = {(name, ast.unparse(base)) for name, node in walk("") if isinstance(node, ast.ClassDef) for base in node.bases}
+    assert [found for found in bases if found[1].endswith(("DiLoCo", "Run"))] == [("explicit.py", "Run")]
+    assert not [name for name, node in walk("") if getattr(node, "attr", "") == "__new__" and "DiLoCo" in SOURCES[name]]
+    makers = {name for name, node in walk("") if isinstance(node, ast.Call) and ast.unparse(node.func).endswith("Driver")}
+    assert makers == {"explicit.py", "core/run.py"}
+
+
 @pytest.mark.parametrize("kind", ["fixed", "elastic"])
 def test_one_driver_makes_the_learner(kind):
     calls = {name for name, node in walk("") if isinstance(node, ast.Call) and ast.unparse(node.func).endswith("Learner")}
@@ -116,5 +127,7 @@ def test_saved_state_is_typed():
 
 
 def test_no_branch_reads_the_text_of_an_error():
-    tests = [(name, ast.unparse(node.test)) for name, node in walk("") if isinstance(node, (ast.If, ast.IfExp, ast.While))]
+    """This rule holds for the whole package."""
+    tests = [(file.name, ast.unparse(node.test)) for file in PACKAGE.parent.rglob("*.py")
+             for node in ast.walk(ast.parse(file.read_text())) if isinstance(node, (ast.If, ast.IfExp, ast.While))]
     assert tests and not [found for found in tests if re.search(r"(str|repr)\(\w*error\)|error\.args", found[1])]

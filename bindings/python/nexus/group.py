@@ -363,6 +363,11 @@ class Group:
         the memory for it. ``merges``: the training uses :meth:`merge`, not :meth:`all_reduce`. ``nexus.torch`` calls it."""
         _library.call("nexus_announce_model", self._live(), parameters, merges)
 
+    def require_release(self, release: int) -> bool:
+        """Says that the program needs this release on all ranks: 5 for 0.5.0, or 0 for any. Returns False if the job
+        may have an older rank. Once it may have one, open and new calls raise :class:`Unavailable`."""
+        return bool(_library.library.nexus_require_release(self._live(), release))
+
     def release_base(self, name: str) -> None:
         """Ends the use of the base of this name, if there is one. Then the program may change the array."""
         if name in self._bases and self._handle is not None and os.getpid() == self._pid:
@@ -422,7 +427,7 @@ class Group:
 
     @property
     def has_old_worker(self) -> bool:
-        """Whether a rank or an aggregator is on a worker whose release has no merges."""
+        """Always False: no cluster has a worker whose release has no merges."""
         return bool(_library.library.nexus_has_old_worker(self._live()))
 
     @property
@@ -496,11 +501,12 @@ def _has_returned(frame: FrameType | None) -> bool:
     return frame is None or dis.opname[frame.f_code.co_code[frame.f_lasti]].startswith("RETURN")
 
 
-def _refuse_without_aggregators(group: Group) -> None:
-    """Ends the process if the lack of aggregators has ended the program: a restart brings none. The text tells that,
-    because PyTorch passes on only the text of an error in a hook."""
+def _refuse_without_aggregators() -> None:
+    """Ends the process if the lack of aggregators has ended the program: a restart brings none."""
     error = getattr(sys, "last_value", None)
-    if f"job {group.job}{NoAggregators.WORDS}" not in str(error):
+    while error and not isinstance(error, NoAggregators):
+        error = error.__context__
+    if not error:
         return
     with suppress(OSError, ValueError):
         Path(os.environ["NEXUS_TASK_FILE"] + ".error").write_text(json.dumps({"message": str(error)}))  # for job show
@@ -515,7 +521,7 @@ def _leave_at_exit(group: Group, program: FrameType | None) -> None:
     must end, and bases be released, before Python frees their buffers."""
     if os.getpid() != group._pid:
         return
-    _refuse_without_aggregators(group)
+    _refuse_without_aggregators()
     if not group._handle:
         return
     if getattr(sys, "last_value", None) is None and (

@@ -26,7 +26,6 @@ class Frozen:
                 if isinstance(one, torch.nn.Parameter) and not one.requires_grad}
 
     def agree(self, group: Group) -> None:
-        """All ranks must run a release after 0.2.0."""
         if self._made is not None and len({row[0] for row in gather_durable(group, "frozen", [self._made])}) == 1:
             self.sums = dict.fromkeys(self._find(), 0)
 

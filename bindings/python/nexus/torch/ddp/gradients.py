@@ -5,9 +5,7 @@ are there. If a bucket of torch is exactly a part, it is reduced in place. Other
 
 The *notes* travel beside them, never encoded:
 
-    header    1 from a rank that has data, otherwise 0; then a checksum and its square. In the first steps it is
-              that of the gradients, and shows whether the ranks train on the same data; later that of the learning
-              rates. The first number may also have the marks below
+    header    whether the rank has data, and a checksum: see header.py
     usage     which parameters the rank uses, if some may be unused
     buffers   how the model's buffers have changed since the last exchange
 """
@@ -26,21 +24,18 @@ from nexus._call import Call
 from nexus.errors import Cancelled, Invalid
 from nexus.group import Group
 from nexus.torch.core.model import count_floats
-from nexus.torch.core.rank import disagree, task_path
+from nexus.torch.core.rank import Hello, disagree, task_path
 from nexus.torch.core.state import REMEDY
 from nexus.torch.ddp import buckets
+from nexus.torch.ddp.header import Header, choose_codec
 from nexus.torch.ddp.loans import Loans
 from nexus.torch.ddp.rounds import Rounds
 from nexus.torch.ddp.spikes import Spikes
 
-HEADER = 3
 #: After so many equal checksums in a row, the ranks train on the same data.
 EQUAL_MAX = 5
-#: A rank that will confirm results adds this to the 1 in its header; those of release 0.1 don't. It shows in the mean of
-#: up to so many ranks.
-CONFIRMS, CONFIRMS_WORLD_MAX = 2**-12, 512
-#: Rank 0 adds this if it writes a checkpoint before its vote. Earlier releases round it off.
-WRITES = 0.25
+#: A restarted rank has no gradients yet, but the training must go on for it.
+_RETURNING = Header(active=1)
 
 _numbers = itertools.count()  # of the models: all ranks make them in the same order
 
@@ -61,12 +56,12 @@ class Gradients:
 
     parameters: those that get a gradient. buffers: returns the buffers to average. some_unused: whether
     a step may leave parameters unused. rounds: let ranks restart, or None. in_place: whether buckets may be
-    overwritten before an exchange counts.
+    overwritten before an exchange counts. common: what all ranks know.
     """
 
     def __init__(self, group: Group, parameters: Sequence[torch.Tensor],
                  buffers: Callable[[], Sequence[torch.Tensor]], some_unused: bool,
-                 rounds: Rounds | None, codec: str, loans: Loans, in_place: bool):
+                 rounds: Rounds | None, codec: str, loans: Loans, in_place: bool, common: Hello):
         self._group, self._buffers = group, buffers
         self._rounds, self._codec, self._loans = rounds, codec, loans
         self._name = f"gradients {next(_numbers)}"
@@ -82,17 +77,16 @@ class Gradients:
         self._device = device if on_gpu else torch.device("cpu")  # of the parts
         self._may_use_buckets = in_place
         self._arrays: dict[int, torch.Tensor] = {}  # of the parts that are no buckets
-        usage = HEADER + len(parameters) * some_unused
-        self._usage = slice(HEADER, usage)
+        self._header_codec = choose_codec(common, group.world_size)
+        usage = self._header_codec.size + len(parameters) * some_unused
+        self._usage = slice(self._header_codec.size, usage)
         self._changes = slice(usage, usage + sum(known.numel() for known in self._known))
         self._notes = _zeros(self._changes.stop)
         self._used = _zeros(len(parameters) * some_unused) + 1
         self._sample = _zeros(0)  # the first gradients of the step
         self._equal = 0
         self._failed = False
-        confirms = loans.enabled and not rounds and group.world_size <= CONFIRMS_WORLD_MAX
-        self._mark = CONFIRMS * confirms  # until the first exchange has ended
-        loans.enabled &= bool(rounds or confirms)
+        self._offers_to_confirm = loans.enabled and not rounds  # until the first exchange has ended
         self._begin()
         self.exchanged: Callable[[], None] = lambda: None
         """Is called after each exchange."""
@@ -241,15 +235,15 @@ class Gradients:
         while True:
             checksum = 1 + self._checksum() % 64  # small: sums are exact
             writes = bool(self._rounds and self._rounds.wants_checkpoint())
-            self._notes[0], self._notes[1], self._notes[2] = 1 + self._mark + WRITES * writes, checksum, checksum**2
+            self._write_header(Header(1, int(writes), int(self._offers_to_confirm), checksum, checksum**2))
             self._write_end()
             self._buffer_spikes.measure(0, self._notes[self._changes])
             changes = self._notes[self._changes].clone()
             for call in [self._reduce("notes", self._notes, "none"), *self._calls]:
                 call.wait()
-            if round(float(self._notes[1]) * self._group.world_size) > checksum:  # another rank has gradients
+            if self._header.checksum > checksum:  # another rank has gradients
                 self._check_spikes(changes)
-            if self._rounds.end(self._has_writer(), writes) if self._rounds else self._confirm():
+            if self._rounds.end(self._header.writing > 0, writes) if self._rounds else self._confirm():
                 break
             self._calls = []
             for part in self._in_place:
@@ -282,14 +276,19 @@ class Gradients:
         self._gradient_spikes.check(pair)
         self._buffer_spikes.check(lambda _: [(changes, self._notes[self._changes])])
 
-    def _has_writer(self) -> bool:
-        return round(float(self._notes[0]) * self._group.world_size / WRITES) % round(1 / WRITES) == 1
+    def _write_header(self, header: Header) -> None:
+        self._notes.numpy()[:self._header_codec.size] = self._header_codec.encode(header)
+
+    @property
+    def _header(self) -> Header:
+        """The sum of the headers in the last exchange."""
+        return Header(**self._header_codec.decode(self._notes[:self._header_codec.size].tolist()))
 
     def _confirm(self) -> bool:
         """Ends an exchange without a vote. If the parts are lent, waits until all ranks have the results."""
-        if self._mark:  # all ranks have the same notes, so they decide alike
-            world = self._group.world_size
-            self._loans.enabled, self._mark = round((float(self._notes[0]) - 1) / CONFIRMS * world) == world, 0
+        if self._offers_to_confirm:  # all ranks have the same header, so they decide alike
+            self._loans.enabled = self._header.confirming == self._group.world_size
+            self._offers_to_confirm = False
         if self._loans.enabled:
             self._reduce("received", _zeros(1), "none").wait()
         self._loans.end()
@@ -303,11 +302,11 @@ class Gradients:
     def _read_header(self) -> None:
         self._count_active()
         world = self._group.world_size
-        total, squares = (round(mean * world) for mean in self._notes[1:HEADER].tolist())
-        equal = total * total == squares * self.active
+        header = self._header
+        equal = header.checksum**2 == header.square * self.active
         progress = self._rounds.progress if self._rounds else None
         if progress and progress.steps >= EQUAL_MAX:
-            if not equal and not progress.has_old_rank:
+            if not equal:
                 raise disagree(self._group, "the ranks have different learning rates, so their models drift apart. "
                                "The rate must depend neither on a rank's own loss nor on an object that a restarted "
                                f"rank loses: use a scheduler, or {REMEDY}")
@@ -320,7 +319,7 @@ class Gradients:
 
     def _count_active(self) -> None:
         world = self._group.world_size
-        self.active = round(float(self._notes[0]) * world)
+        self.active = self._header.active
         if self.needs_all and 0 < self.active < world:
             raise RuntimeError(f"{world - self.active} of {world} ranks have no more data")
 
@@ -348,15 +347,16 @@ class Gradients:
 
     # ---- ranks without gradients ----
 
-    def send_zeros(self, active: float = 1, ending: bool = False) -> bool:
-        """Takes part in an exchange without gradients. Returns False if no rank is active. active: the first
-        number of the header. ending: raises :class:`Invalid` if a rank has data."""
+    def send_zeros(self, header: Header = _RETURNING, ending: bool = False) -> bool:
+        """Takes part in an exchange without gradients. Returns False if no rank is active, and none writes a checkpoint.
+
+        ending: raises :class:`Invalid` if a rank has data."""
         self._notes.zero_()
-        self._notes[0] = active
+        self._write_header(header)
         self._reduce("notes", self._notes, "none").wait()
-        if not self._notes[0]:
+        if not self._header.active and not self._header.writing:
             return False
-        if ending and self._notes[1]:
+        if ending and self._header.checksum:
             raise Invalid(f"the script of rank {self._group.rank} has ended, but other ranks train on. All ranks must "
                           "train on the same number of batches, or their loop must be in \"with model.join():\"")
         self._calls = []
@@ -373,7 +373,7 @@ class Gradients:
         """Takes part in an exchange without data. Returns False when no rank has data."""
         rounds = self._rounds
         writes = bool(ending and rounds and rounds.wants_checkpoint(ending))
-        if not self.send_zeros(WRITES * writes, ending):
+        if not self.send_zeros(Header(writing=int(writes)), ending):
             return False
         if not rounds:
             self._confirm()
@@ -381,6 +381,6 @@ class Gradients:
         if rounds:
             if writes:
                 rounds.write_final()
-            if rounds.vote(self._has_writer()) and self._notes[1]:  # other ranks have made a step
+            if rounds.vote(self._header.writing > 0) and self._header.checksum:  # other ranks have made a step
                 rounds.progress.steps += 1
         return True

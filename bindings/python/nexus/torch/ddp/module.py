@@ -23,7 +23,7 @@ from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.auto.passes import SynchronousScript
 from nexus.torch.core import start
 from nexus.torch.core.model import Loads, optimized, same_model
-from nexus.torch.core.rank import ending, replica, uncompiled
+from nexus.torch.core.rank import Hello, ending, meet, replica, uncompiled
 from nexus.torch.core.state import NamedState, SynchronousSnapshot
 from nexus.torch.ddp import loans
 from nexus.torch.ddp.buckets import Buckets, part_floats
@@ -193,10 +193,12 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         group.announce_model(sum(parameter.numel() for parameter in trained), merges=False)
         self._loans = loans.Loans(group, 4 * sum(parameter.numel() for parameter in trained) >= loans.BYTES_MIN)
         rounds = _make_rounds(group, module, optimizer, loader, also, state, self._loans)
+        common = meet(group)
+        equalize = partial(same_model.equalize, group, module, self._loans.lend_model, common)
         if rounds:
-            rounds.open(partial(same_model.equalize, group, module, self._loans.lend_model))
+            rounds.open(equalize)
         else:
-            same_model.equalize(group, module, self._loans.lend_model)
+            equalize()
         with alone.buckets.assigning(self._find_parameters):
             self._init_torch(module, options)
         if getattr(self, "_use_python_reducer", False):
@@ -204,14 +206,14 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
                                  "which gradients are averaged: remove that setting")
         _keep_backward_on_this_thread(trained)
         self._group, self.nexus_state = group, state
-        self._gradients = self._prepare(group, broadcast_buffers, rounds, codec)
+        self._gradients = self._prepare(group, broadcast_buffers, rounds, codec, common)
         alone.gradients = self._gradients
         # torch refuses a hook with type hints that are strings.
         register: Any = self.register_comm_hook
         add = uncompiled(self._gradients.add)
         register(None, lambda state, bucket: add(bucket))
         if rounds:
-            stored = rounds.find_state(self._gradients.send_zeros)
+            stored = rounds.find_state(self._gradients.send_zeros, common)
             rounds.progress.begin(SynchronousSnapshot.from_dict(stored) if stored else None, self._gradients.read_buffers)
         self._rounds, self._loads = rounds, Loads([module])
         self._gradients.exchanged = self._loads.clear
@@ -233,7 +235,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
                 if parameter.requires_grad and name not in ignored]
 
     def _prepare(self, group: Group, broadcast_buffers: bool, rounds: Rounds | None,
-                 codec: str) -> Gradients:
+                 codec: str, common: Hello) -> Gradients:
         module: torch.nn.Module = self.module
         ignored: Any = self.parameters_to_ignore
 
@@ -244,7 +246,8 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         some_unused = bool(self.find_unused_parameters or self.static_graph)
         # An exchange is repeated for a restarted rank. That needs the gradients beside the buckets.
         in_place = not (rounds and self.gradient_as_bucket_view)
-        gradients = Gradients(group, self._find_parameters(), buffers, some_unused, rounds, codec, self._loans, in_place)
+        gradients = Gradients(group, self._find_parameters(), buffers, some_unused, rounds, codec, self._loans,
+                              in_place, common)
         gradients.waits_for_usage = some_unused and not self.static_graph
         return gradients
 
@@ -274,8 +277,6 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             if rounds and group.rank < 2:  # the one that is still busy may be rank 0
                 rounds.write_final()
             raise
-        if rounds and rounds.progress.has_old_rank:
-            return
         ignored: Any = self.parameters_to_ignore
         parameters = {name: parameter for name, parameter in self.module.named_parameters() if name not in ignored}
         difference = same_model.find_difference(group, parameters, bool(self._loads),

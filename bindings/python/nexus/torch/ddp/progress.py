@@ -14,18 +14,16 @@ import torch
 from torch.utils.data import DataLoader
 
 from nexus.group import Group
+from nexus.torch import release_0_4
 from nexus.torch.core import start
 from nexus.torch.core.data import Data, Owner, Passes, Position, Share, Stream, resize_data
 from nexus.torch.core.model import ByName, Tensors, read_gradients, tensors_of
-from nexus.torch.core.rank import RESUMED, has_past, log
+from nexus.torch.core.rank import RESUMED, Feature, Hello, has_past, log
 from nexus.torch.core.state import (Held, Holders, ModelIndex, SavedRates, SavedScript, State, SynchronousSnapshot, generators, is_stateful,
                                     loading, plain, read_model, schedules, tell_restored, write_gradients)
 from nexus.torch.core.state.snapshots import Schedule
 from nexus.torch.ddp.diary import Diary
 from nexus.torch.ddp.frozen import Frozen
-
-#: Rank 0 adds this to its seed if it was restarted. Ranks of earlier releases take it as a part of the seed.
-_RESTARTED = 1 << 24
 
 
 class Script(Protocol):
@@ -52,7 +50,6 @@ class Progress:
     The state is read in the middle of a batch, so this keeps what the script changes between its last step and there.
 
     steps: how many exchanges of gradients the state includes. returning: a restarted script is not yet where it was.
-    has_old_rank: some run release 0.1.0, which compares neither learning rates nor models.
     """
 
     _passes: Passes  # these two from ``begin`` on
@@ -79,19 +76,25 @@ class Progress:
         self._given = 0, 0  # the batches of the open pass, in that job and in this one
         self._rates: SavedRates | None = None  # then: those for this job
         self._saved = SynchronousSnapshot()  # of the others, if this rank has restarted
-        self.steps, self.can_save, self.has_old_rank, self.returning = 0, True, False, False
+        self.steps, self.can_save, self.returning = 0, True, False
 
-    def agree(self, all_are_new: bool) -> bool:
+    def agree(self, common: Hello) -> bool:
         """Agrees with all ranks how the data is divided. Returns whether rank 0 was restarted before that: then all ranks
-        were, or none has trained. all_are_new: none runs release 0.3.0 or an earlier one, which would not compare a stream."""
-        own = self._data.seed + _RESTARTED * has_past(self._group)
-        is_restarted, seed = divmod(int(self._group.broadcast(torch.tensor([own], device="cpu"))), _RESTARTED)
-        self._data = Data(self._group, seed)
-        if all_are_new and (stream := self._data.deal(self._loader)):
+        were, or none has trained. common: what all ranks know."""
+        group = self._group
+        if Feature.NAMED_FIELDS in common.features:
+            own = torch.tensor([self._data.seed, has_past(group)], device="cpu")
+            seed, is_restarted = group.broadcast(own).tolist()
+            compares_streams = True
+        else:
+            seed, is_restarted = release_0_4.broadcast_start(group, self._data.seed, has_past(group))
+            compares_streams = group.world_size <= release_0_4.RANKS_WITH_CHECKSUMS_MAX
+        self._data = Data(group, seed)
+        if compares_streams and (stream := self._data.deal(self._loader)):
             self._stream = stream
             stream.settle()
-        elif self._data.agree(self._loader).fingerprints and self._group.world_size > 1:  # release 0.2.0 has none
-            self._frozen.agree(self._group)
+        elif self._data.agree(self._loader).fingerprints and group.world_size > 1:
+            self._frozen.agree(group)
         return bool(is_restarted)
 
     def begin(self, saved: SynchronousSnapshot | None, on_restored: Callable[[], None]) -> None:
@@ -108,7 +111,7 @@ class Progress:
             if not self._former or resize_data(saved):  # otherwise the ranks have just compared their data
                 self._data = Data(self._group, saved.seed, data)
             self._saved = saved
-            self.has_old_rank, self._epochs, self._frozen.sums = saved.has_old_rank, saved.epochs, dict(saved.frozen)
+            self._epochs, self._frozen.sums = saved.epochs, dict(saved.frozen)
             self.returning = saved.steps > 0  # if all ranks have failed before a checkpoint, they share the state of one that begins
             self._script.expect(saved.script)
             if not saved.is_checkpoint:  # otherwise the script may have loaded one of its own
@@ -183,7 +186,7 @@ class Progress:
             frozen=self._frozen.sums, gradients=self._gradients, steps=self.steps, seed=self._data.seed, agreed=self._data.is_agreed,
             position=(position.number, position.given), script=self._script.describe(self._variables, True), epochs=self._epochs,
             details={name: getattr(position, name) for name in ("ended", "unused", "pending", "period")},
-            has_old_rank=self.has_old_rank, is_checkpoint=is_checkpoint,
+            is_checkpoint=is_checkpoint,
             schedule=schedules.describe(self.holders, self._group.world_size) if is_checkpoint else None).to_dict()
 
     @cached_property

@@ -29,7 +29,7 @@ import torch
 
 from nexus.errors import Deadline, NotFound
 from nexus.group import Group
-from nexus.torch.core.rank import Refusal, log
+from nexus.torch.core.rank import Hello, Refusal, log
 from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.state import GroupCheckpoint, State, SynchronousSnapshot, loading, pack, unpack
 from nexus.torch.ddp.loans import Loans
@@ -50,7 +50,7 @@ class Rounds:
         self._last_model, self._is_in_exchange = None if group.rank else LastModel(self._save_last), False
         self._lost = torch.zeros(group.world_size, dtype=torch.float32, device="cpu")  # 1 for each rank that has lost its state
         self._asking = self._has_final = False
-        self._is_equal = self._all_are_new = False  # the result of ``equalize``
+        self._is_equal = False  # the result of ``equalize``
         self.ended = 0
         """How many rounds have ended."""
         self.is_over = False
@@ -58,22 +58,22 @@ class Rounds:
 
     # ---- the start ----
 
-    def open(self, equalize: Callable[[], tuple[bool, bool]]) -> None:
+    def open(self, equalize: Callable[[], bool]) -> None:
         """Finds the present round. equalize: that of ``same_model``; it is called if the aggregators know of no round."""
         try:
             self.ended = self._group.parameters(self._lost, name=_LOST)
             if not self.ended:
-                self._is_equal, self._all_are_new = equalize()
+                self._is_equal = equalize()
         except NotFound:  # ranks have ended
             if not self._group.attempt:
                 raise
             self.is_over = True
 
-    def find_state(self, send_zeros: Callable[[], bool]) -> State:
+    def find_state(self, send_zeros: Callable[[], bool], common: Hello) -> State:
         """Returns the state from which this rank continues; empty if it begins. send_zeros: takes part in an exchange,
-        and returns whether the training goes on."""
+        and returns whether the training goes on. common: what all ranks know."""
         if not self.is_over:
-            if not self.ended and not self.progress.agree(self._all_are_new) and self._is_equal:
+            if not self.ended and not self.progress.agree(common) and self._is_equal:
                 return {}
             with suppress(NotFound):  # the rank that should send its state has ended
                 return self._ask(send_zeros)

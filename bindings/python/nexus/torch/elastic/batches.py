@@ -43,7 +43,8 @@ class _Sampler:
 class Batches:
     """The data of a loader, in units of ``size`` batches: a trainer leases all batches of a step together.
 
-    limit: a pass has at most so many batches. fingerprint: of the data. identity: what release 0.2.0 compares instead.
+    limit: a pass has at most so many batches. fingerprint: of the data. identity: what a checkpoint of
+    release 0.2.0 has instead.
     """
 
     def __init__(self, loader: Any, world: int, size: int = 1, limit: int | None = None):

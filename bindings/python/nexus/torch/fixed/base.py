@@ -51,7 +51,7 @@ class Base:
     # ---- results ---------------------------------------------------------------------------------------
 
     def as_result(self, notes: Notes, seconds: float) -> Result:
-        return Result(self.fragments.base, self.fragments.buffers.base, notes.data, seconds)
+        return Result(self.fragments.base, self.fragments.buffers.base, notes, seconds)
 
     def select(self, result: Result, fragment: Fragment) -> torch.Tensor:
         """Returns the values of a fragment in a result from the disk, and frees those that were read before."""
@@ -96,8 +96,8 @@ class Base:
             self._group.announce_model(len(self.fragments.base), merges=True)
 
     def name_growth(self, level: int) -> int:
-        """Returns the generation that follows with this level. Its last bit tells the layout of the buffers."""
-        return zlib.crc32(f"{self.generation} {level}".encode()) & ~1 | self.layout.is_lean
+        """Returns the generation that follows with this level."""
+        return zlib.crc32(f"{self.generation} {level}".encode())
 
     def read(self, notes: Notes) -> bool:
         """Reads the parameters, during or after the cycle of these notes. Returns False if the aggregators have lost
@@ -107,7 +107,7 @@ class Base:
         self.set_level(notes.first.level)
         read = partial(self._read_versions, notes.first.generation, notes.first.grows)
         if notes.first.grows:  # the aggregators do not know the size of the buffers yet
-            self.layout.choose(bool(notes.first.generation % 2))
+            self.layout.choose(notes.first.is_lean)
         versions = read() if notes.first.grows else self.layout.read(read)
         self.merged = {fragment for fragment, version in versions.items() if version == self.version}
         if all(before <= version <= self.version for version in versions.values()):
@@ -115,12 +115,11 @@ class Base:
         self.release()
         return False
 
-    def create(self, generation: int) -> list[Fragment]:
-        """Gives the aggregators the base of rank 0, unless they have this generation. Returns the fragments without
-        a merge."""
+    def create(self, generation: int) -> dict[Fragment, int]:
+        """Gives the aggregators the base of rank 0, unless they have this generation. Returns the versions."""
         with nullcontext() if self._group.rank else slow_link.giving_model(self._group, len(self.fragments.base)):
             versions = [call.wait() for call in self._start_reading(generation, True)]
-        return [fragment for fragment, version in zip(self.travelling, versions) if not version]
+        return dict(zip(self.travelling, versions))
 
     def send(self, push: Push, rule: Rule, weight: float, measures: bool = False) -> None:
         push.start(self._group, self._name(push.fragment), rule, weight, measures)

@@ -7,20 +7,24 @@ from typing import Any
 
 from nexus.errors import IoError
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragments, count_elements
+from nexus.torch.core.exchange import INTERVALS, Choice, Fragments, Wishes, count_elements
 from nexus.torch.core.model import ByName, Tensors
 from nexus.torch.core.rank import RESUMED, Refusal, log, replica
-from nexus.torch.core.state import GroupCheckpoint, ModelIndex, Record, Snapshot, State, loading, read_model, reseed
+from nexus.torch.core.state import GroupCheckpoint, ModelIndex, Snapshot, State, loading, read_model, reseed
 from nexus.torch.core.state.joint_state import list_processes
-from nexus.torch.fixed.notes import Note, Notes, repeat
+from nexus.torch.fixed.notes import Note, Notes, RecordWithNotes, repeat
+from nexus.torch.fixed.pace import continue_pace
 from nexus.torch.fixed.store import Mark, Result, Store, Trail
+from nexus.torch.legacy import snapshots as first_release
 
 
 @dataclass
-class Checkpoint(Record):
+class Checkpoint(RecordWithNotes):
+    NOTES = "end"
+
     state: State  # a stored snapshot
     result: Result
-    end: bytes | None = None  # in the final one: the note with which its rank has said that it has finished
+    end: Notes | None = None  # in the final one: the note with which its rank has said that it has finished
     at_exit: bool | None = None  # of a single rank. Its script may have given up within a batch, so a snapshot counts before it.
     momentum: Any = None  # of the outer optimizer, if the job ends
 
@@ -33,7 +37,8 @@ class Checkpoint(Record):
 def open_checkpoint(group: Group, tensors: Tensors) -> GroupCheckpoint:
     def describe(stored: State) -> ModelIndex:
         found = Checkpoint.from_dict(stored)
-        snapshot, said = Snapshot.from_dict(found.state), Notes(found.result.notes or b"").training.values()
+        snapshot = Snapshot.from_dict(found.state)
+        said = found.result.notes.training.values() if found.result.notes else ()
         batches = max((note.batches for note in said), default=(snapshot.batches or 0) + snapshot.since)
         index = ModelIndex(tensors, "fixed", group.world_size, batches * group.world_size * replica.size,
                            snapshot.schedule.loss if snapshot.schedule else None)
@@ -47,7 +52,7 @@ def open_checkpoint(group: Group, tensors: Tensors) -> GroupCheckpoint:
 
 def write_final(checkpoint: GroupCheckpoint, note: Note, state: State, result: Result) -> None:
     """The cycle of the note is the progress, so this file counts before an ordinary one of the last exchange."""
-    checkpoint.write_final(note.cycle, Checkpoint(state, result, repeat(note, 1).data).to_dict())
+    checkpoint.write_final(note.cycle, Checkpoint(state, result, repeat(note, 1)).to_dict())
 
 
 def _read_newest(checkpoint: GroupCheckpoint) -> tuple[int, Checkpoint | None]:
@@ -62,11 +67,11 @@ def take_final(checkpoint: GroupCheckpoint, store: Store, last: Notes, rank: int
     cycle, found = _read_newest(checkpoint)
     if not found or not found.end:
         return None
-    note = Notes(found.end).first
+    note = found.end.first
     if last.is_end and note.checksum != last.first.checksum:  # a script has ended too early, and was restarted
         return None
     trail = adopt(store, cycle, found.state, found.result, rank or None)
-    store.remember("end", Mark(notes=repeat(note, world).data))
+    store.remember("end", Mark(notes=repeat(note, world)))
     log.info("rank %d has got the final model from the checkpoint", rank)
     return trail
 
@@ -85,6 +90,24 @@ def adopt(store: Store, cycle: int, state: State, result: Result, rank: int | No
     if not store.write_snapshot(cycle, lambda: state, result):
         raise IoError(f"cannot write the state from which this rank continues into {store.folder}: free some space there")
     return Trail(cycle, cycle, 0.0)
+
+
+def adopt_first_release(store: Store, group: Group, wishes: Wishes) -> None:
+    """Turns the snapshot of a training of release 0.1.0 into the files of this rank, unless the rank has files."""
+    found = first_release.read(group) if group.attempt and not store.find_trail() else None
+    if not found:
+        return
+    snapshot = Snapshot.from_dict(found.state)
+    result = Result()
+    if group.world_size > 1:
+        every, overlap = snapshot.pace or (wishes.every or INTERVALS[0], wishes.overlap or 0)
+        choice = Choice(every, overlap, first_release.OUTER_LR if wishes.outer_lr is None else wishes.outer_lr,
+                        first_release.OUTER_MOMENTUM if wishes.outer_momentum is None else wishes.outer_momentum)
+        snapshot.pace = continue_pace(choice, snapshot.steps - snapshot.since if snapshot.batches is None else snapshot.batches)
+        snapshot.division = snapshot.division or (found.seed, False, 0)
+        result = Result(found.base, found.buffers, momentum=found.momentum if found.cycle else None)
+    adopt(store, found.cycle, snapshot.to_dict(), result, None)
+    log.info("rank %d has converted its state of release 0.1.0", group.rank)
 
 
 def _drop_unmerged(snapshot: Snapshot, tensors: Tensors) -> None:
@@ -122,7 +145,7 @@ def _convert(found: Checkpoint, model: ByName, tensors: Tensors, fragments: Frag
         one.update(snapshot.to_dict())
     if fragments:
         fragments.fill(model)
-    found.result = Result(fragments.base, fragments.buffers.base, b"") if fragments else Result()
+    found.result = Result(fragments.base, fragments.buffers.base) if fragments else Result()
 
 
 def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None, group: Group, tensors: Tensors,
@@ -133,7 +156,7 @@ def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None,
         return trail, None
     snapshot, rank = Snapshot.from_dict(found.state), group.rank
     if RESUMED and (model := read_model(checkpoint.path, tensors)) is None:
-        if len(Notes(found.result.notes or b"").ranks) != group.world_size * bool(fragments):
+        if len((found.result.notes or Notes({})).ranks) != group.world_size * bool(fragments):
             raise Refusal(f"the checkpoint of {RESUMED} is of release 0.3.0 or an earlier one: resume it with the ranks that it had")
     elif RESUMED and model and bool(fragments) != bool(found.result.size):
         _convert(found, model, tensors, fragments)

@@ -8,8 +8,8 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.group import Group
-from nexus.torch.core.model import SEED, are_close, explain_drift, same_model
-from nexus.torch.core.rank import THIS_RELEASE, ending, gather_with_release, log, task_path
+from nexus.torch.core.model import are_close, explain_drift, same_model
+from nexus.torch.core.rank import ending, gather_durable, log, task_path
 from nexus.torch.core.state import REMEDY, Holders
 from nexus.torch.fixed.exchange import Signs
 from nexus.torch.fixed.frozen import Frozen
@@ -17,23 +17,14 @@ from nexus.torch.fixed.frozen import Frozen
 _COUNTS = f"If the loop depends on a count or an object that a restarted rank loses, use run.steps, or {REMEDY}"
 
 
-def compare_models(group: Group, models: Sequence[torch.nn.Module], frozen: Frozen, has_old_ranks: bool) -> int:
-    """Returns the oldest release that a rank runs. Raises :class:`Invalid` on all ranks if their models differ."""
-    if has_old_ranks:
-        for model in models:
+def compare_models(group: Group, models: Sequence[torch.nn.Module], frozen: Frozen) -> None:
+    """Raises :class:`Invalid` on all ranks if their models differ. Gives them the frozen parameters of rank 0."""
+    rows = gather_durable(group, "models", [frozen.checksum, *map(same_model.checksum, models)])
+    _, *layouts = zip(*rows)
+    for model, layout in zip(models, layouts):
+        if len(set(layout)) > 1:
             same_model.compare(group, model)
-        sums, release = group.all_gather(torch.tensor(frozen.checksum, device="cpu")).tolist(), 1
-    else:
-        rows, release = gather_with_release(group, "models", [frozen.checksum, *map(same_model.checksum, models)])
-        sums, *layouts = zip(*rows)
-        for model, layout in zip(models, layouts):
-            if len(set(layout)) > 1:
-                same_model.compare(group, model)
-    if release == THIS_RELEASE:
-        frozen.equalize()
-    elif len(set(sums)) > 1:
-        raise Invalid(f"the ranks have different frozen parameters, which a rank of an earlier release cannot exchange: {SEED}")
-    return release
+    frozen.equalize()
 
 
 class Checks:

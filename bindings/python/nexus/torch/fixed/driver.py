@@ -15,7 +15,7 @@ from nexus.group import Group
 from nexus.torch.core import driver, start
 from nexus.torch.core.data import Data, Position, Share, Stream, resize_data
 from nexus.torch.core.model import ByName, shards
-from nexus.torch.core.rank import THIS_RELEASE, ending, log, replica, task_path
+from nexus.torch.core.rank import RELEASE_0_4, ending, log, replica, task_path
 from nexus.torch.core.state import Holders, SavedData, SavedRates, Snapshot, State, generators, schedules, tell_restored, write_gradients
 from nexus.torch.core.state.schedules import Resizing
 from nexus.torch.core.state.snapshots import Schedule
@@ -60,7 +60,7 @@ class Driver(driver.JobDriver):
     def _join(self) -> None:
         learner = self._learner = Learner(self.group, self._options, self.holders, self)
         saved = learner.join()
-        data = saved or (SavedData() if learner.release == 1 else None)
+        data: SavedData | None = saved
         if saved and saved.schedule and saved.schedule.width != self._width:
             self._former, data = saved.schedule, resize_data(saved)
             if saved.position:
@@ -68,7 +68,7 @@ class Driver(driver.JobDriver):
                 after = before.resize(saved.schedule.width / self._width)
                 saved.position, saved.gradients, self._given = after.encode(), {}, (0, 0) if before.ended else (before.given, after.given)
         self._data = Data(self.group, saved.division[0] if saved and saved.division else learner.exchange.seed, data,
-                          learner.release == THIS_RELEASE)
+                          by_batch=not saved or saved.release >= RELEASE_0_4)
         self.saved = saved if learner.exchange.version else None  # otherwise the script reaches that state itself
         if self.attempt and not saved:
             log.warning("rank %d was restarted, but finds no saved state: it begins anew", self.rank)

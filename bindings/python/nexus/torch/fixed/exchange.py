@@ -1,4 +1,4 @@
-"""What a learner needs from the exchange of a fixed job. ``fixed/`` has it, and ``legacy/`` that of release 0.1.0."""
+"""What a learner needs from the exchange of a fixed job."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ Check = Callable[[dict[int, Signs]], None]
 
 
 #: Those of an exchange. All processes of a rank know them, and only the leader has the exchange itself.
-ATTRIBUTES = ("version", "seed", "is_common", "learned_the_same", "pace_state", "has_old_ranks", "every", "waited_seconds",
+ATTRIBUTES = ("version", "seed", "is_common", "learned_the_same", "pace_state", "every", "waited_seconds",
               "is_asked", "wants_state", "level")
 
 
@@ -83,7 +83,6 @@ class Exchange:
     seed: int  # of the order of the data
     is_common = True  # the last exchange has left the common parameters in the model
     learned_the_same = False  # all ranks had equal weights before it
-    has_old_ranks = False  # some may run release 0.1.0, which compares models in another way, and loaders not at all
     _pace: Any  # has ``every`` and ``state``
     _clock: Clock
 

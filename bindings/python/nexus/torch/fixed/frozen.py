@@ -7,7 +7,7 @@ import zlib
 from nexus.group import Group
 from nexus.torch.core.exchange import Fragments
 from nexus.torch.core.model import SEED, Tensors, name_some
-from nexus.torch.core.rank import THIS_RELEASE, Refusal, gather_durable, log, replica
+from nexus.torch.core.rank import gather_durable, log, replica
 from nexus.torch.core.state import Snapshot, Untrained
 
 
@@ -45,12 +45,9 @@ class Frozen:
             log.warning("rank %d was restarted, and its script has made other values for the frozen %s than the training had. If "
                         "the model uses them, it has changed: %s", self._group.rank, name_some(other), SEED)
 
-    def note_thawed(self, release: int) -> None:
+    def note_thawed(self) -> None:
         """Thawed parameters train on each rank alone, and join with the next exchange."""
         if not (thawed := self._tensors.select_frozen(self._tensors.find_thawed())):
             return
-        if release < THIS_RELEASE:
-            raise Refusal(f"parameter {next(iter(thawed))} has thawed, but this training has begun with a rank of an earlier "
-                          "release, which cannot add it: upgrade the workers, or freeze it after the call of diloco")
         levels = enumerate(self._tensors.list_levels())
         self.level = max(self.level, next(level for level, names in levels if thawed.keys() <= set(names)))

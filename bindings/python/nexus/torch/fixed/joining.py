@@ -30,7 +30,7 @@ from nexus.torch.core.rank import Refusal, log, patience_s
 from nexus.torch.core.state import GroupCheckpoint, loading
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base
-from nexus.torch.fixed.notes import SEED_BITS, Board, Kind, Note, Notes
+from nexus.torch.fixed.notes import Board, Kind, Note, Notes
 from nexus.torch.fixed.store import Mark, Result, Store, Trail
 from nexus.torch.fixed.window import Window
 
@@ -82,10 +82,10 @@ class Joining:
     def _find_end(self) -> Place | None:
         """Returns the place if the files of this rank reach the end. It then needs nobody else."""
         end = self._store.recall("end").notes
-        if not self._trail or not end or self._trail.last + 1 != Notes(end).first.cycle:
+        if not self._trail or not end or self._trail.last + 1 != end.first.cycle:
             return None
         self._base.load(self._store.read_result(self._trail.last))
-        return Place(self._trail, Notes(end))
+        return Place(self._trail, end)
 
     def _take_final(self, notes: Notes) -> Place:
         self._trail = checkpoints.take_final(self._checkpoint, self._store, notes, self._rank, self._group.world_size)
@@ -120,7 +120,7 @@ class Joining:
     # ---- lost among others -------------------------------------------------------------------------------
 
     def _lost(self) -> Note:
-        return Note(Kind.LOST, has_state=bool(self._trail), is_set=True)
+        return Note(Kind.LOST, has_state=bool(self._trail))
 
     def _sit_out(self, notes: Notes, merged: set[Fragment]) -> None:
         if notes.training:
@@ -164,12 +164,14 @@ class Joining:
                     seed=start.draw_order_seed(), checksum=layout.checksum)
         if not self._trail:
             return note
-        checksum, old = self._load_own(), [rank for rank, one in lost.lost.items() if not one.is_lean]
-        if layout.is_lean and old:
-            raise Refusal(f"rank {old[0]} runs release 0.2.0, which would exchange {layout.entries[0]}, and this training has "
-                          "begun without that: upgrade the worker of that rank")
-        return note._replace(has_state=True, cycle=self._trail.last, checksum=checksum, is_set=layout.is_lean,
-                             seed=note.seed | layout.level << SEED_BITS, outer_momentum=self._momentum is not None)
+        checksum = self._load_own()
+        has_momentum = self._find_momentum(self._store.read_result(self._trail.last)) is not None
+        return note._replace(has_state=True, cycle=self._trail.last, checksum=checksum, is_lean=layout.is_lean,
+                             level=layout.level, has_momentum=has_momentum)
+
+    def _find_momentum(self, result: Result | None) -> torch.Tensor | None:
+        """Returns the outer momentum that belongs to the last result of this rank."""
+        return result.momentum if result and self._momentum is None else self._momentum
 
     def _load_own(self) -> int:
         """Gives the base the last result in the files of this rank. Returns its checksum."""
@@ -205,7 +207,7 @@ class Joining:
         self._base.set_level(0)
         # Ranks whose scripts have made different entries need those of rank 0.
         checksums = {note.checksum for note in notes.ranks.values()}
-        self._base.layout.choose(len(checksums) == 1 and 0 not in checksums)
+        self._base.layout.choose(len(checksums) == 1)
         for fragment in self._base.travelling if self._group.attempt else ():
             self._base.fragments.read(fragment, fragment.base)
         self._set_parameters(notes.ranks[0].generation, 0, None)
@@ -219,12 +221,14 @@ class Joining:
         base.release()
         for fragment in base.travelling if donor else ():
             fragment.base.zero_()
-        fresh = base.create(generation)
-        for fragment in fresh if donor else ():
+        versions = base.create(generation)
+        for fragment in [one for one, version in versions.items() if version == 0] if donor else ():
             sent = fragments.lend(fragment).copy_(base.select(result, fragment) if result else fragment.base)
             base.send(push := Push(fragments, fragment, lambda _: None, sent), Rule(), float(donor == self._rank))
             push.wait()
             fragments.release(fragment, sent)
-        for fragment in fresh if has_momentum else ():
-            base.give_momentum(fragment, self._momentum, float(not self._rank))
-        base.version = int(donor > 0 or has_momentum)
+        base.version = 1 if donor else 0
+        if has_momentum:
+            for fragment in [one for one, version in versions.items() if version <= base.version]:
+                base.give_momentum(fragment, self._find_momentum(result), float(donor == self._rank))
+            base.version += 1

@@ -4,19 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Protocol
 
 from nexus.group import Group
 from nexus.torch.core.exchange import copies, count_elements
 from nexus.torch.core.model import UNDONE, ByName, Tensors, Undoing, Watch, sketch
-from nexus.torch.core.rank import THIS_RELEASE, Refusal, log, replica
+from nexus.torch.core.rank import RELEASE_0_4, Refusal, log, replica, task_path
 from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.start import Options
 from nexus.torch.core.state import Holders, JointState, Snapshot, State, is_power_of_two, last_step, loading, select_own
+from nexus.torch.fixed.alone import Alone
+from nexus.torch.fixed.checkpoints import adopt_first_release
 from nexus.torch.fixed.checks import Checks, compare_models
-from nexus.torch.fixed.choose import choose_exchange
 from nexus.torch.fixed.exchange import ATTRIBUTES, Cycle, Exchange, Signs
 from nexus.torch.fixed.frozen import Frozen
+from nexus.torch.fixed.store import Store
+from nexus.torch.fixed.streaming import Streaming
 
 #: When the job is stopped, the ranks train on for at most so long, to reach the next exchange.
 _LAST_EXCHANGE_S = 3.0
@@ -39,6 +43,14 @@ class Owner(Protocol):
     def read_state(self) -> State: ...
 
 
+def _make_exchange(group: Group, tensors: Tensors, options: Options) -> Exchange:
+    store = Store(task_path(group, "state"), group.rank)
+    adopt_first_release(store, group, options.wishes)
+    if group.world_size == 1:
+        return Alone(group, store, tensors, options.wishes)
+    return Streaming(group, store, tensors, options.wishes, options.codec)
+
+
 class Learner:
     """The model of a rank, and its exchanges. Batches decide about these, because their number is equal on all ranks. That of
     the steps is not: a GradScaler skips some."""
@@ -49,10 +61,10 @@ class Learner:
         copies.follow(self._tensors)
         self._state = JointState("state", owner.read_state)
         self.exchange: Exchange = replica.mirror(
-            "exchange", lambda: choose_exchange(group, self._tensors, options.wishes, options.codec), ATTRIBUTES, ("resume", "find", "save_last"))
+            "exchange", lambda: _make_exchange(group, self._tensors, options), ATTRIBUTES, ("resume", "find", "save_last"))
         self._frozen, self._checks = Frozen(group, self._tensors), Checks(group, holders)
         self._watch, self._undoing = Watch(holders.models, self._tensors.trained), Undoing(self._tensors.trained)
-        self.release = THIS_RELEASE  # the oldest one with which a rank has begun the training
+        self._release = RELEASE_0_4  # as in a Snapshot
         self.batches = self.since = 0  # before the last exchange, and since it began
         self._found_total = 0.0  # from a scheduler
         self._has_learned = False  # there were steps since the last exchange began
@@ -65,9 +77,7 @@ class Learner:
 
     def join(self) -> Snapshot | None:
         """Gives the model the parameters of the group. Returns the state of this rank if it was restarted."""
-        def compare() -> None:
-            self.release = compare_models(self._group, self._holders.models, self._frozen, self.exchange.has_old_ranks)
-
+        compare = partial(compare_models, self._group, self._holders.models, self._frozen)
         stored = select_own(self.exchange.join(compare))
         saved = Snapshot.from_dict(stored) if stored else None
         self._tensors.set_level(self.exchange.level)
@@ -78,8 +88,7 @@ class Learner:
         self._frozen.keep(self._holders.untrained, saved)
         self._watch.begin(True)
         self._last_model = LastModel(self._save_last, _LAST_EXCHANGE_S)
-        release = saved.release if saved else replica.lead("the release", lambda: self.release)
-        self.release = 1 if self.exchange.has_old_ranks else release
+        self._release = saved.release if saved else self._release
         return saved
 
     def _save_last(self) -> bool:
@@ -97,7 +106,7 @@ class Learner:
     def before_step(self) -> None:
         if not self._has_learned:
             self.refresh()
-        self._frozen.note_thawed(self.release)
+        self._frozen.note_thawed()
         self._holders.untrained.begin()
         self._watch.before_step()
         self._undoing.before_step()
@@ -153,7 +162,7 @@ class Learner:
             self._found_total = self._find_total() if has_others and not self._owner.total else 0.0
         if has_others:
             self.refresh()
-        self._frozen.note_thawed(self.release)
+        self._frozen.note_thawed()
         cycle.total, cycle.level = self._owner.total or self._found_total, self._frozen.level
         cycle.inner = round(self.batches / (self._owner.steps or self.batches)), self._holders.momentum
         cycle.is_closing = is_closing or cycle.level > self.exchange.level
@@ -203,7 +212,7 @@ class Learner:
     def describe(self, snapshot: Snapshot) -> None:
         snapshot.own, snapshot.has_unsent = {name: tensor.detach() for name, tensor in self.find_own().items()}, self._has_unsent
         snapshot.batches, snapshot.since, snapshot.total = self.batches, self.since, self._found_total
-        snapshot.pace, snapshot.same_rates, snapshot.release = self.exchange.pace_state, self._checks.same_rates, self.release
+        snapshot.pace, snapshot.same_rates, snapshot.release = self.exchange.pace_state, self._checks.same_rates, self._release
         snapshot.sums, snapshot.given = self._frozen.sums, self._frozen.given
 
     def save(self, can_continue: bool, is_first: bool = False) -> None:

@@ -1,31 +1,37 @@
 """What the ranks tell each other before each exchange, and when they have lost their state.
 
-The notes are parameters on the aggregators, so a restarted rank can read the last ones. No fragment travels before the
+The notes are a table on the aggregators, so a restarted rank can read the last ones. No fragment travels before the
 notes of its cycle are complete. So these say what any rank needs to take part in the cycle.
 """
 
 from __future__ import annotations
 
-import math
 import struct
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Any, NamedTuple
-
-import torch
+from typing import Annotated, Any, ClassVar, NamedTuple, TypeVar, get_type_hints
 
 from nexus._call import Call
 from nexus.errors import Deadline
 from nexus.group import Group
-from nexus.torch.core.rank import log
+from nexus.torch import release_0_4
+from nexus.torch.core.rank import Feature, Hello, Table, log
+from nexus.torch.core.state import Record, State
 from nexus.torch.fixed.exchange import Signs
+from nexus.torch.legacy import notes as legacy_notes
 
-NAME = "notes"
-_ROW = struct.Struct("<B???BB6I5f")
+R = TypeVar("R", bound="RecordWithNotes")
+
 #: A rank that waits for a transfer or a replay of others waits so many times as long as for other calls.
 _PATIENCE = 12
-#: The field "seed" has the seed, the level above it, and this bit in the first cycle with that level.
-SEED_BITS, GROWS = 24, 1 << 31
+
+_SKETCH = struct.Struct("<5f")
+# The types of the fields, each with its format for the module struct.
+Flag = Annotated[bool, "?"]
+Byte = Annotated[int, "B"]
+Word = Annotated[int, "I"]
+Real = Annotated[float, "f"]
+Sketch = Annotated[bytes, f"{_SKETCH.size}s"]
 
 
 class Kind(IntEnum):
@@ -36,66 +42,76 @@ class Kind(IntEnum):
 
 
 class Note(NamedTuple):
-    """What one rank says."""
+    """What one rank says. A new field goes to the end, and is 0 in the notes of ranks and files that lack it."""
 
-    kind: int
-    has_state: bool = False  # of a lost rank or an offer: of this cycle. Of a training rank: it has time for a snapshot.
-    is_set: bool = False  # these four as in Cycle and Signs; see also is_lean
-    is_closing: bool = False
-    rates: int = 0
-    weights: int = 0
-    cycle: int = 0
-    generation: int = 0  # names the fragments; each restore begins another one
-    version: int = 0  # of the fragments before this cycle
-    seed: int = 0
-    checksum: int = 0  # of the weights. Of an offer without a state: that of the Layout; 0 from release 0.2.0.
-    batches: int = 0  # since the training began
-    total: float = 0.0
-    step_seconds: float = 0.0
-    exchange_seconds: float = 0.0
-    outer_lr: float = 0.0
-    outer_momentum: float = 0.0
-
-    @property
-    def is_lean(self) -> bool:
-        """Of a lost rank: it knows the lean layout. Of an offer: its state has that. A note cannot grow."""
-        return self.is_set
-
-    @property
-    def level(self) -> int:
-        return self.seed % GROWS >> SEED_BITS
-
-    @property
-    def grows(self) -> bool:
-        """Frozen parameters join in this cycle. Its generation is new, and the ranks create it after these notes."""
-        return self.seed >= GROWS
-
-    def with_link(self, is_slow: bool) -> Note:
-        """Of a training rank. The sign of ``total`` says that it knows the cycles for slow links, which release 0.3.0 does not.
-        That of ``step_seconds`` says that its own link is slow."""
-        return self._replace(total=-float(self.total), step_seconds=-self.step_seconds if is_slow else self.step_seconds)
+    kind: Byte
+    cycle: Word = 0
+    generation: Word = 0  # names the fragments; each restore begins another one
+    version: Word = 0  # of the fragments before this cycle
+    seed: Word = 0  # of the order of the data
+    level: Byte = 0  # of the frozen parameters that have joined
+    is_lean: Flag = False  # of an offer, and if the model grows: the layout of the buffers
+    checksum: Word = 0  # of the weights. Of an offer without a state: that of the Layout.
+    rates: Byte = 0  # these two as in Signs
+    weights: Byte = 0
+    # Of a rank that trains.
+    is_set: Flag = False  # these two as in Cycle
+    is_closing: Flag = False
+    grows: Flag = False  # frozen parameters join in this cycle; the ranks create its generation after these notes
+    is_slow: Flag = False  # its link
+    has_time_for_snapshot: Flag = False
+    batches: Word = 0  # since the training began
+    total: Real = 0.0  # the batches of the whole training; 0: not known
+    step_seconds: Real = 0.0
+    exchange_seconds: Real = 0.0
+    outer_lr: Real = 0.0
+    outer_momentum: Real = 0.0
+    # Of a rank that has finished; both as in Signs.
+    frozen: Word = 0
+    sketch: Sketch = bytes(_SKETCH.size)
+    # Of a lost rank, and of an offer.
+    has_state: Flag = False  # of this cycle
+    has_momentum: Flag = False  # that state includes an outer momentum
 
     def end_with(self, signs: Signs) -> Note:
-        """A rank that has finished needs the last fields for nothing else."""
-        return Note._make((*self[:-6], signs.frozen, *signs.sketch))
+        return self._replace(frozen=signs.frozen, sketch=_SKETCH.pack(*signs.sketch))
 
     @property
     def signs(self) -> Signs:
-        if self.kind != Kind.FINISHED:
-            return Signs(False, self.rates, self.weights)
-        return Signs(True, self.rates, self.weights, self.batches, self[-5:])
+        return Signs(self.kind == Kind.FINISHED, self.rates, self.weights, self.frozen, _SKETCH.unpack(self.sketch))
+
+
+#: A row keeps this size. The bytes after the fields are room for later ones.
+ROW_BYTES = 112
+_FORMAT = "<" + "".join(hint.__metadata__[0] for hint in get_type_hints(Note, include_extras=True).values())
+_ROW = struct.Struct(f"{_FORMAT}{ROW_BYTES - struct.calcsize(_FORMAT)}x")
+
+
+def _encode_note(note: Note) -> bytes:
+    return _ROW.pack(*note)
 
 
 @dataclass
 class Notes:
     """What all ranks have said. Ranks whose process has ended are missing."""
 
-    data: bytes
+    ranks: dict[int, Note]
 
     def __post_init__(self) -> None:
-        self.ranks = {rank: Note(*row) for rank, row in enumerate(_ROW.iter_unpack(self.data)) if row[0]}
         self.training, self.lost = self.having(Kind.TRAINING), self.having(Kind.LOST)
         self.with_state = self.having(Kind.TRAINING) or self.having(Kind.FINISHED)
+
+    def encode(self) -> bytes:
+        ranks = range(max(self.ranks, default=-1) + 1)
+        return b"".join(_encode_note(self.ranks.get(rank, Note(0))) for rank in ranks)
+
+    @staticmethod
+    def decode(rows: bytes) -> Notes:
+        return Notes({rank: Note(*row) for rank, row in enumerate(_ROW.iter_unpack(rows)) if row[0]})
+
+    @staticmethod
+    def decode_legacy(rows: bytes) -> Notes:
+        return Notes({rank: Note(**fields) for rank, fields in legacy_notes.read(rows).items()})
 
     def having(self, kind: Kind) -> dict[int, Note]:
         return {rank: note for rank, note in self.ranks.items() if note.kind == kind}
@@ -107,10 +123,10 @@ class Notes:
 
     @property
     def has_momentum(self) -> bool:
-        """Whether the aggregators have an outer momentum from training after these notes. Rank 0 may offer one."""
+        """Whether the aggregators have an outer momentum from training after these notes."""
         if self.is_cycle:
             return bool(self.training) and not self.is_set
-        return self.donor == 0 and bool(self.ranks[0].outer_momentum)
+        return self.donor is not None and self.ranks[self.donor].has_momentum
 
     @property
     def donor(self) -> int | None:
@@ -129,9 +145,8 @@ class Notes:
 
     @property
     def is_slow(self) -> bool:
-        """Whether this is a cycle for a slow link; see ``Note.with_link``."""
-        said = self.training.values()
-        return any(note.step_seconds < 0 for note in said) and all(math.copysign(1, note.total) < 0 for note in said)
+        """Whether this is a cycle for a slow link."""
+        return any(note.is_slow for note in self.training.values())
 
     @property
     def is_end(self) -> bool:
@@ -146,49 +161,57 @@ class Notes:
         return {rank: note.signs for rank, note in self.ranks.items() if note.kind in (Kind.TRAINING, Kind.FINISHED)}
 
 
-def new_table(world: int) -> torch.Tensor:
-    """Returns the array of the notes. It has a row for each rank, and a number for each byte of a note."""
-    return torch.zeros(world * _ROW.size, dtype=torch.float32, device="cpu")
-
-
-def decode(table: torch.Tensor) -> Notes:
-    """Takes the mean of arrays in which each rank has filled only its row."""
-    rows = table.numpy().reshape(-1, _ROW.size)
-    count = int((rows[:, 0] > 0.5 / len(rows)).sum())
-    return Notes((rows * count).round().astype("uint8").tobytes())
-
-
-def encode(note: Note, rank: int, world: int) -> torch.Tensor:
-    table = new_table(world)
-    table.numpy()[rank * _ROW.size:(rank + 1) * _ROW.size] = list(_ROW.pack(*note))
-    return table
-
-
 def repeat(note: Note, world: int) -> Notes:
     """Returns the notes in which all ranks say the same."""
-    return Notes(_ROW.pack(*note) * world)
+    return Notes(dict.fromkeys(range(world), note))
+
+
+class RecordWithNotes(Record):
+    """A record with one field of the type ``Notes | None``. Releases up to 0.4.0 have stored it under another key."""
+
+    NOTES: ClassVar[str] = "notes"
+
+    def to_dict(self) -> State:
+        stored = super().to_dict()
+        if notes := stored.pop(self.NOTES, None):
+            stored[f"named {self.NOTES}"] = notes.encode()
+            stored[self.NOTES] = release_0_4.encode_notes(notes.ranks)
+        return stored
+
+    @classmethod
+    def from_dict(cls: type[R], stored: State) -> R:
+        if (rows := stored.get(f"named {cls.NOTES}")) is not None:
+            stored = {**stored, cls.NOTES: Notes.decode(rows)}
+        elif (rows := stored.get(cls.NOTES)) is not None:
+            stored = {**stored, cls.NOTES: Notes.decode_legacy(rows)}
+        return super().from_dict(stored)
 
 
 class Board:
-    """The notes on the aggregators."""
+    """The notes on the aggregators. common: what all ranks know."""
 
-    def __init__(self, group: Group):
-        self._group, self._table = group, new_table(group.world_size)
+    def __init__(self, group: Group, common: Hello):
+        self._group = group
+        if Feature.NAMED_FIELDS in common.features:
+            self._table = Table(group, "named notes", ROW_BYTES)
+            self._encode, self._decode = _encode_note, Notes.decode
+        else:
+            self._table = Table(group, release_0_4.NOTES_NAME, legacy_notes.ROW.size)
+            self._encode, self._decode = release_0_4.encode_note, Notes.decode_legacy
         self._version = 0
         self._said = Note(0)
         self._call: Call[Any] | None = None
-        self.last = decode(self._table)
+        self.last = Notes({})
 
     def read(self) -> Notes:
         """Returns the last notes. At the beginning of a job they are empty."""
-        self._version = self._group.base(self._table, name=NAME)
-        self.last = decode(self._table)
+        self._version = self._table.read()
+        self.last = self._decode(self._table.rows)
         return self.last
 
     def start(self, note: Note) -> None:
-        group, self._said = self._group, note
-        self._call = group.merge(self._table, encode(note, group.rank, group.world_size), name=NAME,
-                                 learning_rate=1.0, momentum=0.0, codec="none")
+        self._said = note
+        self._call = self._table.start_writing(self._encode(note))
 
     def done(self) -> bool:
         return not self._call or self._call.done()
@@ -201,13 +224,13 @@ class Board:
         while self._call:
             try:
                 self._call.wait()
-                self._version, self._call, self.last = self._version + 1, None, decode(self._table)
+                self._version, self._call, self.last = self._version + 1, None, self._decode(self._table.rows)
             except Deadline as error:
                 tries -= 1
                 if not tries:
                     raise
                 log.info("rank %d waits on, because a state may be on its way to a rank: %s", self._group.rank, error)
-                self._group.base(self._table, name=NAME, version=self._version)
+                self._table.read(self._version)
                 self.start(self._said)
         return self.last
 

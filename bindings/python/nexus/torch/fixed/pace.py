@@ -21,9 +21,14 @@ class _SavedPace(Record):
     recent: list[int] | None = None
 
 
+def continue_pace(choice: Choice, batches: int) -> dict[str, Any]:
+    """Returns the state with which a training goes on after so many batches. It measures its times anew."""
+    return _SavedPace(astuple(choice), batches, []).to_dict()
+
+
 def resize_pace(state: dict[str, Any] | None, batches: int) -> dict[str, Any]:
-    """Returns the state with which a job of another size begins. It measures its own times."""
-    return _SavedPace(_SavedPace.from_dict(state).choice if state else astuple(Choice(1, 0, 1, 0)), batches, []).to_dict()
+    """Returns the state with which a job of another size begins."""
+    return continue_pace(Choice(*_SavedPace.from_dict(state).choice) if state else Choice(1, 0, 1, 0), batches)
 
 
 class Pace:
@@ -68,9 +73,9 @@ class Pace:
         step, exchange = (statistics.median(times) for times in zip(*self._times or [(0.0, 0.0)]))
         if notes.is_slow:
             said = notes.training.values()
-            step = max(abs(note.step_seconds) for note in said)
-            exchange = min(note.exchange_seconds for note in said if note.step_seconds < 0)
-        return Situation(notes.first.batches, abs(notes.first.total) or None, self._ranks, step, exchange, fragments, *inner, notes.is_slow)
+            step = max(note.step_seconds for note in said)
+            exchange = min(note.exchange_seconds for note in said if note.is_slow)
+        return Situation(notes.first.batches, notes.first.total or None, self._ranks, step, exchange, fragments, *inner, notes.is_slow)
 
     def choose(self, notes: Notes, fragments: int, inner: tuple[int, float]) -> str | None:
         """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one."""

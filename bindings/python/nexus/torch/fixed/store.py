@@ -15,7 +15,8 @@ from typing import Any
 
 from nexus.errors import Corrupt
 from nexus.torch.core.rank import log
-from nexus.torch.core.state import SMALL_BYTES, Background, Budget, Draft, Record, State, flush_files, loading, write_state
+from nexus.torch.core.state import SMALL_BYTES, Background, Budget, Draft, State, flush_files, loading, write_state
+from nexus.torch.fixed.notes import Notes, RecordWithNotes
 
 #: The shares of the time for snapshots, and for waiting until results are written.
 SNAPSHOT_SHARE, LOG_SHARE, LOG_FREE_SECONDS = 0.02, 0.005, 5.0
@@ -24,13 +25,14 @@ LOG_RESULTS, LOG_BYTES, LOG_SPACE_SHARE = 4, 1 << 30, 0.25
 
 
 @dataclass
-class Result(Record):
+class Result(RecordWithNotes):
     """The common parameters and buffers after a cycle, and its notes. A job with one rank has only the seconds of its steps."""
 
     base: Any = None
     buffers: Any = None
-    notes: Any = None
+    notes: Notes | None = None
     seconds: float = 0.0
+    momentum: Any = None  # of the outer optimizer, in the result that comes from release 0.1.0
 
     @property
     def size(self) -> int:
@@ -38,9 +40,9 @@ class Result(Record):
 
 
 @dataclass
-class Mark(Record):
+class Mark(RecordWithNotes):
     number: int | None = None  # in the file "generation": that of the fragments
-    notes: bytes | None = None  # in the file "end": the last ones
+    notes: Notes | None = None  # in the file "end": the last ones
 
 
 @dataclass(frozen=True)

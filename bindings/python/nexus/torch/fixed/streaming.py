@@ -15,13 +15,13 @@ from nexus.errors import Corrupt, Deadline
 from nexus.group import Group
 from nexus.torch.core.exchange import Layout, LinkWatch, Situation, Wishes, slow_link
 from nexus.torch.core.model import Tensors
-from nexus.torch.core.rank import Refusal, job_ends, log
+from nexus.torch.core.rank import Refusal, job_ends, log, meet
 from nexus.torch.core.state import Snapshot, State, loading, write_state
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base, checksum
 from nexus.torch.fixed.exchange import Check, Clock, Cycle, Exchange, Signs
 from nexus.torch.fixed.joining import Joining
-from nexus.torch.fixed.notes import GROWS, SEED_BITS, Board, Kind, Note, Notes
+from nexus.torch.fixed.notes import Board, Kind, Note, Notes
 from nexus.torch.fixed.pace import Pace
 from nexus.torch.fixed.store import Mark, Result, Store
 from nexus.torch.fixed.window import Window
@@ -41,9 +41,10 @@ class Streaming(Exchange):
 
     def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes, codec: str):
         self._group, self._store, self._codec, self._wishes = group, store, codec, wishes
-        self._base, self._board = Base(group, Layout(tensors)), Board(group)
+        self._base = Base(group, Layout(tensors))
         self._fragments = self._base.fragments
         group.announce_model(len(self._fragments.base), merges=True)
+        self._board = Board(group, meet(group))
         self._checkpoint, self._tensors = checkpoints.open_checkpoint(group, tensors), tensors
         self._pace, self._clock = Pace(wishes, group.world_size), Clock()
         self._situation: Situation | None = None  # of rank 0, when its last exchange began
@@ -71,7 +72,7 @@ class Streaming(Exchange):
         place = joining.find_place(compare_models)
         trail, notes = place.trail, place.notes
         self._clock = Clock()
-        self.seed = (notes.first if notes.is_cycle else notes.ranks[0]).seed % 2**SEED_BITS
+        self.seed = (notes.first if notes.is_cycle else notes.ranks[0]).seed
         self._has_momentum = notes.has_momentum
         if not trail:
             return {}
@@ -98,15 +99,15 @@ class Streaming(Exchange):
     # ---- exchanges -------------------------------------------------------------------------------------
 
     def _note(self, kind: Kind, signs: Signs, **fields: Any) -> Note:
-        return Note(kind, rates=signs.rates, weights=signs.weights, cycle=self.version + 1,
-                    seed=self.seed | self.level << SEED_BITS, generation=self._base.generation, version=self._base.version, **fields)
+        return Note(kind, rates=signs.rates, weights=signs.weights, cycle=self.version + 1, seed=self.seed,
+                    level=self.level, generation=self._base.generation, version=self._base.version, **fields)
 
     def _find_repeated(self) -> tuple[Notes | None, Result | None]:
         """Returns the notes of the next cycle if this rank has taken part in it before, and its result if the log has
         that."""
         if self.version < self._logged:
             result = self._store.read_result(self.version + 1)
-            return Notes(result.notes), result
+            return result.notes, result
         return self._ahead, None
 
     def _estimate_slow_exchange(self, step_seconds: float) -> float:
@@ -131,11 +132,11 @@ class Streaming(Exchange):
                 rule = self._pace.fit(cycle.batches) if self._has_momentum else choice.first_step
                 slow_seconds = self._estimate_slow_exchange(step_seconds / cycle.batches)
                 note = self._note(
-                    Kind.TRAINING, cycle.signs, has_state=self._store.has_time_for_snapshot, is_set=cycle.is_set,
-                    is_closing=cycle.is_closing, checksum=cycle.learned, batches=self._pace.batches + cycle.batches,
-                    total=cycle.total, step_seconds=step_seconds / cycle.batches,
+                    Kind.TRAINING, cycle.signs, has_time_for_snapshot=self._store.has_time_for_snapshot,
+                    is_set=cycle.is_set, is_closing=cycle.is_closing, checksum=cycle.learned,
+                    batches=self._pace.batches + cycle.batches, total=cycle.total, step_seconds=step_seconds / cycle.batches,
                     exchange_seconds=slow_seconds or self._exchange_seconds, outer_lr=rule[0],
-                    outer_momentum=rule[1]).with_link(slow_seconds > 0)
+                    outer_momentum=rule[1], is_slow=slow_seconds > 0)
                 if cycle.level > self.level:
                     notes = self._grow(note, cycle.level, check)
                 else:
@@ -152,8 +153,8 @@ class Streaming(Exchange):
 
     def _grow(self, note: Note, level: int, check: Check) -> Notes:
         """Lets frozen parameters join. The new generation begins with the model of rank 0, and gets a plain mean."""
-        notes = self._board.say(note._replace(seed=self.seed | level << SEED_BITS | GROWS, is_set=True, version=0,
-                                              generation=self._base.name_growth(level)))
+        notes = self._board.say(note._replace(level=level, grows=True, is_lean=self._base.layout.is_lean, is_set=True,
+                                              version=0, generation=self._base.name_growth(level)))
         _check(notes, check)
         if not self._base.read(notes):
             raise Corrupt(f"rank {self._group.rank} cannot give the thawed parameters to the aggregators")
@@ -181,7 +182,7 @@ class Streaming(Exchange):
         """Ends a cycle. logged: its result, if that is from the log."""
         self.version, self._notes, self._replayed = self.version + 1, notes, logged
         self._counted.update({rank: (note.batches, self._pace.batches) for rank, note in notes.training.items()})
-        self._wants_snapshot = not logged and all(note.has_state for note in notes.training.values())
+        self._wants_snapshot = not logged and all(note.has_time_for_snapshot for note in notes.training.values())
         if logged:
             loading.release(logged.base)
             return
@@ -287,7 +288,7 @@ class Streaming(Exchange):
             notes = notes or self._say_finished(self._note(Kind.FINISHED, signs, checksum=own).end_with(signs), read)
             check(notes.signs)
             if notes.is_end:
-                self._store.remember("end", Mark(notes=notes.data))
+                self._store.remember("end", Mark(notes=notes))
                 return {note.checksum for note in notes.ranks.values()} == {own}
             self._cycle_seconds = 0.0
             self._complete(notes, result)  # a rank has moved, and needs the state

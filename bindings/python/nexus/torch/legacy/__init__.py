@@ -1,4 +1,1 @@
-"""The exchange of release 0.1.0: the whole model at once, with the outer momentum on the ranks.
-
-A job keeps it if it has begun on a worker of that release. Its messages and snapshots must not change.
-"""
+"""Readers of what earlier releases have stored. Nothing here writes, or talks to another rank."""

@@ -1,74 +1,65 @@
-"""The snapshots of release 0.1.0: the whole state of a rank after each exchange, as a checkpoint of libnexus."""
+"""Reads the snapshot of a fixed training that has begun with release 0.1.0. It is a checkpoint of libnexus.
+
+That release kept the outer momentum on the ranks. Its formula is that of the aggregators.
+"""
 
 from __future__ import annotations
 
 import struct
 from dataclasses import dataclass
-from functools import partial
 
 import torch
 
-from nexus.errors import Error, NotFound
+from nexus.errors import NotFound
 from nexus.group import Group
-from nexus.torch.core.rank import log
-from nexus.torch.core.state import Background
+from nexus.torch.core.state import State, unpack
 
-_HEADER = struct.Struct("<QQQ")  # version, bytes of the progress, number of tensors
+#: The outer optimizer of that release, unless the script has chosen one.
+OUTER_LR = 0.8
+OUTER_MOMENTUM = 0.5
+
+_HEADER = struct.Struct("<QQQ")  # the cycle, the bytes of the state, the number of arrays
+_ARRAYS = 3
+#: The array of the buffers begins with notes: some numbers for the group, and some for each rank.
+_NOTES_OF_GROUP = 6
+_NOTES_OF_RANK = 3
+_SEED_INDEX = 1
 
 
 @dataclass
-class Snapshot:
-    """A rank after an exchange."""
+class FirstSnapshot:
+    """A rank after an exchange. With a single rank the arrays are empty, and the seed is 0."""
 
-    version: int
-    progress: bytes  # packed; other ranks can use it too
-    agreed: list[torch.Tensor]  # the same on all ranks; float32, one dimension
-
-    def encode(self) -> bytearray:
-        data = bytearray(_HEADER.pack(self.version, len(self.progress), len(self.agreed)))
-        data += self.progress
-        for tensor in self.agreed:
-            data += tensor.numel().to_bytes(8, "little")
-            data += memoryview(tensor.numpy()).cast("B")
-        return data
-
-    @staticmethod
-    def decode(data: bytearray) -> Snapshot:
-        version, size, count = _HEADER.unpack_from(data)
-        end = _HEADER.size + size
-        snapshot = Snapshot(version, bytes(data[_HEADER.size:end]), [])
-        for _ in range(count):
-            start = end + 8
-            end = start + 4 * int.from_bytes(data[end:start], "little")
-            snapshot.agreed.append(torch.frombuffer(data[start:end] or bytearray(4), dtype=torch.float32)
-                                   [:(end - start) // 4].clone())
-        return snapshot
+    cycle: int
+    state: State  # a stored ``Snapshot``
+    base: torch.Tensor
+    buffers: torch.Tensor
+    momentum: torch.Tensor
+    seed: int  # of the order of the data
 
 
-class Snapshots:
-    """Writes snapshots in the background, one at a time."""
+def decode(data: bytes | bytearray, world: int) -> FirstSnapshot | None:
+    """Returns None for other data: a script may write checkpoints of its own."""
+    if len(data) < _HEADER.size:
+        return None
+    cycle, state_bytes, count = _HEADER.unpack_from(data)
+    places = []
+    end = _HEADER.size + state_bytes
+    for _ in range(_ARRAYS):
+        start = end + 8
+        end = start + 4 * int.from_bytes(data[end:start], "little")
+        places.append(slice(start, end))
+    if count != _ARRAYS or end != len(data):
+        return None
+    base, shared, momentum = (torch.frombuffer(bytearray(4) + data[place], dtype=torch.float32)[1:] for place in places)
+    state = unpack(bytes(data[_HEADER.size:_HEADER.size + state_bytes]))
+    buffers = shared[_NOTES_OF_GROUP + _NOTES_OF_RANK * world:]
+    return FirstSnapshot(cycle, state, base, buffers, momentum, round(float(shared[_SEED_INDEX])))
 
-    def __init__(self, group: Group):
-        self._group = group
-        self._writer = Background("snapshots")
-        self.wait = self._writer.wait
 
-    def newest(self) -> Snapshot | None:
-        """Reads the newest snapshot of this rank on this worker."""
-        try:
-            _, data = self._group.load_checkpoint()
-            return Snapshot.decode(data)
-        except NotFound:
-            return None
-
-    def write(self, snapshot: Snapshot) -> None:
-        """Begins to write a snapshot. The next exchange may only begin when it is on disk."""
-        self.wait()
-        self._writer.submit(partial(self._save, snapshot.version, snapshot.encode()))
-
-    def _save(self, version: int, data: bytearray) -> None:
-        try:
-            self._group.save_checkpoint(version, data)
-        except Error as error:
-            log.warning("cannot save the state of rank %d: %s. If the rank fails, it continues with the state of "
-                        "another one", self._group.rank, error)
+def read(group: Group) -> FirstSnapshot | None:
+    """Returns the newest one that this rank has on its worker."""
+    try:
+        return decode(group.load_checkpoint()[1], group.world_size)
+    except NotFound:
+        return None

@@ -1,4 +1,4 @@
-"""Short checksums of data. Ranks of release 0.2.0 compare them, so their values must not change."""
+"""Short checksums of data. Checkpoints of elastic jobs have them, so their values must not change."""
 
 from __future__ import annotations
 

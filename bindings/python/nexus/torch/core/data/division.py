@@ -82,7 +82,7 @@ class Data:
     """The shares of a rank.
 
     seed: of the order. saved: a result of ``save``; None if the ranks have not compared their data yet.
-    by_batch: no rank is known to have begun the training with release 0.3.0 or an earlier one.
+    by_batch: False for a stored training of release 0.3.0 or an earlier one.
     """
 
     def __init__(self, group: Group, seed: int, saved: SavedData | None = None, by_batch: bool = True):

@@ -17,7 +17,7 @@ from nexus.torch.core.data.checksums import Description, describe
 from nexus.torch.core.data.fingerprint import Difference, Fingerprint, Kind, take_fingerprint
 from nexus.torch.core.data.loaders import base_loader, can_divide, find_items, find_length, sampler_name, samplers
 from nexus.torch.core.data.order import Order
-from nexus.torch.core.rank import THIS_RELEASE, Refusal, gather_durable, gather_with_release, log, replica
+from nexus.torch.core.rank import Refusal, gather_durable, log, replica
 from nexus.torch.core.state import generators
 
 
@@ -29,7 +29,7 @@ class Division:
     own: bool = False  # the script has given each rank other data
     batches: int = 0  # then: of the rank with the fewest; 0: all that a rank has
     fingerprints: Sequence[list[int]] = ()  # of the data of each rank, or one for all; none if they are not known
-    by_batch: bool = True  # a training that has begun with a rank of release 0.3.0 or earlier deals out single samples
+    by_batch: bool = True  # a stored training of release 0.3.0 or earlier deals out single samples
 
 
 class _Seeded:
@@ -271,18 +271,14 @@ def agree(group: Group, loader: Any, seed: int, together: int = 1) -> Division:
         division.fingerprints = [take_fingerprint(base, world, Description()).encode()]
         return division
     sampler, description = _find_distributed(base, group.rank, world), describe(base, world)
-    rows, release = gather_with_release(group, "loaders", [len(base), description.number])
-    all_know_fingerprints, division.by_batch = release > 2, release == THIS_RELEASE
-    lengths, contents = zip(*rows)
-    is_same = len(set(contents)) == 1
-    if all_know_fingerprints:
-        own = take_fingerprint(base, world, description)
-        division.fingerprints = gather_durable(group, "fingerprints", own.encode())
-        fingerprints = [Fingerprint.decode(row) for row in division.fingerprints]
-        is_same = _compare(fingerprints, group.rank, bool(sampler))
+    lengths, _ = zip(*gather_durable(group, "loaders", [len(base), description.number]))
+    own = take_fingerprint(base, world, description)
+    division.fingerprints = gather_durable(group, "fingerprints", own.encode())
+    fingerprints = [Fingerprint.decode(row) for row in division.fingerprints]
+    is_same = _compare(fingerprints, group.rank, bool(sampler))
     division.own = bool(sampler) or not is_same or len(set(lengths)) > 1
-    if all_know_fingerprints:  # its row may be that of an earlier attempt
-        _check_attempt(own.compare(fingerprints[group.rank]), group.rank, _list_stops(division, world))
+    # The row of this rank may be that of an earlier attempt.
+    _check_attempt(own.compare(fingerprints[group.rank]), group.rank, _list_stops(division, world))
     if not division.own:
         division.fingerprints = division.fingerprints[:1]
         if first:

@@ -1,8 +1,8 @@
 """What the fragment "buffers" has if ``state_dict`` has entries that are neither parameters nor registered buffers.
 
-In the *lean* layout it has the registered buffers, and a sample of those entries. In the *former* one, which release 0.2.0
-knows, it has the entries themselves. A training keeps the layout with which it has begun, and the size tells which one
-that is. The sample makes sure that release 0.2.0 finds an array that it can neither read nor broadcast.
+In the *lean* layout it has the registered buffers, and a sample of those entries. The sample shows whether the script of a
+later rank has made other values. In the *former* layout it has the entries themselves: a stored training of release 0.2.0
+has that, and so do ranks that begin with different entries. A training keeps its layout, and the size tells which one.
 """
 
 from __future__ import annotations

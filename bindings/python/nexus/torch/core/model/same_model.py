@@ -10,8 +10,10 @@ import torch
 
 from nexus.errors import Invalid, NotFound
 from nexus.group import Group
+from nexus.torch import release_0_4
 from nexus.torch.core.model.tensors import cut
 from nexus.torch.core.model.weights import differ, sample
+from nexus.torch.core.rank import Feature, Hello
 
 #: Wrappers of a model put these in front of the names of its tensors.
 PREFIXES = ("module.", "_orig_mod.")
@@ -39,18 +41,6 @@ def _gather(group: Group, data: bytes) -> list[bytes]:
             group.all_gather(torch.frombuffer(bytearray(data), dtype=torch.uint8))]
 
 
-def _gather_marked(group: Group, data: bytes) -> tuple[list[bytes], bool]:
-    """Takes part in ``_gather`` with whole words. Also returns whether all ranks are known to run a release after 0.2.0.
-
-    The array of ``all_gather`` ends with a word that it does not use. There each of up to 32 ranks sets its bit."""
-    size, world = len(data), group.world_size
-    room = bytearray(world * size) + (1 << group.rank % 32).to_bytes(4, "little")
-    room[group.rank * size:(group.rank + 1) * size] = data
-    group.all_reduce(torch.frombuffer(room, dtype=torch.int32), "or", name="all_gather")
-    return ([bytes(room[rank * size:(rank + 1) * size]) for rank in range(world)],
-            int.from_bytes(room[-4:], "little") == (1 << world) - 1)
-
-
 def _layout(model: torch.nn.Module) -> bytes:
     return "\n".join(_describe(name, tensor) for name, tensor in tensors_of(model).items()).encode()
 
@@ -60,14 +50,13 @@ def checksum(model: torch.nn.Module) -> int:
     return zlib.crc32(_layout(model))
 
 
-def compare(group: Group, model: torch.nn.Module) -> bool:
+def compare(group: Group, model: torch.nn.Module, gather: Callable[[Group, bytes], list[bytes]] = _gather) -> None:
     """Raises :class:`Invalid` on all ranks if their models differ. The text names the first rank and
-    tensor that differ from those of rank 0. Raises :class:`NotFound` if a rank has ended. Returns whether all
-    ranks are known to run a release after 0.2.0."""
+    tensor that differ from those of rank 0. Raises :class:`NotFound` if a rank has ended."""
     text = _layout(model)
-    digests, all_are_new = _gather_marked(group, len(text).to_bytes(8, "big") + hashlib.sha256(text).digest())
+    digests = gather(group, len(text).to_bytes(8, "big") + hashlib.sha256(text).digest())
     if len(set(digests)) == 1:
-        return all_are_new
+        return
     if bytes(len(digests[0])) in digests:
         raise NotFound(f"rank {digests.index(bytes(len(digests[0])))} has ended before the ranks have compared their models")
     room = max(int.from_bytes(digest[:8], "big") for digest in digests)
@@ -91,7 +80,7 @@ def copy(group: Group, tensors: list[torch.Tensor], root: int = 0,
          lend: Callable[[torch.Tensor], None] = lambda data: None) -> None:
     """Copies the tensors of rank ``root`` to all ranks. lend: gets the array that travels.
 
-    All releases do that in one exchange. Its array is the only copy in main memory."""
+    That is one exchange. Its array is the only copy in main memory."""
     sizes = [tensor.numel() * tensor.element_size() for tensor in tensors]
     padding = -sum(sizes) % 4 if any(sizes) else 4  # whole words travel without a copy
     data = torch.empty(sum(sizes) + padding, dtype=torch.uint8, device="cpu")
@@ -117,22 +106,24 @@ def _checksum_values(tensor: torch.Tensor) -> int:
     return total
 
 
-def equalize(group: Group, model: torch.nn.Module, lend: Callable[[torch.Tensor], None]) -> tuple[bool, bool]:
-    """Compares the models, and gives all ranks the values of rank 0. Only the tensors that differ travel; all do if a rank
-    may run an earlier release. lend: as for :func:`copy`.
+def equalize(group: Group, model: torch.nn.Module, lend: Callable[[torch.Tensor], None], common: Hello) -> bool:
+    """Compares the models, and gives all ranks the values of rank 0. Only the tensors that differ travel.
 
-    Returns False if this rank still has other values: the ranks have compared those of its earlier attempt. Also returns whether
-    all ranks are known to run a release after 0.3.0. They set a bit in their first checksum."""
+    lend: as for :func:`copy`. common: what all ranks know.
+    Returns False if this rank still has other values: the ranks have compared those of its earlier attempt."""
     tensors = list(tensors_of(model).values())
-    if not compare(group, model):
+    is_0_4 = Feature.NAMED_FIELDS not in common.features
+    compare(group, model, release_0_4.gather_digests if is_0_4 else _gather)
+    if is_0_4 and group.world_size > release_0_4.RANKS_WITH_CHECKSUMS_MAX:
         copy(group, tensors, lend=lend)
-        return True, False
+        return True
     own = torch.tensor([_checksum_values(tensor) for tensor in tensors], dtype=torch.int64, device="cpu")
-    own[:1] |= 1 << 32
+    if is_0_4:
+        own[:1] |= release_0_4.CHECKSUM_MARK
     table = group.all_gather(own, name="values at the start")
     differs = (table != table[0]).any(0)
     copy(group, [tensor for tensor, travels in zip(tensors, differs.tolist()) if travels], lend=lend)
-    return bool((differs | (own == table[0])).all()), bool((table[:, :1] >> 32).all())
+    return bool((differs | (own == table[0])).all())
 
 
 def _sums(tensor: torch.Tensor) -> list[float]:

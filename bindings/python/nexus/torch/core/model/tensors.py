@@ -201,8 +201,8 @@ class Tensors:
         return list(map(add, self.frozen.values()))
 
     def describe_frozen(self) -> tuple[int, dict[str, int]]:
-        """Returns a checksum of all, and one of 24 bits for each. They do not depend on shards. Ranks of earlier releases
-        compare the first, and elastic checkpoints depend on it, so it must not change."""
+        """Returns a checksum of all, and one of 24 bits for each. They do not depend on shards. Elastic checkpoints
+        depend on the first, so it must not change."""
         replica.order("frozen", is_question=True)
         sums = [tuple(map(sum, zip(*parts))) for parts in zip(self.sum_frozen(), *replica.read_answers("frozen"))]
         return (sum(number * own[0] for number, own in enumerate(sums, 1)),

@@ -72,7 +72,7 @@ def check_group(group: Group) -> None:
 
 
 def disagree(group: Group, text: str) -> Disagreement:
-    """Returns the error. If masters of an older release restart the rank, it fails with that at once."""
+    """Returns the error. If the script ends with another one, its next attempt fails with this one at once."""
     task_path(group, "disagreement").write_text(text)
     return Disagreement(text)
 

@@ -151,7 +151,7 @@ class Snapshot(Held, SavedData):
     total: float = 0.0  # the batches of the training, as a scheduler tells them
     pace: Any = ()
     same_rates: bool = False
-    release: int = 3  # the oldest one with which a rank has begun the training
+    release: int = 3  # with which the training has begun. Later ones write 4, because 0.4.0 tests for equality.
     sums: dict[str, int] = field(default_factory=dict)  # these two as in Frozen
     given: list[str] = field(default_factory=list)
     # The driver and a loop over a loader add these.
@@ -195,7 +195,7 @@ class SynchronousSnapshot(Held, SavedData):
     details: State = field(default_factory=dict)  # the other fields of a Position
     script: SavedScript = field(default_factory=SavedScript)
     epochs: dict[str, int] = field(default_factory=dict)  # some variables, as the first pass began
-    has_old_rank: bool = True  # some run release 0.1.0
+    has_old_rank: bool = False  # only release 0.4.0 reads it, and takes its absence for True
     is_checkpoint: bool | None = None
     schedule: Schedule | None = None
 

@@ -1,0 +1,116 @@
+"""The records between ranks: the first one, the notes of DiLoCo, and the header of DDP. Also their earlier forms."""
+
+import random
+import struct
+from types import SimpleNamespace
+
+import fake_job
+import pytest
+import torch
+
+from nexus.errors import Unavailable
+from nexus.torch import release_0_4
+from nexus.torch.core.rank import hello, table
+from nexus.torch.core.rank.hello import Hello
+from nexus.torch.core.state import pack
+from nexus.torch.ddp.header import Header, HeaderCodec
+from nexus.torch.fixed.exchange import Signs
+from nexus.torch.fixed.notes import ROW_BYTES, Kind, Note, Notes
+from nexus.torch.fixed.store import Result
+from nexus.torch.legacy import snapshots
+
+COMMON = {"cycle": 9, "generation": 6, "version": 8, "seed": 0xabcdef, "level": 2, "checksum": 77}
+NOTES = Notes({
+    0: Note(Kind.TRAINING, **COMMON, is_slow=True, has_time_for_snapshot=True, batches=40, total=100.0, step_seconds=0.5),
+    1: Note(Kind.TRAINING, **COMMON, grows=True, is_set=True, step_seconds=0.25, outer_lr=0.75, outer_momentum=0.5),
+    3: Note(Kind.FINISHED, **COMMON).end_with(Signs(True, 0, 0, 5, (1.0, -2.0, 3.0, 4.0, 5.0))),
+    4: Note(Kind.LOST, has_state=True),
+    5: Note(Kind.OFFER, **COMMON, has_state=True, is_lean=True, has_momentum=True),
+})
+#: What release 0.4.0 writes for these notes.
+ROWS_OF_0_4 = b"".join(struct.pack("<B???BB6I5f", *row) for row in [
+    (1, 1, 0, 0, 0, 0, 9, 6, 8, 0x02abcdef, 77, 40, -100, -0.5, 0, 0, 0),
+    (1, 0, 1, 0, 0, 0, 9, 6, 8, 0x82abcdef, 77, 0, -0.0, 0.25, 0, 0.75, 0.5),
+    (0,) * 17,
+    (2, 0, 0, 0, 0, 0, 9, 6, 8, 0x02abcdef, 77, 5, 1, -2, 3, 4, 5),
+    (3, 1, 1, *(0,) * 14),
+    (4, 1, 1, 0, 0, 0, 9, 6, 8, 0x02abcdef, 77, 0, 0, 0, 0, 0, 1),
+])
+
+
+def test_rows_survive_the_mean_of_many_ranks():
+    rows = {rank: bytes([1, 255, rank]) for rank in range(1, 200)}
+    before = torch.rand(600) * 255 / 199
+    change = sum(before - table.encode(row, rank, 200) for rank, row in rows.items()) / len(rows)
+    assert table.decode(before - change, 200) == bytes(3) + b"".join(rows.values())
+
+
+def test_ranks_use_what_all_know(tmp_path):
+    later = b'{"features": ["named fields", "new"], "more": 1, "release": 6}'.ljust(256, b"\0")
+
+    def meet(rank):
+        if rank.rank:
+            own = table.Table(rank, "hello", len(later))
+            own.read()
+            return own.start_writing(later).wait()
+        return hello.meet(rank), hello.meet(rank)  # the second call is that of a restarted rank
+
+    assert fake_job.Job(tmp_path, 2, meet).run()[0] == (hello.OWN, hello.OWN)
+    assert hello.find_common([hello.OWN, Hello(6, frozenset({"new"}))]) == Hello(5, frozenset())
+
+
+@pytest.mark.parametrize("is_met_later", [False, True])
+def test_only_an_older_rank_ends_the_wait_for_the_first_record(is_met_later):
+    def base(*_, **__):
+        raise Unavailable("no answer")
+
+    answers = iter([True, is_met_later, True])
+    group = SimpleNamespace(rank=1, world_size=2, base=base, require_release=lambda _: next(answers))
+    if is_met_later:
+        with pytest.raises(Unavailable):
+            hello.meet(group)
+    else:
+        assert hello.meet(group) == Hello(4, frozenset())
+
+
+def test_notes_have_room_for_later_fields():
+    rows = bytearray(NOTES.encode())
+    assert ROW_BYTES == 112 and not any(rows[ROW_BYTES - 24:ROW_BYTES])
+    rows[ROW_BYTES - 24:ROW_BYTES] = b"\xff" * 24
+    assert Notes.decode(bytes(rows)) == NOTES
+
+
+def test_notes_of_release_0_4():
+    assert release_0_4.encode_notes(NOTES.ranks) == ROWS_OF_0_4
+    assert Result.from_dict({"notes": ROWS_OF_0_4}).notes == NOTES
+    stored = Result(notes=NOTES).to_dict()
+    assert stored.pop("notes") == ROWS_OF_0_4 and Result.from_dict(stored).notes == NOTES
+
+
+def test_stored_notes_with_a_rank_of_release_0_3_have_no_slow_link():
+    rows = bytearray(ROWS_OF_0_4)
+    struct.pack_into("<f", rows, 50 + 30, 100.0)  # the total of rank 1 has no sign
+    assert NOTES.is_slow and not Notes.decode_legacy(bytes(rows)).is_slow
+
+
+@pytest.mark.parametrize("codec", [HeaderCodec, release_0_4.HeaderCodec])
+def test_the_mean_of_headers_gives_their_sum(codec):
+    chance = random.Random(1)
+    for world in (1, 2, 3, 33, 512):
+        for confirms, writes, idle in ((1, 0, 0), (0, 1, 0), (0, 1, world // 2)):
+            checksums = [chance.randint(1, 64) for _ in range(world - idle)]
+            headers = [Header(1, writes * (not rank), confirms, one, one**2) for rank, one in enumerate(checksums)]
+            mean = torch.tensor([codec(world).encode(one) for one in headers], dtype=torch.float32).sum(0) / world
+            assert Header(**codec(world).decode(mean.tolist())) == Header(*map(sum, zip(*headers)))
+
+
+def test_a_snapshot_of_release_0_1():
+    state = pack({"steps": 8})
+    arrays = [[1.0, 2.0], [2, 77, 2, *[0] * 9, 5.0], [3.0, 4.0]]
+    data = struct.pack("<QQQ", 2, len(state), 3) + state
+    data += b"".join(struct.pack(f"<Q{len(one)}f", len(one), *one) for one in arrays)
+    found = snapshots.decode(data, world=2)
+    assert (found.cycle, found.state, found.seed) == (2, {"steps": 8}, 77)
+    assert [one.tolist() for one in (found.base, found.buffers, found.momentum)] == [[1, 2], [5], [3, 4]]
+    others = [*(data[:size] for size in range(0, len(data), 7)), data + b"\0", random.Random(0).randbytes(200)]
+    assert not any(snapshots.decode(other, world=2) for other in others)
