@@ -24,7 +24,7 @@ MODULES = ["nexus", "nexus.api", "nexus.client", "nexus.errors", "nexus.group", 
            "nexus.loomnode.worker", "nexus.master.coordinator", "nexus.node", "nexus.plugin", "nexus.torch",
            "loomos_sdk"]
 #: The highest .since of the fields of each release.
-SINCE = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3}
+SINCE = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3, "0.4.0": 4}
 
 Sections = dict[str, str]
 

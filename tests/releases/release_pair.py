@@ -1,8 +1,10 @@
 #!/usr/bin/python3
 """One of two processes: of a replica with DiLoCo, or of two ranks with DistributedDataParallel. It counts its steps in named
-state, and each adds 1 to its weight. It must get every second sample, as release 0.3.0 gives them. Its first attempt is slow."""
+state, and each adds 1 to its weight. It must get every second sample, as release 0.3.0 gives them, or with the argument
+"whole" every second batch. Its first attempt is slow."""
 
 import os
+import sys
 import time
 
 import torch
@@ -24,8 +26,9 @@ else:
     place = int(os.environ["NEXUS_RANK"])
 
 for samples in loader:
-    first = 4 * int(steps) + place
-    assert samples.tolist() == [first, first + 2], f"step {steps} has the samples {samples}"
+    turn = list(range(4 * int(steps), 4 * int(steps) + 4))
+    own = turn[2 * place:2 * place + 2] if "whole" in sys.argv else turn[place::2]
+    assert samples.tolist() == own, f"step {steps} has the samples {samples}"
     if not place:
         print(f"progress {steps} weight {model.module.weight.item():.0f}", flush=True)
     optimizer.zero_grad()
@@ -33,6 +36,6 @@ for samples in loader:
     steps += 1
     optimizer.step()
     if os.environ["NEXUS_ATTEMPT"] == "0":
-        time.sleep(0.2)
+        time.sleep(0.5)
 if not place:
     print(f"end {steps} weight {model.module.weight.item():.0f}")

@@ -62,6 +62,9 @@ until_true() {
     done
 }
 
+# Python cannot load a library that was built with a sanitizer.
+python_loads_library() { [[ $(ldd "$build/nexus") != *san.so* ]]; }
+
 start_cluster() { "$nexus" up --dir "$dir" --port 0 --detach "$@"; }
 
 # Prints the first value of a field in a JSON document on standard input.

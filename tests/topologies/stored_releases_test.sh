@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # What each release has stored opens whole, and what was written for it keeps working. tests/releases/store has made
-# the archives. Of 0.3.0, only two trainings with PyTorch continue, unless ALL_TRAININGS is set.
+# the archives. Of 0.3.0 and later releases, only some trainings with PyTorch continue, unless ALL_TRAININGS is set.
 # shellcheck source=tests/topologies/lib.sh
 . "$(dirname "$0")/lib.sh"
 PATH=$build/tests:$root/tests/releases:$PATH
@@ -8,6 +8,7 @@ cd "$work"
 # The stored ledgers have fixed ports, so runs of this test in several checkouts take turns.
 exec 9>>/tmp/nexus-test-port-17400.lock
 flock 9
+touch hurry # for release_trainer.py
 
 unpack() {
     rm -rf cluster backup said
@@ -15,20 +16,17 @@ unpack() {
     sed -i "s|@DIR@|$dir|" cluster/*.yaml cluster/*/*.yaml
     rm -f cluster/w1/unpack/*@* # these name another boot, so the worker would expect a power failure and delete directories
 }
-# start JOB...: of the stored trainings with PyTorch, only these go on. They are then in $trainings.
+# start JOB...: of the stored trainings with PyTorch, only these go on, or the first of them. They are then in $trainings.
 start() {
     local job
-    [[ $release != 6c9be5b2 || -n ${ALL_TRAININGS:-} ]] || set -- "${1:-}"
-    start_cluster --masters 1 >/dev/null
     trainings=()
-    for job in learn-4 elastic-5 fixed-6 replica-7 ddp-8; do
-        [ -d "cluster/w1/logs/$job" ] || continue
-        # Python cannot load a library that was built with a sanitizer.
-        if [[ " $* " = *" $job "* && $(ldd "$nexus") != *san.so* ]]; then
-            trainings+=("$job")
-        else
-            "$nexus" job stop $job >/dev/null || true
-        fi
+    for job in "$@"; do
+        if [ -d "cluster/w1/logs/$job" ] && python_loads_library; then trainings+=("$job"); fi
+    done
+    [[ ! -d cluster/w1/logs/replica-7 || -n ${ALL_TRAININGS:-} ]] || trainings=("${trainings[@]:0:1}")
+    start_cluster --masters 1 >/dev/null
+    for job in learn-4 elastic-5 fixed-6 replica-7 ddp-8 resumed-13 paced-14; do
+        [[ ! -d cluster/w1/logs/$job || " ${trainings[*]} " = *" $job "* ]] || "$nexus" job stop $job >/dev/null || true
     done
 }
 stop() { "$nexus" down >/dev/null; }
@@ -46,7 +44,7 @@ def check(path, then, now):
         then, now = ({user["name"]: user for user in users if user["name"] != "admin"} for users in (then, now))
     if isinstance(then, (dict, list)):
         for key in then if isinstance(then, dict) else range(len(then)):
-            if key not in sys.argv[2:] and f"{path}.{key}" != ".index":
+            if key not in sys.argv[2:] and f"{path}.{key}" not in (".index", ".models.index"):
                 check(f"{path}.{key}", then[key], now[key])
     elif then != now:
         sys.exit(f"{path} is {now!r}, and was {then!r}")
@@ -54,6 +52,7 @@ check("", json.load(open(sys.argv[1])), json.load(sys.stdin))' "$@" || fail "$re
 }
 
 check_ledger() {
+    local job
     for i in $(seq 20); do expect 0 "^value $i\$" "$nexus" kv get "key/$i"; done
     "$nexus" job show hello-1 --json | contains said/hello.json
     "$nexus" job metrics whole-2 --json | contains said/metrics.json
@@ -74,6 +73,13 @@ check_ledger() {
     [ -e said/purged.json ] || return 0
     "$nexus" job show purged-9 --json | contains said/purged.json
     expect 0 purged.by echo "$("$nexus" job fetch purged-9 said/gone 2>&1)"
+    [ -e said/finished-12.json ] || return 0
+    "$nexus" job show finished-12 --json | contains said/finished-12.json held_clock_ms
+    for job in stopped-10 range-11 finished-12; do
+        "$nexus" job model $job --list --json | contains said/$job.models.json held_clock_ms
+        "$nexus" job model $job said/now.safetensors >/dev/null
+        cmp said/now.safetensors said/$job.safetensors || fail "$release: the model of $job has other bytes"
+    done
 }
 
 # check_secrets JOB: it gets the secrets from before and after the rotations of the root key.
@@ -105,12 +111,41 @@ check_counter() {
     expect 0 '^end 300 ' cat said/now.txt
 }
 
+await() { "$nexus" job watch "$1" --timeout 240 >/dev/null || fail "$release: $1 fails: $("$nexus" job logs "$1")"; }
+steps_of() { "$nexus" job logs "$1" --rank 0 | grep -E '^(sample|end) '; }
+
+# check_trainer JOB SAMPLES: the job keeps at least so many samples that it had counted, and counts the others.
+check_trainer() {
+    steps_of "$1" >said/now.txt
+    awk -v least="$2" '$1 == "sample" && $2 > 0 { exit !($2 >= least && $4 >= least) }' said/now.txt ||
+        fail "$release: $1 begins anew: $(head said/now.txt)"
+    expect 0 '^end counted 400 ' cat said/now.txt
+}
+
+# Today's jobs continue the stopped ones as the release's own jobs did: the fixed one to its end.
+check_resume() {
+    local fixed elastic
+    if [ ! -e said/finished-12.txt ] || ! python_loads_library; then return 0; fi
+    fixed=$("$nexus" job resume stopped-10)
+    elastic=$("$nexus" job resume range-11)
+    await "$fixed"
+    steps_of "$fixed" | diff said/finished-12.txt - || fail "$release: $fixed differs from the job that the release has resumed"
+    await "$elastic"
+    check_trainer "$elastic" 20
+    diff <(head -3 said/resumed-13.txt) <(head -3 said/now.txt) || fail "$release: $elastic has another position or other weights"
+}
+
 check_trainings() {
     local job
     check_training 20 "$saved"
     for job in "${trainings[@]}"; do
-        "$nexus" job watch "$job" --timeout 240 >/dev/null || fail "$release: $job fails: $("$nexus" job logs "$job")"
-        if [ "$job" = learn-4 ]; then check_learner; else check_counter "$job"; fi
+        await "$job"
+        case $job in
+        learn-4) check_learner ;;
+        resumed-13) check_trainer "$job" 50 ;;
+        paced-14) check_trainer "$job" 20; expect 0 ' from 1.00 to 1.00 ' cat said/now.txt ;;
+        *) check_counter "$job" ;;
+        esac
     done
     [ ! -e said/array.txt ] || check_secrets "$(cat said/array.txt)" # it has waited for half-3
 }
@@ -140,11 +175,12 @@ for archive in "$root"/tests/releases/*/cluster.tar.xz; do
     printf '%s\n' 'election_ms_min: 200' 'election_ms_max: 9000' 'lost_after_ms: 20000' 'snapshot_seconds: 5' \
         'snapshot_log_mib: 64' 'snapshot_mib_per_second: 8' >>cluster/m1/master.yaml
     echo 'heartbeat_ms: 250' >>cluster/w1/worker.yaml
-    start replica-7 ddp-8 learn-4 elastic-5
+    start paced-14 resumed-13 replica-7 ddp-8 learn-4 elastic-5
     check_ledger
     [ ! -e said/first_sample.txt ] ||
         until_true 30 "$release: the use over time" expect 0 "\"first_ms\":$(cat said/first_sample.txt)," api 'jobs/half-3/usage?history=true'
     check_trainings
+    check_resume
     check_former_names
     stop
 
@@ -152,10 +188,11 @@ for archive in "$root"/tests/releases/*/cluster.tar.xz; do
     unpack
     rm -r cluster/m1/ledger
     [ ! -d cluster/m1/checkpoints ] || rm -r cluster/w1/tasks cluster/w1/chunks
-    rm -rf cluster/w1/aggregators/{elastic-5,fixed-6,replica-7,ddp-8}
-    start ddp-8 replica-7 elastic-5 fixed-6
+    rm -rf cluster/w1/aggregators/{elastic-5,fixed-6,replica-7,ddp-8,resumed-13,paced-14}
+    start resumed-13 paced-14 ddp-8 replica-7 elastic-5 fixed-6
     check_ledger
     check_trainings
+    [ -z "${ALL_TRAININGS:-}" ] || check_resume
     stop
 
     echo "$release: the backup"
