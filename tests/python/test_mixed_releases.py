@@ -169,10 +169,13 @@ def test_a_rank_restarts_with_the_last_release(cluster, kind):
     assert "a rank of an older release has joined the job" in cluster.logs(job, 1, "--attempt", "0")
 
 
-@pytest.mark.parametrize("kind, gang", [("loader", {"min": 2}), ("synchronous", {"min": 2}),
-                                        ("loader", {"min": 2, "max": 2, "elastic": True})])
-def test_a_rank_that_is_too_old_is_told_so_and_restarts(cluster, kind, gang):
-    job = submit(cluster, train_in_any_way, kind, True, is_old="*.0", version="0.3.0", gang=gang, restart=ONE_RESTART)
+@pytest.mark.parametrize("kind", ["loader", "synchronous", "elastic"])
+def test_a_rank_that_is_too_old_is_told_so_and_restarts(cluster, tmp_path, kind):
+    if kind == "elastic":
+        job = submit(cluster, learn_behind_a_frozen_layer, str(tmp_path), is_old="1.0", version="0.3.0",
+                     gang={"min": 2, "max": 2, "elastic": True}, restart=ONE_RESTART)
+    else:
+        job = submit(cluster, train_in_any_way, kind, True, is_old="*.0", version="0.3.0", restart=ONE_RESTART)
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0) + cluster.logs(job, 1)
     assert re.search("rank 1 has Nexus 0.3, which is too old for rank 0 .*: upgrade release by release, or stop all",
                      cluster.logs(job, 1, "--attempt", "0"))

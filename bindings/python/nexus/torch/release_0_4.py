@@ -2,6 +2,8 @@
 
 These ranks send no ``Hello``, and their arrays cannot grow. They look for some facts in signs, fractions and spare
 bits. Stored notes have that form too, so their reader is in ``legacy/notes.py``, and stays.
+
+Each array here has another name than its successor. So a rank of 0.4.0 that joins later never meets the newer form.
 """
 
 from __future__ import annotations
@@ -54,7 +56,8 @@ def encode_notes(said: Mapping[int, Any]) -> bytes:
 
 #: In a larger job, these ranks send the whole model at the start, and do not compare a stream.
 RANKS_WITH_CHECKSUMS_MAX = 32
-#: A rank sets this bit in the first checksum of its values.
+CHECKSUMS_NAME = "values at the start"
+#: A rank sets this bit in the first of these checksums.
 CHECKSUM_MARK = 1 << 32
 
 _RESTARTED = 1 << 24
@@ -81,6 +84,7 @@ def broadcast_start(group: Group, seed: int, is_restarted: bool) -> tuple[int, b
 class HeaderCodec:
     """The header of an exchange as three numbers. The first one counts the active ranks, and has two marks."""
 
+    name = "notes"
     size = 3
 
     def __init__(self, world: int):

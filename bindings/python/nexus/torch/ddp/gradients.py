@@ -239,7 +239,7 @@ class Gradients:
             self._write_end()
             self._buffer_spikes.measure(0, self._notes[self._changes])
             changes = self._notes[self._changes].clone()
-            for call in [self._reduce("notes", self._notes, "none"), *self._calls]:
+            for call in [self._reduce(self._header_codec.name, self._notes, "none"), *self._calls]:
                 call.wait()
             if self._header.checksum > checksum:  # another rank has gradients
                 self._check_spikes(changes)
@@ -353,7 +353,7 @@ class Gradients:
         ending: raises :class:`Invalid` if a rank has data."""
         self._notes.zero_()
         self._write_header(header)
-        self._reduce("notes", self._notes, "none").wait()
+        self._reduce(self._header_codec.name, self._notes, "none").wait()
         if not self._header.active and not self._header.writing:
             return False
         if ending and self._header.checksum:

@@ -22,6 +22,7 @@ class Header(NamedTuple):
 class HeaderCodec:
     """The header as one number for each field. The aggregators return the mean."""
 
+    name = "named notes"  # of the array that begins with the header
     size = 12  # the numbers after the fields are room for later ones
 
     def __init__(self, world: int):

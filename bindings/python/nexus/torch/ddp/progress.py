@@ -84,7 +84,7 @@ class Progress:
         group = self._group
         if Feature.NAMED_FIELDS in common.features:
             own = torch.tensor([self._data.seed, has_past(group)], device="cpu")
-            seed, is_restarted = group.broadcast(own).tolist()
+            seed, is_restarted = group.broadcast(own, name="start").tolist()
             compares_streams = True
         else:
             seed, is_restarted = release_0_4.broadcast_start(group, self._data.seed, has_past(group))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import zlib
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 
 import torch
 
@@ -36,9 +37,9 @@ def _describe(name: str, tensor: torch.Tensor) -> str:
     return f"{name} ({str(tensor.dtype).replace('torch.', '')}, {size}{frozen})"
 
 
-def _gather(group: Group, data: bytes) -> list[bytes]:
+def _gather(group: Group, data: bytes, name: str = "all_gather") -> list[bytes]:
     return [bytes(part.tolist()) for part in
-            group.all_gather(torch.frombuffer(bytearray(data), dtype=torch.uint8))]
+            group.all_gather(torch.frombuffer(bytearray(data), dtype=torch.uint8), name=name)]
 
 
 def _layout(model: torch.nn.Module) -> bytes:
@@ -113,14 +114,14 @@ def equalize(group: Group, model: torch.nn.Module, lend: Callable[[torch.Tensor]
     Returns False if this rank still has other values: the ranks have compared those of its earlier attempt."""
     tensors = list(tensors_of(model).values())
     is_0_4 = Feature.NAMED_FIELDS not in common.features
-    compare(group, model, release_0_4.gather_digests if is_0_4 else _gather)
+    compare(group, model, release_0_4.gather_digests if is_0_4 else partial(_gather, name="digests"))
     if is_0_4 and group.world_size > release_0_4.RANKS_WITH_CHECKSUMS_MAX:
         copy(group, tensors, lend=lend)
         return True
     own = torch.tensor([_checksum_values(tensor) for tensor in tensors], dtype=torch.int64, device="cpu")
     if is_0_4:
         own[:1] |= release_0_4.CHECKSUM_MARK
-    table = group.all_gather(own, name="values at the start")
+    table = group.all_gather(own, name=release_0_4.CHECKSUMS_NAME if is_0_4 else "checksums")
     differs = (table != table[0]).any(0)
     copy(group, [tensor for tensor, travels in zip(tensors, differs.tolist()) if travels], lend=lend)
     return bool((differs | (own == table[0])).all())
