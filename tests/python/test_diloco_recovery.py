@@ -23,7 +23,7 @@ from nexus.torch.core.exchange import fragments
 from nexus.torch.core.state import background, loading
 from nexus.torch.core.rank.ending import Refusal
 from nexus.torch.fixed.exchange import Cycle, Signs
-from nexus.torch.fixed import handover, notes, store, streaming
+from nexus.torch.fixed import handover, store, streaming
 from nexus.torch.fixed.store import Store
 from nexus.torch.fixed.window import busy_seconds, plan
 from nexus.torch.core.exchange.recipe import Wishes

@@ -47,8 +47,13 @@ class Frontend:
     elastic: MakeLoop = lambda _, driver: elastic_driver.Loop(driver)
 
 
-def _make_explicit_frontend(holders: Holders) -> Frontend:
-    return Frontend(holders, alone=lambda _, driver: Epochs(driver), fixed=lambda _, driver: fixed_loop.Epochs(driver),
+def _make_frontend(holders: Holders, has_model: bool) -> Frontend:
+    """Returns the frontend of an explicit loop. A run without a model belongs to a framework."""
+    if not has_model:
+        return Frontend(holders)
+    return Frontend(holders,
+                    alone=lambda _, driver: Epochs(driver),
+                    fixed=lambda _, driver: fixed_loop.Epochs(driver),
                     elastic=lambda _, driver: elastic_loop.Epochs(driver))
 
 
@@ -101,8 +106,8 @@ class DiLoCo(Run):
         # _frontend is for diloco, which finds the state and the loop of a script by itself.
         models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
         options = Options(every, overlap, outer_lr, outer_momentum, codec, buffers)
-        make_frontend = _make_explicit_frontend if models or optimizers else Frontend
-        self._take(self._make_driver(options, _frontend or make_frontend(Holders((), (), state))))
+        frontend = _frontend or _make_frontend(Holders((), (), state), has_model=bool(models or optimizers))
+        self._take(self._make_driver(options, frontend))
         self.is_elastic = self._driver.is_elastic
         self._epochs = self._driver.loop if isinstance(self._driver.loop, Epochs) else None
         self._last: tuple[Any, Batches] | None = None  # the data of the last call of ``batches``, and its result

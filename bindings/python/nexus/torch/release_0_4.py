@@ -16,8 +16,6 @@ import torch
 from nexus.group import Group
 from nexus.torch.legacy import notes
 
-NOTICE = "a rank or a worker has release 0.4.0, so the ranks use only what that release knows"
-
 #: A rank adds this to each byte of a durable gather. Without it, release 0.4.0 takes the rank for an earlier one.
 GATHER_MARK = 0.375
 

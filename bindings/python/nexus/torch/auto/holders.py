@@ -124,7 +124,7 @@ class FoundHolders(Holders):
 
     @property
     def schedulers(self) -> list[Any]:
-        """Named ones stand where release 0.2.0 has found them: its ranks and checkpoints know them by their place."""
+        """Named ones stand where release 0.2.0 has found them: stored states know them by their place."""
         things = super().schedulers
         last = [thing for thing in things if any(thing is getattr(one, "scheduler", one) for one in self.also)
                 and not any(thing is one for one in self.found)]

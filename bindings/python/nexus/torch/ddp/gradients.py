@@ -348,7 +348,7 @@ class Gradients:
     # ---- ranks without gradients ----
 
     def send_zeros(self, header: Header = _RETURNING, ending: bool = False) -> bool:
-        """Takes part in an exchange without gradients. Returns False if no rank is active, and none writes a checkpoint.
+        """Takes part in an exchange without gradients. Returns False if no rank is active or writes a checkpoint.
 
         ending: raises :class:`Invalid` if a rank has data."""
         self._notes.zero_()

@@ -10,7 +10,7 @@ from nexus.torch.core.rank import Feature, Hello
 
 
 class Header(NamedTuple):
-    """What one rank says, or the sum of what all ranks say. A new field goes to the end, and is 0 from ranks that lack it."""
+    """What one rank says, or the sum of what all ranks say. A new field goes to the end; older ranks send 0 there."""
 
     active: int = 0  # 1 from a rank that has data
     writing: int = 0  # 1 from a rank that writes a checkpoint before its vote

@@ -103,7 +103,7 @@ def adopt_first_release(store: Store, group: Group, wishes: Wishes) -> None:
         every, overlap = snapshot.pace or (wishes.every or INTERVALS[0], wishes.overlap or 0)
         choice = Choice(every, overlap, first_release.OUTER_LR if wishes.outer_lr is None else wishes.outer_lr,
                         first_release.OUTER_MOMENTUM if wishes.outer_momentum is None else wishes.outer_momentum)
-        snapshot.pace = continue_pace(choice, snapshot.steps - snapshot.since if snapshot.batches is None else snapshot.batches)
+        snapshot.pace = continue_pace(choice, snapshot.steps if snapshot.batches is None else snapshot.batches)
         snapshot.division = snapshot.division or (found.seed, False, 0)
         result = Result(found.base, found.buffers, momentum=found.momentum if found.cycle else None)
     adopt(store, found.cycle, snapshot.to_dict(), result, None)

@@ -60,8 +60,8 @@ class Learner:
         self._tensors = Tensors.find(holders.models, group.world_size, options.buffers == "mean", holders.optimizers)
         copies.follow(self._tensors)
         self._state = JointState("state", owner.read_state)
-        self.exchange: Exchange = replica.mirror(
-            "exchange", lambda: _make_exchange(group, self._tensors, options), ATTRIBUTES, ("resume", "find", "save_last"))
+        self.exchange: Exchange = replica.mirror("exchange", lambda: _make_exchange(group, self._tensors, options),
+                                                 ATTRIBUTES, ("resume", "find", "save_last"))
         self._frozen, self._checks = Frozen(group, self._tensors), Checks(group, holders)
         self._watch, self._undoing = Watch(holders.models, self._tensors.trained), Undoing(self._tensors.trained)
         self._release = RELEASE_0_4  # as in a Snapshot
@@ -212,7 +212,8 @@ class Learner:
     def describe(self, snapshot: Snapshot) -> None:
         snapshot.own, snapshot.has_unsent = {name: tensor.detach() for name, tensor in self.find_own().items()}, self._has_unsent
         snapshot.batches, snapshot.since, snapshot.total = self.batches, self.since, self._found_total
-        snapshot.pace, snapshot.same_rates, snapshot.release = self.exchange.pace_state, self._checks.same_rates, self._release
+        snapshot.pace, snapshot.same_rates = self.exchange.pace_state, self._checks.same_rates
+        snapshot.release = self._release
         snapshot.sums, snapshot.given = self._frozen.sums, self._frozen.given
 
     def save(self, can_continue: bool, is_first: bool = False) -> None:

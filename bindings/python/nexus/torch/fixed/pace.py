@@ -75,7 +75,8 @@ class Pace:
             said = notes.training.values()
             step = max(note.step_seconds for note in said)
             exchange = min(note.exchange_seconds for note in said if note.is_slow)
-        return Situation(notes.first.batches, notes.first.total or None, self._ranks, step, exchange, fragments, *inner, notes.is_slow)
+        return Situation(notes.first.batches, notes.first.total or None, self._ranks, step, exchange, fragments,
+                         *inner, notes.is_slow)
 
     def choose(self, notes: Notes, fragments: int, inner: tuple[int, float]) -> str | None:
         """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one."""

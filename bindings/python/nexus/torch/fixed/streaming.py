@@ -134,9 +134,9 @@ class Streaming(Exchange):
                 note = self._note(
                     Kind.TRAINING, cycle.signs, has_time_for_snapshot=self._store.has_time_for_snapshot,
                     is_set=cycle.is_set, is_closing=cycle.is_closing, checksum=cycle.learned,
-                    batches=self._pace.batches + cycle.batches, total=cycle.total, step_seconds=step_seconds / cycle.batches,
-                    exchange_seconds=slow_seconds or self._exchange_seconds, outer_lr=rule[0],
-                    outer_momentum=rule[1], is_slow=slow_seconds > 0)
+                    batches=self._pace.batches + cycle.batches, total=cycle.total,
+                    step_seconds=step_seconds / cycle.batches, exchange_seconds=slow_seconds or self._exchange_seconds,
+                    is_slow=slow_seconds > 0, outer_lr=rule[0], outer_momentum=rule[1])
                 if cycle.level > self.level:
                     notes = self._grow(note, cycle.level, check)
                 else:

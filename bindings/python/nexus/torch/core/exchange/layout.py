@@ -1,8 +1,9 @@
 """What the fragment "buffers" has if ``state_dict`` has entries that are neither parameters nor registered buffers.
 
-In the *lean* layout it has the registered buffers, and a sample of those entries. The sample shows whether the script of a
-later rank has made other values. In the *former* layout it has the entries themselves: a stored training of release 0.2.0
-has that, and so do ranks that begin with different entries. A training keeps its layout, and the size tells which one.
+In the *lean* layout it has the registered buffers, and a sample of those entries. The sample shows whether the script
+of a later rank has made other values. In the *former* layout it has the entries themselves. A stored training of
+release 0.2.0 has that layout, and so do ranks that begin with different entries. A training keeps its layout, and the
+size tells which one that is.
 """
 
 from __future__ import annotations

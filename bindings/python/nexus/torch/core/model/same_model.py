@@ -11,10 +11,10 @@ import torch
 
 from nexus.errors import Invalid, NotFound
 from nexus.group import Group
-from nexus.torch import release_0_4
 from nexus.torch.core.model.tensors import cut
 from nexus.torch.core.model.weights import differ, sample
 from nexus.torch.core.rank import Feature, Hello
+from nexus.torch.release_0_4 import CHECKSUM_MARK, CHECKSUMS_NAME, RANKS_WITH_CHECKSUMS_MAX, gather_digests
 
 #: Wrappers of a model put these in front of the names of its tensors.
 PREFIXES = ("module.", "_orig_mod.")
@@ -114,14 +114,17 @@ def equalize(group: Group, model: torch.nn.Module, lend: Callable[[torch.Tensor]
     Returns False if this rank still has other values: the ranks have compared those of its earlier attempt."""
     tensors = list(tensors_of(model).values())
     is_0_4 = Feature.NAMED_FIELDS not in common.features
-    compare(group, model, release_0_4.gather_digests if is_0_4 else partial(_gather, name="digests"))
-    if is_0_4 and group.world_size > release_0_4.RANKS_WITH_CHECKSUMS_MAX:
+    if is_0_4:
+        compare(group, model, gather_digests)
+    else:
+        compare(group, model, partial(_gather, name="digests"))
+    if is_0_4 and group.world_size > RANKS_WITH_CHECKSUMS_MAX:
         copy(group, tensors, lend=lend)
         return True
     own = torch.tensor([_checksum_values(tensor) for tensor in tensors], dtype=torch.int64, device="cpu")
     if is_0_4:
-        own[:1] |= release_0_4.CHECKSUM_MARK
-    table = group.all_gather(own, name=release_0_4.CHECKSUMS_NAME if is_0_4 else "checksums")
+        own[:1] |= CHECKSUM_MARK
+    table = group.all_gather(own, name=CHECKSUMS_NAME if is_0_4 else "checksums")
     differs = (table != table[0]).any(0)
     copy(group, [tensor for tensor, travels in zip(tensors, differs.tolist()) if travels], lend=lend)
     return bool((differs | (own == table[0])).all())

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import torch
 
 from nexus.group import Group
-from nexus.torch import release_0_4
+from nexus.torch.release_0_4 import GATHER_MARK
 
 
 def gather_durable(group: Group, name: str, numbers: Sequence[int]) -> list[list[int]]:
@@ -21,6 +21,6 @@ def gather_durable(group: Group, name: str, numbers: Sequence[int]) -> list[list
     if not group.parameters(table, name=name):
         change = torch.zeros_like(table)  # the aggregators subtract the mean
         own = table.new_tensor([list((number % 2**32).to_bytes(4, "little")) for number in numbers])
-        change[group.rank] = -world * (own + release_0_4.GATHER_MARK)
+        change[group.rank] = -world * (own + GATHER_MARK)
         group.push_pull(change, table, name=name, learning_rate=1.0, codec="none")
     return [[int.from_bytes(bytes(number), "little") for number in row] for row in table.round().int().tolist()]

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 
 from nexus.errors import NotFound, Unavailable
 from nexus.group import Group
-from nexus.torch import release_0_4
 from nexus.torch.core.rank.messages import log
 from nexus.torch.core.rank.table import Table
 
@@ -86,5 +85,5 @@ def meet(group: Group) -> Hello:
                 raise
     group.require_release(0)
     if not group.rank:
-        log.info("%s", release_0_4.NOTICE)
+        log.info("a rank or a worker has release 0.4.0, so the ranks use only what that release knows")
     return Hello(RELEASE_0_4, frozenset())
