@@ -179,10 +179,7 @@ static stop_t find_collector (const level_t *self, size_t part, size_t worker)
     const host_place_t *site = &self->workers[self->workers[worker].site];
     if (site->site_ranks < 2 || !site->count || site->site == shard->site)
         return none;
-    const size_t chosen = self->candidates[site->first + part % site->count];
-    return self->workers[chosen].host->features & shard->host->features & WORKER_FEATURE_COLLECTIONS
-               ? (stop_t){RELAY_OF_SITE, chosen}
-               : none;
+    return (stop_t){RELAY_OF_SITE, self->candidates[site->first + part % site->count]};
 }
 
 static stop_t find_stop (const level_t *self, const relay_t *relay)

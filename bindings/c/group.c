@@ -490,7 +490,8 @@ int nexus_require_release (nexus_group_t *group, int release)
 
 int nexus_has_old_worker (const nexus_group_t *group)
 {
-    return atomic_load (&group->shared.has_old_worker);
+    (void)group;
+    return 0;
 }
 
 int nexus_announce_model (nexus_group_t *group, uint64_t parameters, int merges,

@@ -142,8 +142,7 @@ NEXUS_EXPORT int nexus_min_ranks (const nexus_group_t *group);
     may have an older rank, and otherwise 1. Once it may have one, open and new calls to the aggregators fail
     with NEXUS_UNAVAILABLE. Only a job with several ranks and aggregators can meet a release above 4. */
 NEXUS_EXPORT int nexus_require_release (nexus_group_t *group, int release);
-/*  Returns 1 if a rank or an aggregator of the job is on a worker whose release has no merges. Ranks
-    there may run an older library. */
+/*  Returns 0. It returned 1 beside a worker of release 0.1.0, which no cluster accepts now. */
 NEXUS_EXPORT int nexus_has_old_worker (const nexus_group_t *group);
 /*  Returns the bytes a second that this worker can send to others, or 0 if tensors have not waited for the
     network. In an elastic job it is the usual rate of the ranks, if that is known. */
@@ -207,7 +206,7 @@ typedef enum {
     NEXUS_AS_INT4,
     NEXUS_AS_TOP_K, /* the 1 % of the values that are the largest */
     /*  Only for merges: 2 bits, and so have the results if all ranks say so. It is NEXUS_AUTO if the job file
-        names a codec, or a worker runs release 0.3.0 or an earlier one. */
+        names a codec. */
     NEXUS_AS_INT2
 } nexus_codec_t;
 
@@ -217,7 +216,7 @@ typedef enum {
 
     Blocks until the aggregators fit. Fails with NEXUS_CANCELLED if the rank must stop instead: the job
     starts again with other aggregators, or the cluster cannot hold it. Returns at once for a small
-    model, and with older masters or workers. Of several models, the largest one counts. */
+    model. Of several models, the largest one counts. */
 NEXUS_EXPORT int nexus_announce_model (nexus_group_t *group, uint64_t parameters, int merges,
                                        nexus_error_t *error);
 

@@ -59,7 +59,7 @@ enum { NEXUS_ANY_RANK = -1 };
             rank makes with them matches the n-th of the other members.
     ranks   count different ranks of the job in any order, with this one; NULL: all ranks
 
-    Fails with NEXUS_UNAVAILABLE, on all members, if the worker of a member is of an older release.
+    Fails with NEXUS_UNAVAILABLE, on all members, if the worker of a member has no data lane.
     Release the communicator with nexus_comm_destroy. */
 NEXUS_EXPORT nexus_comm_t *nexus_comm_new (nexus_group_t *group, const char *name, const int *ranks,
                                            size_t count, nexus_error_t *error);

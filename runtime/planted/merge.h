@@ -11,7 +11,7 @@
     B (CHANGE_TO_ANY_BASE,   "change-to-any-base",   "a rank gets a change to parameters that it lacks",  "actors/aggregator/shard/merge_math.c, merge_math_count_changes") \
     B (LATE_COUNTS_AGAIN,    "late-counts-again",    "late contributions stay after their round",         "actors/aggregator/shard/merge_math.c, merge_math_apply") \
     B (RESIDUAL_DROPPED,     "residual-dropped",     "what an encoded change loses is dropped",           "actors/aggregator/shard/merge_math.c, encode_change") \
-    B (LATE_NOT_COPIED,      "late-not-copied",      "a late gradient waits at one copy only",            "actors/aggregator/shard/replication.c, replication_takes_lates") \
+    B (LATE_NOT_COPIED,      "late-not-copied",      "a late gradient waits at one copy only",            "actors/aggregator/shard/primary.c, copy_lates") \
     B (NAN_COUNTS,           "nan-counts",           "NaN reaches a sum",                                 "actors/aggregator/shard/merge_math.c, merge_math_decode") \
     B (REJECTED_COUNTS,      "rejected-counts",      "a rejected contribution is added",                  "actors/aggregator/shard/merge_intake.c, add") \
     B (NO_GRACE,             "no-grace",             "a round waits for a frozen rank",                   "actors/aggregator/shard/merge_round.c, close_round") \

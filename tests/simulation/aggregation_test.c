@@ -91,7 +91,6 @@ struct cluster {
     size_t quorum;
     pace_t *paces;  /* by rank, with a quorum; else NULL */
     bool two_sites; /* the last worker is alone */
-    bool has_older; /* worker 1 is of release 7317fe0, as far as the others know */
     bool gpus;      /* the tensors are there */
     bool aborts;    /* ranks run on one worker, and end while their GPUs add */
     bool merges;    /* the parameters are a base, and the gradient is sent */
@@ -547,10 +546,7 @@ static void make_view (const cluster_t *cluster, view_buffer_t *out)
     for (size_t i = 0; i < WORKERS; i++)
         out->hosts[i] = (group_host_t){cluster->worker_keys[i],
                                        cluster->two_sites && i == WORKERS - 1 ? "home" : "hq",
-                                       "tcp://127.0.0.1:1",
-                                       .features = cluster->has_older && i == 1
-                                                       ? 0
-                                                       : WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE};
+                                       "tcp://127.0.0.1:1"};
     for (size_t i = 0; i < cluster->world; i++) {
         const rank_t *rank = &cluster->ranks[i];
         out->members[i] = (group_member_t){.rank = i,
@@ -873,7 +869,6 @@ static cluster_t *new_cluster (uint64_t seed)
     cluster->copies = cluster->shards * (seed % 4 ? 2 : 1);
     cluster->momentum = seed % 3 != 0;
     cluster->two_sites = seed % 2 == 0;
-    cluster->has_older = seed % 7 < 2;
     cluster->gpus = seed % 5 > 1;
     cluster->segment_bytes = seed % 5 > 2 ? 4 * CHUNK_BYTES : 0;
     return cluster;
@@ -1068,7 +1063,7 @@ static void test_quorum_and_crashes (void **state)
         cluster->shards = 1;
         cluster->copies = cluster->quorum = 2;
         cluster->floats = 10;
-        cluster->momentum = cluster->gpus = cluster->has_older = false;
+        cluster->momentum = cluster->gpus = false;
         cluster->paces = paces;
         for (size_t rank = 0; rank < RANKS_MAX; rank++)
             paces[rank] = (pace_t){.step_ms = 100 + 10 * (int64_t)rank};

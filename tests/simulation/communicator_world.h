@@ -140,7 +140,7 @@ static world_t *world_new (uint64_t seed, const char *placement)
         } else {
             spawn (world, node, &forwarder_behaviour, "forwarder", &world->forwarder);
             world->host_records[node - world->ranks] = (group_host_t){
-                make_key (node), "site", "tcp://worker:1", .features = WORKER_FEATURE_PARCELS};
+                make_key (node), "site", "tcp://worker:1"};
         }
     }
     world->view = (group_view_t){.job_id = "job",

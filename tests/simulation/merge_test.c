@@ -48,7 +48,7 @@ typedef struct {
     bool is_timed;   /* no merge may take much longer than the grace */
     bool is_steady;  /* the first ranks always push the same, and no other one joins */
     bool has_sites;
-    bool wants_int2; /* except the last rank and the last worker, which are of an older release */
+    bool wants_int2; /* except the last rank, whose library is older */
     bool has_quorum; /* ranks push gradients, as nexus_push_pull does */
 } scenario_t;
 
@@ -227,7 +227,7 @@ static void check_base (const process_t *self)
 static bool is_old (const trial_t *trial, unsigned node)
 {
     const process_t *process = trial->processes[node];
-    return process ? process->rank == RANKS - 1 : node == WORKERS - 1;
+    return process && process->rank == RANKS - 1;
 }
 
 static bool has_int2 (const message_t *message)
@@ -746,7 +746,6 @@ static trial_t *new_trial (const scenario_t *scenario, uint64_t seed)
     world->spills = seed % 4 == 1;
     world->has_sites = scenario->has_sites;
     world->rank_workers = scenario->has_sites && scenario->is_steady ? 2 : 0;
-    world->old_from = scenario->wants_int2 ? MS_TO_NS (5000) : 0;
     world->start_process = start_process;
     world_start (world, seed, scenario->profile);
     for (size_t i = MIN_RANKS; i < RANKS; i++)

@@ -48,7 +48,6 @@ struct world {
     bool spills;           /* shards keep their arrays in files, however small they are */
     bool has_sites;        /* the first two workers are in one, and the others in another */
     unsigned rank_workers; /* ranks run only on so many of the last workers; 0: on all */
-    int64_t old_from;      /* from then on the last worker takes part, without int2; 0: it is as the others */
     simulator_t *sim;
     uint64_t random;
     size_t parts, copies;
@@ -124,15 +123,7 @@ static void make_view (const world_t *self, view_buffer_t *out)
                                     .min_ranks = MIN_RANKS}};
     for (size_t i = 0; i < WORKERS; i++)
         out->hosts[i] = (group_host_t){
-            self->workers[i].key, self->has_sites && i >= 2 ? "home" : "hq", "tcp://127.0.0.1:1",
-            .features = WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE | WORKER_FEATURE_COLLECTIONS |
-                        (self->old_from && i == WORKERS - 1 ? 0 : WORKER_FEATURE_INT2)};
-    bool has_last = !self->old_from;
-    for (size_t i = 0; i < RANKS; i++)
-        has_last |= self->ranks[i].runs && self->ranks[i].worker == WORKERS - 1;
-    for (size_t i = 0; i < self->copies; i++)
-        has_last |= self->placed[i].worker == WORKERS - 1;
-    out->view.hosts.count -= !has_last;
+            self->workers[i].key, self->has_sites && i >= 2 ? "home" : "hq", "tcp://127.0.0.1:1"};
     for (size_t i = 0; i < RANKS; i++) {
         const rank_t *rank = &self->ranks[i];
         out->members[i] = (group_member_t){.rank = i, .attempt = rank->attempt};
@@ -320,8 +311,7 @@ static bool can_spare (const world_t *self, unsigned w)
 
 static bool is_usable (const world_t *self, unsigned w)
 {
-    return !self->workers[w].back_at &&
-           (w < WORKERS - 1 || self->old_from <= simulator_now (self->sim));
+    return !self->workers[w].back_at;
 }
 
 static void place_shards (world_t *self)

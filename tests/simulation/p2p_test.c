@@ -282,7 +282,7 @@ static void send_views (world_t *world)
     }
     for (unsigned i = 0; i < WORKERS; i++)
         hosts[i] = (group_host_t){
-            .node = world->workers[i], .endpoint = "tcp://w:1", .features = WORKER_FEATURE_PARCELS};
+            .node = world->workers[i], .endpoint = "tcp://w:1"};
     for (unsigned i = 0; i < WORKERS; i++)
         if (world->orders_ns[i] && world->orders_ns[i] <= now) {
             world->orders_ns[i] = 0;
@@ -525,10 +525,6 @@ static void the_check_names_a_worker_that_cannot_forward (void **state)
     group_member_t member = {.node = {{1}}};
     group_host_t host = {.node = {{1}}, .name = "w7", .endpoint = "tcp://w:1"};
     group_view_t view = {.members = {&member, 1}, .hosts = {&host, 1}};
-    assert_int_equal (p2p_check (&view, 0, &error), -1);
-    assert_int_equal (error.code, NEXUS_UNAVAILABLE);
-    assert_non_null (strstr (error.text, "w7, or the leading master, runs an older release"));
-    host.features = WORKER_FEATURE_PARCELS;
     assert_int_equal (p2p_check (&view, 0, &error), 0);
     host.endpoint = "";
     assert_int_equal (p2p_check (&view, 0, &error), -1);

@@ -1,4 +1,5 @@
 /*  shard_test - what a shard computes, whom it believes, and what wrong input costs */
+#include "actors/protocol/messages/replica.h"
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
 #include "shard_fixture.h"
@@ -746,19 +747,25 @@ static void test_late_contributions (void **state)
     tear_down (&f);
 }
 
-/*  ---- two copies; the other one is of release 7317fe0 ---------------------------------------- */
+/*  ---- two copies; the test plays the other one ----------------------------------------------- */
 
-/*  Sends a push of the other copy. */
-static void push_as_copy (fixture_t *f, push_mode_t mode, payload_t *payload)
+/*  Sends a message of the other copy, with the values of f->push. */
+static void push_as_copy (fixture_t *f, const record_t *kind, payload_t *payload)
 {
     uint64_t other = 1 - f->args.index;
-    chunk_push_t with = f->push;
-    with.mode = (int)mode;
-    with.ticket = ++f->tickets;
+    const chunk_push_t *with = &f->push;
+    const replica_head_t head = {with->job_id, with->shard, with->generation, ++f->tickets};
+    const replica_update_t update = {
+        head, with->terms, with->chunk, with->codec, with->result_codec};
+    const replica_state_t state = {head, with->terms, with->chunk, with->restored};
+    const replica_complete_t complete = {head};
+    const void *body = kind == &replica_update_record  ? (const void *)&update
+                       : kind == &replica_state_record ? (const void *)&state
+                                                       : &complete;
     address_t from =
         address_remote (&f->shards[other].node, "shard", shard_instance ("job-1", other));
     harness_set_role (f->h, ROLE_WORKER);
-    harness_deliver_payload (f->h, &from, &chunk_push_record, &with, &payload);
+    harness_deliver_payload (f->h, &from, kind, body, &payload);
     harness_set_role (f->h, ROLE_TASK);
 }
 
@@ -780,7 +787,17 @@ static void expect_push (fixture_t *f, push_mode_t mode, float value)
     assert_true (harness_quiet (f->h));
 }
 
-/*  Answers that push. */
+/*  Does the same with a message to the other copy. */
+static void expect_replica (fixture_t *f, const record_t *kind, float value)
+{
+    const replica_head_t *head = harness_expect_kind (f->h, kind);
+    assert_non_null (head);
+    assert_memory_equal (harness_message (f->h)->payload->data, &value, sizeof (value));
+    f->sent = head->ticket;
+    assert_true (harness_quiet (f->h));
+}
+
+/*  Answers that message. */
 static void answer_as_copy (fixture_t *f, chunk_status_t status)
 {
     uint64_t other = 1 - f->args.index;
@@ -800,7 +817,7 @@ static void begin_copied_updates (fixture_t *f)
     f->push.terms.step = 0;
     for (unsigned rank = 0; rank < WORLD; rank++)
         push (f, rank, PUSH_CONTRIBUTE, rank ? NULL : floats (ELEMENTS, 10));
-    expect_push (f, PUSH_STATE, 10);
+    expect_replica (f, &replica_state_record, 10);
     answer_as_copy (f, CHUNK_DONE);
     expect_all (f, 0, 10);
     f->push.terms.step = 1;
@@ -817,9 +834,9 @@ static void test_copy_first (void **state)
     begin_copied_updates (&f);
     for (unsigned rank = 0; rank < WORLD; rank++)
         contribute (&f, rank, 3);
-    expect_push (&f, PUSH_MIRROR, 3);   /* the mean gradient */
+    expect_replica (&f, &replica_update_record, 3);   /* the mean gradient */
     answer_as_copy (&f, CHUNK_MISSING); /* it has failed meanwhile */
-    expect_push (&f, PUSH_STATE, 7);
+    expect_replica (&f, &replica_state_record, 7);
     answer_as_copy (&f, CHUNK_DONE);
     expect_all (&f, 1, 7);
     tear_down (&f);
@@ -837,26 +854,26 @@ static void test_copy_takes_over (void **state)
     f.push.terms.step = 4;
     contribute (&f, 0, 1);
     expect (&f, 0, CHUNK_STALE); /* the other copy is in use */
-    push_as_copy (&f, PUSH_MIRROR, floats (ELEMENTS, 1));
+    push_as_copy (&f, &replica_update_record, floats (ELEMENTS, 1));
     expect_answer (&f, CHUNK_MISSING);
-    push_as_copy (&f, PUSH_STATE, floats (ELEMENTS + 1, 1));
+    push_as_copy (&f, &replica_state_record, floats (ELEMENTS + 1, 1));
     expect_answer (&f, CHUNK_MISSING);
     payload_t *all = floats (2 * ELEMENTS, 10); /* parameters, then momentum */
     for (size_t i = ELEMENTS; i < 2 * ELEMENTS; i++)
         memcpy ((uint8_t *)(uintptr_t)all->data + 4 * i, &(float){2}, 4);
-    push_as_copy (&f, PUSH_STATE, all);
+    push_as_copy (&f, &replica_state_record, all);
     expect_answer (&f, CHUNK_DONE);
     f.push.terms.step = 5;
     f.push.result_codec = CODEC_AUTO;
-    push_as_copy (&f, PUSH_MIRROR, floats (ELEMENTS, 1));
+    push_as_copy (&f, &replica_update_record, floats (ELEMENTS, 1));
     expect_answer (&f, CHUNK_STALE);
     f.push.result_codec = CODEC_NONE;
-    push_as_copy (&f, PUSH_MIRROR, floats (ELEMENTS, 1));
+    push_as_copy (&f, &replica_update_record, floats (ELEMENTS, 1));
     expect_answer (&f, CHUNK_DONE); /* 10 - (0.5 * 2 + 1) = 8 */
-    push_as_copy (&f, PUSH_MIRROR, floats (ELEMENTS, 1));
+    push_as_copy (&f, &replica_update_record, floats (ELEMENTS, 1));
     expect_answer (&f, CHUNK_DONE); /* repeated, applied once */
     assert_true (harness_quiet (f.h));
-    push_as_copy (&f, PUSH_COMPLETE, NULL);
+    push_as_copy (&f, &replica_complete_record, NULL);
     assert_non_null (harness_expect (f.h, shard_ready_note));
     expect_answer (&f, CHUNK_DONE);
     f.shards[0].ready = false;
@@ -882,7 +899,7 @@ static void test_new_copy (void **state)
     begin_copied_updates (&f);
     for (unsigned rank = 0; rank < WORLD; rank++)
         contribute (&f, rank, 3);
-    expect_push (&f, PUSH_MIRROR, 3);
+    expect_replica (&f, &replica_update_record, 3);
     answer_as_copy (&f, CHUNK_DONE);
     expect_all (&f, 1, 7);
     record_key_t before = f.shards[1].node;
@@ -892,13 +909,11 @@ static void test_new_copy (void **state)
     assert_true (hangup && record_key_equal (&hangup->node, &before));
     const link_dial_t *dial = harness_find (f.h, link_dial);
     assert_true (dial && dial->held && record_key_equal (&dial->node, &f.shards[1].node));
-    expect_push (&f, PUSH_STATE, 10);
+    expect_replica (&f, &replica_state_record, 10);
     answer_as_copy (&f, CHUNK_DONE);
-    expect_push (&f, PUSH_STATE, 7);
+    expect_replica (&f, &replica_state_record, 7);
     answer_as_copy (&f, CHUNK_DONE);
-    const chunk_push_t *push = harness_expect (f.h, chunk_push);
-    assert_non_null (push);
-    assert_int_equal (push->mode, PUSH_COMPLETE);
+    assert_non_null (harness_expect (f.h, replica_complete));
     tear_down (&f);
 }
 
@@ -915,7 +930,7 @@ static void test_encoded_copy (void **state)
     begin_copied_updates (&f);
     copy.push.terms = f.push.terms;
     copy.push.terms.step = 0;
-    push_as_copy (&copy, PUSH_STATE, floats (ELEMENTS, 10));
+    push_as_copy (&copy, &replica_state_record, floats (ELEMENTS, 10));
     expect_answer (&copy, CHUNK_DONE);
     float result[ELEMENTS];
     for (uint64_t step = 1; step < 5; step++) {
@@ -925,15 +940,15 @@ static void test_encoded_copy (void **state)
             memcpy ((uint8_t *)(uintptr_t)payload->data, &(float){1}, sizeof (float));
             push (&f, rank, PUSH_CONTRIBUTE, payload);
         }
-        const chunk_push_t *mirror = harness_expect (f.h, chunk_push);
+        const replica_update_t *mirror = harness_expect (f.h, replica_update);
         payload_t *payload = payload_retain (harness_message (f.h)->payload);
         assert_int_equal (mirror->codec, CODEC_INT4);
         assert_true (payload->size < ELEMENTS);
-        f.sent = mirror->ticket;
+        f.sent = mirror->head.ticket;
         copy.push.terms.step = step;
         copy.push.codec = mirror->codec;
         copy.push.result_codec = mirror->result_codec;
-        push_as_copy (&copy, PUSH_MIRROR, payload);
+        push_as_copy (&copy, &replica_update_record, payload);
         expect_answer (&copy, CHUNK_DONE);
         answer_as_copy (&f, CHUNK_DONE);
         for (unsigned rank = 0; rank < WORLD; rank++)
@@ -964,15 +979,15 @@ static void test_copy_overrules (void **state)
     begin_copied_updates (&f);
     for (unsigned rank = 0; rank < WORLD; rank++)
         contribute (&f, rank, 1);
-    expect_push (&f, PUSH_MIRROR, 1);
+    expect_replica (&f, &replica_update_record, 1);
     f.shards[0].ready = false;
     f.shards[1].ready = true;
     give_view (&f);
     wait_ms (&f, 40000);
     harness_clear (f.h);
-    push_as_copy (&f, PUSH_MIRROR, floats (ELEMENTS, 3));
+    push_as_copy (&f, &replica_update_record, floats (ELEMENTS, 3));
     expect_answer (&f, CHUNK_MISSING); /* its own version is not the one before */
-    push_as_copy (&f, PUSH_STATE, floats (ELEMENTS, 7));
+    push_as_copy (&f, &replica_state_record, floats (ELEMENTS, 7));
     expect_answer (&f, CHUNK_DONE);
     f.shards[0].ready = true;
     f.shards[1].ready = false;
@@ -993,13 +1008,15 @@ static void test_false_copy (void **state)
     f.push.terms.operation = OPERATION_UPDATE;
     record_key_t honest = f.shards[0].node;
     f.shards[0].node = key_of ('s', 9, 0); /* a worker that is not in the view */
-    for (push_mode_t mode = PUSH_MIRROR; mode <= PUSH_COMPLETE; mode++) {
-        push_as_copy (&f, mode, floats (ELEMENTS, 1));
+    const record_t *kinds[] = {&replica_update_record, &replica_state_record,
+                               &replica_complete_record};
+    for (size_t i = 0; i < 3; i++) {
+        push_as_copy (&f, kinds[i], floats (ELEMENTS, 1));
         expect_answer (&f, CHUNK_STALE);
     }
     f.shards[0].node = honest;
     f.push.generation = 4;
-    push_as_copy (&f, PUSH_STATE, floats (ELEMENTS, 1));
+    push_as_copy (&f, &replica_state_record, floats (ELEMENTS, 1));
     expect_answer (&f, CHUNK_STALE);
     assert_true (harness_quiet (f.h));
     tear_down (&f);
@@ -1016,13 +1033,13 @@ static void test_copy_without_state (void **state)
     f.push.terms.operation = OPERATION_UPDATE;
     f.push.restored = true;
     f.push.terms.step = 3;
-    push_as_copy (&f, PUSH_STATE, NULL);
+    push_as_copy (&f, &replica_state_record, NULL);
     expect_answer (&f, CHUNK_MISSING);
     f.push.terms.step = 4;
-    push_as_copy (&f, PUSH_STATE, floats (ELEMENTS, 1));
+    push_as_copy (&f, &replica_state_record, floats (ELEMENTS, 1));
     expect_answer (&f, CHUNK_DONE);
     f.push.terms.step = 2;
-    push_as_copy (&f, PUSH_STATE, floats (ELEMENTS, 2));
+    push_as_copy (&f, &replica_state_record, floats (ELEMENTS, 2));
     expect_answer (&f, CHUNK_DONE);
     tear_down (&f);
 }

@@ -172,9 +172,6 @@ static void use_view (contributor_t *self, context_t *ctx)
 {
     level_t *level = level_new (&self->exchange.view);
     member_t *members = memory_new (self->exchange.view.members.count * sizeof (*members));
-    const group_host_t *own = find_host (self, &self->exchange.args->agent);
-    self->exchange.has_leases =
-        own && own->features & WORKER_FEATURE_PARCELS; /* both came together */
     self->exchange.up.epoch = self->exchange.view.epoch;
     for (size_t part = 0; part < self->exchange.view.aggregation.shards; part++) {
         relay_t above = level_above_rank (level, part, self->exchange.args->rank);
@@ -195,14 +192,6 @@ static void use_view (contributor_t *self, context_t *ctx)
     sums_set_view (&self->exchange, ctx, level);
     free (members);
     level_destroy (&level);
-}
-
-static bool has_old_worker (const group_view_t *view)
-{
-    for (size_t i = 0; i < view->hosts.count; i++)
-        if (!(view->hosts.items[i].features & WORKER_FEATURE_MERGE))
-            return true;
-    return false;
 }
 
 static void pass_view_on (const contributor_t *self, context_t *ctx)
@@ -249,7 +238,6 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
     atomic_store (&self->exchange.args->shared->min_ranks, (int)copy.min_ranks);
     atomic_store (&self->exchange.args->shared->oldest_release, (int)copy.oldest_release);
     atomic_store (&self->exchange.args->shared->has_aggregators, copy.aggregation.shards > 0);
-    atomic_store (&self->exchange.args->shared->has_old_worker, has_old_worker (&copy));
     for (size_t i = 0; new_epoch && i < self->exchange.open.count; i++)
         self->exchange.open.items[i]->progress_ns = context_now (ctx);
     if (is_in_view (self))

@@ -55,7 +55,6 @@ typedef struct {
     _Atomic int oldest_release; /* as of the job */
     _Atomic int required_release; /* written by the program: calls fail if that one is lower */
     _Atomic bool has_aggregators;
-    _Atomic bool has_old_worker; /* a host of the view lacks WORKER_FEATURE_MERGE */
     /*  Written by the program, when it waits for calls. */
     _Atomic uint64_t waits;  /* how often it has */
     _Atomic int64_t waiters; /* its threads that wait now */

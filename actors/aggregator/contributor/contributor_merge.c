@@ -6,7 +6,6 @@
 #include "actors/aggregator/contributor/contributor_merge.h"
 
 #include "actors/aggregator/contributor/contributor_payloads.h"
-#include "actors/aggregator/int2_hosts.h"
 #include "actors/aggregator/kernels/codec.h"
 
 #include <stdatomic.h>
@@ -79,8 +78,7 @@ void merges_begin (exchange_t *self, open_t *open)
     series_t *series = open->series;
     call->merge.wants_int2 = call->merge.wants_int2 &&
                              self->view.aggregation.codec == CODEC_AUTO &&
-                             (call->terms.timeline || !self->view.aggregation.quorum) &&
-                             int2_is_known (&self->view, NULL);
+                             (call->terms.timeline || !self->view.aggregation.quorum);
     if (!call->merge.has_base) {
         base_release (&series->base);
     } else if (call->reads) {
@@ -162,7 +160,7 @@ payload_t *merges_load (exchange_t *self, flight_t *flight, chunk_push_t *push)
         return NULL;
     push->codec = flight->codec;
     if (flight->payload)
-        return int2_fit_push (&self->view, push, payload_retain (flight->payload));
+        return payload_retain (flight->payload);
     bool was_staged = flight->staged;
     push->place = payloads_stage (self, flight, size);
     if (push->place) {

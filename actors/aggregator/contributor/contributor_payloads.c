@@ -324,8 +324,8 @@ kept_chunk_t payloads_keep_result (const exchange_t *self, const chunk_result_t 
                                    payload_t *leased)
 {
     kept_chunk_t kept = {.codec = (uint8_t)result->codec};
-    kept.is_leased = self->has_leases && leased->size > SHARED_BYTES_MIN &&
-                     self->leased <= LEASED_BYTES_MAX && self->up.transfers.count <= LEASES_MAX;
+    kept.is_leased = leased->size > SHARED_BYTES_MIN && self->leased <= LEASED_BYTES_MAX &&
+                     self->up.transfers.count <= LEASES_MAX;
     if (kept.is_leased) {
         kept.payload = payload_retain (leased);
         return kept;

@@ -97,8 +97,7 @@ typedef struct {
     gpus_t *gpus;          /* NULL: no tensor was on a GPU */
     sums_t *sums;
 
-    bool has_leases; /* the worker keeps a result in shared memory for as long as this rank wants */
-    size_t leased;   /* bytes of such results */
+    size_t leased; /* bytes of results that the worker keeps in shared memory for this rank */
 
     series_table_t series;
     ARRAY (open_t *) open;  /* by priority, then in the order of their start */

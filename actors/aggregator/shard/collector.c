@@ -7,7 +7,6 @@
     It promises nothing. To a contribution that fits no collection, or whose collection fails, it answers "alone",
     and the rank goes to the shard. So it has no state that must survive. */
 #include "actors/aggregator/kernels/codec.h"
-#include "actors/aggregator/int2_hosts.h"
 #include "actors/aggregator/kernels/kernel.h"
 #include "actors/aggregator/shard/compute.h"
 #include "actors/aggregator/shard/intake.h"
@@ -211,7 +210,7 @@ static payload_t *load (void *owner, context_t *ctx, transfer_t *transfer, chunk
     if (mean)
         part_count_traffic (part, &part_peer (part)->address.node, (data_codec_t)push->codec,
                             mean->size, 0);
-    return int2_fit_push (&part->view, push, mean);
+    return mean;
 }
 
 /*  The ranks give a new shard what it lacks. */

@@ -1,7 +1,6 @@
 /*  compute - the result of a round */
 #include "actors/aggregator/shard/compute.h"
 
-#include "actors/aggregator/int2_hosts.h"
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
 #include "actors/aggregator/shard/spilling.h"
@@ -188,9 +187,7 @@ data_codec_t compute_remote_codec (part_t *self, const round_terms_t *terms, boo
 {
     const bool is_merge =
         terms->operation == OPERATION_UPDATE && terms->type == TYPE_FLOAT32 && terms->step;
-    return wants_int2 && is_merge && int2_is_known (&self->view, NULL)
-               ? CODEC_INT2
-               : codec_auto_for (&self->encoding, terms);
+    return wants_int2 && is_merge ? CODEC_INT2 : codec_auto_for (&self->encoding, terms);
 }
 
 data_codec_t compute_choose_codec (part_t *self, const round_terms_t *terms, bool wants_int2)

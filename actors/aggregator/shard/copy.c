@@ -217,7 +217,7 @@ static void copy_receive (void *state, context_t *ctx, const message_t *message)
     update_serving (self);
     if (about)
         receive_merged (self, ctx, message, about);
-    else if (replication_read (self->part, message, &body))
+    else if (replication_read (message, &body))
         receive_replica (self, ctx, message, &body);
     else if (!push || refuse_for_copy (self, ctx, message, push))
         return;

@@ -1,7 +1,6 @@
 /*  merge_copy - keeps the merged chunks of the two copies equal */
 #include "actors/aggregator/shard/merge_copy.h"
 
-#include "actors/aggregator/int2_hosts.h"
 #include "actors/aggregator/shard/merge_math.h"
 #include "actors/aggregator/shard/merge_state.h"
 #include "actors/aggregator/shard/replication.h"
@@ -108,8 +107,6 @@ void merge_copy_write (merge_copy_t *self, context_t *ctx, const address_t *to,
         .terms = chunk->tensor->terms,
         .chunk = chunk->number,
         .stamp = is_step ? proposal->stamp : chunk->state.stamp};
-    if (!int2_is_known (&part->view, &peer->node) && merge_math_remove_int2 (chunk))
-        merge_store_settle (self->store, chunk);
     /*  Data travels at once only if it is known to be needed, and was not refused before. */
     if (mode == PUSH_ASK || (!transfer->sent && (transfer->tries || chunk->copy == COPY_UNKNOWN))) {
         context_send (ctx, to, &replica_merge_probe_record, &(replica_merge_probe_t){about});

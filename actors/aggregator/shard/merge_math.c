@@ -1,7 +1,6 @@
 /*  merge_math - the numbers of a merged chunk */
 #include "actors/aggregator/shard/merge_math.h"
 
-#include "actors/aggregator/int2_hosts.h"
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
 #include "actors/aggregator/kernels/optimizer.h"
@@ -158,24 +157,6 @@ payload_t *merge_math_join_changes (part_t *part, const chunk_state_t *state, si
     for (size_t i = 0; i < count; i++)
         changes[i] = state->changes[state->change_count - count + i].payload;
     return spilling_join (part, changes, count);
-}
-
-bool merge_math_remove_int2 (merged_chunk_t *chunk)
-{
-    proposal_t *proposal = &chunk->proposal;
-    const bool changes =
-        chunk->state.change_codec == CODEC_INT2 || proposal->step.codec == CODEC_INT2;
-    if (chunk->state.change_codec == CODEC_INT2) {
-        drop_changes (&chunk->state, 0);
-        chunk->state.change_codec = CODEC_NONE;
-    }
-    if (proposal->step.codec == CODEC_INT2) {
-        proposal->mean = proposal->mean ? int2_expand (proposal->mean, chunk->count) : NULL;
-        proposal->step.codec = CODEC_NONE;
-    }
-    if (proposal->step.result_codec == CODEC_INT2)
-        proposal->step.result_codec = CODEC_INT4;
-    return changes;
 }
 
 /*  ---- steps ---------------------------------------------------------------------------------- */

@@ -19,9 +19,6 @@ void merge_math_set (part_t *part, merged_chunk_t *chunk, const void *parameters
 
 /*  Moves the sums that the chunk's proposal covers into its mean, which is encoded with codec. */
 void merge_math_propose (part_t *part, merged_chunk_t *chunk, data_codec_t codec);
-/*  Changes the state and the proposal for a new copy that cannot decode int2. The parameters stay.
-    Returns whether arrays have changed. */
-bool merge_math_remove_int2 (merged_chunk_t *chunk);
 /*  Returns whether a step from the other copy can be applied. */
 bool merge_math_fits (const merged_chunk_t *chunk, const merge_step_t *step, const payload_t *mean);
 /*  Changes the state, and names the new one with the stamp. */

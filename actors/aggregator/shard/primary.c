@@ -47,7 +47,7 @@ static bool copy_lates (primary_t *self, context_t *ctx, series_t *series, size_
 {
     part_t *part = self->part;
     const slot_t *slot = series_slot (series, local);
-    bool copies = can_copy (self) && replication_takes_lates (part), complete = true;
+    bool copies = can_copy (self) && !PLANTED (LATE_NOT_COPIED), complete = true;
     for (size_t i = 0; i < slot->lates.count; i++) {
         late_t *late = &slot->lates.items[i];
         bool lacks = copies && !late->is_copied;

@@ -4,7 +4,6 @@
     passes on to its ranks it keeps for a while, like any shard; a shard that has lost them gets
     them back. */
 #include "actors/aggregator/kernels/codec.h"
-#include "actors/aggregator/int2_hosts.h"
 #include "actors/aggregator/shard/carry_over.h"
 #include "actors/aggregator/shard/compute.h"
 #include "actors/aggregator/shard/intake.h"
@@ -191,7 +190,7 @@ static payload_t *load (void *owner, context_t *ctx, transfer_t *transfer, chunk
         return NULL;
     part_count_traffic (part, &part_peer (part)->address.node, (data_codec_t)push->codec,
                         place.round->reduced->size, 0);
-    return int2_fit_push (&part->view, push, payload_retain (place.round->reduced));
+    return payload_retain (place.round->reduced);
 }
 
 static void take_result (part_t *part, context_t *ctx, const place_t *place,

@@ -47,12 +47,6 @@ void replication_start_claim (part_t *self, context_t *ctx, uint64_t progress)
                                 .kind = REPLICATION_CLAIM});
 }
 
-bool replication_takes_lates (const part_t *self)
-{
-    const group_host_t *host = part_find_host (self, &part_peer (self)->address.node);
-    return host && host->features & WORKER_FEATURE_MERGE && !PLANTED (LATE_NOT_COPIED);
-}
-
 void replication_start_late (part_t *self, context_t *ctx, series_t *series, size_t local,
                              late_t *late)
 {
@@ -118,19 +112,6 @@ static record_ints_t list_counted (const place_t *place)
     return counted;
 }
 
-/*  Takes over the payload. */
-static void send_message (const part_t *self, context_t *ctx, const address_t *to,
-                          const replica_message_t *message, payload_t *payload)
-{
-    const group_host_t *host = part_find_host (self, &part_peer (self)->address.node);
-    if (host && host->features & WORKER_FEATURE_PARCELS) { /* it came with the same release */
-        part_send (self, ctx, to, message->kind, &message->head, payload);
-        return;
-    }
-    chunk_push_t push = legacy_write (message);
-    part_send (self, ctx, to, &chunk_push_record, &push, payload);
-}
-
 static int codec_or_none (uint8_t codec)
 {
     return codec ? codec : CODEC_NONE;
@@ -166,7 +147,7 @@ static void send_data (part_t *self, context_t *ctx, const address_t *to, replic
     if (payload)
         part_count_traffic (self, &part_peer (self)->address.node, (data_codec_t)codec,
                             payload->size, 0);
-    send_message (self, ctx, to, &message, payload);
+    part_send (self, ctx, to, message.kind, &message.head, payload);
     free (counted.items);
 }
 
@@ -213,7 +194,7 @@ void replication_send (part_t *self, context_t *ctx, const address_t *to,
     else
         message =
             (replica_message_t){&replica_probe_record, .probe = {head, about->terms, about->chunk}};
-    send_message (self, ctx, to, &message, NULL);
+    part_send (self, ctx, to, message.kind, &message.head, NULL);
 }
 
 /*  ---- receiving ------------------------------------------------------------------------------ */
@@ -225,7 +206,7 @@ static bool is_from_copy (const part_t *self, const message_t *message)
            record_key_equal (&peer->node, part_sender (self, message));
 }
 
-bool replication_read (const part_t *self, const message_t *message, replica_message_t *ret_body)
+bool replication_read (const message_t *message, replica_message_t *ret_body)
 {
     static const record_t *const kinds[] = {&replica_update_record, &replica_state_record,
                                             &replica_probe_record,  &replica_complete_record,
@@ -237,11 +218,7 @@ bool replication_read (const part_t *self, const message_t *message, replica_mes
             memcpy (&ret_body->head, message->body, message->kind->size);
             return true;
         }
-    const chunk_push_t *push = message_body (message, chunk_push);
-    if (!push || !is_from_copy (self, message))
-        return false;
-    *ret_body = legacy_read (push);
-    return true;
+    return false;
 }
 
 bool replication_is_genuine (const part_t *self, const message_t *message,

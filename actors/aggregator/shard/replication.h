@@ -5,8 +5,23 @@
 */
 #pragma once
 
-#include "actors/aggregator/shard/legacy.h"
 #include "actors/aggregator/shard/part.h"
+#include "actors/protocol/messages/replica.h"
+
+/*  Any message of replica.h. */
+typedef struct {
+    const record_t *kind;
+    union {
+        replica_head_t head; /* each one begins with it */
+        replica_update_t update;
+        replica_state_t state;
+        replica_probe_t probe;
+        replica_complete_t complete;
+        replica_result_t result;
+        replica_claim_t claim;
+        replica_late_t late;
+    };
+} replica_message_t;
 
 /*  The values of transfer_t.kind. */
 typedef enum {
@@ -29,8 +44,6 @@ void replication_start_chunk (part_t *self, context_t *ctx, replication_kind_t k
                               const place_t *place);
 void replication_start_complete (part_t *self, context_t *ctx);
 void replication_start_claim (part_t *self, context_t *ctx, uint64_t progress);
-/*  Returns whether the other copy is of a release that keeps late gradients. */
-bool replication_takes_lates (const part_t *self);
 void replication_start_late (part_t *self, context_t *ctx, series_t *series, size_t local,
                              late_t *late);
 /*  Returns the gradient of such a transfer, and sets its series and chunk in the place. */
@@ -43,8 +56,8 @@ bool replication_is_old (const place_t *place);
 /*  Sends the message of a transfer: see uplink_t.send. */
 void replication_send (part_t *self, context_t *ctx, const address_t *to,
                        const transfer_t *transfer, push_mode_t mode);
-/*  Returns whether this is a message of replica.h, or a push of the other copy, and reads it. */
-bool replication_read (const part_t *self, const message_t *message, replica_message_t *ret_body);
+/*  Returns whether this is a message of replica.h, and reads it. */
+bool replication_read (const message_t *message, replica_message_t *ret_body);
 /*  Returns whether that message comes from the other copy, and is for this one. */
 bool replication_is_genuine (const part_t *self, const message_t *message,
                              const replica_head_t *head);

@@ -52,7 +52,7 @@
         standby  intake  replication       the second copy; pushes of members; messages to the other copy
         admission  lates                   whether a contribution counts; gradients that came too late
         momentum                           lets a rank read that of the outer optimizer
-        answers  compute  legacy
+        answers  compute
         spilling                           arrays that wait in a file
         part                               what all roles have
         store  leases  rendezvous          rounds by name; results that ranks have yet to read; NCCL

@@ -373,11 +373,6 @@ int p2p_check (const group_view_t *view, size_t rank, nexus_error_t *error)
     if (!host) /* the rank has ended, or waits for a worker */
         return 0;
     const char *name = host->name && *host->name ? host->name : "without a name";
-    if (!(host->features & WORKER_FEATURE_PARCELS))
-        return nexus_error_set (error, NEXUS_UNAVAILABLE,
-                                "rank %zu cannot exchange data with other ranks: its worker %s, or "
-                                "the leading master, runs an older release of Nexus; upgrade it",
-                                rank, name);
     if (!host->endpoint || !*host->endpoint)
         return nexus_error_set (error, NEXUS_UNAVAILABLE,
                                 "rank %zu cannot exchange data with other ranks: its worker %s has "

@@ -81,6 +81,5 @@ size_t p2p_count_undelivered (const p2p_t *self);
 /*  Returns true if all parcels are acknowledged, or their receivers lost: the rank may leave. */
 bool p2p_is_delivered (const p2p_t *self);
 
-/*  Returns -1 with NEXUS_UNAVAILABLE if that rank's worker cannot forward parcels: it is of an older
-    release, or has no lane. */
+/*  Returns -1 with NEXUS_UNAVAILABLE if that rank's worker has no lane to forward parcels. */
 int p2p_check (const group_view_t *view, size_t rank, nexus_error_t *error);

@@ -5,7 +5,6 @@
 typedef struct {
     fixture_t copies[2];
     group_host_t hosts[2];
-    unsigned pushes, others; /* messages between them, without answers */
 } pair_t;
 
 /*  Moves a message of that kind to the other copy. Returns false if there is none. */
@@ -22,18 +21,15 @@ static bool carry (pair_t *p, unsigned from, const record_t *kind)
     harness_set_role (receiver->h, ROLE_WORKER);
     harness_deliver_payload (receiver->h, &address, kind, body, &payload);
     harness_set_role (receiver->h, ROLE_TASK);
-    p->pushes += kind == &chunk_push_record;
-    p->others += kind != &chunk_push_record && kind != &chunk_result_record;
     return true;
 }
 
 /*  Lets the copy in use and the other one talk until they are done. */
 static void exchange (pair_t *p, unsigned in_use)
 {
-    static const record_t *const kinds[] = {&chunk_push_record,     &replica_update_record,
-                                            &replica_state_record,  &replica_probe_record,
-                                            &replica_result_record, &replica_complete_record,
-                                            &replica_late_record};
+    static const record_t *const kinds[] = {&replica_update_record, &replica_state_record,
+                                            &replica_probe_record,  &replica_result_record,
+                                            &replica_complete_record, &replica_late_record};
     for (bool any = true; any;) {
         any = false;
         for (size_t i = 0; i < sizeof (kinds) / sizeof (kinds[0]); i++)
@@ -43,13 +39,13 @@ static void exchange (pair_t *p, unsigned in_use)
 }
 
 /*  Two of three ranks complete an update. The parameters begin with 10. */
-static void set_up_pair (pair_t *p, uint64_t features)
+static void set_up_pair (pair_t *p)
 {
     *p = (pair_t){0};
     for (unsigned i = 0; i < 2; i++) {
         fixture_t *f = &p->copies[i];
         prepare_copies (f, i);
-        p->hosts[i] = (group_host_t){.node = f->shards[i].node, .features = features};
+        p->hosts[i] = (group_host_t){.node = f->shards[i].node};
         f->view.hosts.items = p->hosts;
         f->view.hosts.count = 2;
         f->view.aggregation.quorum = 2;
@@ -101,7 +97,7 @@ static void test_late_after_takeover (void **state)
 {
     (void)state;
     pair_t p;
-    set_up_pair (&p, WORKER_FEATURE_PARCELS);
+    set_up_pair (&p);
     update (&p, 0, 1, 1, 9);
     fixture_t *f = take_over (&p, 1);
     contribute (f, 2, 7);
@@ -109,7 +105,6 @@ static void test_late_after_takeover (void **state)
     contribute (f, 0, 99); /* a repetition */
     assert_false (expect (f, 0, CHUNK_DONE)->late);
     update (&p, 1, 2, 1, 6); /* 9 - (1 + 1 + 7) / 3 */
-    assert_int_equal (p.pushes, 0);
     tear_down_pair (&p);
 }
 
@@ -118,9 +113,10 @@ static void test_late_before_takeover (void **state)
 {
     (void)state;
     pair_t p;
-    set_up_pair (&p, WORKER_FEATURE_PARCELS);
+    set_up_pair (&p);
     update (&p, 0, 1, 1, 9);
     contribute (&p.copies[0], 2, 7);
+    exchange (&p, 0);
     expect (&p.copies[0], 2, CHUNK_DONE);
     update (&p, 0, 2, 1, 6);
     fixture_t *f = take_over (&p, 1);
@@ -130,14 +126,13 @@ static void test_late_before_takeover (void **state)
     tear_down_pair (&p);
 }
 
-/*  A new copy gets the whole state. A release that keeps no late gradients gets none. */
+/*  A new copy gets the whole state. */
 static void test_new_copy_knows_who_counts (void **state)
 {
     (void)state;
     pair_t p;
-    set_up_pair (&p, WORKER_FEATURE_PARCELS);
+    set_up_pair (&p);
     update (&p, 0, 1, 1, 9);
-    contribute (&p.copies[0], 2, 7);
     tear_down (&p.copies[1]);
     for (unsigned i = 0; i < 2; i++)
         p.copies[i].shards[1].generation = 6;
@@ -150,7 +145,6 @@ static void test_new_copy_knows_who_counts (void **state)
     contribute (f, 2, 7);
     assert_true (expect (f, 2, CHUNK_DONE)->late);
     update (&p, 1, 2, 1, 6);
-    assert_int_equal (p.pushes, 0);
     tear_down_pair (&p);
 }
 
@@ -174,7 +168,7 @@ static void test_both_copies_close (void **state)
 {
     (void)state;
     pair_t p;
-    set_up_pair (&p, WORKER_FEATURE_PARCELS);
+    set_up_pair (&p);
     fixture_t *first = &p.copies[0], *second = split (&p);
     contribute (first, 0, 1);
     contribute (first, 1, 1);
@@ -203,7 +197,7 @@ static void test_late_is_copied (void **state)
 {
     (void)state;
     pair_t p;
-    set_up_pair (&p, WORKER_FEATURE_PARCELS | WORKER_FEATURE_MERGE);
+    set_up_pair (&p);
     update (&p, 0, 1, 1, 9);
     contribute (&p.copies[0], 2, 7);
     assert_int_equal (harness_count (p.copies[0].h, &chunk_result_record), 0);
@@ -217,52 +211,33 @@ static void test_late_is_copied (void **state)
     tear_down_pair (&p);
 }
 
-/*  An older worker gets pushes. They do not say who was counted, so nothing old counts. */
-static void test_older_release (void **state)
-{
-    (void)state;
-    pair_t p;
-    set_up_pair (&p, 0);
-    update (&p, 0, 1, 1, 9);
-    fixture_t *f = take_over (&p, 1);
-    contribute (f, 0, 99);
-    expect_floats (f, 0, 1, 9);
-    update (&p, 1, 2, 1, 8);
-    assert_true (p.pushes >= 2);
-    assert_int_equal (p.others, 0);
-    tear_down_pair (&p);
-}
-
 /*  The copy that was in use has the result of a collective that one rank lacks. */
 static void test_result_is_handed_over (void **state)
 {
     (void)state;
-    for (uint64_t features = 0; features <= WORKER_FEATURE_PARCELS;
-         features += WORKER_FEATURE_PARCELS) {
-        pair_t p;
-        set_up_pair (&p, features);
-        for (unsigned i = 0; i < 2; i++) {
-            p.copies[i].push.terms.operation = OPERATION_ALL_REDUCE;
-            p.copies[i].shards[0].ready = false;
-            p.copies[i].shards[1].ready = true;
-        }
-        p.copies[0].shards[0].ready = true;
-        expect_unharmed (&p.copies[0], 0);
-        p.copies[0].shards[0].ready = false;
-        for (unsigned i = 0; i < 2; i++) {
-            give_view (&p.copies[i]);
-            if (i)
-                harness_clear (p.copies[i].h);
-        }
-        contribute (&p.copies[1], 2, 3);
-        const record_t *kind = features ? &replica_result_record : &chunk_push_record;
-        assert_true (carry (&p, 0, kind));                 /* the offer */
-        assert_true (carry (&p, 1, &chunk_result_record)); /* it is wanted */
-        assert_true (carry (&p, 0, kind));
-        assert_non_null (harness_expect (p.copies[1].h, chunk_result));
-        expect_floats (&p.copies[1], 2, 0, 6);
-        tear_down_pair (&p);
+    pair_t p;
+    set_up_pair (&p);
+    for (unsigned i = 0; i < 2; i++) {
+        p.copies[i].push.terms.operation = OPERATION_ALL_REDUCE;
+        p.copies[i].shards[0].ready = false;
+        p.copies[i].shards[1].ready = true;
     }
+    p.copies[0].shards[0].ready = true;
+    expect_unharmed (&p.copies[0], 0);
+    p.copies[0].shards[0].ready = false;
+    for (unsigned i = 0; i < 2; i++) {
+        give_view (&p.copies[i]);
+        if (i)
+            harness_clear (p.copies[i].h);
+    }
+    contribute (&p.copies[1], 2, 3);
+    const record_t *kind = &replica_result_record;
+    assert_true (carry (&p, 0, kind));                 /* the offer */
+    assert_true (carry (&p, 1, &chunk_result_record)); /* it is wanted */
+    assert_true (carry (&p, 0, kind));
+    assert_non_null (harness_expect (p.copies[1].h, chunk_result));
+    expect_floats (&p.copies[1], 2, 0, 6);
+    tear_down_pair (&p);
 }
 
 /*  Messages of a worker that does not have the other copy, and wrong ones. */
@@ -270,7 +245,7 @@ static void test_wrong_messages (void **state)
 {
     (void)state;
     pair_t p;
-    set_up_pair (&p, WORKER_FEATURE_PARCELS);
+    set_up_pair (&p);
     fixture_t *f = &p.copies[1];
     replica_update_t right = {.head = {"job-1", 1, 5, 77},
                               .terms = f->push.terms,
@@ -326,7 +301,6 @@ int main (void)
         cmocka_unit_test (test_new_copy_knows_who_counts),
         cmocka_unit_test (test_late_is_copied),
         cmocka_unit_test (test_both_copies_close),
-        cmocka_unit_test (test_older_release),
         cmocka_unit_test (test_result_is_handed_over),
         cmocka_unit_test (test_wrong_messages),
         cmocka_unit_test (test_complete_for_earlier_start),

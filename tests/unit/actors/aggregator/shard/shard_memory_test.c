@@ -45,7 +45,7 @@ static void prepare_pair (pair_t *p, bool is_elastic, size_t chunks, size_t chun
         spares[i] = UINT32_MAX;
         p->offers[i] = (shard_host_t){spill_file_new_dir (p->dirs[i]), 0,
                                       i ? find_second_spare : find_first_spare};
-        p->hosts[i] = (group_host_t){.node = f->shards[i].node, .features = WORKER_FEATURE_PARCELS};
+        p->hosts[i] = (group_host_t){.node = f->shards[i].node};
         f->args.host = &p->offers[i];
         f->view.hosts.items = p->hosts;
         f->view.hosts.count = 2;

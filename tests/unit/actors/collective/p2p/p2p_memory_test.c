@@ -241,7 +241,7 @@ static int set_up (void **state)
     for (size_t i = 0; i < 2; i++) {
         node_t *worker = &nodes[RANKS + i];
         hosts[i] = (group_host_t){
-            .node = worker->key, .endpoint = "tcp://w:1", .features = WORKER_FEATURE_PARCELS};
+            .node = worker->key, .endpoint = "tcp://w:1"};
         worker->forwarder.memory = shared_memory_new ();
         worker->service = spawn (worker, &shared_memory_behaviour, worker->forwarder.memory);
         worker->actor = spawn (worker, &forwarder_behaviour, &worker->forwarder);
