@@ -23,7 +23,7 @@
 
     Files and logs. A worker sends the kinds that the catalog marks on channels: further connections
     to a master, which its pacer slows down while tensors wait (pacer.h). They may overtake other
-    kinds. An older master gets them on the control connection.
+    kinds.
 
     Connections. Messages in both directions use one connection, no matter which node has opened it.
     So a node behind NAT connects to the others, and they reach it over that connection. All ways to

@@ -122,9 +122,7 @@ static int take_ask (broker_t *self, call_t *call, nexus_error_t *error)
                           error))
         return -1;
     if (!pair.callee.addresses.count)
-        return nexus_error_set (error, NEXUS_INVALID,
-                                "%s has no lane, or runs a release without tunnels",
-                                pair.callee.name);
+        return nexus_error_set (error, NEXUS_INVALID, "%s has no lane", pair.callee.name);
     if (ask->kind == PATH_BACK)
         return grant_dialling_back (call, &pair, error);
     if (ask->kind != PATH_WORKER && ask->kind != PATH_MASTER)

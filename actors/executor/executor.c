@@ -65,10 +65,6 @@ static uint64_t ask_to_fetch (context_t *ctx, const task_order_t *order,
         .attempt = order->attempt,
         .submitted_ms = order->submitted_ms,
         .outputs = order->spec.outputs};
-    if (!order->submitted_ms) { /* an older leader names one bundle, and no others */
-        unpack.checkpoint = order->checkpoint.bundle;
-        unpack.together = false;
-    }
     return ask_files (ctx, &bundle_unpack_record, &unpack, 0);
 }
 

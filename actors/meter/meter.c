@@ -221,7 +221,7 @@ static void meter_receive (void *state, context_t *ctx, const message_t *message
     if (message->role == ROLE_MASTER && message_body (message, meter_get))
         reply_report (self, ctx, message);
     else if (message->role == ROLE_LOCAL && message_body (message, assignment)) {
-        /*  Under masters of an older release, nobody asks. */
+        /*  Without a leader, nobody asks. */
         forget_left (self, context_now (ctx) - MS_TO_NS (60 * REMEMBER_MS));
         take_groups (self, ctx, message->body);
     } else if (message->role == ROLE_LOCAL && counts)

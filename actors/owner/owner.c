@@ -11,7 +11,7 @@
 
 enum {
     CHECK_MS = 1000,     /* until the first question about users; each later one waits twice as long */
-    CHECKS_MAX = 12,     /* a master of an earlier release never answers */
+    CHECKS_MAX = 12,     /* in about an hour */
     ANSWER_MS = 5000,
     WRITE_AGAIN_MS = 100 /* while the file is being read */
 };

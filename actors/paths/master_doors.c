@@ -22,7 +22,6 @@ detour_master_t master_doors_find (const master_t *master, const peer_event_t *e
     snprintf (result.name, sizeof result.name, "%s", master->name);
     if (!event || !event->up)
         return result;
-    result.is_old = !event->channels;
     result.websocket = event->websocket;
     result.direct = !event->websocket && !event->proxy;
 

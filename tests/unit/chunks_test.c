@@ -696,8 +696,7 @@ static void test_full_disk_has_room_for_lists (void **state)
     assert_true (room >= CHUNK_BYTES_MAX);
 }
 
-/*  An older master would delete the chunks of a list that it cannot read. The chunks are asked for in
-    batches. */
+/*  The chunks are asked for in batches. */
 static void test_large_bundle (void **state)
 {
     (void)state;
@@ -712,20 +711,15 @@ static void test_large_bundle (void **state)
     begin (3);
     assert_int_equal (
         bundle_encode (&(bundle_t){.files = {&file, 1}}, store_list, NULL, &name, NULL), 0);
-    for (uint64_t ahead = 0; ahead < 2; ahead++) { /* 0: the others are older */
-        uint64_t id = check (&name);
-        for (int i = 0; i < 4; i++) {
-            const file_chunks_find_t *find = harness_expect (harness, file_chunks_find);
-            assert_true (find && (find->names.size == FIND_NAMES_MAX * sizeof (name)) == (i < 2));
-            harness_reply (harness, harness_message (harness), &file_chunks_record,
-                           &(file_chunks_t){.ahead = ahead});
-            harness_advance (harness, 1);
-        }
-        if (ahead)
-            assert_non_null (harness_expect_reply (harness, id, done));
-        else
-            expect_failure (id, NEXUS_EXHAUSTED, "upgrade all masters");
+    uint64_t id = check (&name);
+    for (int i = 0; i < 4; i++) {
+        const file_chunks_find_t *find = harness_expect (harness, file_chunks_find);
+        assert_true (find && (find->names.size == FIND_NAMES_MAX * sizeof (name)) == (i < 2));
+        harness_reply (harness, harness_message (harness), &file_chunks_record,
+                       &(file_chunks_t){.ahead = 1});
+        harness_advance (harness, 1);
     }
+    assert_non_null (harness_expect_reply (harness, id, done));
     free (names);
 }
 

@@ -239,7 +239,7 @@ static void expect_read_from_worker (uint64_t user, uint64_t offset)
 static void test_followers_get_from_the_worker_what_the_copy_lacks (void **state)
 {
     (void)state;
-    expect_read_from_worker (follow (0), 0); /* the worker may be of an older release */
+    expect_read_from_worker (follow (0), 0); /* the worker has sent no copy yet */
     copy (7, 0, "one\ntw", 1000, false);
     copy (7, 100, "later\n", 2000, false);
     expect_read_from_worker (follow (4), 4); /* a part of this line was left out */

@@ -563,8 +563,7 @@ static void test_an_old_directory_does_not_replace_a_newer_checkpoint (void **st
     expect_text ("tasks/test-1.0/saved/last.pt", "elsewhere");
 }
 
-/*  A bundle as 7317fe0 has stored it: no kinds, and no other lists. It comes from a leader that names
-    only one bundle. */
+/*  A bundle as 7317fe0 has stored it: no kinds, and no other lists. */
 static void test_checkpoint_of_an_older_release (void **state)
 {
     (void)state;
@@ -575,11 +574,12 @@ static void test_checkpoint_of_an_older_release (void **state)
     file_of ("saved/1.pt", "first", &chunk);
     memcpy (list + 23, chunk.bytes, 32);
     list[55] = 0xc4; /* no parts */
+    rank_copy_t copy = {.bundle = chunk_name (list, 57)};
     bundle_unpack_t unpack = {.job_id = "test-1",
-                              .checkpoint = chunk_name (list, 57),
+                              .copies = {&copy, 1},
                               .replaces = true,
                               .paths = {&pattern, 1}};
-    keep (NULL, &unpack.checkpoint, list, 57, NULL);
+    keep (NULL, &copy.bundle, list, 57, NULL);
     uint64_t id = harness_ask_without_deadline (harness, NULL, &bundle_unpack_record, &unpack);
     serve ();
     assert_non_null (harness_expect_reply (harness, id, bundle_unpacked));
@@ -632,7 +632,7 @@ static void test_checkpoint_behind_a_link (void **state)
     mkdir (path_in ("outside"), 0700);
     assert_int_equal (symlink ("../../outside", path_in ("tasks/test-1.0/saved")), 0);
     bundle_unpack_t unpack = {.job_id = "test-1",
-                              .checkpoint = bundle,
+                              .copies = {&(rank_copy_t){.bundle = bundle}, 1},
                               .replaces = true,
                               .paths = {&(const char *){"saved"}, 1}};
     uint64_t id = harness_ask_without_deadline (harness, NULL, &bundle_unpack_record, &unpack);

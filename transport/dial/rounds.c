@@ -5,7 +5,7 @@
 #include <assert.h>
 
 enum {
-    ASKING_MS = 500,    /* a worker of an earlier release has no directory, and does not answer */
+    ASKING_MS = 500,    /* for the answer of the directory */
     MISSES_MAX = 30,    /* enough to find one of five masters in 999 of 1,000 cases */
     FAILOVER_MS = 3000, /* a shared endpoint rests while the other masters elect a leader */
     EXPLAIN_MS = 1000,

@@ -50,8 +50,7 @@ static uint64_t measure_rate (link_t *self, dial_t *dial)
     return bytes > before ? (bytes - before) * 1000 / (uint64_t)elapsed_ms : 0;
 }
 
-/*  Returns whether messages travel on a direct connection that the peer has opened. A worker of an
-    earlier release behind a firewall is reached only so. */
+/*  Returns whether messages travel on a direct connection that the peer has opened. */
 static bool is_called_directly (const peer_t *peer, origin_t *ret_origin)
 {
     return peer->route == &peer->in &&

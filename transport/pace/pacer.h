@@ -2,7 +2,7 @@
 
     It measures all connections that leave the machine, and sets their rates (pace.h). A rank has
     connections of its own, so its pacer sends the measurements to that of its worker, and sets the
-    rates that come back. If none come, because the worker is older, it decides by itself.
+    rates that come back. If none come, it decides by itself.
 
     Where the kernel allows BBR, a connection over a distance uses it: it keeps its speed when
     packets are lost.

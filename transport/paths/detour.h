@@ -26,7 +26,6 @@ typedef struct {
     record_key_t key;
     char name[64];
     bool up;
-    bool is_old; /* its release has no tunnels */
     host_port_t doors[2];
     size_t door_count;
     bool websocket;

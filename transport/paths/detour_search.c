@@ -229,15 +229,12 @@ static void take_refusal (detours_t *self, detour_search_t *search, size_t i,
                           const failure_t *failure)
 {
     try_t *try = search->tries[i];
-    const detour_master_t *master = detour_find_master (self, &try->master);
     if (failure && failure->code == NEXUS_NOT_FOUND && try->ask.choice)
         end_try (self, search, i); /* there are fewer hosts */
     else if (failure && failure->code != NEXUS_DEADLINE)
         fail_try (self, search, i, "", failure->text);
     else
-        fail_try (self, search, i, "",
-                  master && master->is_old ? "the release of the master has no tunnels"
-                                           : "the master has not answered in time");
+        fail_try (self, search, i, "", "the master has not answered in time");
     /*  Another master may know more: each finds open workers by itself, and applies the log by itself. */
     if (!try->ask.choice)
         ask_next_master (self, search, try);

@@ -175,8 +175,6 @@ typedef struct {
     size_t count;
     size_t next, batch;             /* the masters are asked for `batch` chunks from `next` on */
     size_t total;                   /* of the bundle; count gets smaller with each repetition */
-    bool large;                     /* older masters can't read the list, so they don't count */
-    bool outdated;                  /* one of them has answered */
     uint64_t timer;                 /* waits to ask for the next batch, or again; 0: none */
     uint64_t questions[VOTERS_MAX]; /* correlation of the question to each master; 0: none */
     size_t open;

@@ -71,7 +71,7 @@ static size_t select_missing (const chunks_t *self, search_t *search)
 static bool spread (chunks_t *self, context_t *ctx, search_t *search)
 {
     int64_t deadline_ns = search->request->deadline_ns;
-    if (message_body (search->request, file_chunks_find) || search->outdated ||
+    if (message_body (search->request, file_chunks_find) ||
         has_all (self, search, 0, search->count) ||
         (deadline_ns && context_now (ctx) + MS_TO_NS (ANSWER_MS) > deadline_ns))
         return false;
@@ -104,12 +104,7 @@ static void reply (chunks_t *self, context_t *ctx, search_t *search)
                                 (int64_t)(left < room ? left : room),
                                 WORKER_REQUESTS_MAX};
         context_reply (ctx, search->request, &file_chunks_record, &chunks);
-    } else if (missing && search->outdated)
-        context_reply_failure (
-            ctx, search->request, NEXUS_EXHAUSTED,
-            "masters of an older release cannot keep a file of more than 8 GiB, or "
-            "more than 32,768 files: upgrade all masters first");
-    else if (missing && message_body (search->request, run_files))
+    } else if (missing && message_body (search->request, run_files))
         context_reply_failure (ctx, search->request, NEXUS_UNAVAILABLE,
                                "the masters lack %zu of %zu chunks of the outputs: send them again",
                                missing, search->total);
@@ -205,9 +200,7 @@ bool search_take_reply (chunks_t *self, context_t *ctx, const message_t *message
             continue;
         const file_chunks_t *chunks = message_body (message, file_chunks);
         search->questions[voter] = 0;
-        if (chunks && search->large && !chunks->ahead)
-            search->outdated = true;
-        else if (chunks)
+        if (chunks)
             take_missing (search, voter, &chunks->names);
         if (--search->open == 0 || has_all (self, search, search->next, search->batch))
             conclude (self, ctx, i);
@@ -339,8 +332,6 @@ static int take_names (const chunks_t *self, search_t *search, nexus_error_t *er
         return -1;
     }
     set_names (search, names, total);
-    search->large =
-        !bundle_suits_first_format (&gather->bundle, gather->parts.size / sizeof (*names));
     return 0;
 }
 

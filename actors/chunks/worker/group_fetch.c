@@ -36,7 +36,6 @@ struct group_fetch {
     char job_id[64];
     uint64_t rank, attempt;
     char dir[PATH_MAX];
-    bool masters_tell;             /* an older leader does not know the question */
     int64_t looked_ns, watched_ns; /* when it was last copying its checkpoints; until when */
     char request[NAME_MAX + 1];    /* "LOWEST-BELOW"; empty: the rank wants nothing */
     int64_t lowest, below;
@@ -132,11 +131,6 @@ static void begin_try (group_fetcher_t *self, context_t *ctx, group_fetch_t *fet
 {
     char stage[PATH_MAX];
     size_t count = self->space->fetcher.masters.count;
-    if (!fetch->masters_tell) {
-        warn (fetch, ctx, "a rank gets no checkpoint of its training", "upgrade the masters");
-        end_request (fetch);
-        return;
-    }
     if (!count) {
         fail_try (fetch, ctx, "no master is connected");
         return;
@@ -259,7 +253,6 @@ void group_fetch_watch (group_fetcher_t *self, context_t *ctx, const bundle_pack
         fetch->rank = request->rank;
         fetch->attempt = request->attempt;
     }
-    fetch->masters_tell = request->announce;
     fetch->looked_ns = context_now (ctx);
     fetch->watched_ns = fetch->looked_ns + MS_TO_NS (WATCH_MS);
     if (!self->listen_timer)

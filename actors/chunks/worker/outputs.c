@@ -13,7 +13,7 @@ enum {
     LINE_BYTES = 200, /* of the texts of kept_outputs */
     NAMES_BYTES = 100,
     FLUSH_MS = 60000, /* the kernel has written the files by then, so a flush is quick */
-    /*  Ten minutes of failures that may pass. An older master with a full disk answers like that. */
+    /*  Ten minutes of failures that may pass. */
     REFUSALS_MAX = 24
 };
 
@@ -166,9 +166,7 @@ static bool is_hopeless (upload_t *upload, const record_t *kind, nexus_code_t co
         return true;
     if (kind == &run_files_record && code != NEXUS_UNAVAILABLE)
         return code == NEXUS_INVALID;
-    /*  An older master does not record a run without a list, and says that it lacks the list. */
-    if (code == NEXUS_DEADLINE ||
-        (kind != &file_chunk_put_record && !((outputs_t *)upload)->all_kept))
+    if (code == NEXUS_DEADLINE || kind != &file_chunk_put_record)
         return false;
     return ++upload->refusals >=
            (code == NEXUS_UNAVAILABLE ? REFUSALS_MAX : upload->space->fetcher.masters.count);

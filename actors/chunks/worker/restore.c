@@ -35,8 +35,6 @@ void restore_begin (restore_t *self)
     self->copies = memory_new ((request->copies.count + 1) * sizeof (restore_copy_t));
     for (size_t i = 0; i < request->copies.count; i++)
         add_copy (self, &request->copies.items[i]);
-    if (!request->copies.count)
-        add_copy (self, &(rank_copy_t){.rank = request->rank, .bundle = request->checkpoint});
 }
 
 void restore_free (restore_t *self)

@@ -105,7 +105,6 @@ static void task_files_stop (void *state, context_t *ctx)
     unpack_stop (&self->unpacker);
     array_free (&self->expire.unused);
     array_free (&self->tidy.dirs);
-    array_free (&self->space.older_masters);
     upload_queue_stop (&self->uploads, ctx);
     group_fetch_stop (&self->group);
     kept_files_close (&self->kept);
@@ -140,11 +139,6 @@ static void take_pack (task_files_t *self, context_t *ctx, const message_t *mess
 static void take_peer (task_files_t *self, context_t *ctx, const peer_event_t *event)
 {
     workspace_t *space = &self->space;
-    size_t i = workspace_find_older (space, &event->node);
-    if (i < space->older_masters.count)
-        array_remove (&space->older_masters, i);
-    if (event->up && !event->channels)
-        *array_add (&space->older_masters) = event->node;
     fetcher_take_peer (&space->fetcher, ctx, &event->node, event->up);
     fetcher_take_peer (&space->checkpoints, ctx, &event->node, event->up);
     upload_queue_take_peer (&self->uploads, ctx, &event->node, event->up);

@@ -183,12 +183,10 @@ static int send_chunk (upload_t *self, context_t *ctx, nexus_error_t *error)
 }
 
 /*  Returns true if no further chunk may be on its way. The window counts whole chunks, so many small
-    files travel at once. An older master gets one chunk at a time: heartbeats wait behind them. */
+    files travel at once. */
 static bool is_window_full (const upload_t *self)
 {
     size_t bytes = 0;
-    if (workspace_find_older (self->space, &self->master) < self->space->older_masters.count)
-        return self->open.count;
     for (size_t i = 0; i < self->open.count; i++)
         if (self->open.items[i].kind == &file_chunk_put_record)
             bytes += self->outgoing.pieces.items[self->open.items[i].first].size;

@@ -9,7 +9,6 @@ typedef struct {
     const char *tasks, *unpack, *memory, *origins; /* paths */
     chunk_store_t *store;
     fetcher_t fetcher, checkpoints;     /* of files of jobs, and of checkpoints */
-    ARRAY (record_key_t) older_masters; /* that get chunks on the control connection */
     uint8_t data[CHUNK_BYTES_MAX];
 } workspace_t;
 
@@ -22,12 +21,3 @@ static inline const char *workspace_path (const char *folder, const char *job_id
     return arena_printf (arena, "%s/%s.%u", folder, job_id, (unsigned)rank);
 }
 
-/*  Returns the index of a master in older_masters, or their number. */
-static inline size_t workspace_find_older (const workspace_t *self, const record_key_t *master)
-{
-    size_t i = 0;
-    while (i < self->older_masters.count &&
-           !record_key_equal (&self->older_masters.items[i], master))
-        i++;
-    return i;
-}

@@ -134,8 +134,7 @@ void log_sender_take_peer (log_sender_t *self, const peer_event_t *event)
         array_extend (&master->runs, self->runs.count);
     }
     self->masters.items[m].up = event->up;
-    self->masters.items[m].request = 0;    /* it may be lost with the connection */
-    self->masters.items[m].relays = false; /* it may run another release now */
+    self->masters.items[m].request = 0; /* it may be lost with the connection */
 }
 
 bool log_sender_is_connected (const log_sender_t *self)
@@ -206,8 +205,6 @@ bool log_sender_take_reply (log_sender_t *self, context_t *ctx, const message_t 
         bool stored = done && (!master->bit || done->value >> master->bit & 1);
         found = true;
         master->request = 0;
-        if (done && !master->bit)
-            master->relays = done->value & 1;
         master->refuses = failure && !master->bit && failure->code != NEXUS_UNAVAILABLE &&
                           failure->code != NEXUS_DEADLINE;
         /*  If the first master fails, the others are not to blame. */
@@ -360,10 +357,9 @@ void log_sender_hurry (log_sender_t *self, context_t *ctx)
         copy_master_t *master = &self->masters.items[m];
         if (!master->up)
             continue;
-        if (master->relays && context_now (ctx) >= master->alone_ns &&
-            together.count <= LOG_COPIES_MASTERS)
+        if (context_now (ctx) >= master->alone_ns && together.count <= LOG_COPIES_MASTERS)
             together.items[together.count++] = master;
-        else if (master->due || master->relays) /* users follow no copy on an older master */
+        else
             send_to (self, ctx, &(group_t){{master}, 1});
     }
     if (together.count)

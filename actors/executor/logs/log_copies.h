@@ -38,7 +38,6 @@ typedef struct {
     unsigned bit;     /* of this master in its reply */
     bool up;
     bool refuses;          /* its disk has not accepted the last message */
-    bool relays;           /* it passes copies on, and accepts them from other masters */
     int64_t alone_ns;      /* that has failed: until then it gets messages of its own */
     bool due;              /* the next message has all runs, not only the followed ones */
     ARRAY (copied_t) runs; /* same order as the runs of the sender */
@@ -89,7 +88,6 @@ void log_sender_free (log_sender_t *self);
 /*  What each worker may send to a master: key_table.h with log_budget_t. */
 typedef struct {
     int64_t bytes, since_ns;
-    bool followable;     /* the worker knows log_follow */
     int64_t troubled_ns; /* until then, users do not follow the copies: one was not stored */
 } log_budget_t;
 

@@ -286,7 +286,7 @@ static bool can_follow_copy (const logs_t *self, context_t *ctx, const message_t
     bool begun = lines || (bytes->tail < 0 && !bytes->since_ms);
     for (size_t i = 0; lines && i < lines->runs.count; i++)
         begun &= lines->runs.items[i].begun;
-    return begun && self->args->config->copy_bytes && budget && budget->followable &&
+    return begun && self->args->config->copy_bytes && budget &&
            context_now (ctx) >= budget->troubled_ns;
 }
 
@@ -633,7 +633,6 @@ static void take_copies (logs_t *self, context_t *ctx, const message_t *message)
                  : nexus_error_set (&error, NEXUS_UNAVAILABLE,
                                     "this worker sends too much output: retry later");
     log_budget_t *budget = key_table_find (&self->budgets, log_copies_worker (message));
-    budget->followable = copies->followable;
     if (rc) {
         context_reply_failure (ctx, message, error.code, "%s", error.text);
         budget->troubled_ns = context_now (ctx) + MS_TO_NS (TROUBLE_MS);

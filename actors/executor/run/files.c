@@ -21,8 +21,7 @@ enum {
 
 void run_plan_first_copy (run_t *self)
 {
-    self->copy.at_ns =
-        self->facts.now_ns + MS_TO_NS (self->copies.announce ? ANNOUNCE_MS : COPY_PERIOD_MS);
+    self->copy.at_ns = self->facts.now_ns + MS_TO_NS (ANNOUNCE_MS);
 }
 
 int64_t run_copy_due_ns (const run_t *self)

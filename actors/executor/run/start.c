@@ -220,7 +220,7 @@ static void follow (run_t *self, const task_order_t *order)
     copies.checkpoints = order->spec.checkpoint.keep;
     copies.known = order->checkpoint.bundle;
     copies.no_snapshots = job_skips_snapshots (&order->spec);
-    copies.announce = order->submitted_ms != 0;
+    copies.announce = true;
     run_reset (self, &(task_state_t){.rank = order->rank, .attempt = order->attempt}, &outputs,
                &copies, &order->place.gpus);
     self->need = order->spec.resources;

@@ -80,7 +80,7 @@ static int fill (const sandbox_t *self, enclosure_t *enclosure, bool isolates, c
     return reason;
 }
 
-/*  The masters place no such task, unless they are of an older release. */
+/*  The masters place no such task, but the owner need not trust them for that. */
 static const char *find_refusal (const protection_t *protection, const task_order_t *order)
 {
     bool is_listed = order->owner && record_strings_has (&protection->users, order->owner);

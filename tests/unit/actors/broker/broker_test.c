@@ -169,7 +169,7 @@ static void test_the_callee_dials_back (void **state)
     assert_non_null (harness_expect_reply (harness, asked, tunnel_grant));
 
     hear (CALLEE, WORKER_ACTIVE, 0);
-    expect_refusal (ask (CALLER, CALLEE, PATH_BACK), NEXUS_INVALID, "release without tunnels");
+    expect_refusal (ask (CALLER, CALLEE, PATH_BACK), NEXUS_INVALID, "has no lane");
     expect_refusal (ask (CALLEE, CALLER, PATH_BACK), NEXUS_NOT_FOUND, "w2 has no lane");
 }
 
