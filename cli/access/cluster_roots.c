@@ -92,15 +92,6 @@ static const char *request_body (const options_t *options)
     return options_flag (options, "force") ? "{\"force\":true}" : "{}";
 }
 
-static int fail_request (nexus_error_t *error)
-{
-    /*  This is how a master answers for a path that it does not know. */
-    if (error->code == NEXUS_NOT_FOUND && strstr (error->text, "/openapi.json"))
-        nexus_error_set (error, NEXUS_CONFLICT,
-                         "a new root key needs this release on all masters: upgrade them first");
-    return command_fail (error);
-}
-
 static bool changes_soon (const root_status_t *status)
 {
     for (size_t i = 0; i < status->needs.count; i++)
@@ -136,7 +127,7 @@ static int run_rotate (options_t *options)
     client_t *client = client_new (options, &error);
     int code =
         !client || rotate (client, options, &error)
-            ? fail_request (&error)
+            ? command_fail (&error)
             : client_print (client, options, ROOTS_PATH, NULL, &root_status_record, print_rotated);
     client_destroy (&client);
     return code;

@@ -76,10 +76,6 @@ static int send_json (client_t *client, client_request_t request, json_t *json,
     int rc = client_send (client, &request, &response, error);
     client_response_free (&response);
     free (body);
-    /*  This is how a master answers for a path that it does not know. */
-    if (rc && error->code == NEXUS_NOT_FOUND && strstr (error->text, "/openapi.json"))
-        nexus_error_set (error, NEXUS_CONFLICT,
-                         "secrets need this release on all masters: upgrade them first");
     return rc;
 }
 

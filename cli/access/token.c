@@ -127,11 +127,10 @@ static int run_create (options_t *options)
     /*  A certificate has an end of its own. */
     bool endless = certificate && options_source (options, "expires") == OPTION_DEFAULT;
     json_t *json =
-        json_pack ("{s:s, s:s, s:o, s:I}", "name", options_argument (options, 0), "role",
+        json_pack ("{s:s, s:s, s:o, s:I, s:b}", "name", options_argument (options, 0), "role",
                    options_text (options, "role"), "sites", list_sites (options), "valid",
-                   (json_int_t)(endless ? 0 : options_time_ms (options, "expires")));
-    if (json && certificate) /* an older master rejects the field */
-        json_object_set_new (json, "certificate", json_true ());
+                   (json_int_t)(endless ? 0 : options_time_ms (options, "expires")),
+                   "certificate", certificate);
     char *body = json ? json_dumps (json, 0) : NULL;
     int rc = body ? create (options, body)
                   : command_fail_usage ("the name, the role or a site is not UTF-8 text");

@@ -146,16 +146,14 @@ static void check_expiry (autoscaler_t *self)
         return;
     self->checked_ms = now_ms;
     json_t *caller = json_loadb ((const char *)response.body.data, response.body.size, 0, NULL);
-    const json_t *field = json_object_get (caller, "not_after_ms"); /* older masters lack it */
-    const int64_t end_ms = json_integer_value (field);
+    const int64_t end_ms = json_integer_value (json_object_get (caller, "not_after_ms"));
     const bool is_near = end_ms - now_ms < (int64_t)REMINDER_DAYS * DAY_MS && !has_new_token (self);
-    if (field ? end_ms && (is_first || is_near) : is_first)
+    if (end_ms && (is_first || is_near))
         say (arena_printf (&self->round,
-                           "warning: the token %s%s. Then no machine is added or removed. An admin "
-                           "can create one that does not expire: nexus token create NAME --role "
-                           "operator --expires 0",
-                           field ? "expires at " : "may expire (nexus token list shows when)",
-                           field ? figure_date (end_ms).text : ""));
+                           "warning: the token expires at %s. Then no machine is added or removed. "
+                           "An admin can create one that does not expire: nexus token create NAME "
+                           "--role operator --expires 0",
+                           figure_date (end_ms).text));
     json_decref (caller);
     client_response_free (&response);
 }

@@ -40,7 +40,6 @@ typedef struct {
     uint8_t *room; /* for a chunk, in the first thread */
     ARRAY (target_t) targets;
     progress_t *progress;
-    atomic_bool no_batches; /* a master is of an older release */
     pthread_mutex_t mutex;  /* protects the errors of entries and sources */
 } download_t;
 
@@ -403,7 +402,7 @@ static int get_piece (download_t *self, client_t *client, const transfer_item_t 
 }
 
 /*  Returns how many of the first items the masters have sent as a batch, or -1. */
-static int get_batch (download_t *self, client_t *client, const transfer_item_t *items,
+static int get_batch (client_t *client, const transfer_item_t *items,
                       size_t count, client_response_t *response,
                       record_bytes_t chunks[CHUNK_BATCH_MAX], nexus_error_t *error)
 {
@@ -413,12 +412,9 @@ static int get_batch (download_t *self, client_t *client, const transfer_item_t 
         *end++ = i ? ',' : '=';
         sodium_bin2hex (end, DIGITS + 1, name_of (&items[i])->bytes, sizeof (record_key_t));
     }
-    if (client_send (client, &(client_request_t){.path = path}, response, error) == 0)
-        return chunk_batch_split (response->body.data, response->body.size, chunks, error);
-    if (error->code != NEXUS_NOT_FOUND)
+    if (client_send (client, &(client_request_t){.path = path}, response, error))
         return -1;
-    self->no_batches = true;
-    return 0;
+    return chunk_batch_split (response->body.data, response->body.size, chunks, error);
 }
 
 /*  A chunk that the batch lacks is requested alone: then the master repairs it, or says why not. */
@@ -428,8 +424,8 @@ static int get_pieces (void *owner, client_t *client, const transfer_item_t *ite
     download_t *self = owner;
     client_response_t response = {0};
     record_bytes_t chunks[CHUNK_BATCH_MAX];
-    bool alone = self->no_batches || ((const target_t *)items->subject)->entry->source;
-    int got = alone ? 0 : get_batch (self, client, items, count, &response, chunks, error);
+    bool alone = ((const target_t *)items->subject)->entry->source;
+    int got = alone ? 0 : get_batch (client, items, count, &response, chunks, error);
     int rc = got < 0 ? -1 : 0;
     (void)room;
     for (size_t i = 0; i < count && rc == 0; i++)

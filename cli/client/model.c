@@ -48,15 +48,8 @@ typedef struct {
 int model_read_list (client_t *client, const char *job_id, arena_t *arena, model_list_t *ret_list,
                      nexus_error_t *error)
 {
-    if (!client_fetch (client, client_path (client, "/api/v1/jobs/{}/models", job_id), NULL,
-                       &model_list_record, arena, ret_list, error))
-        return 0;
-    if (error->code == NEXUS_NOT_FOUND && strstr (error->text, "/openapi.json"))
-        nexus_error_set (error, NEXUS_NOT_FOUND,
-                         "job %s has no model: the master has release 0.3.0 or an earlier one, "
-                         "which keeps no models",
-                         job_id);
-    return -1;
+    return client_fetch (client, client_path (client, "/api/v1/jobs/{}/models", job_id), NULL,
+                         &model_list_record, arena, ret_list, error);
 }
 
 static int explain_missing (const model_list_t *list, const char *job_id, int64_t at,

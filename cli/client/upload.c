@@ -26,7 +26,6 @@ typedef struct {
     transfer_t *transfer;
     ARRAY (piece_t) unasked;
     int64_t question_ns;    /* when the next question is due */
-    atomic_bool no_batches; /* a master is of an older release */
 } upload_t;
 
 /*  ---- what the masters lack --------------------------------------------------------------- */
@@ -162,13 +161,9 @@ static int send_pieces (void *owner, client_t *client, const transfer_item_t *it
                         void *room, nexus_error_t *error)
 {
     upload_t *self = owner;
-    bool sent = count > 1 && !self->no_batches;
-    if (sent && send_batch (client, items, count, room, error)) {
-        if (error->code != NEXUS_NOT_FOUND)
-            return -1;
-        self->no_batches = true;
-        sent = false;
-    }
+    const bool sent = count > 1;
+    if (sent && send_batch (client, items, count, room, error))
+        return -1;
     for (size_t i = 0; i < count; i++) {
         const piece_t *piece = items[i].subject;
         if (!sent && send_piece (client, piece, room, error))

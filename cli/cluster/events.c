@@ -48,18 +48,17 @@ static void print_event (const event_t *event, bool json)
 }
 
 /*  Reads the next events, and sets *next to where to continue. */
-static int print_some (client_t *client, const options_t *options, bool first, bool all_topics,
-                       uint64_t *next, nexus_error_t *error)
+static int print_next (client_t *client, const options_t *options, bool first, uint64_t *next,
+                       nexus_error_t *error)
 {
     char path[400];
     arena_t arena;
     event_list_t list;
     bool tail = first && !options_text (options, "after");
     snprintf (path, sizeof (path),
-              "/api/v1/events?%s=%" PRIu64 "&wait=%d&limit=1000&topic={}&name={}%s",
+              "/api/v1/events?%s=%" PRIu64 "&wait=%d&limit=1000&topic={}&name={}&all_topics=true",
               tail ? "tail" : "after", tail ? options_number (options, "tail") : *next,
-              !first && options_flag (options, "follow") ? WAIT_MS : 0,
-              all_topics ? "&all_topics=true" : "");
+              !first && options_flag (options, "follow") ? WAIT_MS : 0);
     arena_init (&arena, 64 << 20, NULL, 0);
     client_set_wait (client, WAIT_MS);
     const char *query =
@@ -71,16 +70,6 @@ static int print_some (client_t *client, const options_t *options, bool first, b
         *next = list.next;
     arena_reset (&arena);
     fflush (stdout);
-    return rc;
-}
-
-/*  A master of release 7317fe0 refuses all_topics. Each request may go to another master. */
-static int print_next (client_t *client, const options_t *options, bool first, uint64_t *next,
-                       nexus_error_t *error)
-{
-    int rc = print_some (client, options, first, true, next, error);
-    if (rc && error->code == NEXUS_INVALID && strstr (error->text, "all_topics"))
-        rc = print_some (client, options, first, false, next, error);
     return rc;
 }
 

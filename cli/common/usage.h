@@ -6,8 +6,7 @@
 #include "cli/client/client.h"
 #include "cli/common/table.h"
 
-/*  Reads the use of one of the "jobs" or "workers". The result is empty if the master cannot tell, for
-    example one of an older release. */
+/*  Reads the use of one of the "jobs" or "workers". The result is empty if the master cannot tell. */
 usage_report_t usage_fetch (client_t *client, const char *kind, const char *name, arena_t *arena);
 
 /*  Prints tables with at most so many rows. */

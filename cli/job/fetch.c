@@ -189,7 +189,7 @@ static bool is_left_out (const output_t *output)
 }
 
 /*  Returns the output of one path that was written last, or NULL. A file that several runs have stored
-    is as old as in the first one: an older worker tells no ages, and a restored checkpoint has none. */
+    is as old as in the first one: outputs of older releases and restored checkpoints have no age. */
 static const output_t *find_newest (output_t *outputs, size_t count)
 {
     const output_t *newest = NULL;

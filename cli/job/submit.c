@@ -38,18 +38,6 @@ static int fail_submit (const client_t *client, const options_t *options,
 {
     const problem_t *problem = client_problem (client);
     const char *file = options_argument (options, 0);
-    /*  An older master takes the path of a dry run for that of a job, which has only GET. */
-    if (problem->status == 405 && options_flag (options, "dry-run")) {
-        fputs (
-            "nexus job submit: --dry-run: the master has an older release: upgrade the masters\n",
-            stderr);
-        return nexus_code_exit (NEXUS_CONFLICT);
-    }
-    if (problem->errors.count && !strcmp (problem->errors.items->path, "resume") &&
-        strstr (problem->errors.items->message, "unknown field")) {
-        fputs ("nexus: resumed jobs need this release on all masters: upgrade them first\n", stderr);
-        return nexus_code_exit (NEXUS_CONFLICT);
-    }
     if (error->code != NEXUS_INVALID || !problem->errors.count)
         return command_fail (error);
     for (size_t i = 0; i < problem->errors.count; i++) {

@@ -29,7 +29,7 @@ const char *install_line_make (client_t *client, const char *url, arena_t *arena
     client_response_t response;
     nexus_error_t error;
     if (client_send (client, &(client_request_t){.path = "/install/source"}, &response, &error))
-        return NULL; /* older releases have no such path */
+        return NULL;
     json_t *json = json_loadb ((const char *)response.body.data, response.body.size, 0, NULL);
     if (!json_unpack (json, "{s:s, s:s, s:s}", "url", &own, "pin", &pin, "version", &version) &&
         *version)

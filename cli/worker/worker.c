@@ -209,7 +209,7 @@ static int show_worker (client_t *client, const char *name, arena_t *arena, nexu
         return -1;
     if (client_fetch (client, client_path (client, "/api/v1/workers/{}/terms", name), NULL,
                       &worker_terms_record, arena, &terms, error))
-        terms = (worker_terms_t){.known = false}; /* as from a master of an earlier release */
+        terms = (worker_terms_t){.known = false}; /* the rest is still worth showing */
     print_worker (&status, &terms);
     const usage_report_t usage = usage_fetch (client, "workers", name, arena);
     usage_print_tables (&usage, SIZE_MAX);
@@ -277,14 +277,9 @@ static int run_drain (options_t *options)
     const bool waits = options_flag (options, "wait");
     if (options_text (options, "deadline") && !waits)
         return command_fail_usage ("--deadline: a plain drain moves all work at once; add --wait");
-    json_t *json = json_pack ("{s:s, s:b}", "reason", options_text (options, "reason"), "force",
-                              options_flag (options, "force"));
-    /*  Older masters reject these fields, so a plain drain has none. */
-    if (json && waits) {
-        json_object_set_new (json, "wait", json_true ());
-        json_object_set_new (json, "deadline",
-                             json_integer (options_time_ms (options, "deadline")));
-    }
+    json_t *json = json_pack ("{s:s, s:b, s:b, s:I}", "reason", options_text (options, "reason"),
+                              "force", options_flag (options, "force"), "wait", waits, "deadline",
+                              (json_int_t)(waits ? options_time_ms (options, "deadline") : 0));
     char *body = json ? json_dumps (json, 0) : NULL;
     int rc = !body   ? command_fail_usage ("--reason: this is not UTF-8 text")
              : waits ? drain_wait_run (options, body)

@@ -94,7 +94,7 @@ static void print_paths (const worker_paths_t *list, bool all_failures)
     for (size_t i = 0; i < list->unanswered.count; i++)
         printable_print (stderr, "%s%s", i ? ", " : "no answer from ", list->unanswered.items[i]);
     if (list->unanswered.count)
-        fputs (" (silent, or an older release); their own paths are not listed\n", stderr);
+        fputs (" (silent); their own paths are not listed\n", stderr);
 }
 
 static void print_overview (const void *value)
