@@ -1,6 +1,7 @@
 /*  agent - the actor that represents a worker to the masters */
 #include "actors/agent/agent.h"
 
+#include "actors/agent/leader_release.h"
 #include "actors/agent/leaving.h"
 #include "actors/agent/rank_progress.h"
 #include "actors/agent/standstills.h"
@@ -111,7 +112,7 @@ typedef struct {
     bool is_paused;           /* by its owner */
     int64_t halt_ns;          /* ... and from then on, it stops its ranks itself */
     bool halts;               /* ... which it does now */
-    bool masters_know_pause;  /* as in a report_ack */
+    leader_release_t leader;
 } agent_t;
 
 static void retain (const message_t **slot, const message_t *message)
@@ -218,6 +219,17 @@ static leaving_facts_t describe_leaving (const agent_t *self, int64_t now_ns)
                              .idle_timeout_ms = self->args->idle_timeout_ms};
 }
 
+/*  Masters of each release place nothing on a worker without resources and without a lane. Those of 0.3.0
+    show the gaps in nexus worker show. */
+static void refuse_work (const agent_t *self, worker_report_t *out)
+{
+    const assignment_t *assignment = get_assignment (self);
+    out->resources = (resources_t){.cpu = 0};
+    out->protection.gaps = self->leader.refusal.text;
+    if (!assignment || !assignment->groups.count)
+        out->lane = "";
+}
+
 /*  Sends every master the same report, except for the timestamp that each master uses to measure
     its round-trip time. Returns true if the tasks need new views. */
 static bool send_report (agent_t *self, context_t *ctx)
@@ -234,13 +246,7 @@ static bool send_report (agent_t *self, context_t *ctx)
         .assignment = get_assignment (self) ? get_assignment (self)->version : 0,
         .resources = find_resources (self),
         .labels = args->labels,
-        .features = WORKER_FEATURE_SETUP | WORKER_FEATURE_SECRETS | WORKER_FEATURE_PARCELS |
-                    WORKER_FEATURE_MERGE | WORKER_FEATURE_ROTATION | WORKER_FEATURE_DRILLS |
-                    WORKER_FEATURE_PROCESSES | WORKER_FEATURE_SIZING | WORKER_FEATURE_COLLECTIONS |
-                    WORKER_FEATURE_METER | WORKER_FEATURE_RESTART | WORKER_FEATURE_SETUP_TIMEOUT |
-                    WORKER_FEATURE_STACKS | WORKER_FEATURE_DILOCO | WORKER_FEATURE_MODELS |
-                    WORKER_FEATURE_CHANGES | WORKER_FEATURE_TERMS | WORKER_FEATURE_INT2 |
-                    (args->runs_images ? WORKER_FEATURE_IMAGES : 0U),
+        .features = WORKER_FEATURES | (args->runs_images ? WORKER_FEATURE_IMAGES : 0U),
         .protection = args->protection,
         .release = RELEASE,
         .unsent_logs = self->unsent_logs,
@@ -257,7 +263,9 @@ static bool send_report (agent_t *self, context_t *ctx)
     arena_init (&arena, 0, NULL, 0);
     list_addresses (self, &arena, &out);
     bool has_news = waits_update (&self->waits, get_assignment (self), &out, context_now (ctx));
-    if (leaving.is_closing || (self->is_paused && !self->masters_know_pause))
+    if (*self->leader.refusal.text)
+        refuse_work (self, &out);
+    if (leaving.is_closing)
         out.resources = (resources_t){.cpu = 0}; /* so that masters place no new tasks here */
     if (shards) {
         out.shards.items = shards->shards.items;
@@ -278,11 +286,10 @@ static bool send_report (agent_t *self, context_t *ctx)
     return has_news;
 }
 
-/*  Masters that know pauses also know samples. */
 static void take_usage (agent_t *self, context_t *ctx, const message_t *message)
 {
     retain (&self->usage, message);
-    for (size_t i = 0; self->masters_know_pause && !self->removed_ns && i < self->masters.count; i++) {
+    for (size_t i = 0; !self->removed_ns && i < self->masters.count; i++) {
         address_t to = address_remote (&self->masters.items[i].key, "usage", 0);
         context_send (ctx, &to, &usage_sample_record, message->body);
     }
@@ -737,8 +744,7 @@ static void end_if_forsaken (agent_t *self, context_t *ctx)
         return;
     nexus_error_t error;
     nexus_error_set (&error, NEXUS_REMOVED,
-                     "this worker ends without an answer of the masters. They remove it later, if "
-                     "they all have version 0.3.0");
+                     "this worker ends without an answer of the masters. They remove it later");
     context_fail (ctx, &error);
 }
 
@@ -776,8 +782,11 @@ static void take_ack (agent_t *self, context_t *ctx, const message_t *message)
     self->changed |= strcmp (answer->seen, seen) != 0;
     *answer = (answer_t){.master = *master, .ack = *ack, .received_ns = context_now (ctx)};
     snprintf (answer->seen, sizeof (answer->seen), "%s", seen);
-    if (answer->ack.leading)
+    if (answer->ack.leading) {
         waits_take_leader (&self->waits, context_now (ctx));
+        leader_release_take_ack (&self->leader, ctx, known_masters_find (&self->masters, master),
+                                 ack);
+    }
     if (answer->ack.leading && answer->ack.ephemeral)
         self->led_ns = context_now (ctx);
     if (answer->ack.leading && answer->ack.restarting)
@@ -787,7 +796,6 @@ static void take_ack (agent_t *self, context_t *ctx, const message_t *message)
     if (answer->ack.alive && !self->alive)
         log_info (context_log (ctx), "this worker is ready for work");
     self->alive |= answer->ack.alive;
-    self->masters_know_pause |= answer->ack.knows_pause;
 }
 
 /*  ---- a restart of the worker ----------------------------------------------------------- */
@@ -895,6 +903,7 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
     if (message->flags & MESSAGE_REPLY) {
         if (message->correlation == self->metrics_request)
             take_metrics_reply (self, ctx, message);
+        leader_release_take_reply (&self->leader, message);
     } else if (message->role == ROLE_MASTER) {
         if (message_body (message, assignment))
             take_assignment (self, ctx, message);

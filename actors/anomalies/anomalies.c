@@ -4,7 +4,6 @@
 #include "actors/anomalies/readings.h"
 #include "actors/anomalies/sightings.h"
 #include "actors/protocol/tables/cluster_clock.h"
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/tables/drill.h"
 #include "transport/link.h"
 
@@ -170,19 +169,15 @@ static void end_minute (anomalies_t *self)
 
 static void tick (anomalies_t *self, context_t *ctx, tables_txn_t *txn)
 {
-    bool upgraded = ledger_number (txn, LEDGER_CLUSTER_VERSION) >= ANOMALY_CLUSTER_VERSION;
     bool reads = self->ticks % READING_TICKS == 0, minute = self->ticks % MINUTE_TICKS == 0;
     cluster_clock_follow (&self->clock, ctx, txn);
     if (reads && drill_is_running (txn))
         rules_excuse_paths (&self->rules);
     if (minute)
         end_minute (self);
-    if (upgraded)
-        share_refusals (self, ctx, txn);
-    else
-        rules_clear_findings (&self->rules);
+    share_refusals (self, ctx, txn);
     cases_free (&self->unshared);
-    if (!upgraded || record_key_is_zero (&self->leadership.leader))
+    if (record_key_is_zero (&self->leadership.leader))
         return;
     if (reads && self->leadership.leading)
         readings_ask (&self->readings, ctx, txn, minute);

@@ -8,8 +8,6 @@
         guessing              the refusals of all masters             the leader
         flapping              the connections of this master          each master
         new_place             the same (sightings.h)                  each master
-
-    It sends nothing to other nodes until all masters have this release.
 */
 #pragma once
 

@@ -17,7 +17,7 @@ void readings_ask (readings_t *self, context_t *ctx, tables_txn_t *txn, bool pat
         const uint64_t *received = key_table_find (&self->received, &worker->key);
         address_t meter = address_remote (&worker->key, "meter", 0);
         address_t directory = address_remote (&worker->key, "paths", 0);
-        if (worker_is_silent (worker) || !(worker->features & WORKER_FEATURE_METER))
+        if (worker_is_silent (worker))
             continue;
         context_request (ctx, &meter, &meter_get_record, &(meter_get_t){received ? *received : 0},
                          ANSWER_MS);

@@ -73,7 +73,7 @@ static int list_targets (round_t *round, tables_txn_t *txn, nexus_error_t *error
             (target_t){.node = {.key = master->key, .name = master->name, .is_master = true},
                        .inside = strcmp (master->site, site) == 0};
     for (const worker_t *worker = workers; worker_count--; worker++)
-        if (worker->features & WORKER_FEATURE_DRILLS)
+        if (worker->session) /* it has reported */
             *array_add (&round->targets) =
                 (target_t){.node = {.key = worker->key,
                                     .name = worker->name,

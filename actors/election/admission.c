@@ -20,6 +20,7 @@
 */
 #include "actors/election/election_private.h"
 #include "actors/protocol/messages/command.h"
+#include "actors/protocol/messages/release.h"
 #include "storage/raft_log_actor.h"
 
 #include <inttypes.h>
@@ -28,7 +29,7 @@
 /*  Minimum time between two log messages about the same problem. */
 enum { COMPLAIN_MS = 60000 };
 
-static election_peer_t *election_peer (election_t *self, uint64_t id)
+election_peer_t *election_peer (election_t *self, uint64_t id)
 {
     for (size_t i = 0; i < self->peers_count; i++)
         if (self->peers[i].id == id)
@@ -143,6 +144,7 @@ static uint64_t own_record (const election_t *self)
 
 void election_admission_mark (election_t *self, uint64_t to, consensus_t *record)
 {
+    record->release = RELEASE;
     record->incarnation = self->incarnation;
     record->expected = election_expected (self, to);
     record->is_empty = election_is_empty (self);

@@ -2,6 +2,7 @@
 #include "actors/election/election_private.h"
 
 #include "actors/election/wire.h"
+#include "actors/protocol/messages/api.h"
 #include "runtime/planted.h"
 #include "storage/raft_log_actor.h"
 #include "transport/link.h"
@@ -218,6 +219,7 @@ static void on_consensus (election_t *self, context_t *ctx, const message_t *mes
        here yet: a leader can be a member by an entry that isn't applied here. */
     if (!self->raft || message->role != ROLE_MASTER || is_stranger (self, ctx, message) ||
         !election_add_peer (self, &message->from.node) ||
+        !election_release_admits (ctx, election_peer (self, from), message->body) ||
         !election_admit (self, ctx, from, message->body))
         return;
     raft_message_t decoded;
@@ -333,6 +335,8 @@ static void election_receive (void *state, context_t *ctx, const message_t *mess
     else if (message->flags & MESSAGE_REPLY &&
              (message_body (message, proposed) || message_body (message, done)))
         election_forward_answered (self, ctx, message);
+    else if (message->flags & MESSAGE_REPLY && message_body (message, gateway_state))
+        election_release_answered (self, ctx, message);
     else if (message_body (message, propose))
         election_propose (self, ctx, message);
     else if (message->role != ROLE_LOCAL && message->role != ROLE_MASTER)
@@ -442,6 +446,8 @@ static void send_all (election_t *self, context_t *ctx, const raft_ready_t *read
         if (!key)
             continue;
         const raft_message_t *message = &ready->messages.items[i];
+        if (!election_release_may_send (ctx, election_peer (self, message->to), message->type))
+            continue;
         election_sender_t sender = {
             .self = self, .ctx = ctx, .id = message->to, .to = address_remote (key, "election", 0)};
         election_encode (message, election_send, &sender);

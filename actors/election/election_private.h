@@ -53,6 +53,8 @@ typedef struct {
     uint64_t record_index; /* index of the configuration that has that incarnation; or 0 */
     bool refused;          /* its log is not the one that the cluster knows */
     int64_t log_again_ms;  /* when it may be logged again */
+    uint64_t release;      /* 0: not known yet */
+    int64_t ask_again_ms;  /* for its release */
 } election_peer_t;
 enum { ELECTION_PEERS_MAX = 128, ELECTION_MEMBERS_MAX = 96 };
 
@@ -142,7 +144,17 @@ void election_bootstrap (election_t *self);
 void election_members_check (election_t *self, context_t *ctx);
 void election_members_end (election_t *self, context_t *ctx);
 
+/*  releases.c */
+/*  Returns whether the release of the sender lets this master process the message. */
+bool election_release_admits (context_t *ctx, election_peer_t *peer, const consensus_t *record);
+/*  Returns whether the release of the peer lets it have a message of this type. */
+bool election_release_may_send (context_t *ctx, election_peer_t *peer, uint64_t type);
+/*  Takes a gateway_state. */
+void election_release_answered (election_t *self, context_t *ctx, const message_t *reply);
+
 /*  admission.c */
+/*  Returns the peer with this number, or NULL. */
+election_peer_t *election_peer (election_t *self, uint64_t id);
 /*  Returns whether the message may be processed. Its sender must be a known peer. */
 bool election_admit (election_t *self, context_t *ctx, uint64_t from, const consensus_t *record);
 /*  Fills in the fields about logs that every message has. */

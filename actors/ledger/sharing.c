@@ -13,7 +13,6 @@
 #include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/gang.h"
 #include "actors/protocol/rules/gpu_range.h"
-#include "actors/protocol/messages/job_waits.h"
 #include "actors/protocol/rules/resize.h"
 #include "runtime/array.h"
 #include "actors/protocol/rules/sizing.h"
@@ -190,8 +189,7 @@ void sharing_note_start (application_t *self, job_t *job, const place_job_t *pla
 {
     /*  Older masters do not store the wait. */
     if (!job->spec.preemptible && !job_is_preempted (job) &&
-        application_number (self, ledger_key_text (LEDGER_CLUSTER_VERSION)) <
-            JOB_WAITS_CLUSTER_VERSION)
+        !application_has_version (self, CLUSTER_VERSION_0_2))
         return;
     if (job->phase != JOB_QUEUED || !plan->tasks.count)
         return;

@@ -3,6 +3,7 @@
 
 #include "actors/node/node.h"
 #include "actors/protocol/catalog.h"
+#include "actors/protocol/messages/release.h"
 #include "runtime/clock.h"
 #include "runtime/durable_file.h"
 #include "runtime/first_word.h"
@@ -83,7 +84,8 @@ static int ask (const worker_config_t *config, runtime_t *runtime, const join_to
                                    .name = config->name,
                                    .site = config->site,
                                    .ephemeral = config->ephemeral,
-                                   .idle_timeout_ms = config->idle_timeout_ms};
+                                   .idle_timeout_ms = config->idle_timeout_ms,
+                                   .release = RELEASE};
     int64_t end = clock_now_ns () + MS_TO_NS (JOIN_TIMEOUT_MS);
     for (size_t i = 0;; i++) {
         address_t to =

@@ -1,6 +1,7 @@
 /*  join_requests - decides which nodes may join the cluster */
 #include "actors/registry/join_requests.h"
 
+#include "actors/protocol/rules/release_gap.h"
 #include "actors/protocol/tables/root.h"
 
 #include <assert.h>
@@ -133,8 +134,12 @@ void join_requests_take (join_requests_t *self, context_t *ctx, const message_t 
     const record_key_t *token = &message->from.node;
     const join_token_entry_t *entry = find_token (rules, token);
     const cluster_root_t *root = find_signer (rules, entry);
+    const release_text_t refusal =
+        release_explain ("worker", request->name, release_of_joiner (request));
     nexus_error_t error;
-    if (are_too_many (self, token))
+    if (*refusal.text)
+        context_reply_failure (ctx, message, NEXUS_DENIED, "%s", refusal.text);
+    else if (are_too_many (self, token))
         context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,
                                "too many nodes are joining now: try again");
     else if (!root)
@@ -149,9 +154,6 @@ void join_requests_take (join_requests_t *self, context_t *ctx, const message_t 
     else if (!is_acceptable_key (rules, &request->key, token))
         context_reply_failure (ctx, message, NEXUS_INVALID,
                                "join_request: key: expected a key that belongs to this node alone");
-    else if (request->ephemeral && !rules->knows_ephemeral)
-        context_reply_failure (ctx, message, NEXUS_UNAVAILABLE,
-                               "ephemeral workers need version 0.3.0 on all masters");
     else if (check_name (&rules->holder, &error))
         context_reply_failure (ctx, message, error.code, "%s", error.text);
     else

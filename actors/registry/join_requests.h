@@ -27,7 +27,6 @@ typedef struct {
     uint64_t workers_max;  /* 0: no limit */
     const worker_t *known; /* the worker that has the node's key already, or NULL */
     name_holder_t holder;  /* of the node's name; none while a master cannot replace workers */
-    bool knows_ephemeral;  /* all masters do */
 } join_rules_t;
 
 /*  Requests that wait for the ledger. All zero: none. */

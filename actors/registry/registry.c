@@ -4,6 +4,7 @@
 #include "actors/protocol/tables/cluster_clock.h"
 #include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/known_masters.h"
+#include "actors/protocol/rules/release_gap.h"
 #include "actors/registry/join_requests.h"
 #include "actors/registry/worker_monitor.h"
 #include "runtime/log_repeat.h"
@@ -17,7 +18,6 @@ enum {
     TICK_MS = 100,
     REVOKE_MS = 1000,    /* a removed master stays connected this long, for its last replies */
     REJECTED_MS = 10000, /* until a rejected proposal of this master's record is repeated */
-    VERSION_MS = 500,    /* between looks at the version of a cluster that is being upgraded */
     MEMORY_MAX = 256 << 20
 };
 
@@ -40,8 +40,6 @@ typedef struct {
     int64_t removal_ns;      /* when it takes effect here */
     log_repeat_t other_root; /* see compare_roots */
 
-    master_t own;            /* this master's record, as far as all masters know its fields */
-    int64_t own_check_ns;    /* when to look again whether they know all; 0: they do */
     bool master_known;       /* the ledger has this master's record as it is, or will have it */
     uint64_t master_request; /* proposal of that record in flight; 0: none */
     uint64_t master_index;   /* log index at which it was accepted */
@@ -58,7 +56,7 @@ typedef struct {
     size_t worker_count, token_count, master_count, plugin_count;
     removed_workers_t removed;
     cluster_conf_t conf;
-    uint64_t applied, version;
+    uint64_t applied;
 } nodes_t;
 
 /*  ---- which keys may connect ------------------------------------------------------------ */
@@ -202,20 +200,11 @@ static bool may_use_masters (registry_t *self, context_t *ctx, const nodes_t *no
 
 /*  ---- this master's own record ---------------------------------------------------------- */
 
-/*  An older master would drop the site, and its ledger would differ from the others. */
-static void choose_own_record (registry_t *self, const context_t *ctx, const nodes_t *nodes)
-{
-    self->own = self->args->self;
-    bool waits = self->own.site && nodes->version < CLUSTER_VERSION_0_2;
-    self->own.site = waits ? "" : self->own.site;
-    self->own_check_ns = waits ? context_now (ctx) + MS_TO_NS (VERSION_MS) : 0;
-}
-
 /*  Returns true if the ledger has this master's record as it is. Others set its name, its role and
     its log. A master that is not a member (yet) proposes nothing. */
 static bool is_own_record_known (const registry_t *self, const nodes_t *nodes)
 {
-    const master_t *wanted = &self->own;
+    const master_t *wanted = &self->args->self;
     for (size_t i = 0; i < nodes->master_count; i++) {
         master_t master = nodes->masters[i];
         if (!record_key_equal (&master.key, &wanted->key))
@@ -234,7 +223,7 @@ static void propose_own_record (registry_t *self, context_t *ctx)
         context_now (ctx) >= self->master_retry_ns &&
         !record_key_is_zero (&self->leadership.leader))
         self->master_request =
-            command_propose (ctx, &set_master_record, &(set_master_t){.master = self->own});
+            command_propose (ctx, &set_master_record, &(set_master_t){.master = self->args->self});
 }
 
 static void take_own_record_reply (registry_t *self, context_t *ctx, const message_t *reply)
@@ -274,7 +263,6 @@ static int read_nodes (registry_t *self, const context_t *ctx, nodes_t *nodes, n
         ledger_get_removed (txn, &self->arena, &nodes->removed, error) ||
         ledger_get_conf (txn, &self->arena, &nodes->conf, error);
     nodes->applied = ledger_number (txn, LEDGER_APPLIED);
-    nodes->version = ledger_number (txn, LEDGER_CLUSTER_VERSION);
     tables_abort (&txn);
     return rc ? -1 : 0;
 }
@@ -289,7 +277,6 @@ static int follow_ledger (registry_t *self, context_t *ctx, nexus_error_t *error
     self->token_count = nodes.token_count;
     self->plugins = nodes.plugins;
     self->plugin_count = nodes.plugin_count;
-    choose_own_record (self, ctx, &nodes);
     self->master_known = is_own_record_known (self, &nodes) || nodes.applied < self->master_index;
     worker_monitor_set_workers (self->monitor, ctx, nodes.workers, nodes.worker_count);
     self->interval_ms = (uint64_t)liveness_interval_ms (nodes.worker_count, &self->args->lost);
@@ -323,11 +310,8 @@ static void take_join_request (registry_t *self, context_t *ctx, const message_t
                           .tokens = self->tokens,
                           .token_count = self->token_count,
                           .workers_max = self->args->workers_max,
-                          .known = worker_monitor_find (self->monitor, &request->key)};
-    if (read_version (self) >= CLUSTER_VERSION_0_3) {
-        rules.holder = worker_monitor_find_name (self->monitor, ctx, request->name);
-        rules.knows_ephemeral = true;
-    }
+                          .known = worker_monitor_find (self->monitor, &request->key),
+                          .holder = worker_monitor_find_name (self->monitor, ctx, request->name)};
     join_requests_take (&self->joins, ctx, message, &rules);
 }
 
@@ -339,18 +323,24 @@ static void acknowledge_report (const registry_t *self, context_t *ctx, const me
                         .leading = self->leadership.leading,
                         .removed = message->role == ROLE_REMOVED,
                         .alive = worker && !worker_is_silent (worker) &&
-                                 worker->session == report->session,
+                                 worker->session == report->session &&
+                                 release_fits (release_of_worker (report)),
                         .seen = worker_monitor_address (self->monitor, &message->from.node),
                         .restarting = report->restart_ms > 0,
                         .interval_ms = self->interval_ms,
                         .ephemeral = worker && worker->ephemeral,
-                        .knows_pause = self->version >= CLUSTER_VERSION_0_3};
+                        .knows_pause = true,
+                        .release = RELEASE};
     context_send (ctx, &message->from, &report_ack_record, &ack);
 }
 
 static void take_report (const registry_t *self, context_t *ctx, const message_t *message)
 {
     address_t scheduler = address_local ("scheduler", 0);
+    if (worker_monitor_refuse (self->monitor, ctx, message)) {
+        acknowledge_report (self, ctx, message); /* a newer worker learns the reason from that */
+        return;
+    }
     if (worker_monitor_is_overtaken (self->monitor, message))
         return; /* an aggregator that was not ready yet would count as failed */
     worker_monitor_take_report (self->monitor, ctx, message);
@@ -430,7 +420,6 @@ static void registry_timer (void *state, context_t *ctx, uint64_t id, uint64_t d
     (void)data;
     cluster_clock_follow (&self->clock, ctx, NULL);
     self->stale |= self->removal && context_now (ctx) >= self->removal_ns;
-    self->stale |= self->own_check_ns && context_now (ctx) >= self->own_check_ns;
     propose_own_record (self, ctx);
     worker_monitor_check (self->monitor, ctx);
     /*  A check looks at each worker, and those of a large cluster report less often. */

@@ -3,6 +3,7 @@
 
 #include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/messages/restart.h"
+#include "actors/protocol/rules/release_gap.h"
 #include "actors/registry/failed_starts.h"
 #include "runtime/key_table.h"
 #include "runtime/rate_limit.h"
@@ -29,6 +30,7 @@ typedef struct {
     bool agrees;             /* the ledger had all that the last compared report said */
     const message_t *report; /* the last one, retained; or NULL */
     char address[64];        /* from which it has connected */
+    release_text_t refusal;  /* why its last report was refused; empty: it was not */
     liveness_t liveness;
     failed_starts_t health;
     worker_gate_t gate; /* as sent to the scheduler */
@@ -231,14 +233,9 @@ static void compare_report (context_t *ctx, member_t *member, uint64_t version)
     worker.gpus.count = report->gpus.count;
     worker.labels = report->labels;
     worker.session = report->session;
+    worker.protection = report->protection;
     if (version >= CLUSTER_VERSION_0_5)
         worker.release = report->release;
-    if (version >= CLUSTER_VERSION_0_3)
-        worker.protection = report->protection;
-    else if (report->protection.users.count) { /* an older master would drop the list */
-        worker.resources = (resources_t){.cpu = 0};
-        worker.lane = "";
-    }
     if (worker_is_silent (&worker)) {
         worker.state = WORKER_ACTIVE;
         worker.reason = "";
@@ -364,6 +361,20 @@ static void update_health (worker_monitor_t *self, context_t *ctx, member_t *mem
             update_gate (self, ctx, other);
         }
     }
+}
+
+bool worker_monitor_refuse (worker_monitor_t *self, context_t *ctx, const message_t *message)
+{
+    member_t *member = find_or_add_member (self, &message->from.node);
+    const release_text_t refusal = release_explain (
+        "worker", member->joined ? member->ledger.name : "", release_of_worker (message->body));
+    if (*refusal.text && strcmp (refusal.text, member->refusal.text) != 0)
+        log_error (context_log (ctx), "a worker is refused, and counts as lost",
+                   LOG_TEXT ("reason", refusal.text));
+    if (*refusal.text && member->report)
+        message_release ((message_t **)&member->report);
+    member->refusal = refusal;
+    return *refusal.text;
 }
 
 bool worker_monitor_is_overtaken (const worker_monitor_t *self, const message_t *message)
@@ -545,6 +556,12 @@ static bool is_rekeying (const worker_monitor_t *self, member_t *member, int64_t
 static void check_worker (worker_monitor_t *self, context_t *ctx, member_t *member)
 {
     const liveness_t *liveness = &member->liveness;
+    if (*member->refusal.text) {
+        if (member->ledger.state != WORKER_LOST ||
+            strcmp (member->ledger.reason, member->refusal.text) != 0)
+            set_lost (ctx, member, member->refusal.text);
+        return;
+    }
     if (member->ledger.state == WORKER_LOST || is_rekeying (self, member, context_now (ctx)) ||
         !liveness_is_lost (liveness, context_now (ctx), self->since_ns, &self->lost_after))
         return;
@@ -633,6 +650,9 @@ void worker_monitor_reply_view (const worker_monitor_t *self, context_t *ctx,
     char (*reasons)[REASON_MAX] = memory_new (count * sizeof (*reasons));
     for (size_t i = 0; i < self->members.count; i++) {
         const member_t *member = self->members.items[i].value;
+        if (member->joined && *member->refusal.text)
+            view.workers.items[view.workers.count++] = (worker_view_t){
+                .key = member->key, .suspended = member->refusal.text, .refused = true};
         if (!member->joined || !member->report)
             continue;
         failed_starts_explain (&member->health, context_now (ctx), reasons[i], REASON_MAX);

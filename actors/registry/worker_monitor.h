@@ -8,6 +8,7 @@
       switches to a new key gets more time.
     - If most workers of a site or of the cluster stop together, a network failure is likely. They
       are unreachable, and their work stays where it is, until unreachable_timeout is over.
+    - A worker whose release does not work with this one is lost, although it sends reports.
 
     On every master it tells the scheduler which workers can't start tasks (failed_starts.h), and shows the
     gateway the load and the traffic of workers.
@@ -48,6 +49,9 @@ name_holder_t worker_monitor_find_name (const worker_monitor_t *self, const cont
 void worker_monitor_send_all (const worker_monitor_t *self, context_t *ctx, const record_t *kind,
                               const void *body);
 
+/*  Returns true if the sender of a worker_report is refused because of its release. Then the report must
+    have no other effect. */
+bool worker_monitor_refuse (worker_monitor_t *self, context_t *ctx, const message_t *message);
 /*  Returns true if a later worker_report has overtaken this one, as after a new connection. */
 bool worker_monitor_is_overtaken (const worker_monitor_t *self, const message_t *message);
 /*  Takes a worker_report. */

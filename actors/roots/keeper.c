@@ -1,7 +1,6 @@
 /*  keeper - the actor that gives a master the root keys that the ledger names */
 #include "actors/roots/keeper.h"
 
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/roots/offer.h"
 #include "actors/roots/renewal.h"
 #include "runtime/log_repeat.h"
@@ -35,7 +34,7 @@ typedef struct {
     arena_t arena; /* of them */
     root_state_t state;
     cluster_conf_t conf;
-    uint64_t version, applied;
+    uint64_t applied;
     bool foreign; /* the vault has the chain of another cluster */
 
     ARRAY (uint64_t) fetches; /* requests for one root, to all other masters */
@@ -86,7 +85,6 @@ static int follow_ledger (keeper_t *self, context_t *ctx, nexus_error_t *error)
     int rc = root_state_read (txn, &self->arena, &self->state, error) ||
              ledger_get_conf (txn, &self->arena, &self->conf, error) ||
              check_foreign (self, txn, error);
-    self->version = ledger_number (txn, LEDGER_CLUSTER_VERSION);
     self->applied = ledger_number (txn, LEDGER_APPLIED);
     tables_abort (&txn);
     if (rc)
@@ -123,8 +121,7 @@ static void correct_ledger (keeper_t *self, context_t *ctx)
     const record_key_t *current = root_chain_current (&self->state.chain);
     const record_key_t *me = context_node (ctx);
     if (self->proposal || context_now (ctx) < self->proposal_ns ||
-        self->applied < self->proposal_index || self->version < ROOT_CLUSTER_VERSION ||
-        !root_conf_has (&self->conf, me) || self->foreign)
+        self->applied < self->proposal_index || !root_conf_has (&self->conf, me) || self->foreign)
         return;
     bool holds = current && roots_find (self->args->roots, current);
     if (is_ledger_behind (self))
@@ -316,10 +313,9 @@ static void keeper_timer (void *state, context_t *ctx, uint64_t id, uint64_t dat
     keeper_t *self = state;
     (void)id;
     (void)data;
-    /*  The version and the applied index change without a notice. */
+    /*  The applied index changes without a notice. */
     self->stale |= self->vault.unsaved || is_ledger_behind (self) ||
-                   self->applied < self->proposal_index ||
-                   (self->vault.chain.links.count && self->version < ROOT_CLUSTER_VERSION);
+                   self->applied < self->proposal_index;
     report_missing (self, ctx);
     context_after (ctx, MS_TO_NS (TICK_MS), 0);
 }

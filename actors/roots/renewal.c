@@ -32,7 +32,7 @@ static void reseal (root_renewal_t *self, context_t *ctx, const secret_t *secret
 static void renew (root_renewal_t *self, context_t *ctx, const worker_t *worker,
                    const root_chain_t *chain, const cluster_root_t *current)
 {
-    if (worker_is_silent (worker) || !(worker->features & WORKER_FEATURE_ROTATION) ||
+    if (worker_is_silent (worker) ||
         root_has_signed_membership (&current->public_key, &worker->certificate))
         return;
     address_t to = address_remote (&worker->key, "membership", 0);

@@ -1,7 +1,7 @@
 /*  obstacles - finds out whether a new key of a worker would disturb a job
 
-    The other workers of its jobs must learn the new key. One of an older release cannot. A silent one
-    learns it only over a connection that is still open.
+    The other workers of its jobs must learn the new key. A silent one learns it only over a
+    connection that is still open.
 */
 #pragma once
 
@@ -21,16 +21,12 @@ typedef struct {
     tables_txn_t *txn;
     arena_t arena;
     bool is_listed;
-    ARRAY (obstacle_t) list; /* the jobs of silent and of older workers */
+    ARRAY (obstacle_t) list; /* the jobs of silent workers */
 } obstacles_t;
 
 /*  Reads the workers. txn must outlive self. Call obstacles_free also after an error. */
 int obstacles_read (obstacles_t *self, tables_txn_t *txn, nexus_error_t *error);
 void obstacles_free (obstacles_t *self);
 
-/*  Returns why the worker must keep its key even if an operator asks, or "". self owns the text. */
-const char *obstacles_explain (obstacles_t *self, const worker_t *worker);
-/*  Returns a worker that has reported an older release, or NULL. */
-const worker_t *obstacles_find_older (const obstacles_t *self);
-/*  Returns true if the worker, and all workers of its jobs, are up and know rotations. */
+/*  Returns true if the worker, and all workers of its jobs, are up. */
 bool obstacles_is_good_time (obstacles_t *self, const worker_t *worker);

@@ -1,7 +1,6 @@
 /*  rotator - the actor that leads workers through the rotation of their keys */
 #include "actors/rotation/rotator.h"
 
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/messages/rotation.h"
 #include "actors/rotation/obstacles.h"
 #include "runtime/log_repeat.h"
@@ -15,7 +14,6 @@ enum {
     TICK_MS = 1000,
     ORDER_TIMEOUT_MS = 10000,
     STEPS_MAX = 16, /* workers at a time: each opens all its connections again */
-    VERSION_OF_ROTATION = 3,
     /*  While thousands of workers join, changes wait for the next tick, because each look reads all
         workers. */
     READ_US_EACH = 100
@@ -28,7 +26,6 @@ typedef struct {
     uint64_t index;   /* of its command; the next step begins when readers see that. 0: none */
     record_key_t credential, next; /* as the ledger had them at the time of the order */
     char waits[301];               /* likewise */
-    char obstacle[301];            /* why the worker must not switch; "": it may */
 } step_t;
 
 typedef struct {
@@ -39,7 +36,7 @@ typedef struct {
     size_t worker_count;
     int64_t reads_ns; /* for rate_limit_take */
     step_t steps[STEPS_MAX];
-    log_repeat_t refusals, postponed;
+    log_repeat_t refusals;
 } rotator_t;
 
 /*  ---- steps ----------------------------------------------------------------------------- */
@@ -67,23 +64,13 @@ static uint64_t explain (context_t *ctx, const step_t *step, const char *reason)
                : 0;
 }
 
-static void begin_step (context_t *ctx, step_t *step, const worker_t *worker, const char *obstacle)
+static void begin_step (context_t *ctx, step_t *step, const worker_t *worker)
 {
     *step = (step_t){.worker = worker->key,
                      .credential = *rotation_credential (worker),
                      .next = worker->next_credential};
     (void)snprintf (step->waits, sizeof (step->waits), "%s", worker->rotation_waits);
-    (void)snprintf (step->obstacle, sizeof (step->obstacle), "%s", obstacle);
-    /*  A worker with a next key is asked in any case: it may have switched already. */
-    if (*obstacle && record_key_is_zero (&step->next)) {
-        step->request = explain (ctx, step, obstacle);
-        if (!step->request)
-            step->worker = (record_key_t){{0}};
-        return;
-    }
-    key_order_t order = {.credential = step->credential};
-    if (!*obstacle)
-        order.next = step->next;
+    const key_order_t order = {.credential = step->credential, .next = step->next};
     address_t to = address_remote (&worker->key, "keys", 0);
     step->request = context_request (ctx, &to, &key_order_record, &order, ORDER_TIMEOUT_MS);
 }
@@ -98,7 +85,7 @@ static uint64_t choose_step (context_t *ctx, const step_t *step, const key_state
         return command_propose (
             ctx, &retire_key_record,
             &(retire_key_t){.worker = step->worker, .next = step->next, .time_ms = time_ms});
-    if (!*step->obstacle && !offers_next && !record_key_is_zero (&state->next) &&
+    if (!offers_next && !record_key_is_zero (&state->next) &&
         record_key_equal (&state->credential, &step->credential))
         return command_propose (ctx, &offer_key_record,
                                 &(offer_key_t){.worker = step->worker,
@@ -106,7 +93,7 @@ static uint64_t choose_step (context_t *ctx, const step_t *step, const key_state
                                                .replaces = step->next,
                                                .next = state->next,
                                                .time_ms = time_ms});
-    return explain (ctx, step, *step->obstacle ? step->obstacle : state->problem);
+    return explain (ctx, step, state->problem);
 }
 
 static void take_reply (rotator_t *self, context_t *ctx, const message_t *reply)
@@ -142,14 +129,7 @@ static void ask_for_oldest (rotator_t *self, context_t *ctx, obstacles_t *obstac
             obstacles_is_good_time (obstacles, worker))
             oldest = worker;
     }
-    /*  A worker with a new key could no longer share a job with an older one. */
-    const worker_t *older = oldest ? obstacles_find_older (obstacles) : NULL;
-    if (older && log_repeat_due (&self->postponed, context_now (ctx)))
-        log_warning (context_log (ctx),
-                     "old keys of workers are not replaced while a worker has an older release: "
-                     "upgrade or remove it",
-                     LOG_TEXT ("worker", older->name));
-    if (oldest && !older)
+    if (oldest)
         command_propose (ctx, &ask_rotation_record,
                          &(ask_rotation_t){.worker = oldest->key,
                                            .expired = *rotation_credential (oldest),
@@ -166,7 +146,7 @@ static void begin_steps (rotator_t *self, context_t *ctx, obstacles_t *obstacles
                            ? find_slot (self, &worker->key)
                            : NULL;
         if (slot)
-            begin_step (ctx, slot, worker, obstacles_explain (obstacles, worker));
+            begin_step (ctx, slot, worker);
     }
 }
 
@@ -184,8 +164,7 @@ static int follow_ledger (rotator_t *self, context_t *ctx, nexus_error_t *error)
     self->worker_count = rc == 0 ? obstacles.count : 0;
     if (rc == 0)
         begin_steps (self, ctx, &obstacles);
-    if (rc == 0 && self->ticked &&
-        ledger_number (txn, LEDGER_CLUSTER_VERSION) >= VERSION_OF_ROTATION)
+    if (rc == 0 && self->ticked)
         ask_for_oldest (self, ctx, &obstacles);
     obstacles_free (&obstacles);
     tables_abort (&txn);

@@ -22,15 +22,11 @@ static const char *describe_wait (const cluster_job_t *job, arena_t *arena)
                          task->runs.items[task->runs.count - 1].worker_name, (unsigned)task->rank);
 }
 
-/*  An older worker finds no hang, so only the deadlines of calls can end one. */
 static const char *describe_awaited (const cluster_job_t *job, arena_t *arena)
 {
     const hang_verdict_t verdict = hang_judge (&job->job, job->tasks, job->task_count);
     if (!verdict.awaited)
         return "";
-    for (size_t i = 0; i < job->host_count; i++)
-        if (!(job->hosts[i]->worker.features & WORKER_FEATURE_STACKS))
-            return "";
     const char *cause = REASON_BUSY_RANK ": a rank has not reached its call";
     if (verdict.stage >= HANG_FOUND)
         cause = REASON_HANG ": a rank does nothing";

@@ -123,8 +123,8 @@ static uint64_t count_offered_gpus (const cluster_worker_t *worker, const cluste
 }
 
 /*  Returns true if worker a is a better choice than b.
-    A training that has begun may not continue on an older release, so newer workers go first. Those
-    that may be broken go last. Then the sites are filled in their order (rank_sites.h), and within a site:
+    Workers that may be broken go last. Then the sites are filled in their order (rank_sites.h),
+    and within a site:
     spread: the worker with the fewest ranks of this job, then the one with the most free cores.
     pack: the site, then the worker, with the most ranks of this job, then the fullest worker.
     A job that is spread over sites takes the worker, then the site, with the fewest ranks.
@@ -135,9 +135,6 @@ static bool is_better (const cluster_state_t *cluster, const share_t *share,
 {
     const cluster_worker_t *x = &cluster->workers[a], *y = &cluster->workers[b];
     const size_t at_x = share->site_ranks[x->site], at_y = share->site_ranks[y->site];
-    if (job->job.epoch && job->shard_count &&
-        (x->worker.features ^ y->worker.features) & WORKER_FEATURE_MERGE)
-        return x->worker.features & WORKER_FEATURE_MERGE;
     if (find_doubt (cluster, share, a) != find_doubt (cluster, share, b))
         return find_doubt (cluster, share, a) < find_doubt (cluster, share, b);
     const bool has_range = job_has_gpu_range (&job->job.spec);
@@ -635,41 +632,17 @@ static const char *explain_absence (const cluster_state_t *cluster, const cluste
                       : explain_sites (cluster, spec, arena);
 }
 
-static const char *name_newest_feature (const job_t *job)
-{
-    if (job_is_resumed (&job->spec))
-        return "resumed jobs";
-    if (job_is_resizable (&job->spec))
-        return "ranges of ranks with launch: torchrun";
-    if (job->spec.diloco)
-        return "jobs with diloco";
-    if (job_has_image (&job->spec))
-        return "images";
-    if (job_needed_features (&job->spec) & WORKER_FEATURE_PROCESSES)
-        return "ranks with processes";
-    if (job_needed_features (&job->spec) & WORKER_FEATURE_SETUP_TIMEOUT)
-        return "setup_timeout";
-    return job_is_elastic (job) ? "elastic jobs" : "requirements, setup or secrets";
-}
-
 static void explain (const cluster_state_t *cluster, const cluster_job_t *job, bool lost,
                      size_t placed, arena_t *arena, wait_reason_t *ret_reason,
                      const char **ret_message)
 {
-    size_t matching = 0, outdated = 0;
-    const char *example = NULL;
+    size_t matching = 0;
     resources_t most = {.cpu = 0};
     for (size_t i = 0; i < cluster->worker_count; i++) {
         const resources_t room = devices_room (&cluster->workers[i], job), *free = &room;
         if (!cluster_worker_matches (&cluster->workers[i], &job->job) ||
-            cluster->workers[i].traits & job->avoids)
+            !worker_has_features (&cluster->workers[i].worker, &job->job.spec))
             continue;
-        if (refusals_bar_image (&cluster->workers[i].worker, &job->job.spec))
-            continue;
-        if (!worker_has_features (&cluster->workers[i].worker, &job->job.spec)) {
-            example = outdated++ ? example : cluster->workers[i].worker.name;
-            continue;
-        }
         matching++;
         most.cpu = free->cpu > most.cpu ? free->cpu : most.cpu;
         most.memory = free->memory > most.memory ? free->memory : most.memory;
@@ -692,12 +665,6 @@ static void explain (const cluster_state_t *cluster, const cluster_job_t *job, b
         : refusal ? "no worker can run it"
         : unmet   ? unmet
                   : explain_absence (cluster, job, arena);
-    if (outdated)
-        *ret_message =
-            arena_printf (arena, "%s; the version of worker %s%s knows no %s: upgrade %s",
-                          matching ? *ret_message : "no worker can run it", example,
-                          outdated > 1 ? arena_printf (arena, " and %zu more", outdated - 1) : "",
-                          name_newest_feature (&job->job), outdated > 1 ? "them" : "it");
     if (refusal)
         *ret_message = arena_printf (arena, "%s; %s", *ret_message, refusal);
 }

@@ -7,7 +7,6 @@
 #include "actors/protocol/rules/gpu_range.h"
 #include "actors/scheduler/cluster_state.h"
 
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/resize.h"
 #include "actors/scheduler/devices.h"
 #include "actors/scheduler/host_memory.h"
@@ -146,13 +145,6 @@ static void count_claims (cluster_worker_t *worker)
 
 /*  ---- workers --------------------------------------------------------------------------- */
 
-static unsigned find_traits (const worker_t *worker)
-{
-    if (!record_key_is_zero (&worker->credential) || !record_key_is_zero (&worker->next_credential))
-        return TRAIT_NEW_KEY;
-    return worker->features & WORKER_FEATURE_ROTATION ? 0 : TRAIT_OLDER;
-}
-
 static int by_site (const void *a, const void *b)
 {
     const cluster_worker_t *x = *(cluster_worker_t *const *)a, *y = *(cluster_worker_t *const *)b;
@@ -215,7 +207,6 @@ static int read_workers (cluster_state_t *self, tables_txn_t *txn, nexus_error_t
     self->worker_count = count;
     for (size_t i = 0; i < count; i++) {
         self->workers[i] = (cluster_worker_t){.worker = workers[i],
-                                              .traits = find_traits (&workers[i]),
                                               .is_marked = workers[i].mark.due_clock_ms != 0};
         user_amount_add (&self->total, &workers[i].resources, workers[i].state == WORKER_ACTIVE);
         note_change (self, i);
@@ -527,7 +518,6 @@ static int note_rejected (cluster_state_t *self, cluster_job_t *job)
 
 static int begin_plan (cluster_state_t *self, nexus_error_t *error)
 {
-    self->traits = 0;
     self->limits_users = false;
     for (cluster_worker_t *worker = self->workers; worker < self->workers + self->worker_count;
          worker++) {
@@ -538,8 +528,6 @@ static int begin_plan (cluster_state_t *self, nexus_error_t *error)
         worker->devices.reserved_for = NULL;
         tenancy_begin (worker);
         self->limits_users |= worker->tenancy.is_limited || worker->worker.protection.users.count;
-        if (worker->traits && (worker->jobs.count || worker->worker.state == WORKER_ACTIVE))
-            self->traits |= worker->traits;
     }
     self->has_elastic_job = false;
     for (size_t i = 0; i < self->job_count; i++) {
@@ -548,7 +536,6 @@ static int begin_plan (cluster_state_t *self, nexus_error_t *error)
         self->has_elastic_job |= is_elastic;
         if (!job->waits && !job->grace_ms && !is_elastic)
             continue;
-        job->avoids = 0;
         note_site (self, job);
         if (note_rejected (self, job))
             return fail_memory (error);
@@ -591,7 +578,6 @@ static int read_changes (reading_t *reading)
         begin_again (self);
     if (self->arena.failed)
         return fail_memory (error);
-    self->version = ledger_number (txn, LEDGER_CLUSTER_VERSION);
     if (self->changes.of_all || reading->has_new_map) {
         arena_reset (&self->map_arena);
         if (site_map_read (&self->map, txn, &self->map_arena, error))

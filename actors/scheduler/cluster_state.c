@@ -178,7 +178,7 @@ bool cluster_worker_matches (const cluster_worker_t *worker, const job_t *job)
 
 bool cluster_worker_could_host (const cluster_worker_t *worker, const cluster_job_t *job)
 {
-    return is_usable (&worker->worker, &job->job) && !(worker->traits & job->avoids) &&
+    return is_usable (&worker->worker, &job->job) &&
            worker_can_host (&worker->worker, &job->job.spec);
 }
 
@@ -193,7 +193,6 @@ bool cluster_worker_is_allowed (const cluster_state_t *self, size_t worker,
     return self->workers[worker].gate != GATE_CLOSED && !(job->rejected && job->rejected[worker]) &&
            (job->site == CLUSTER_NO_SITE || self->workers[worker].site == job->site) &&
            !(job->unnamed_sites && self->sites[self->workers[worker].site].is_named) &&
-           !(self->workers[worker].traits & job->avoids) &&
            worker_has_features (&self->workers[worker].worker, &job->job.spec) &&
            cluster_worker_matches (&self->workers[worker], &job->job);
 }

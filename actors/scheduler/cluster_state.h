@@ -17,12 +17,6 @@
 
 #define CLUSTER_NO_SITE SIZE_MAX
 
-/*  Two kinds of workers that cannot reach each other. */
-enum {
-    TRAIT_OLDER = 1,  /* its release knows no rotation of keys */
-    TRAIT_NEW_KEY = 2 /* it has replaced its key, or is about to */
-};
-
 typedef struct {
     const char *name;
     const size_t *workers; /* their indexes */
@@ -62,7 +56,6 @@ typedef struct {
     uint64_t rank_memory, known_rank_memory;
     uint64_t shard_memory; /* that its aggregators claim in the ledger */
     worker_gate_t gate; /* whether it gets new ranks */
-    unsigned traits;
     bool is_changed; /* it is among the changes of the last read */
     cluster_devices_t devices;
     cluster_tenancy_t tenancy;
@@ -92,7 +85,6 @@ struct cluster_job {
     bool one_site;      /* all its ranks must run at one site (gang_limits.h) */
     size_t site;        /* that site, if some run there; else CLUSTER_NO_SITE */
     bool unnamed_sites; /* instead, it takes the sites that are not named as one */
-    unsigned avoids;    /* traits of workers that it must not use */
     const rank_sites_t **choice; /* gets the last choice of sites for its ranks; or NULL */
     size_t *groups; /* by rank: number of its worker among those of the job; or NULL */
     size_t group_count;
@@ -132,7 +124,6 @@ typedef struct {
     cluster_site_t *sites;     /* that have workers, by name */
     size_t worker_count, site_count;
     resources_t largest_site; /* no site has more of any resource */
-    unsigned traits;          /* of all workers that are active or have work */
     bool limits_users;        /* a worker accepts only some users, or one at a time */
     site_map_t map;
     user_amount_t total; /* of the active workers */
@@ -145,7 +136,6 @@ typedef struct {
     size_t job_count, job_room;
     ARRAY (cluster_usage_t) usages; /* by name */
     bool has_elastic_job;           /* among the loaded ones */
-    uint64_t version;               /* that all masters have reached (cluster_version.h) */
     const user_t *users;            /* by name */
     size_t user_count;
     cluster_changes_t changes;

@@ -84,7 +84,7 @@ static void try_unnamed_sites (const cluster_state_t *cluster, cluster_job_t *jo
     job->site = job->unnamed_sites ? CLUSTER_NO_SITE : site;
 }
 
-static void limit_sites (const cluster_state_t *cluster, cluster_job_t *job)
+void gang_limits_set (const cluster_state_t *cluster, cluster_job_t *job)
 {
     if (job->unnamed_sites)
         return;
@@ -98,36 +98,4 @@ static void limit_sites (const cluster_state_t *cluster, cluster_job_t *job)
     if (job->site == CLUSTER_NO_SITE && job->rejected && !gang_limits_fit (cluster, job, false))
         job->rejected = NULL;
     try_unnamed_sites (cluster, job);
-}
-
-/*  ---- older releases and new keys ------------------------------------------------------- */
-
-static void limit_releases (const cluster_state_t *cluster, cluster_job_t *job)
-{
-    unsigned present = 0;
-    job->avoids = 0;
-    if (cluster->traits != (TRAIT_OLDER | TRAIT_NEW_KEY) ||
-        (job->task_count == 1 && !job->shard_count))
-        return;
-    for (size_t i = 0; i < job->host_count; i++)
-        present |= job->hosts[i]->traits;
-    if (present) {
-        job->avoids = present & TRAIT_NEW_KEY ? TRAIT_OLDER : TRAIT_NEW_KEY;
-        return;
-    }
-    /*  The older workers get the job only if they offer it more, now or else at all. */
-    size_t counts[2][2];
-    for (size_t older = 0; older < 2; older++) {
-        job->avoids = older ? TRAIT_NEW_KEY : TRAIT_OLDER;
-        counts[older][0] = count_anywhere (cluster, job, true, job->needed) == job->needed;
-        counts[older][1] = count_anywhere (cluster, job, false, job->task_count);
-    }
-    const size_t by = counts[0][0] == counts[1][0];
-    job->avoids = counts[1][by] > counts[0][by] ? TRAIT_NEW_KEY : TRAIT_OLDER;
-}
-
-void gang_limits_set (const cluster_state_t *cluster, cluster_job_t *job)
-{
-    limit_releases (cluster, job);
-    limit_sites (cluster, job);
 }

@@ -3,14 +3,12 @@
     A gang that fits into one site when that site is empty waits for one site (one_site). It does not name
     the site before it is placed, so whichever site has room first gets it. Ranks that connect by themselves
     always run at one site. Elastic jobs and single replacements never wait for a site.
-
-    A worker of an older release cannot reach one that has replaced its key, so a job uses only one kind.
 */
 #pragma once
 
 #include "actors/scheduler/cluster_state.h"
 
-/*  Sets one_site and avoids. Call it before you place a job. */
+/*  Sets one_site. Call it before you place a job. */
 void gang_limits_set (const cluster_state_t *cluster, cluster_job_t *job);
 
 /*  Returns how many ranks of the job fit at a site, at most max: now, or when no other job runs. */

@@ -154,7 +154,7 @@ static void note_failure (failures_t *self, const cluster_state_t *cluster,
     const shape_t failure = describe_need (cluster, job, priority);
     size_t kept = 0;
     /*  A job that may run on some workers only proves nothing about the others. */
-    if (job->job.epoch || job->avoids || job->unnamed_sites || job->job.spec.sites.count ||
+    if (job->job.epoch || job->unnamed_sites || job->job.spec.sites.count ||
         job->job.spec.aggregation.shards || job_needed_features (&job->job.spec) ||
         job->job.spec.constraints.workers.count)
         return;
@@ -247,8 +247,6 @@ static const char *add_rejected (const planning_t *self, const cluster_job_t *jo
 static const char *find_advice (const cluster_state_t *cluster, const cluster_job_t *job,
                                 bool possible)
 {
-    if (job->avoids)
-        return "; workers of an older release cannot share a job with workers that have new keys";
     if (!job->one_site || cluster->site_count < 2)
         return NULL;
     if (!job_needs_one_site (&job->job))
@@ -416,10 +414,9 @@ typedef enum {
 } outlook_t;
 
 /*  Returns true if the job's record should have its reason. */
-static bool keeps_reason (const planning_t *self, const cluster_job_t *job)
+static bool keeps_reason (const cluster_job_t *job)
 {
-    return job->job.epoch || job->reason == WAIT_PREEMPTING || !job->job.waiting_clock_ms ||
-           self->cluster->version < JOB_WAITS_CLUSTER_VERSION;
+    return job->job.epoch || job->reason == WAIT_PREEMPTING || !job->job.waiting_clock_ms;
 }
 
 static const char *clip_message (const char *text, arena_t *arena)
@@ -472,7 +469,7 @@ static outlook_t plan_one (planning_t *self, cluster_job_t *job)
         return LINE_FAILS; /* its lost workers may return; its record has the reason */
     self->out->waiting++;
     const bool explains =
-        job->question || (!self->is_asked && self->writes < WRITES_MAX && keeps_reason (self, job));
+        job->question || (!self->is_asked && self->writes < WRITES_MAX && keeps_reason (job));
     let_wait (self, job, exceeds_quota, explains, &decision);
     const bool keeps_more = shares_keep (shares, self->cluster, job);
     const bool preempts = decision.reason == WAIT_PREEMPTING;

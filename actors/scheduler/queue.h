@@ -11,7 +11,7 @@
     if a job that needs no more has not fitted before.
 
     A plan explains nothing, unless the ledger needs the reason: for a job that has run, for one that
-    preempts others, for one that has no date yet, and while older masters read the reasons there.
+    preempts others, and for one that has no date yet.
 */
 #pragma once
 

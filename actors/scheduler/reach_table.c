@@ -10,8 +10,7 @@ enum {
     WAITS_MAX = 256, /* of jobs */
     VALID_MS = 600000,
     COST_DOUBTFUL = 1,
-    COST_TUNNEL = 2,
-    COST_STRANDED = 100 /* a worker of release 0.1 knows no tunnels */
+    COST_TUNNEL = 2
 };
 
 typedef struct {
@@ -174,9 +173,7 @@ static size_t cost_of (const reach_table_t *self, const cluster_worker_t *caller
     const test_t *test = find_test (host, caller);
     if (test && !test->request)
         return test->reached ? 0 : COST_TUNNEL;
-    if (host->answers || network_of (self, caller) == host->network)
-        return 0;
-    return caller->worker.addresses.count ? COST_DOUBTFUL : COST_STRANDED;
+    return host->answers || network_of (self, caller) == host->network ? 0 : COST_DOUBTFUL;
 }
 
 void reach_table_costs (const reach_table_t *self, const cluster_state_t *cluster,

@@ -14,7 +14,7 @@ typedef enum {
     REFUSAL_TENANT
 } refusal_t;
 
-bool refusals_bar_image (const worker_t *worker, const job_spec_t *spec)
+static bool bars_image (const worker_t *worker, const job_spec_t *spec)
 {
     return job_has_image (spec) && *worker->protection.no_images;
 }
@@ -32,7 +32,7 @@ static refusal_t find_refusal (const cluster_worker_t *candidate, const cluster_
         return REFUSAL_NONE;
     if (consent != CONSENT_GIVEN)
         return REFUSAL_CONSENT;
-    if (!for_hosts && refusals_bar_image (worker, spec))
+    if (!for_hosts && bars_image (worker, spec))
         return REFUSAL_IMAGE;
     if (is_paused)
         return REFUSAL_PAUSE;

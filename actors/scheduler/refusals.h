@@ -7,5 +7,3 @@
     NULL if there is none. for_hosts: for the job's aggregators instead of its ranks. */
 const char *refusals_explain (const cluster_state_t *cluster, const cluster_job_t *job,
                               bool for_hosts, arena_t *arena);
-/*  Returns true if the job has an image, and the worker has said why it runs none. */
-bool refusals_bar_image (const worker_t *worker, const job_spec_t *spec);

@@ -142,7 +142,7 @@ void scaling_watch_tick (scaling_watch_t *self, context_t *ctx, const cluster_st
 {
     if (!self->idleness.workers || self->request)
         return;
-    if (clock_ms >= self->compare_ms && self->version >= SCALING_CLUSTER_VERSION) {
+    if (clock_ms >= self->compare_ms) {
         self->compare_ms = clock_ms + SCALING_EVENT_MS;
         announce (self, ctx, cluster, clock_ms);
     }

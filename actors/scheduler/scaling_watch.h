@@ -12,7 +12,6 @@
 typedef struct {
     idleness_t idleness; /* the owner lets it follow the ledger */
     const worker_sync_t *reports; /* borrowed; the owner sets it at its start */
-    uint64_t version;    /* of the cluster; the owner copies it from the ledger */
     uint64_t announced;  /* digest of the document at the last event */
     uint64_t proposed;   /* what announced becomes if the request succeeds */
     uint64_t request;    /* proposal in flight; 0: none */

@@ -1,7 +1,6 @@
 /*  spread - moves the aggregators of an elastic job to the workers that have joined it */
 #include "actors/scheduler/spread.h"
 
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/scheduler/host_memory.h"
 #include "actors/scheduler/host_sites.h"
 #include "actors/scheduler/reach_table.h"
@@ -139,7 +138,7 @@ bool spread_choose (cluster_state_t *cluster, const cluster_job_t *job, int64_t 
 {
     const size_t parts = (size_t)job->job.spec.aggregation.shards,
                  count = cluster->worker_count + 1;
-    if (cluster->version < CLUSTER_VERSION_0_3 || job->job.phase != JOB_RUNNING || !parts ||
+    if (job->job.phase != JOB_RUNNING || !parts ||
         job->shard_count != 2 * parts || job->host_count < 3 || host_memory_is_due (job) ||
         !is_past (job->job.moved_clock_ms + SPREAD_PAUSE_MS, clock_ms, next_ms))
         return false;

@@ -318,7 +318,7 @@ static bool has_trouble (const stalls_t *self, const cluster_state_t *cluster)
 void stalls_check (stalls_t *self, context_t *ctx, const cluster_state_t *cluster)
 {
     size_t proposals = 0;
-    if (!self->is_enabled || context_now (ctx) - self->checked_ns < MS_TO_NS (CHECK_MS))
+    if (context_now (ctx) - self->checked_ns < MS_TO_NS (CHECK_MS))
         return;
     self->checked_ns = context_now (ctx);
     const bool may_begin = has_trouble (self, cluster);
@@ -355,7 +355,7 @@ failure_verdict_t stalls_judge_failure (const stalls_t *self, const cluster_job_
                                         int64_t failed_ns, int64_t now_ns)
 {
     const task_t *task = &job->tasks[rank];
-    if (!self->is_enabled || !job_ranks_are_coupled (&job->job.spec) ||
+    if (!job_ranks_are_coupled (&job->job.spec) ||
         job->job.phase == JOB_STOPPING || task_is_restarting (&job->job, task))
         return FAILURE_COUNTS;
     signs_t signs = find_signs (self, job, now_ns);

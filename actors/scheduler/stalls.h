@@ -34,9 +34,6 @@ typedef struct {
 typedef struct {
     stalls_heard_t (*hear) (const void *owner, const record_key_t *worker);
     const void *owner;
-    /*  A worker of this release has reported. Masters are upgraded before workers, so all of them
-        know the command set_stall. */
-    bool is_enabled;
     int64_t checked_ns;
     ARRAY (stalls_job_t) jobs;
 } stalls_t;

@@ -120,7 +120,7 @@ uint64_t view_pace_send (view_pace_t *self, const paced_jobs_t *jobs, const work
     }
     if (report->assignment == self->sent.version)
         self->base = self->sent;
-    if (groups != self->groups || !(report->features & WORKER_FEATURE_CHANGES))
+    if (groups != self->groups)
         self->base.version = 0;
     self->groups = groups;
     self->sent.version = assignment->version;

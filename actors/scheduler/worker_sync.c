@@ -1,7 +1,6 @@
 /*  worker_sync - keeps the workers and the ledger in agreement */
 #include "actors/scheduler/worker_sync.h"
 
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/failures.h"
 #include "actors/protocol/rules/hang.h"
 #include "actors/protocol/rules/job_image.h"
@@ -248,18 +247,6 @@ static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
                            .shards = {shards, 0}};
     for (size_t i = 0; i < report->tasks.count && news.tasks.count < NEWS_MAX; i++) {
         task_state_t state = report->tasks.items[i];
-        if (cluster->version < TASK_MEMORY_CLUSTER_VERSION) { /* an older master would drop them */
-            state.memory_peak = 0;
-            state.out_of_memory = false;
-        }
-        if (cluster->version < CLUSTER_VERSION_0_3) {
-            state.idle_ms = 0;
-            state.blocked = state.missed_gpus = false;
-            state.model = (model_size_t){0};
-            state.standstill = (standstill_t){.place = "", .stack = ""};
-        }
-        if (cluster->version < CLUSTER_VERSION_0_4)
-            state.standstill.work = state.gpu_fault = "";
         const cluster_job_t *job = find_job_of (worker, state.job_id);
         if (!is_new_task_state (job, peer, &state, clock_ms))
             continue;
@@ -442,7 +429,6 @@ void worker_sync_take_report (worker_sync_t *self, const context_t *ctx, const m
         self->unconfirmed -= self->unconfirmed > 0;
     peer->is_unconfirmed = ((const worker_report_t *)message->body)->assignment < peer->version;
     make_due (self, peer);
-    self->stalls.is_enabled |= ((const worker_report_t *)message->body)->tracks_waits;
 }
 
 const worker_report_t *worker_sync_find_report (const worker_sync_t *self, const record_key_t *key)

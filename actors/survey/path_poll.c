@@ -28,7 +28,7 @@ bool path_poll_start (path_poll_t *self, context_t *ctx, tables_txn_t *txn,
     for (size_t i = 0; i < nodes->worker_count && self->open.count < PATH_POLL_WORKERS_MAX; i++) {
         const worker_t *worker = &nodes->workers[i];
         address_t to = address_remote (&worker->key, "paths", 0);
-        if (!survey_can_ask (worker) || !has_work (txn, worker))
+        if (worker_is_silent (worker) || !has_work (txn, worker))
             continue;
         uint64_t request =
             context_request (ctx, &to, &paths_get_record, &(paths_get_t){""}, ANSWER_MS);

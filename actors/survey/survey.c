@@ -1,7 +1,6 @@
 /*  survey - the actor of a master that measures the paths between sites */
 #include "actors/survey/survey.h"
 
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/survey/path_poll.h"
 #include "actors/survey/round_trips.h"
 #include "actors/survey/site_metrics.h"
@@ -111,7 +110,7 @@ static void survey_timer (void *state, context_t *ctx, uint64_t timer, uint64_t 
     tables_txn_t *txn = tables_begin (self->tables, false, &error);
     if (!txn || (self->stale && follow_ledger (self, ctx, txn, &error)))
         context_fail (ctx, &error);
-    else if (ledger_number (txn, LEDGER_CLUSTER_VERSION) >= CLUSTER_VERSION_0_2) {
+    else {
         /*  A former leader still has charges. */
         transfers_charge (&self->transfers, ctx, ledger_number (txn, LEDGER_APPLIED));
         if (self->leading)

@@ -3,17 +3,12 @@
 
 #include <stdlib.h>
 
-bool survey_can_ask (const worker_t *worker)
-{
-    return !worker_is_silent (worker) && (worker->addresses.count || worker->features);
-}
-
 /*  Within a site, workers with a lane come first: only they can be dialled. */
 static int compare_workers (const void *a, const void *b)
 {
     const worker_t *x = *(const worker_t *const *)a, *y = *(const worker_t *const *)b;
     int order = strcmp (x->site, y->site);
-    order = order ? order : survey_can_ask (y) - survey_can_ask (x);
+    order = order ? order : worker_is_silent (x) - worker_is_silent (y);
     order = order ? order : !x->addresses.count - !y->addresses.count;
     return order ? order : strcmp (x->name, y->name);
 }
@@ -33,7 +28,7 @@ static int group_workers (survey_nodes_t *self, nexus_error_t *error)
             continue;
         if (i == 0 || strcmp (sorted[i]->site, sorted[i - 1]->site) != 0)
             self->sites[self->site_count++] = (survey_site_t){sorted[i]->site, &sorted[i], 0};
-        self->sites[self->site_count - 1].count += survey_can_ask (sorted[i]);
+        self->sites[self->site_count - 1].count += !worker_is_silent (sorted[i]);
     }
     return 0;
 }

@@ -27,5 +27,3 @@ const survey_site_t *survey_nodes_find_site (const survey_nodes_t *self, const c
 const worker_t *survey_nodes_find_worker (const survey_nodes_t *self, const record_key_t *key);
 const master_t *survey_nodes_find_master (const survey_nodes_t *self, const char *name);
 
-/*  Returns true if the worker sends heartbeats, and its release has the actors "probe" and "paths". */
-bool survey_can_ask (const worker_t *worker);

@@ -1,4 +1,5 @@
 /*  status - nexus status: shows the state of the cluster */
+#include "cli/client/printable.h"
 #include "cli/common/client_options.h"
 #include "cli/common/command.h"
 #include "cli/cluster/status_raft.h"
@@ -30,6 +31,8 @@ static void print_status (const cluster_status_t *status)
                 " unreachable since the same moment: probably the network failed,"
                 "\n         so their work stays with them\n",
                 workers->unreachable);
+    for (size_t i = 0; i < status->refused.count; i++)
+        printable_print (stdout, "%-9s%s\n", i ? "" : "Refused", status->refused.items[i]);
     if (status->resources.cpu > 0) {
         printf ("Free     ");
         usage_print_free (&status->free, &status->resources);

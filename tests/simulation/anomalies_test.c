@@ -30,7 +30,7 @@ static void expect_metric (world_t *world, const char *labels, uint64_t value)
 
 static int set_up (void **state)
 {
-    *state = world_new (true);
+    *state = world_new ();
     return 0;
 }
 
@@ -334,24 +334,6 @@ static void test_operators_cause_no_flapping (void **state)
 
 /*  ---- all rules -------------------------------------------------------------------------- */
 
-static void test_silent_beside_older_masters (void **state)
-{
-    (void)state;
-    world_t *world = world_new (false);
-    world->workers[HOME].rows[0] = (traffic_row_t){"hq", .counts.sent = 50 * MIB};
-    for (int i = 0; i < 7; i++) {
-        reconnect_worker (world, LAB);
-        guess (world, 1, "203.0.113.9", 30, 0);
-    }
-    assert_int_equal (world->proposals + world->shared + world->charged, 0);
-    upgrade (world);
-    step (world);
-    snprintf (world->workers[CLOUD].address, 48, "203.0.113.1");
-    reconnect_worker (world, CLOUD);
-    expect_newest (world, 1, "new_place", "w5", "before: 198.51.0.0/16");
-    world_destroy (world);
-}
-
 typedef struct {
     random_t random;
     uint64_t peers[WORKERS];  /* of its job; 0: it has none */
@@ -428,7 +410,7 @@ static void test_healthy_day (void **state)
     (void)state;
     const char *first = getenv ("NEXUS_SEED");
     uint64_t seed = first ? strtoull (first, NULL, 10) : 1;
-    world_t *world = world_new (true);
+    world_t *world = world_new ();
     day_t day = {.period = {1, 1, 1, 1, 1, 1}, .peers = {1, 2, 1, 0, 1, 3}};
     random_seed (&day.random, seed);
     for (uint64_t now = 0; now < 24 * 60 * STEPS_PER_MINUTE; now++) {
@@ -471,7 +453,6 @@ int main (void)
         IN_WORLD (test_shared_link_is_not_worse),
         IN_WORLD (test_flapping),
         IN_WORLD (test_operators_cause_no_flapping),
-        cmocka_unit_test (test_silent_beside_older_masters),
         cmocka_unit_test (test_healthy_day),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);

@@ -6,7 +6,6 @@
 
 #include "actors/anomalies/anomalies.h"
 #include "actors/protocol/tables/anomaly.h"
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/tables/drill.h"
 #include "actors/protocol/messages/traffic.h"
 #include "runtime/simulator/harness.h"
@@ -218,13 +217,8 @@ static inline void pass_minutes (world_t *self, unsigned minutes)
 
 /*  ---- the whole -------------------------------------------------------------------------- */
 
-static inline void upgrade (world_t *self)
-{
-    assert_int_equal (COMMAND (&self->ledger, set_cluster_version, CLUSTER_VERSION), NEXUS_OK);
-}
-
-/*  The masters are in hq. upgraded: all have this release. */
-static inline world_t *world_new (bool upgraded)
+/*  The masters are in hq. */
+static inline world_t *world_new (void)
 {
     world_t *self = memory_new (sizeof *self);
     master_t masters[MASTERS];
@@ -242,15 +236,12 @@ static inline world_t *world_new (bool upgraded)
                       NEXUS_OK);
     for (unsigned m = 0; m < MASTERS; m++)
         put_row (self, LEDGER_MASTERS, ledger_key_node (&masters[m].key), &masters[m]);
-    if (upgraded)
-        upgrade (self);
     for (unsigned w = 0; w < WORKERS; w++) {
         model_t *worker = &self->workers[w];
         record_init (&worker_record, &worker->record);
         worker->record.key = key_of (w);
         worker->record.name = worker_names[w];
         worker->record.site = worker_sites[w];
-        worker->record.features = WORKER_FEATURE_METER;
         snprintf (worker->address, sizeof worker->address, "198.51.100.%u", w + 1);
         put_worker (self, w);
     }

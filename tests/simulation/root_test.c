@@ -332,7 +332,6 @@ static void join (context_t *ctx, const fake_member_t *worker, const machine_t *
     command.worker.key = worker->id;
     command.worker.name = worker->name;
     command.worker.state = WORKER_ACTIVE;
-    command.worker.features = WORKER_FEATURE_ROTATION;
     command.worker.certificate = worker->certificate;
     command_propose (ctx, &set_cluster_version_record, &(set_cluster_version_t){CLUSTER_VERSION});
     command_propose (

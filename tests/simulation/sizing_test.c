@@ -278,21 +278,6 @@ static void a_training_on_an_older_worker_is_only_counted (void **state)
     world_clear (&world);
 }
 
-static void older_masters_plan_nothing (void **state)
-{
-    (void)state;
-    world_init_at (&world, CLUSTER_VERSION_0_2);
-    for (size_t i = 0; i < 2; i++)
-        add_worker (1, 10, "a");
-    const world_job_t *job = submit (describe (2, 4, 4, true), FOR_EVER_S);
-    run (10);
-    add_worker (1, 10, "a");
-    run (200);
-    assert_int_equal (job->worked_ms, world.now_ms);
-    assert_true (!job->state.job.model.parameters && !job->state.job.moved_clock_ms);
-    world_clear (&world);
-}
-
 /*  ---- growth -------------------------------------------------------------------------------- */
 
 static void expect_rest (const world_job_t *job)
@@ -422,7 +407,6 @@ static int run_all (void)
         cmocka_unit_test (ranks_without_a_claim_count_with_their_peak),
         cmocka_unit_test (jobs_wait_for_the_memory_of_aggregators),
         cmocka_unit_test (a_training_on_an_older_worker_is_only_counted),
-        cmocka_unit_test (older_masters_plan_nothing),
         cmocka_unit_test (aggregators_spread_when_the_job_grows),
         cmocka_unit_test (jobs_end_and_moves_cease)};
     return cmocka_run_group_tests (tests, NULL, NULL);

@@ -1,6 +1,8 @@
 /*  agent_test - what the agent sends to masters, tasks, the executor and the aggregator */
 #include "actors/agent/agent.h"
 #include "actors/protocol/messages/profile.h"
+#include "actors/protocol/messages/worker_terms.h"
+#include "actors/protocol/rules/release_gap.h"
 #include "runtime/simulator/harness.h"
 #include "transport/link.h"
 
@@ -83,7 +85,9 @@ static void seen (size_t i, const report_ack_t *body)
 {
     address_t from = address_remote (&masters[i].key, "registry", 0);
     harness_set_role (harness, ROLE_MASTER);
-    harness_deliver (harness, &from, &report_ack_record, body);
+    report_ack_t ack = *body;
+    ack.release = ack.release ? ack.release : RELEASE;
+    harness_deliver (harness, &from, &report_ack_record, &ack);
 }
 
 static uint64_t from_task (unsigned n, const record_t *kind, const void *body)
@@ -290,7 +294,7 @@ static void test_messages_of_other_roles_are_ignored (void **state)
 static void test_a_task_that_joins_gets_its_group (void **state)
 {
     (void)state;
-    task_join_t join = {"a-1", 3, 2};
+    task_join_t join = {"a-1", 3, 2, .release = RELEASE};
     assign (100, false);
     run_task (40, TASK_RUNNING);
     harness_clear (harness);
@@ -574,10 +578,44 @@ static void test_a_removed_worker_stops_its_tasks_and_ends (void **state)
     assert_int_equal (error.code, NEXUS_REMOVED);
 }
 
+/*  Returns the report after the next answer of a leader, and the next heartbeat. */
+static const worker_report_t *report_to (uint64_t release)
+{
+    seen (0, &(report_ack_t){.leading = true, .release = release});
+    harness_clear (harness);
+    harness_advance (harness, 1000);
+    return expect_report ();
+}
+
+static void test_masters_of_another_release_get_no_offer (void **state)
+{
+    (void)state;
+    const worker_report_t *report = report_to (RELEASE + 2);
+    assert_true (report->resources.cpu < 1 && !*report->lane);
+    assert_non_null (strstr (report->protection.gaps, "too new"));
+    assert_true (report_to (RELEASE + 1)->resources.cpu > 0);
+
+    for (int i = 0; i < 5; i++) /* the first questions may only be late */
+        assert_true (report_to (RELEASE_UNSAID)->resources.cpu > 0);
+    for (int i = 0; i < 4; i++)
+        report = report_to (RELEASE_UNSAID);
+    assert_true (report->resources.cpu < 1);
+    assert_non_null (strstr (report->protection.gaps, "master m1 has Nexus 0.3 or earlier"));
+
+    harness_advance (harness, 10000); /* the master is upgraded to 0.4.0 */
+    seen (0, &(report_ack_t){.leading = true, .release = RELEASE_UNSAID});
+    assert_non_null (harness_find (harness, users_check));
+    harness_reply (harness, harness_message (harness), &unknown_users_record,
+                   &(unknown_users_t){{0}});
+    assert_true (report_to (RELEASE_UNSAID)->resources.cpu > 0);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown (test_the_newest_list_of_masters_counts_and_is_saved, setup,
+                                         teardown),
+        cmocka_unit_test_setup_teardown (test_masters_of_another_release_get_no_offer, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_all_masters_get_heartbeats, setup, teardown),
         cmocka_unit_test_setup_teardown (test_the_leader_of_a_large_cluster_gets_fewer_heartbeats,

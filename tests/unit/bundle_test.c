@@ -155,7 +155,6 @@ static void test_large_file (void **state)
     assert_int_equal (bundle_decode_in_place (list.data, list.size, true, &arena, &copy, &error),
                       0);
     assert_int_equal (bundle_file_chunks (&copy.files.items[0]), 819200);
-    assert_false (bundle_suits_first_format (&copy, 1));
     bundle.files.count = 2;
     assert_int_equal (bundle_encode (&bundle, put, NULL, &name, &error), -1);
     assert_non_null (strstr (error.text, "712 GiB, and one list can name 512 GiB"));

@@ -2,6 +2,8 @@
 #include "tests/unit/election_alone.h"
 #include "actors/election/election_private.h"
 #include "actors/election/raft/core.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/rules/release_gap.h"
 #include "actors/protocol/tables/ledger.h"
 #include "transport/link.h"
 
@@ -114,6 +116,7 @@ static void tell (fixture_t *self, consensus_t message)
 {
     address_t leader = address_remote (&self->masters[1], "election", 0);
     message.term = 1;
+    message.release = message.release ? message.release : RELEASE;
     harness_deliver (self->harness, &leader, &consensus_record, &message);
 }
 
@@ -165,7 +168,7 @@ static void test_damaged_log (void **state)
 static void heartbeat (fixture_t *self, size_t master, uint64_t term)
 {
     address_t leader = address_remote (&self->masters[master], "election", 0);
-    consensus_t message = {.type = RAFT_MSG_HEARTBEAT, .term = term};
+    consensus_t message = {.type = RAFT_MSG_HEARTBEAT, .term = term, .release = RELEASE};
     harness_set_role (self->harness, ROLE_MASTER);
     harness_deliver (self->harness, &leader, &consensus_record, &message);
     harness_set_role (self->harness, ROLE_LOCAL);
@@ -263,7 +266,8 @@ static void test_passed_on_until_answered (void **state)
     /*  A master that lags gets the commit index from the leader. */
     address_t leader = address_remote (&self.masters[2], "election", 0);
     consensus_t ahead = {
-        .type = RAFT_MSG_APP, .term = 2, .index = 9, .log_term = 1, .commit = 4000};
+        .type = RAFT_MSG_APP, .term = 2, .index = 9, .log_term = 1, .commit = 4000,
+        .release = RELEASE};
     harness_set_role (self.harness, ROLE_MASTER);
     harness_deliver (self.harness, &leader, &consensus_record, &ahead);
     harness_set_role (self.harness, ROLE_LOCAL);
@@ -389,6 +393,62 @@ static void test_unknown (void **state)
     teardown (&self);
 }
 
+static bool answers_heartbeat (fixture_t *self, uint64_t release)
+{
+    harness_set_role (self->harness, ROLE_MASTER);
+    tell (self, (consensus_t){.type = RAFT_MSG_HEARTBEAT, .release = release});
+    return harness_count (self->harness, &consensus_record) &&
+           harness_find (self->harness, consensus);
+}
+
+static void answer_probe (fixture_t *self, uint64_t version)
+{
+    assert_non_null (harness_find (self->harness, gateway_probe));
+    harness_reply (self->harness, harness_message (self->harness), &gateway_state_record,
+                   &(gateway_state_t){.version = version, .release = RELEASE_UNSAID});
+}
+
+static void test_a_master_is_heard_only_if_its_release_fits (void **state)
+{
+    (void)state;
+    fixture_t self;
+    follow (&self);
+    harness_clear (self.harness);
+    assert_true (answers_heartbeat (&self, RELEASE + 1));
+    assert_false (answers_heartbeat (&self, RELEASE + 2));
+    assert_false (answers_heartbeat (&self, RELEASE_UNSAID));
+    answer_probe (&self, CLUSTER_VERSION_0_3);
+    assert_false (answers_heartbeat (&self, RELEASE_UNSAID));
+
+    harness_advance (self.harness, 1100); /* it is upgraded */
+    harness_clear (self.harness);
+    tell (&self, (consensus_t){.type = RAFT_MSG_HEARTBEAT, .release = RELEASE_UNSAID});
+    harness_advance (self.harness, 1100);
+    tell (&self, (consensus_t){.type = RAFT_MSG_HEARTBEAT, .release = RELEASE_UNSAID});
+    answer_probe (&self, CLUSTER_VERSION_0_4);
+    harness_clear (self.harness);
+    assert_true (answers_heartbeat (&self, RELEASE_UNSAID));
+    teardown (&self);
+}
+
+static void test_entries_go_only_to_a_master_whose_release_is_known_to_fit (void **state)
+{
+    (void)state;
+    fixture_t self;
+    follow (&self);
+    context_t *ctx = harness_context (self.harness);
+    election_peer_t peer = {.key = self.masters[2]};
+    assert_true (election_release_may_send (ctx, &peer, RAFT_MSG_HEARTBEAT));
+    assert_false (election_release_may_send (ctx, &peer, RAFT_MSG_APP));
+    assert_false (election_release_may_send (ctx, &peer, RAFT_MSG_SNAP));
+    peer.release = RELEASE_OLDEST;
+    assert_true (election_release_may_send (ctx, &peer, RAFT_MSG_APP));
+    peer.release = RELEASE_OLDEST - 1;
+    assert_false (election_release_may_send (ctx, &peer, RAFT_MSG_HEARTBEAT));
+    assert_true (peer.ask_again_ms > 0);
+    teardown (&self);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -398,6 +458,8 @@ int main (void)
         cmocka_unit_test (test_the_only_master_outlasts_a_slow_disk_and_says_why_it_steps_down),
         cmocka_unit_test (test_damaged_log),
         cmocka_unit_test (test_passed_on_until_answered),
+        cmocka_unit_test (test_entries_go_only_to_a_master_whose_release_is_known_to_fit),
+        cmocka_unit_test (test_a_master_is_heard_only_if_its_release_fits),
         cmocka_unit_test (test_passed_on_without_deadline),
         cmocka_unit_test (test_who_may_propose),
         cmocka_unit_test (test_a_worker_has_its_share),

@@ -1,4 +1,5 @@
 /*  election_members_test - how the election answers requests to change the masters */
+#include "actors/protocol/messages/release.h"
 #include "actors/protocol/messages/command.h"
 #include "tests/unit/election_alone.h"
 
@@ -102,7 +103,8 @@ static void test_old_record (void **state)
                              .context = 1,
                              .incarnation = 9,
                              .expected = 77,
-                             .record_index = 400};
+                             .record_index = 400,
+                             .release = RELEASE};
     harness_deliver (self.harness, &leader, &consensus_record, &heartbeat);
     persist (&self);
     const consensus_t *answer = harness_find (self.harness, consensus);

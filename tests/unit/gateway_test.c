@@ -2,6 +2,8 @@
 #include "actors/gateway/api/gateway.h"
 #include "actors/gateway/api/master_states.h"
 #include "actors/gateway/http/exchange.h"
+#include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/messages/release.h"
 #include "actors/protocol/messages/api.h"
 #include "actors/protocol/messages/bundle.h"
 #include "actors/protocol/messages/consensus.h"
@@ -121,6 +123,7 @@ static int setup (void **state)
 {
     fixture_t *fixture = calloc (1, sizeof (*fixture));
     fixture->tables = tables_open_memory (ledger_table_names, LEDGER_TABLES);
+    put_number (fixture, LEDGER_CLUSTER_VERSION, CLUSTER_VERSION);
     fixture->args = (gateway_args_t){fixture->tables, "m1", masters, 3};
     record_key_t node = masters[0].key;
     fixture->harness = harness_new (&gateway_behaviour, &fixture->args, &node, NULL);
@@ -342,7 +345,7 @@ static void pass (fixture_t *fixture, int seconds, bool disk_low)
             const message_t *probe = harness_message (fixture->harness);
             if (record_key_equal (&probe->to.node, &masters[1].key))
                 harness_reply (fixture->harness, probe, &gateway_state_record,
-                               &(gateway_state_t){.disk_low = disk_low});
+                               &(gateway_state_t){.disk_low = disk_low, .release = RELEASE});
         }
     }
 }
@@ -427,7 +430,7 @@ static void test_status (void **state)
     harness_advance (fixture->harness, 1000);
     assert_non_null (harness_find (fixture->harness, gateway_probe));
     assert_int_equal (harness_message (fixture->harness)->to.node.bytes[0], 2);
-    gateway_state_t there = {.term = 4, .applied = 8};
+    gateway_state_t there = {.term = 4, .applied = 8, .release = RELEASE};
     harness_reply (fixture->harness, harness_message (fixture->harness), &gateway_state_record,
                    &there);
     harness_clear (fixture->harness);
@@ -1653,6 +1656,13 @@ static void test_joiner (void **state)
 {
     fixture_t *fixture = *state;
     char body[200], hex[65];
+    cluster_root_t root;
+    cluster_root_generate (&root);
+    roots_t *roots = roots_new (&root);
+    fixture->args.roots = roots;
+    harness_destroy (&fixture->harness);
+    fixture->harness = harness_new (&gateway_behaviour, &fixture->args, &masters[0].key, NULL);
+    harness_clear (fixture->harness);
     lead (fixture, 1);
     key_to_hex (&KEY (40), hex);
     uint64_t asked = ask_as (fixture, API_JOINER, "GET", "/api/v1/workers", (record_map_t){0},
@@ -1670,6 +1680,7 @@ static void test_joiner (void **state)
                   (record_map_t){0}, body);
     give_view (fixture, &(cluster_view_t){.clock_ms = 5000});
     assert_non_null (harness_expect (fixture->harness, propose));
+    roots_destroy (&roots);
 }
 
 /*  Returns the next piece of a stream, and sends the call for the one after it. */

@@ -1,9 +1,9 @@
 /*  registry_test - which keys may connect, which nodes may join, and which workers are lost
 
     The test applies the proposals of the registry to a ledger. */
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/messages/restart.h"
 #include "actors/protocol/messages/rotation.h"
+#include "actors/protocol/rules/release_gap.h"
 #include "actors/registry/registry.h"
 #include "ledger_fixture.h"
 
@@ -113,7 +113,9 @@ static void send_report (unsigned n, role_t role, const worker_report_t *report)
     record_key_t key = key_of (n);
     address_t from = address_remote (&key, "agent", 0);
     harness_set_role (harness, role);
-    harness_deliver (harness, &from, &worker_report_record, report);
+    worker_report_t sent = *report;
+    sent.release = sent.release ? sent.release : RELEASE;
+    harness_deliver (harness, &from, &worker_report_record, &sent);
     harness_set_role (harness, ROLE_MASTER);
 }
 
@@ -273,8 +275,8 @@ static uint64_t join_request (unsigned token, const record_key_t *key, const cha
     record_key_t bearer = key_of (token);
     address_t from = address_remote (&bearer, "join", 0);
     harness_set_role (harness, ROLE_JOINER);
-    uint64_t asked =
-        harness_ask (harness, &from, &join_request_record, &(join_request_t){*key, name, "home"});
+    uint64_t asked = harness_ask (harness, &from, &join_request_record,
+                                  &(join_request_t){*key, name, "home", .release = RELEASE});
     harness_set_role (harness, ROLE_MASTER);
     return asked;
 }
@@ -347,7 +349,7 @@ static void test_wrong_requests_to_join_are_rejected (void **state)
     for (int role = ROLE_NONE; role < ROLE_JOINER; role++) {
         harness_set_role (harness, (role_t)role);
         address_t from = address_remote (&own, "join", 0);
-        harness_ask (harness, &from, &join_request_record, &(join_request_t){key, "w1", ""});
+        harness_ask (harness, &from, &join_request_record, &(join_request_t){key, "w1", "", .release = RELEASE});
     }
     assert_true (harness_quiet (harness));
     assert_int_equal (role_of (&masters[1].key), ROLE_MASTER);
@@ -926,7 +928,7 @@ static void test_messages_of_other_roles_are_ignored (void **state)
         harness_set_role (harness, (role_t)role);
         if (role != ROLE_WORKER)
             harness_deliver (harness, &from, &worker_report_record,
-                             &(worker_report_t){.session = 4});
+                             &(worker_report_t){.session = 4, .release = RELEASE});
         if (role != ROLE_LOCAL) {
             harness_deliver (harness, &from, &peer_event_record, &(peer_event_t){.node = key});
             harness_deliver (harness, &from, &leadership_record, &(leadership_t){.term = 99});
@@ -1063,8 +1065,6 @@ static void test_a_node_takes_only_the_name_of_a_silent_worker (void **state)
     assert_int_equal (COMMAND (&fixture, add_join_token, .token = {.key = key_of (102), .uses = 1}),
                       NEXUS_OK);
     add_worker (1);
-    assert_int_equal (ask_for_first_name (), NEXUS_EXISTS); /* there are older masters */
-    assert_int_equal (COMMAND (&fixture, set_cluster_version, CLUSTER_VERSION), NEXUS_OK);
     assert_int_equal (ask_for_first_name (), NEXUS_UNAVAILABLE); /* it has only just joined */
     beat (1, 7, 4);
     commit_worker ();
@@ -1079,24 +1079,55 @@ static void test_a_node_takes_only_the_name_of_a_silent_worker (void **state)
     assert_int_equal (role_of (&former), ROLE_REMOVED);
 }
 
-static void test_protection_waits_for_the_last_master (void **state)
+static void test_a_worker_that_is_too_old_is_lost_until_its_upgrade (void **state)
 {
-    const worker_report_t report = {.session = 1,
-                                    .interval_ms = 500,
-                                    .resources.cpu = 2,
-                                    .protection.users = {(const char *[]){"ann"}, 1}};
     (void)state;
+    const char *reason = "worker w1 has Nexus 0.3, which is too old for 0.5: " RELEASE_ADVICE;
+    const worker_report_t old = {.session = 7,
+                                 .interval_ms = 500,
+                                 .features = WORKER_FEATURE_MERGE | WORKER_FEATURE_SIZING,
+                                 .release = RELEASE_UNSAID};
     know_master ();
     add_worker (1);
     lead (true);
-    for (size_t is_upgraded = 0; is_upgraded < 2; is_upgraded++) {
-        send_report (1, ROLE_WORKER, &report);
-        assert_int_equal (commit (expect_proposal (&set_worker_record)), NEXUS_OK);
-        const worker_t worker = ledger_fixture_worker (&fixture, 1);
-        assert_int_equal (worker.protection.users.count, is_upgraded);
-        assert_int_equal (worker.resources.cpu > 0, is_upgraded);
-        assert_int_equal (COMMAND (&fixture, set_cluster_version, CLUSTER_VERSION_0_3), NEXUS_OK);
+    beat (1, 7, 4); /* as in the ledger of an older release */
+    commit_worker ();
+    harness_clear (harness);
+    for (int i = 0; i < 2; i++) {
+        send_report (1, ROLE_WORKER, &old);
+        const report_ack_t *ack = harness_find (harness, report_ack);
+        assert_true (ack && !ack->alive && !ack->removed && ack->release == RELEASE);
+        assert_int_equal (harness_count (harness, &worker_report_record), 0);
+        harness_advance (harness, 200);
+        assert_int_equal (harness_count (harness, &propose_record), i == 0);
+        if (i == 0)
+            commit_worker ();
+        assert_int_equal (state_of (1), WORKER_LOST);
+        assert_string_equal (ledger_fixture_worker (&fixture, 1).reason, reason);
     }
+    harness_set_role (harness, ROLE_LOCAL);
+    const uint64_t asked =
+        harness_ask (harness, NULL, &cluster_view_get_record, &(cluster_view_get_t){""});
+    const cluster_view_t *view = harness_expect_reply (harness, asked, cluster_view);
+    assert_true (view->workers.count == 1 && view->workers.items[0].refused);
+    assert_string_equal (view->workers.items[0].suspended, reason);
+
+    beat (1, 8, 4);
+    commit_worker ();
+    assert_int_equal (state_of (1), WORKER_ACTIVE);
+}
+
+static void test_a_node_that_is_too_old_cannot_join (void **state)
+{
+    (void)state;
+    const record_key_t token = key_of (101);
+    const address_t from = address_remote (&token, "join", 0);
+    harness_set_role (harness, ROLE_JOINER);
+    const uint64_t asked = harness_ask (harness, &from, &join_request_record,
+                                        &(join_request_t){key_of (1), "w1", ""});
+    const failure_t *failure = harness_expect_reply (harness, asked, failure);
+    assert_true (failure && failure->code == NEXUS_DENIED);
+    assert_non_null (strstr (failure->text, "worker w1 has Nexus 0.3 or earlier"));
 }
 
 int main (void)
@@ -1125,6 +1156,10 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_restarting_worker_gets_the_time_that_it_asks_for,
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_report_that_was_overtaken_is_ignored, setup,
+                                         teardown),
+        cmocka_unit_test_setup_teardown (test_a_node_that_is_too_old_cannot_join, setup,
+                                         teardown),
+        cmocka_unit_test_setup_teardown (test_a_worker_that_is_too_old_is_lost_until_its_upgrade, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_a_worker_with_a_new_key_gets_time_to_reconnect, setup,
                                          teardown),
@@ -1160,7 +1195,6 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_messages_of_other_roles_are_ignored, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_node_takes_only_the_name_of_a_silent_worker, setup,
                                          teardown),
-        cmocka_unit_test_setup_teardown (test_protection_waits_for_the_last_master, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_damaged_ledger_stops_the_registry, setup, teardown),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);

@@ -1,10 +1,10 @@
 /*  scheduler_test - what the scheduler proposes and what it sends to workers
 
     The test applies the proposals to a ledger. */
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/messages/job_waits.h"
 #include "actors/scheduler/scheduler.h"
 #include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/messages/scaling.h"
 #include "actors/protocol/messages/job_waits.h"
 #include "actors/protocol/rules/task_memory.h"
 #include "ledger_fixture.h"
@@ -128,9 +128,17 @@ static unsigned kind_of (const propose_t *propose)
     return (unsigned)propose->command.data[0] << 8 | propose->command.data[1];
 }
 
+/*  The leader announces its demand beside all else; scaling_test.c checks that. */
+static bool is_scaling (const propose_t *propose)
+{
+    return kind_of (propose) == note_scaling_record.id;
+}
+
 static const message_t *expect_proposal (const record_t *kind)
 {
-    const propose_t *propose = harness_find (harness, propose);
+    const propose_t *propose;
+    while ((propose = harness_find (harness, propose)) && is_scaling (propose))
+        continue;
     assert_non_null (propose);
     assert_int_equal (kind_of (propose), kind->id);
     assert_string_equal (harness_message (harness)->to.actor, "election");
@@ -167,6 +175,8 @@ static size_t commit_all (void)
     while (harness_count (harness, &propose_record)) {
         const propose_t *propose = harness_find (harness, propose);
         assert_non_null (propose);
+        if (is_scaling (propose))
+            continue;
         commit (message_retain ((message_t *)harness_message (harness)));
         assert_true (++count < 1000);
     }
@@ -237,7 +247,7 @@ static void test_the_leader_places_a_job_and_sends_assignments (void **state)
     const message_t *proposal = expect_proposal (&place_job_record);
     changed (); /* no other plan starts before the reply */
     harness_advance (harness, 500);
-    assert_true (harness_quiet (harness));
+    assert_true (commit_all () == 0 && harness_quiet (harness));
     commit (proposal);
     assert_int_equal (phase (job), JOB_RUNNING);
     size_t count;
@@ -277,7 +287,7 @@ static void test_an_assignment_is_sent_again_if_the_worker_does_not_follow (void
     lead (4, false);
     harness_advance (harness, 400);
     here (1, 0);
-    assert_true (harness_quiet (harness));
+    assert_true (commit_all () == 0 && harness_quiet (harness));
 }
 
 static void test_a_restarted_worker_gets_its_assignment_when_the_ledger_knows_it (void **state)
@@ -1021,50 +1031,6 @@ static void commit_report (task_state_t *tasks, size_t count)
     commit_all ();
 }
 
-static void test_a_job_with_setup_waits_for_a_worker_that_knows_it (void **state)
-{
-    (void)state;
-    job_spec_t spec = spec_with_setup (1);
-    add_worker (1);
-    lead (3, true);
-    const char *job = submit_spec (&spec), *plain = submit (1);
-    changed ();
-    commit_all ();
-    assert_int_equal (phase (plain), JOB_RUNNING);
-    assert_string_equal (ledger_fixture_job (&fixture, job).message,
-                         "no worker can run it; the version of worker w1 knows no requirements, "
-                         "setup or secrets: upgrade it");
-    upgrade (1);
-    changed ();
-    commit_all ();
-    assert_int_equal (phase (job), JOB_RUNNING);
-
-    spec.setup_timeout_ms = 60000;
-    job = submit_spec (&spec);
-    changed ();
-    commit_all ();
-    assert_string_equal (ledger_fixture_job (&fixture, job).message,
-                         "no worker can run it; the version of worker w1 knows no setup_timeout: "
-                         "upgrade it");
-
-    spec.setup_timeout_ms = JOB_SETUP_TIMEOUT_MS;
-    spec.diloco = true;
-    job = submit_spec (&spec);
-    changed ();
-    commit_all ();
-    assert_non_null (strstr (ledger_fixture_job (&fixture, job).message,
-                             "the version of worker w1 knows no jobs with diloco"));
-
-    spec.diloco = false;
-    spec.processes = "1";
-    job = submit_spec (&spec);
-    changed ();
-    commit_all ();
-    assert_string_equal (ledger_fixture_job (&fixture, job).message,
-                         "no worker can run it; the version of worker w1 knows no ranks with "
-                         "processes: upgrade it");
-}
-
 static void test_coupled_ranks_are_held_until_all_are_prepared (void **state)
 {
     (void)state;
@@ -1153,7 +1119,7 @@ static void test_a_setup_that_fails_later_uses_an_attempt (void **state)
     assert_int_equal (ledger_fixture_task (&fixture, job, 0).failures, 2);
 }
 
-static void test_missed_gpus_are_stored_once_when_all_masters_know_the_field (void **state)
+static void test_missed_gpus_are_stored_once (void **state)
 {
     (void)state;
     add_worker (1);
@@ -1162,19 +1128,14 @@ static void test_missed_gpus_are_stored_once_when_all_masters_know_the_field (vo
     here (1, 0);
     commit_all ();
     task_state_t running = {.job_id = job, .phase = TASK_RUNNING, .reason = "", .missed_gpus = true};
-    for (int upgraded = 0; upgraded < 2; upgraded++) {
-        report (1, 101, &running, 1);
-        commit_all ();
-        assert_int_equal (ledger_fixture_task (&fixture, job, 0).runs.items[0].missed_gpus, upgraded);
-        report (1, 101, &running, 1);
-        assert_int_equal (commit_all (), 0);
-        assert_int_equal (COMMAND (&fixture, set_cluster_version, .version = CLUSTER_VERSION_0_3),
-                          NEXUS_OK);
-        changed ();
-    }
+    report (1, 101, &running, 1);
+    commit_all ();
+    assert_int_equal (ledger_fixture_task (&fixture, job, 0).runs.items[0].missed_gpus, true);
+    report (1, 101, &running, 1);
+    assert_int_equal (commit_all (), 0);
 }
 
-static void test_a_peak_is_stored_once_when_all_masters_know_the_field (void **state)
+static void test_a_peak_is_stored_once (void **state)
 {
     (void)state;
     add_worker (1);
@@ -1184,27 +1145,21 @@ static void test_a_peak_is_stored_once_when_all_masters_know_the_field (void **s
     commit_all ();
     task_state_t running = {
         .job_id = job, .phase = TASK_RUNNING, .reason = "", .memory_peak = 5000};
-    for (uint64_t upgraded = 0; upgraded < 2; upgraded++) {
-        report (1, 101, &running, 1);
-        commit_all ();
-        task_t task = ledger_fixture_task (&fixture, job, 0);
-        assert_int_equal (task.phase, TASK_RUNNING);
-        assert_int_equal (task_memory_peak (&task), upgraded * 5000);
-        report (1, 101, &running, 1);
-        assert_int_equal (commit_all (), 0);
-        assert_int_equal (
-            COMMAND (&fixture, set_cluster_version, .version = TASK_MEMORY_CLUSTER_VERSION),
-            NEXUS_OK);
-        changed ();
-    }
+    report (1, 101, &running, 1);
+    commit_all ();
+    task_t task = ledger_fixture_task (&fixture, job, 0);
+    assert_int_equal (task.phase, TASK_RUNNING);
+    assert_int_equal (task_memory_peak (&task), 5000);
+    report (1, 101, &running, 1);
+    assert_int_equal (commit_all (), 0);
 }
 
 int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown (
-            test_missed_gpus_are_stored_once_when_all_masters_know_the_field, setup, teardown),
-        cmocka_unit_test_setup_teardown (test_a_peak_is_stored_once_when_all_masters_know_the_field,
+            test_missed_gpus_are_stored_once, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_a_peak_is_stored_once,
                                          setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_follower_sends_nothing, setup, teardown),
         cmocka_unit_test_setup_teardown (test_the_leader_places_a_job_and_sends_assignments, setup,
@@ -1255,8 +1210,6 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_rank_returns_to_its_last_worker, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_damaged_ledger_stops_the_scheduler, setup,
                                          teardown),
-        cmocka_unit_test_setup_teardown (test_a_job_with_setup_waits_for_a_worker_that_knows_it,
-                                         setup, teardown),
         cmocka_unit_test_setup_teardown (test_coupled_ranks_are_held_until_all_are_prepared, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_plain_ranks_are_held_only_for_a_setup, setup,

@@ -1,7 +1,6 @@
 /*  anomalies - the operation that lists anomalies */
 #include "actors/gateway/api/handlers.h"
 #include "actors/protocol/tables/anomaly.h"
-#include "actors/protocol/messages/cluster_version.h"
 
 static bool is_wanted (const call_t *call, const finding_t *finding)
 {
@@ -36,7 +35,5 @@ int api_list_anomalies (call_t *call)
     for (size_t i = count; i-- > 0 && out->anomalies.count < query->limit;)
         if (is_wanted (call, &findings[i]))
             out->anomalies.items[out->anomalies.count++] = findings[i].anomaly;
-    if (ledger_number (call->txn, LEDGER_CLUSTER_VERSION) < ANOMALY_CLUSTER_VERSION)
-        out->note = "The rules begin to run when all masters have this release.";
     return 0;
 }

@@ -1,5 +1,4 @@
 /*  api_tokens - the operations on the tokens for the API */
-#include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/handlers.h"
 #include "actors/protocol/tables/site.h"
 
@@ -92,9 +91,6 @@ int api_create_token (call_t *call)
                                     ? "role: expected viewer, submitter, operator, admin or joiner"
                                     : "sites: an admin cannot be limited to sites");
     if (site_names_check (&request->sites, "sites", &call->error))
-        return -1;
-    if (request->certificate &&
-        cluster_version_require (call, CLUSTER_VERSION_0_2, "certificates of users"))
         return -1;
     command.token.hash = api_token_hash (make_text (call, request->name));
     return call_propose (call, &add_api_token_record, &command, show_created);

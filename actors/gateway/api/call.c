@@ -1,5 +1,7 @@
 /*  call - one call of an operation, from its api_call to its api_answer */
 #include "actors/gateway/api/call.h"
+
+#include "actors/gateway/api/cluster_version.h"
 #include "actors/protocol/rules/job_array.h"
 
 #include <sodium.h>
@@ -214,6 +216,8 @@ int call_propose (call_t *call, const record_t *kind, const void *command, call_
     buffer_t inner = {.limit = COMMAND_MAX}, bytes = {.limit = COMMAND_MAX};
     propose_t propose = {0};
     int rc = -1;
+    if (cluster_version_check (call))
+        return -1;
     if (*call->request->idempotency_key)
         set_client (call, &propose);
     command_encode (kind, command, &inner);

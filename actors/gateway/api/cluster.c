@@ -75,12 +75,13 @@ static master_status_t describe_master (call_t *call, const master_state_t *stat
     bool leads = record_key_equal (&master->key, &leadership->leader);
     bool reachable = master_states_reachable (state, call->ctx);
     int member_state = here ? leadership->member_state : state->state.member_state;
+    bool is_refused = member_state == MEMBER_STATE_REFUSED || *master_states_refusal (state).text;
     return (master_status_t){
         .name = master->name,
-        .role = leads                                  ? MASTER_LEADER
-                : !reachable                           ? MASTER_UNKNOWN
-                : member_state == MEMBER_STATE_REFUSED ? MASTER_REFUSED
-                                                       : MASTER_FOLLOWER,
+        .role = leads        ? MASTER_LEADER
+                : !reachable ? MASTER_UNKNOWN
+                : is_refused ? MASTER_REFUSED
+                             : MASTER_FOLLOWER,
         .reachable = reachable,
         .applied = here ? ledger_number (call->txn, LEDGER_APPLIED) : state->state.applied,
         .endpoint = master->endpoint,
@@ -93,6 +94,20 @@ static master_status_t describe_master (call_t *call, const master_state_t *stat
 static int compare_names (const void *a, const void *b)
 {
     return strcmp (((const master_status_t *)a)->name, ((const master_status_t *)b)->name);
+}
+
+static void list_refused (call_t *call, const cluster_view_t *view, record_strings_t *lines)
+{
+    enum { LINES_MAX = 64 };
+    lines->items = arena_alloc (&call->arena, LINES_MAX * sizeof (char *));
+    for (size_t i = 0; i < call->masters->count && lines->count < LINES_MAX; i++) {
+        const release_text_t refusal = master_states_refusal (&call->masters->items[i]);
+        if (*refusal.text)
+            lines->items[lines->count++] = arena_strdup (&call->arena, refusal.text);
+    }
+    for (size_t i = 0; view && i < view->workers.count && lines->count < LINES_MAX; i++)
+        if (view->workers.items[i].refused)
+            lines->items[lines->count++] = view->workers.items[i].suspended;
 }
 
 static int show_cluster (call_t *call)
@@ -121,6 +136,7 @@ static int show_cluster (call_t *call)
     qsort (status->masters.items, masters->count, sizeof (master_status_t), compare_names);
     for (size_t i = 0; view && i < view->workers.count; i++)
         status->workers.alive += view->workers.items[i].alive;
+    list_refused (call, view, &status->refused);
     if (count_jobs (call, &status->jobs) || count_workers (call, &status->workers))
         return -1;
     return sum_resources (call, status);

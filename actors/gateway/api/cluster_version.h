@@ -1,4 +1,4 @@
-/*  cluster_version - keeps new commands out of the Raft log until all masters know them
+/*  cluster_version - raises the version in the ledger, and keeps changes out while it is too low
 
     actors/protocol/messages/cluster_version.h has the rule.
 */
@@ -7,11 +7,10 @@
 #include "actors/gateway/api/call.h"
 #include "actors/protocol/messages/cluster_version.h"
 
-/*  Returns 0 if all masters have this version. Otherwise returns -1 with call->error, which names a
-    master that is older or has not answered. what: the features that need the release, in the plural
-    ("secrets"). */
-int cluster_version_require (call_t *call, uint64_t version, const char *what);
+/*  Returns -1 with call->error if the ledger is below CLUSTER_VERSION_OLDEST, and a master may be, too.
+    The error names that master. */
+int cluster_version_check (call_t *call);
 
-/*  Returns true if all masters have answered with this release, and the ledger does not say so yet. */
-bool cluster_version_is_due (const master_states_t *masters, const context_t *ctx,
-                             tables_txn_t *txn);
+/*  Returns the version that the leader should record now, or 0. */
+uint64_t cluster_version_find_due (const master_states_t *masters, const context_t *ctx,
+                                   tables_txn_t *txn);

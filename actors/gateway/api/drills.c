@@ -1,7 +1,6 @@
 /*  drills - the operations that start a drill and read its report */
 #include "actors/gateway/api/drills.h"
 
-#include "actors/gateway/api/cluster_version.h"
 #include "actors/protocol/tables/site.h"
 
 /*  The nodes that work now. Index 1 is the site, and 0 all others. */
@@ -67,13 +66,8 @@ static int count_workers (call_t *call, const char *site, sides_t *sides)
         /*  A worker that has joined and never reported has no session. */
         if (worker_is_silent (worker) || !worker->session)
             add_absent (sides, &worker->key);
-        else if (worker->features & WORKER_FEATURE_DRILLS)
-            sides->nodes[strcmp (worker->site, site) == 0]++;
         else
-            return nexus_error_set (&call->error, NEXUS_CONFLICT,
-                                    "worker %s has an older release, which cannot drop its traffic "
-                                    "for a drill: upgrade or stop it first",
-                                    worker->name);
+            sides->nodes[strcmp (worker->site, site) == 0]++;
     }
     return 0;
 }
@@ -181,8 +175,7 @@ int api_start_drill (call_t *call)
                          arena_alloc (&call->arena, DRILL_ABSENT_MAX * sizeof (record_key_t))};
     if (!command || !sides.absent)
         return fail_memory (call);
-    if (cluster_version_require (call, CLUSTER_VERSION_0_2, "drills") ||
-        site_check_known (call->txn, request->site, &call->error))
+    if (site_check_known (call->txn, request->site, &call->error))
         return -1;
     /*  While a drill runs, its nodes seem to be down. The ledger refuses a second drill, and
         recognizes a repeated request for the first one. */

@@ -30,7 +30,8 @@ static void answer_probe (gateway_t *self, context_t *ctx, const message_t *mess
                              .member_state = leadership->member_state,
                              .grpc_port = own ? own->state.grpc_port : 0,
                              .disk_low = master_reports_disk_low (&self->reports, ctx),
-                             .version = CLUSTER_VERSION};
+                             .version = CLUSTER_VERSION,
+                             .release = RELEASE};
     tables_abort (&txn);
     context_reply (ctx, message, &gateway_state_record, &state);
 }

@@ -1,7 +1,6 @@
 /*  jobs - the operations that submit, show and stop jobs, and read their metrics */
 #include "actors/gateway/api/handlers.h"
 
-#include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/membership.h"
 #include "actors/gateway/api/models.h"
 #include "actors/gateway/api/sites.h"
@@ -11,14 +10,10 @@
 #include "actors/gateway/api/wait_causes.h"
 #include "actors/protocol/messages/batch_counts.h"
 #include "actors/protocol/messages/bundle.h"
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/consent.h"
-#include "actors/protocol/rules/constraints.h"
 #include "actors/protocol/tables/dependencies.h"
-#include "actors/protocol/rules/hang.h"
 #include "actors/protocol/rules/job_array.h"
 #include "actors/protocol/rules/job_input.h"
-#include "actors/protocol/messages/job_waits.h"
 #include "actors/protocol/tables/site.h"
 
 #include <inttypes.h>
@@ -49,9 +44,8 @@ static int propose_job (call_t *call)
 {
     submit_job_t command = {.spec = *(const job_spec_t *)call->state,
                             .time_ms = context_wall_ms (call->ctx),
-                            .owner = call->request->user};
-    if (ledger_number (call->txn, LEDGER_CLUSTER_VERSION) >= JOB_WAITS_CLUSTER_VERSION)
-        command.clock_ms = call->clock_ms;
+                            .owner = call->request->user,
+                            .clock_ms = call->clock_ms};
     return call_propose (call, &submit_job_record, &command, show_submitted);
 }
 
@@ -86,16 +80,9 @@ static int check_files (call_t *call, const job_spec_t *spec)
     return nexus_error_set (&call->error, NEXUS_INVALID, "%s", call->faults.items[0].message);
 }
 
-static int check_site_choice (call_t *call, job_spec_t *spec)
+static int check_site_choice (call_t *call, const job_spec_t *spec)
 {
     const bool has_near = spec->near && *spec->near;
-    /*  Programs of older releases always say placement: spread, so an upgrade must not refuse them. */
-    if (spec->across_sites &&
-        cluster_version_require (call, CLUSTER_VERSION_0_2, "jobs across sites"))
-        spec->across_sites = false;
-    if ((has_near || spec->prefer != PREFER_FAST) &&
-        cluster_version_require (call, CLUSTER_VERSION_0_2, "prefer and near of a job"))
-        return -1;
     if (!has_near || !site_check_known (call->txn, spec->near, &call->error))
         return 0;
     if (call->error.code != NEXUS_NOT_FOUND)
@@ -110,9 +97,6 @@ static int check_trusted (call_t *call, const job_spec_t *spec)
 {
     const record_strings_t *names = &spec->constraints.workers;
     const job_t job = {.spec = *spec};
-    if (names->count &&
-        cluster_version_require (call, CLUSTER_VERSION_0_3, "jobs with constraints.workers"))
-        return -1;
     for (size_t i = 0; i < names->count; i++) {
         worker_t worker;
         const int found =
@@ -145,36 +129,9 @@ static int accept_spec (call_t *call, const job_spec_t *given)
                                 faults->count, faults->count == 1 ? "" : "s", faults->items[0].path,
                                 faults->items[0].message);
     if (site_names_check (&spec->sites, "sites", &call->error) ||
-        call_check_sites (call, &spec->sites) || api_check_sharing (call, spec) ||
+        call_check_sites (call, &spec->sites) ||
+        user_check_job (call->txn, call->request->user, spec, &call->error) ||
         check_trusted (call, spec))
-        return -1;
-    if (spec->diloco && cluster_version_require (call, CLUSTER_VERSION_0_4, "jobs with diloco"))
-        return -1;
-    if (job_is_resizable (spec) &&
-        cluster_version_require (call, CLUSTER_VERSION_0_4, "ranges of ranks with launch: torchrun"))
-        return -1;
-    if (job_has_image (spec) && cluster_version_require (call, CLUSTER_VERSION_0_3, "images"))
-        return -1;
-    if (job_needed_features (spec) & WORKER_FEATURE_PROCESSES &&
-        cluster_version_require (call, CLUSTER_VERSION_0_3, "jobs with processes"))
-        return -1;
-    if (spec->max_gpus && cluster_version_require (call, CLUSTER_VERSION_0_3, "ranges of GPUs"))
-        return -1;
-    if (job_needed_features (spec) &&
-        cluster_version_require (call, CLUSTER_VERSION_0_2,
-                                 spec->gang.elastic ? "elastic jobs"
-                                                    : "requirements, setup and secrets of a job"))
-        return -1;
-    if (job_has_own_setup_timeout (spec) &&
-        cluster_version_require (call, CLUSTER_VERSION_0_3, "jobs with setup_timeout"))
-        return -1;
-    if (spec->hang_timeout_ms != HANG_TIMEOUT_MS &&
-        cluster_version_require (call, CLUSTER_VERSION_0_3, "jobs with hang_timeout"))
-        return -1;
-    if ((constraints_are_set (&spec->constraints) || dependencies_are_set (spec) ||
-         job_array_is_wanted (spec)) &&
-        cluster_version_require (call, CLUSTER_VERSION_0_2,
-                                 "constraints, after and array of a job"))
         return -1;
     return check_site_choice (call, spec);
 }

@@ -2,7 +2,6 @@
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/roots.h"
 #include "actors/gateway/api/site_hints.h"
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/messages/enrolment.h"
 
 enum { JOINER_VALID_MS = 3600000, MASTERS_MAX = 32 };
@@ -34,12 +33,10 @@ static int add_join_token (call_t *call)
                                           .uses = request->uses,
                                           .not_after_ms = context_wall_ms (call->ctx) + valid_ms,
                                           .not_after_clock_ms = view->clock_ms + valid_ms}};
-    if (ledger_number (call->txn, LEDGER_CLUSTER_VERSION) >= ROOT_CLUSTER_VERSION) {
-        const cluster_root_t *root = call_current_root (call);
-        if (!root)
-            return -1;
-        command.token.root = root->public_key;
-    }
+    const cluster_root_t *root = call_current_root (call);
+    if (!root)
+        return -1;
+    command.token.root = root->public_key;
     return call_propose (call, &add_join_token_record, &command, show_token);
 }
 

@@ -75,9 +75,10 @@ void master_reports_record_version (master_reports_t *self, context_t *ctx, tabl
     if (!masters->leadership.leading || self->asked)
         return;
     tables_txn_t *txn = tables_begin (tables, false, NULL);
-    if (txn && cluster_version_is_due (masters, ctx, txn))
-        self->asked = command_propose (ctx, &set_cluster_version_record,
-                                       &(set_cluster_version_t){CLUSTER_VERSION});
+    const uint64_t version = txn ? cluster_version_find_due (masters, ctx, txn) : 0;
+    if (version)
+        self->asked =
+            command_propose (ctx, &set_cluster_version_record, &(set_cluster_version_t){version});
     tables_abort (&txn);
 }
 

@@ -72,6 +72,23 @@ void master_states_probe (master_states_t *self, context_t *ctx)
     }
 }
 
+release_text_t master_states_refusal (const master_state_t *master)
+{
+    return release_explain ("master", master->master.name,
+                            master->contact_ns ? release_of_master (&master->state) : RELEASE);
+}
+
+static void take_answer (master_state_t *master, context_t *ctx, const gateway_state_t *state)
+{
+    const release_text_t before = master_states_refusal (master);
+    master->state = *state;
+    master->contact_ns = context_now (ctx);
+    const release_text_t refusal = master_states_refusal (master);
+    if (*refusal.text && strcmp (refusal.text, before.text) != 0)
+        log_error (context_log (ctx), "this master does not work with another one",
+                   LOG_TEXT ("reason", refusal.text));
+}
+
 void master_states_receive (master_states_t *self, context_t *ctx, const message_t *reply)
 {
     const gateway_state_t *state = message_body (reply, gateway_state);
@@ -80,10 +97,8 @@ void master_states_receive (master_states_t *self, context_t *ctx, const message
     if (own)
         own->state.grpc_port = grpc->port;
     for (size_t i = 0; state && i < self->count; i++)
-        if (self->items[i].probe == reply->correlation) {
-            self->items[i].state = *state;
-            self->items[i].contact_ns = context_now (ctx);
-        }
+        if (self->items[i].probe == reply->correlation)
+            take_answer (&self->items[i], ctx, state);
 }
 
 const char *master_states_name (const master_states_t *self, const record_key_t *key)
@@ -102,6 +117,16 @@ bool master_states_reachable (const master_state_t *master, const context_t *ctx
     return record_key_equal (&master->master.key, context_node (ctx)) ||
            (master->contact_ns &&
             context_now (ctx) - master->contact_ns <= MS_TO_NS (REACHABLE_MS));
+}
+
+/*  Returns a master that runs, but counts as down because of its release; or NULL. */
+static const master_state_t *find_refused (const master_states_t *self, const context_t *ctx)
+{
+    for (size_t i = 0; i < self->count; i++)
+        if (master_states_reachable (&self->items[i], ctx) &&
+            *master_states_refusal (&self->items[i]).text)
+            return &self->items[i];
+    return NULL;
 }
 
 /*  Appends the names of the masters that are not reachable. */
@@ -144,6 +169,10 @@ int master_states_no_leader (const master_states_t *self, const context_t *ctx,
             "this master is not a member of the cluster: it was removed, or was not added yet; ask "
             "another",
     };
+    const master_state_t *refused = find_refused (self, ctx);
+    if (refused)
+        return nexus_error_set (error, NEXUS_UNAVAILABLE, "%s",
+                                master_states_refusal (refused).text);
     nexus_error_set (error, NEXUS_UNAVAILABLE, "%s", texts[self->leadership.member_state]);
     if (self->leadership.member_state == MEMBER_STATE_BOOTSTRAPPING)
         name_missing (self, ctx, error);
@@ -154,7 +183,7 @@ int master_states_unconfirmed (const master_states_t *self, const context_t *ctx
                                const message_t *reply, nexus_error_t *error)
 {
     const failure_t *failure = message_body (reply, failure);
-    if (self->leadership.member_state == MEMBER_STATE_MEMBER)
+    if (self->leadership.member_state == MEMBER_STATE_MEMBER && !find_refused (self, ctx))
         return nexus_error_set (
             error, NEXUS_UNAVAILABLE,
             "no majority of the masters confirmed that the state of this master is up to date "

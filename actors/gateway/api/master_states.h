@@ -5,7 +5,7 @@
 */
 #pragma once
 
-#include "actors/protocol/messages/api.h"
+#include "actors/protocol/rules/release_gap.h"
 #include "runtime/behaviour.h"
 #include "storage/tables.h"
 
@@ -44,6 +44,9 @@ const char *master_states_name (const master_states_t *self, const record_key_t 
 const char *master_states_leader (const master_states_t *self);
 /*  Returns whether the master has answered within the last seconds; true for this master. */
 bool master_states_reachable (const master_state_t *master, const context_t *ctx);
+
+/*  Returns why the release of its last answer does not work with this one; else an empty text. */
+release_text_t master_states_refusal (const master_state_t *master);
 
 /*  Sets NEXUS_UNAVAILABLE with the reason why this master knows no leader. Returns -1. */
 int master_states_no_leader (const master_states_t *self, const context_t *ctx,

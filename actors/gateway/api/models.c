@@ -1,7 +1,6 @@
 /*  models - the operations that list the models of a job, ask for a fresh one, and resume a job */
 #include "actors/gateway/api/models.h"
 
-#include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/handlers.h"
 #include "actors/protocol/tables/job_resume.h"
 
@@ -43,8 +42,7 @@ int api_refresh_job_model (call_t *call)
 {
     job_t job;
     if (call_find_job (call, ((const job_name_t *)call->input)->job_id, &job) ||
-        api_check_job_access (call, &job, "ask for fresh models of") ||
-        cluster_version_require (call, CLUSTER_VERSION_0_4, "models"))
+        api_check_job_access (call, &job, "ask for fresh models of"))
         return -1;
     if (job_phase_ended ((job_phase_t)job.phase))
         return describe (call, job.id);
@@ -74,8 +72,6 @@ int api_accept_resume (call_t *call, job_spec_t *spec)
                                 "job %s belongs to \"%s\": only its owner and admins may resume it, "
                                 "because the new job gets its files",
                                 former.id, former.owner);
-    if (cluster_version_require (call, CLUSTER_VERSION_0_4, "resumed jobs"))
-        return -1;
     job_resume_complete (spec, &former.spec, &call->arena);
     return job_resume_plan (call->txn, spec, &call->arena, &plan, &call->error);
 }

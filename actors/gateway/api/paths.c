@@ -135,12 +135,6 @@ static bool has_work (const call_t *call, const worker_t *worker, const char *jo
     return search.found;
 }
 
-/*  A worker of 7317fe0 would not answer. It has a lane without a list of addresses. */
-static bool is_older (const worker_t *worker)
-{
-    return *worker->lane && !worker->addresses.count;
-}
-
 int api_list_paths (call_t *call)
 {
     const path_query_t *query = call->input;
@@ -165,7 +159,7 @@ int api_list_paths (call_t *call)
         if (!has_work (call, &worker, query->job_id))
             continue;
         self->workers[self->count++] = worker;
-        if (worker_is_silent (&worker) || is_older (&worker))
+        if (worker_is_silent (&worker))
             out->unanswered.items[out->unanswered.count++] = worker.name;
         else if (call_ask (call, &paths, &paths_get_record, &(paths_get_t){query->job_id},
                            ANSWER_MS, show_paths) < 0)

@@ -1,7 +1,6 @@
 /*  plan - the operation that says where a job would run, without submitting it */
 #include "actors/gateway/api/handlers.h"
 
-#include "actors/gateway/api/cluster_version.h"
 #include "actors/protocol/tables/dependencies.h"
 #include "actors/protocol/messages/job_plan.h"
 #include "actors/protocol/tables/secret.h"
@@ -57,7 +56,7 @@ static int show_plan (call_t *call)
 int api_plan_job (call_t *call)
 {
     const leadership_t *leadership = &call->masters->leadership;
-    if (api_accept_job (call) || cluster_version_require (call, CLUSTER_VERSION_0_2, "dry runs"))
+    if (api_accept_job (call))
         return -1;
     job_plan_get_t question = {*(const job_spec_t *)call->input, call->request->user};
     if (check_secrets (call, &question.spec.secrets))

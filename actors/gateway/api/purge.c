@@ -2,7 +2,6 @@
 
     A request chooses one page of jobs. Those that were purged before count for the page, so that a
     repeated request chooses the same ones. */
-#include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/job_arrays.h"
 #include "actors/gateway/api/storage.h"
@@ -165,7 +164,7 @@ int api_purge_jobs (call_t *call)
     if (!request->jobs.count && !*request->owner && !request->older_than_ms)
         return nexus_error_set (&call->error, NEXUS_INVALID, "give jobs, owner or older_than");
     const job_index_t *index = call_list_jobs (call);
-    if (!index || cluster_version_require (call, CLUSTER_VERSION_0_3, "purges"))
+    if (!index)
         return -1;
     page_t *page = call->state = arena_alloc (&call->arena, sizeof (*page));
     bool *named = arena_alloc (&call->arena, index->jobs.count + 1);

@@ -81,12 +81,6 @@ int api_restart_worker (call_t *call)
     if (worker_is_silent (&worker) || !worker.session)
         return nexus_error_set (&call->error, NEXUS_CONFLICT,
                                 "worker %s is not connected: start it on its machine", worker.name);
-    if (!(worker.features & WORKER_FEATURE_RESTART))
-        return nexus_error_set (
-            &call->error, NEXUS_CONFLICT,
-            "worker %s runs an older release, which cannot keep its ranks through "
-            "a restart: run nexus worker drain %s, and restart it on its machine",
-            worker.name, worker.name);
     restart_wait_t *wait = call->state = arena_alloc (&call->arena, sizeof (*wait));
     if (!wait)
         return nexus_error_set (&call->error, NEXUS_EXHAUSTED, "out of memory");

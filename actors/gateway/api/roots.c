@@ -1,7 +1,6 @@
 /*  roots - the operations that show, replace and retire the cluster's root keys */
 #include "actors/gateway/api/roots.h"
 
-#include "actors/gateway/api/cluster_version.h"
 #include "actors/protocol/messages/invitation.h"
 
 #include <inttypes.h>
@@ -104,8 +103,6 @@ static int list_workers (call_t *call, const root_state_t *state)
             continue;
         if (worker_is_silent (worker))
             need.reason = "is offline; it gets a new membership when it returns";
-        else if (!(worker->features & WORKER_FEATURE_ROTATION))
-            need.reason = "has an older release; it works on, and is renewed after its upgrade";
         else {
             need.reason = "has not stored its new membership yet; see its log";
             need.soon = true;
@@ -243,8 +240,6 @@ static int propose_rotation (call_t *call)
 int api_rotate_root (call_t *call)
 {
     address_t keeper = address_local ("roots", 0);
-    if (cluster_version_require (call, CLUSTER_VERSION_0_2, "rotations of the root key"))
-        return -1;
     return call_ask (call, &keeper, &root_prepare_record, call->input, PREPARE_MS,
                      propose_rotation);
 }

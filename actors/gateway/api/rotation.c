@@ -1,12 +1,9 @@
 /*  rotation - the operations that ask workers for new keys */
 #include "actors/protocol/messages/rotation.h"
-#include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/handlers.h"
 
 #include <stdlib.h>
 #include <string.h>
-
-#define ROTATIONS "new keys of workers"
 
 static int find_named (call_t *call, worker_t *ret_worker)
 {
@@ -56,8 +53,7 @@ int api_rotate_worker (call_t *call)
     bool has_key = !record_key_is_zero (&request->key);
     worker_t worker;
     if (find_named (call, &worker) ||
-        call_check_sites (call, &(record_strings_t){&worker.site, 1}) ||
-        cluster_version_require (call, CLUSTER_VERSION_0_2, ROTATIONS))
+        call_check_sites (call, &(record_strings_t){&worker.site, 1}))
         return -1;
     if (has_key && call->request->role != API_ADMIN)
         return nexus_error_set (&call->error, NEXUS_DENIED,
@@ -90,7 +86,5 @@ static int show_workers (call_t *call)
 int api_rotate_workers (call_t *call)
 {
     ask_rotation_t command = {.sites = call->sites, .time_ms = context_wall_ms (call->ctx)};
-    if (cluster_version_require (call, CLUSTER_VERSION_0_2, ROTATIONS))
-        return -1;
     return call_propose (call, &ask_rotation_record, &command, show_workers);
 }

@@ -1,7 +1,6 @@
 /*  scaling - the operation that says what waits and which workers are idle */
 #include "actors/gateway/api/scaling.h"
 
-#include "actors/gateway/api/cluster_version.h"
 #include "actors/protocol/messages/scaling.h"
 
 enum { ANSWER_MS = 5000 };
@@ -44,8 +43,6 @@ static int await_change (call_t *call)
 int api_get_scaling (call_t *call)
 {
     const scaling_query_t *query = call->input;
-    if (cluster_version_require (call, CLUSTER_VERSION_0_2, "lists of demand and idle workers"))
-        return -1;
     waiting_t *waiting = call->state = arena_alloc (&call->arena, sizeof (*waiting));
     if (!waiting)
         return nexus_error_set (&call->error, NEXUS_EXHAUSTED, "the list does not fit into memory");

@@ -1,5 +1,4 @@
 /*  secrets - the operations that set, list and remove the secrets of a user */
-#include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/roots.h"
 #include "actors/protocol/tables/secret.h"
@@ -39,8 +38,7 @@ int api_set_secret (call_t *call)
     secret_t secret = {.owner = find_owner (call, ""),
                        .name = request->name,
                        .updated_ms = context_wall_ms (call->ctx)};
-    if (!secret.owner || secret_check_name (request->name, &call->error) ||
-        cluster_version_require (call, CLUSTER_VERSION_0_2, "secrets"))
+    if (!secret.owner || secret_check_name (request->name, &call->error))
         return -1;
     if (!*request->value)
         return nexus_error_set (&call->error, NEXUS_INVALID, "the value of %s is empty",
@@ -73,8 +71,7 @@ int api_remove_secret (call_t *call)
 {
     const secret_removal_t *request = call->input;
     remove_secret_t command = {.owner = find_owner (call, request->user), .name = request->name};
-    if (!command.owner || secret_check_name (request->name, &call->error) ||
-        cluster_version_require (call, CLUSTER_VERSION_0_2, "secrets"))
+    if (!command.owner || secret_check_name (request->name, &call->error))
         return -1;
     return call_propose (call, &remove_secret_record, &command, finish);
 }

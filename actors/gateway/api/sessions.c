@@ -111,10 +111,6 @@ static int find_worker (call_t *call, const task_t *task, worker_t *ret_worker)
                                 "the worker of rank %" PRIu64
                                 " is not connected: see nexus job show %s",
                                 task->rank, task->job_id);
-    if (ret_worker->protection.sandbox == SANDBOX_UNKNOWN)
-        return nexus_error_set (&call->error, NEXUS_CONFLICT,
-                                "worker %s runs a release without exec and forward: upgrade it",
-                                ret_worker->name);
     return 0;
 }
 

@@ -1,9 +1,7 @@
 /*  sites - the operations that list sites and set their prices, and the cost of a job */
 #include "actors/gateway/api/sites.h"
 
-#include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/users.h"
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/tables/site_map.h"
 
 #include <math.h>
@@ -162,8 +160,6 @@ static int list_paths (call_t *call, const site_map_t *map, const site_info_t *o
         list->note =
             "There are many sites, so only measured paths are listed. For all paths of one "
             "site: nexus site list NAME";
-    if (ledger_number (call->txn, LEDGER_CLUSTER_VERSION) < CLUSTER_VERSION_0_2)
-        list->note = "Paths are measured as soon as all masters have answered with this release.";
     return 0;
 }
 
@@ -230,9 +226,7 @@ int api_set_site (call_t *call)
                                 request->clear ? "clear removes both prices: give no price with it"
                                                : "give price_hour, price_gb or both; or clear");
     if (site_name_check (name, "name", &call->error) || check_known (call, request) ||
-        call_check_sites (call, &(record_strings_t){&name, 1}) ||
-        cluster_version_require (call, CLUSTER_VERSION_0_2, "prices") ||
-        (call->state && cluster_version_require (call, CLUSTER_VERSION_0_3, "prices of new sites")))
+        call_check_sites (call, &(record_strings_t){&name, 1}))
         return -1;
     set_site_t command = {.name = name,
                           .price_hour =

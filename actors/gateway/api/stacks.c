@@ -109,11 +109,8 @@ static int ask_for_rank (call_t *call, const task_t *task, asked_rank_t *rank)
                                   record_choice_name (&task_phase_choices, task->phase));
         return found;
     }
-    if (worker_is_silent (&worker) || !(worker.features & WORKER_FEATURE_STACKS)) {
-        rank->gap =
-            arena_printf (&call->arena, "worker %s %s", worker.name,
-                          worker_is_silent (&worker) ? "does not answer"
-                                                     : "has a release without stacks: upgrade it");
+    if (worker_is_silent (&worker)) {
+        rank->gap = arena_printf (&call->arena, "worker %s does not answer", worker.name);
         return 0;
     }
     *rank = (asked_rank_t){.key = task->worker, .worker = worker.name};

@@ -70,7 +70,7 @@ int api_get_worker_terms (call_t *call)
     worker_t worker;
     if (call_find_worker (call, ((const worker_terms_query_t *)call->input)->worker_id, &worker))
         return -1;
-    if (worker_is_silent (&worker) || !(worker.features & WORKER_FEATURE_TERMS))
+    if (worker_is_silent (&worker))
         return show_terms (call);
     const address_t to = address_remote (&worker.key, OWNER_ACTOR, 0);
     return call_ask (call, &to, &terms_get_record, &(terms_get_t){0}, ANSWER_MS, show_terms);

@@ -4,7 +4,6 @@
     only if these are clearly more complete. */
 #include "actors/gateway/api/usage.h"
 
-#include "actors/protocol/messages/cluster_version.h"
 
 enum { OWN_MS = 5000, OTHERS_MS = 1000 };
 
@@ -43,8 +42,7 @@ static int ask_others (call_t *call)
     if (!own)
         return call_reply_failed (call);
     int rc = take_report (call, own);
-    if (rc || !call->may_wait || call->request->stale ||
-        ledger_number (call->txn, LEDGER_CLUSTER_VERSION) < CLUSTER_VERSION_0_3)
+    if (rc || !call->may_wait || call->request->stale)
         return rc;
     usage_get_t *get = &((reading_t *)call->state)->get;
     get->samples_min = usage_count_samples (own) * 101 / 100 + 2 * own->series.count;

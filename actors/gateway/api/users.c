@@ -1,7 +1,6 @@
 /*  users - the operations that list users and set their shares and quotas */
 #include "actors/gateway/api/users.h"
 
-#include "actors/gateway/api/cluster_version.h"
 #include "runtime/array.h"
 
 #include <math.h>
@@ -189,17 +188,8 @@ int api_set_user (call_t *call)
     if (!request->clear && record_equal (&user_limits_record, &command.limits, &user_limits_unset))
         return nexus_error_set (&call->error, NEXUS_INVALID,
                                 "give share, cpu, memory, gpus or max_priority; or clear");
-    if (check_name (call, request->name) ||
-        cluster_version_require (call, CLUSTER_VERSION_0_2, "shares and quotas"))
+    if (check_name (call, request->name))
         return -1;
     return call_propose (call, &set_user_record, &command, show_user);
 }
 
-int api_check_sharing (call_t *call, const job_spec_t *spec)
-{
-    return (spec->preemptible &&
-            cluster_version_require (call, CLUSTER_VERSION_0_2, "preemptible jobs")) ||
-                   user_check_job (call->txn, call->request->user, spec, &call->error)
-               ? -1
-               : 0;
-}

@@ -7,8 +7,6 @@
 
 call_step_t api_list_users, api_set_user;
 
-/*  Returns -1 if the caller may not submit the job, or if a master does not know preemption. */
-int api_check_sharing (call_t *call, const job_spec_t *spec);
 /*  Sets what no rank claims of an active worker; of other workers, nothing is free. Returns -1 if a row is
     damaged. */
 int api_find_free (call_t *call, const worker_t *worker, site_resources_t *ret_free);

@@ -1,7 +1,6 @@
 /*  wait_causes - puts the present reasons of waiting jobs into an answer */
 #include "actors/gateway/api/wait_causes.h"
 
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/messages/job_waits.h"
 
 enum { ANSWER_MS = 1000 };
@@ -43,11 +42,7 @@ int wait_causes_ask (call_t *call)
     const leadership_t *leadership = &call->masters->leadership;
     const char *ids[JOB_WAITS_MAX];
     size_t count = 0;
-    /*  An older leader does not know the question, and writes the reasons into the ledger. */
-    const bool can_ask =
-        leadership->leading ||
-        (!record_key_is_zero (&leadership->leader) &&
-         ledger_number (call->txn, LEDGER_CLUSTER_VERSION) >= JOB_WAITS_CLUSTER_VERSION);
+    const bool can_ask = leadership->leading || !record_key_is_zero (&leadership->leader);
     for (const noted_t *noted = call->state; noted && count < JOB_WAITS_MAX; noted = noted->next)
         ids[count++] = noted->id;
     if (!count || !can_ask || !call->may_wait)

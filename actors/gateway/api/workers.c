@@ -1,7 +1,6 @@
 /*  workers - the operations that list, drain and remove workers */
 #include "actors/gateway/api/handlers.h"
 
-#include "actors/gateway/api/cluster_version.h"
 #include "actors/gateway/api/users.h"
 #include "actors/protocol/messages/kept.h"
 #include "runtime/key_table.h"
@@ -196,9 +195,7 @@ int api_drain_worker (call_t *call)
         return nexus_error_set (&call->error, NEXUS_INVALID,
                                 "deadline: without wait the work moves at once; add wait, or leave "
                                 "the deadline out");
-    if (find_managed (call, request->worker_id, &command.worker) ||
-        (request->wait &&
-         cluster_version_require (call, CLUSTER_VERSION_0_2, "drains that let jobs finish")))
+    if (find_managed (call, request->worker_id, &command.worker))
         return -1;
     const bool keeps_reason = !*request->reason && command.worker.drain_wait.active &&
                               !worker_is_silent (&command.worker);

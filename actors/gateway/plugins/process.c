@@ -6,7 +6,7 @@
 
 enum {
     REGISTER_MS = 10000,
-    LEAVE_MS = 2000,                /* masters of 7317fe0 do not reply */
+    LEAVE_MS = 2000,                /* a master may be down */
     AGAIN_MS = 1500,                /* masters accept one registration a second */
     CALL_MS = PLUGIN_ANSWER_MS * 2, /* then no master waits for the answer any more */
     TICK_MS = 5000,

@@ -69,7 +69,8 @@ RECORD_DECLARE (gateway_probe, GATEWAY_PROBE)
     F (ENUM, member_state, member_state, .doc = "Whether it is a member of the cluster.") \
     F (UINT, grpc_port, _, .max = 65535, .since = 1, .doc = "Port of its gRPC API; 0: not known.") \
     F (BOOL, disk_low, _, .since = 1, .doc = "Its disk is nearly full.") \
-    F (UINT, version, _, .since = 2, .doc = "Which commands it knows. 1: secrets, and requirements and setup of jobs.")
+    F (UINT, version, _, .since = 2, .doc = "Which commands it knows. See set_cluster_version.") \
+    F (UINT, release, _, .since = 5, .def = "4", .doc = "Its release: 5 for 0.5.0. 4 also stands for earlier ones.")
 RECORD_DECLARE (gateway_state, GATEWAY_STATE)
 
 /*  ---- errors over HTTP (RFC 9457) ---------------------------------------------- */
@@ -86,7 +87,7 @@ RECORD_DECLARE (problem, PROBLEM)
 /*  ---- the cluster ------------------------------------------------------------ */
 
 #define MASTER_ROLES(E) E (MASTER_UNKNOWN, "unknown") E (MASTER_FOLLOWER, "follower") E (MASTER_LEADER, "leader") \
-    E (MASTER_REFUSED, "refused") /* rejected: the others know another Raft log of it; its disk was lost */
+    E (MASTER_REFUSED, "refused") /* rejected: its disk was lost, or its release does not fit */
 RECORD_ENUM (master_role, MASTER_ROLES)
 
 #define MASTER_STATUS(F) \
@@ -140,7 +141,8 @@ RECORD_DECLARE (site_resources, SITE_RESOURCES)
     F (RECORD, workers, worker_counts, .doc = "How many workers.") \
     F (RECORD, jobs, job_counts, .doc = "How many jobs.") \
     F (RECORD, resources, site_resources, .since = 2, .doc = "What the active workers offer.") \
-    F (RECORD, free, site_resources, .since = 2, .doc = "What no rank claims of that.")
+    F (RECORD, free, site_resources, .since = 2, .doc = "What no rank claims of that.") \
+    F (STRINGS, refused, _, .since = 5, .max = 64, .doc = "One line for each node whose release does not work with that of the answering master; 64 at most.")
 RECORD_DECLARE (cluster_status, CLUSTER_STATUS)
 
 #define RAFT_MASTER(F) \

@@ -27,7 +27,7 @@ RECORD_DECLARE (worker_path, WORKER_PATH)
 
 #define WORKER_PATHS(F) \
     F (RECORDS, paths, worker_path, .max = 16384, .doc = "Missing ones first, then by the names of the workers.") \
-    F (STRINGS, unanswered, _, .max = 65536, .doc = "Workers with work whose paths are not listed: they are silent, did not answer within a second, or have an older release.") \
+    F (STRINGS, unanswered, _, .max = 65536, .doc = "Workers with work whose paths are not listed: they are silent, or did not answer within a second.") \
     F (STRING, note, _, .max = 300, .doc = "Why the list is empty or cut; else empty.")
 RECORD_DECLARE (worker_paths, WORKER_PATHS)
 

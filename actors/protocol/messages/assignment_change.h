@@ -3,8 +3,6 @@
 
 #include "actors/protocol/messages/cluster.h"
 
-enum { WORKER_FEATURE_CHANGES = 8388608 }; /* it takes an assignment_change */
-
 /* clang-format off */
 
 /*  From "scheduler" on the leader to "agent". It fits base and each later assignment, which all have the

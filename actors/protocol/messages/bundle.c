@@ -406,11 +406,3 @@ int bundle_decode_in_place (const void *data, size_t size, bool joined, arena_t 
     return accept_decoded (&bundle, joined, ret_bundle, error);
 }
 
-bool bundle_suits_first_format (const bundle_t *bundle, size_t parts)
-{
-    enum { PARTS_MAX = 32, FILES_MAX = 32768, FILE_CHUNKS_MAX = 32768 };
-    for (size_t i = 0; i < bundle->files.count; i++)
-        if (bundle_file_chunks (&bundle->files.items[i]) > FILE_CHUNKS_MAX)
-            return false;
-    return parts <= PARTS_MAX && bundle->files.count <= FILES_MAX;
-}

@@ -132,9 +132,6 @@ int bundle_decode (const void *data, size_t size, bool joined, arena_t *arena, b
 int bundle_decode_in_place (const void *data, size_t size, bool joined, arena_t *arena,
                             bundle_t *ret_bundle, nexus_error_t *error);
 
-/*  Returns false if release 7317fe0 cannot read this bundle, whose list has so many parts. */
-bool bundle_suits_first_format (const bundle_t *bundle, size_t parts);
-
 /*  ---- messages to "chunks" and "checkpoints" on a master ------------------------------------ */
 
 /* clang-format off */
@@ -174,7 +171,7 @@ RECORD_DECLARE (file_chunks_find, FILE_CHUNKS_FIND)
     F (BYTES, names, _, .max = 1048576, .doc = "Names of the chunks that are missing, 32 bytes each, in the order of the question.") \
     F (UINT, job_bytes, _, .unit = "bytes", .doc = "Limit for the files that travel with one job.") \
     F (INT, room, _, .since = 2, .def = "-1", .unit = "bytes", .doc = "What this master can hold of the files of one run at most, including chunks that it has already. A put may still be refused. -1: it does not tell.") \
-    F (UINT, ahead, _, .since = 2, .doc = "Requests that a worker may have open here; 0: four, because the master is of an older release.")
+    F (UINT, ahead, _, .since = 2, .doc = "Requests that a worker may have open here. Only masters of 0.4.0 read it.")
 RECORD_DECLARE (file_chunks, FILE_CHUNKS)
 
 /*  Checks that the masters have all files of a bundle, and that a job may have as many. A request
@@ -228,7 +225,7 @@ RECORD_DECLARE (rank_copies, RANK_COPIES)
     F (KEY, bundle, _, .doc = "The bundle's name; zero: the job has no files.") \
     F (STRING, job_id, _, .min = 1, .max = 63, .doc = "The job.") \
     F (UINT, rank, _, .max = 4095, .doc = "The rank.") \
-    F (KEY, checkpoint, _, .since = 1, .doc = "Without copies: the only bundle with checkpoints; zero: there is none.") \
+    F (KEY, checkpoint, _, .since = 1, .doc = "Not used.") \
     F (BOOL, replaces, _, .since = 1, .doc = "The checkpoint is newer than the directory, if that exists.") \
     F (RECORDS, copies, rank_copy, .since = 2, .max = 8192, .doc = "The checkpoints of the job's ranks.") \
     F (STRINGS, paths, _, .since = 2, .max = 64, .doc = "Where checkpoints are: see checkpoint.copy.") \

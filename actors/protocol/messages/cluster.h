@@ -29,24 +29,19 @@ RECORD_ENUM (worker_state, WORKER_STATES)
     F (STRING, lacks, _, .since = 1, .max = 300, .doc = "What its machine lacks so that ranks can exchange tensors that are on it; empty: nothing.")
 RECORD_DECLARE (gpu, GPU)
 
-/*  Bits of worker.features. A worker without one would ignore that part of a job. */
+/*  Bits of worker.features. Each worker since 0.4.0 sends WORKER_FEATURES, because older nodes and
+    libraries read them. The named ones decide how old Raft logs are applied, or show an old release. */
 enum {
     WORKER_FEATURE_SETUP = 1,
     WORKER_FEATURE_SECRETS = 2,
-    WORKER_FEATURE_PARCELS = 4,
-    WORKER_FEATURE_MERGE = 8, /* fragments of DiLoCo, and elastic jobs */
-    WORKER_FEATURE_ROTATION = 16, /* of its own key and of the root, and peers with a new key */
-    WORKER_FEATURE_DRILLS = 32,
-    WORKER_FEATURE_METER = 64, /* it answers meter_get */
-    WORKER_FEATURE_RESTART = 512, /* it answers restart_order */
+    WORKER_FEATURE_MERGE = 8,
     WORKER_FEATURE_SETUP_TIMEOUT = 1024,
-    WORKER_FEATURE_SIZING = 4096, /* it reports the models that ranks announce */
+    WORKER_FEATURE_SIZING = 4096,
     WORKER_FEATURE_PROCESSES = 8192,
-    WORKER_FEATURE_COLLECTIONS = 16384, /* of the contributions of a site, in an elastic job */
-    WORKER_FEATURE_IMAGES = 32768,      /* this also depends on its machine: see protection.no_images */
-    WORKER_FEATURE_STACKS = 262144,     /* it answers stacks_read, and finds hangs */
-    WORKER_FEATURE_DILOCO = 524288,     /* the field diloco of a job */
-    WORKER_FEATURE_MODELS = 1048576,    /* it reports models, and knows the field resume of a job */
+    WORKER_FEATURE_DILOCO = 524288,
+    WORKER_FEATURE_MODELS = 1048576,
+    WORKER_FEATURES = 0xc9c767f,
+    WORKER_FEATURE_IMAGES = 32768 /* depends on its machine: see protection.no_images */
 };
 
 /*  The first part of a drain, in which the worker gets no new work and keeps what it has. */
@@ -138,7 +133,7 @@ RECORD_ENUM (suffrage, SUFFRAGES)
     F (STRING, api, _, .flags = RECORD_COLUMN, .max = 200, .doc = "https://ADDRESS:PORT of its API.") \
     F (ENUM, role, suffrage, .flags = RECORD_COLUMN | RECORD_READONLY, .since = 1, .doc = "Whether it votes.") \
     F (UINT, incarnation, _, .flags = RECORD_READONLY, .since = 1, .doc = "Identifies its Raft log: a random number, drawn when the log was created. Another number means another disk. 0: unknown.") \
-    F (STRING, site, _, .flags = RECORD_READONLY, .since = 2, .max = 63, .doc = "Its site; empty: it has not said so yet, or some master has an older release.")
+    F (STRING, site, _, .flags = RECORD_READONLY, .since = 2, .max = 63, .doc = "Its site; empty: it has not said so yet.")
 RECORD_DECLARE (master, MASTER)
 
 /*  The configuration of the masters' Raft group. While it is joint (some members are outgoing),
@@ -331,7 +326,8 @@ RECORD_DECLARE (master_list, MASTER_LIST)
     F (STRING, name, _, .min = 1, .max = 63, .doc = "Its name.") \
     F (STRING, site, _, .max = 63, .doc = "Its site.") \
     F (BOOL, ephemeral, _, .since = 3, .doc = "As of a worker.") \
-    F (UINT, idle_timeout_ms, _, .since = 3, .unit = "ms", .max = 31536000000, .doc = "As of a worker.")
+    F (UINT, idle_timeout_ms, _, .since = 3, .unit = "ms", .max = 31536000000, .doc = "As of a worker.") \
+    F (UINT, release, _, .since = 5, .flags = RECORD_RELEASE, .doc = "Its release: 5 for 0.5.0.")
 RECORD_DECLARE (join_request, JOIN_REQUEST)
 #define JOIN_REPLY(F) \
     F (BYTES, certificate, _, .max = 1024, .doc = "Membership, signed by the cluster's root.")
@@ -402,7 +398,7 @@ RECORD_ENUM (leaving, LEAVINGS)
     F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
-    F (BOOL, tracks_waits, _, .since = 2, .doc = "It reports missing paths and excused failures. Masters are upgraded first, so all of them know these.") \
+    F (BOOL, tracks_waits, _, .since = 2, .doc = "Always true, for masters of 0.4.0.") \
     F (RECORDS, missing_paths, missing_path, .since = 2, .max = 16, .doc = "Workers that it or its ranks cannot reach, the longest failures first.") \
     F (UINT, features, _, .since = 2, .doc = "As of a worker.") \
     F (UINT, restart_ms, _, .since = 2, .unit = "ms", .doc = "It restarts and keeps its ranks, so the next report may take so long; 0: it does not restart.") \
@@ -422,7 +418,8 @@ RECORD_DECLARE (worker_report, WORKER_REPORT)
     F (BOOL, restarting, _, .since = 2, .doc = "The report has announced a restart, and this master waits for the worker.") \
     F (UINT, interval_ms, _, .since = 2, .max = 60000, .unit = "ms", .doc = "The cluster is large: send heartbeats no more often than this. 0: as configured.") \
     F (BOOL, ephemeral, _, .since = 3, .doc = "The ledger has the worker as ephemeral.") \
-    F (BOOL, knows_pause, _, .since = 3, .doc = "All masters know protection.paused.")
+    F (BOOL, knows_pause, _, .since = 3, .doc = "Always true, for workers of 0.4.0.") \
+    F (UINT, release, _, .since = 5, .def = "4", .doc = "The master's release: 5 for 0.5.0. 4 also stands for earlier ones.")
 RECORD_DECLARE (report_ack, REPORT_ACK)
 
 #define METRIC_REPORT(F) \
@@ -586,7 +583,7 @@ RECORD_DECLARE (log_lines, LOG_LINES)
 
 /*  Copies new output of ranks to a master, so that it can be read when the worker is gone. A
     request of "logs" on the worker to "logs" on a master. The reply is a done when the output is
-    stored. In its value, bit 0 says that this master passes copies on, and the next bits which of the
+    stored. In its value, bit 0 is set for workers of 0.4.0, and the next bits say which of the
     named masters have stored them. Output that was sent before is ignored. If output between two
     copies is missing, readers see that. */
 #define LOG_TIME(F) \
@@ -604,7 +601,7 @@ RECORD_DECLARE (log_time, LOG_TIME)
 RECORD_DECLARE (log_copy, LOG_COPY)
 #define LOG_COPIES(F) \
     F (RECORDS, copies, log_copy, .max = 4096, .doc = "New output, by rank.") \
-    F (BOOL, followable, _, .since = 2, .doc = "The worker knows log_follow.") \
+    F (BOOL, followable, _, .since = 2, .doc = "Always true, for masters of 0.4.0.") \
     F (BYTES, masters, _, .since = 2, .max = 512, .doc = "Keys of the masters to pass them on to, 32 bytes each.") \
     F (KEY, worker, _, .since = 2, .doc = "From a master: whose copies it passes on.")
 RECORD_DECLARE (log_copies, LOG_COPIES)
@@ -642,7 +639,8 @@ RECORD_DECLARE (cluster_view_get, CLUSTER_VIEW_GET)
     F (UINT, round_trip_ms, _, .unit = "ms", .doc = "Between it and this master, as last measured.") \
     F (UINT, lost_after_ms, _, .unit = "ms", .doc = "Silence after which it is lost.") \
     F (STRING, suspended, _, .max = 300, .doc = "Why it gets no new ranks at the moment: it could not start the last ones. Empty: it gets them.") \
-    F (UINT, unsent_logs, _, .since = 3, .doc = "As its last report said.")
+    F (UINT, unsent_logs, _, .since = 3, .doc = "As its last report said.") \
+    F (BOOL, refused, _, .since = 5, .doc = "Its release does not work with that of this master; suspended says so.")
 RECORD_DECLARE (worker_view, WORKER_VIEW)
 #define TASK_TRAFFIC(F) \
     F (UINT, rank, _, .flags = RECORD_COLUMN, .doc = "Rank.") \

@@ -4,6 +4,9 @@
     would differ from the others. So each master tells the others its version (gateway_state), and the
     leader writes into the ledger when all have reached it. From then on, new commands are safe, also
     while a master is down. etcd has the same rule.
+
+    CLUSTER_VERSION_OLDEST needs no such wait, because a master below it gets no entry (election/releases.c).
+    The leader records it at once in a ledger that is new, restored, or upgraded in one step.
 */
 #pragma once
 
@@ -21,7 +24,8 @@ enum {
     CLUSTER_VERSION_0_3 = 5,
     CLUSTER_VERSION_0_4 = 6,
     CLUSTER_VERSION_0_5 = 7,
-    CLUSTER_VERSION = CLUSTER_VERSION_0_5
+    CLUSTER_VERSION = CLUSTER_VERSION_0_5,
+    CLUSTER_VERSION_OLDEST = CLUSTER_VERSION_0_4 /* of RELEASE_OLDEST */
 };
 
 /*  In the table meta: the version that all masters have reached. */

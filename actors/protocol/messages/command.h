@@ -67,8 +67,7 @@ RECORD_DECLARE (shrink_job, SHRINK_JOB)
     F (INT, clock_ms, _, .doc = "The cluster clock.")
 RECORD_DECLARE (explain_job, EXPLAIN_JOB)
 
-/*  Stores that a placed job waits for the network, or no longer does. Masters of 7317fe0 do not know
-    it, so the leader proposes it only after a newer worker has reported. */
+/*  Stores that a placed job waits for the network, or no longer does. */
 #define SET_STALL(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
     F (RECORD, stall, job_stall, .doc = "What it waits for; without a reason: nothing.") \

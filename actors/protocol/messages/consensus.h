@@ -40,7 +40,8 @@ RECORD_DECLARE (consensus_entry, CONSENSUS_ENTRY)
     F (UINT, incarnation, _, .doc = "Of the sender's log, drawn when that was made.") \
     F (UINT, expected, _, .doc = "The incarnation of the receiver's log that the sender knows; 0: none.") \
     F (BOOL, is_empty, _, .doc = "The sender's log and ledger are empty.") \
-    F (UINT, record_index, _, .doc = "Log index of the sender's configuration, if this contains the sender's own incarnation; otherwise 0.")
+    F (UINT, record_index, _, .doc = "Log index of the sender's configuration, if this contains the sender's own incarnation; otherwise 0.") \
+    F (UINT, release, _, .since = 5, .def = "4", .doc = "The sender's release: 5 for 0.5.0. 4 also stands for earlier ones.")
 RECORD_DECLARE (consensus, CONSENSUS)
 
 /*  Makes reads linearizable. A request to "election" on any master. The reply comes when the ledger

@@ -110,7 +110,6 @@ RECORD_ENUM (data_reduction, DATA_REDUCTIONS)
 #define CODEC_INT2 ((data_codec_t)(CODEC_TOP_K + 1))
 #define PAYLOAD_CODECS(E) DATA_CODECS (E) E (CODEC_INT2, "int2")
 extern const record_choices_t payload_codec_choices;
-enum { WORKER_FEATURE_INT2 = 134217728 };
 
 enum { TENSOR_NAME_MAX = 100, TENSOR_DIMENSIONS_MAX = 8 };
 enum { MERGE_AGE_MAX = 4 }; /* versions */
@@ -147,7 +146,7 @@ RECORD_DECLARE (round_terms, ROUND_TERMS)
     E (PUSH_READ, "read")     /* asks for a result without contributing. Of an update, step is 0 for the newest version, or a version + 1 */ \
     E (PUSH_HOLD, "hold")     /* says that this member has the result, which the shard may have lost */ \
     E (PUSH_RESULT, "result") /* the payload is that result, because the shard wants it */ \
-    /* Only to and from a copy on a worker of release 7317fe0, instead of the messages of replica.h: */ \
+    /* Not used: */ \
     E (PUSH_MIRROR, "mirror") E (PUSH_STATE, "state") E (PUSH_COPIED, "copied") \
     E (PUSH_COMPLETE, "complete") E (PUSH_CLAIM, "claim")
 RECORD_ENUM (push_mode, PUSH_MODES)
@@ -185,9 +184,9 @@ RECORD_DECLARE (collected_push, COLLECTED_PUSH)
     F (UINT, place, _, .doc = "Where the payload is in shared memory; 0: in this message.") \
     F (UINT, size, _, .max = 16777216, .unit = "bytes", .doc = "Its size there.") \
     F (BOOL, has_base, _, .doc = "The sender has the version before: the answer may be the change to it.") \
-    F (BOOL, restored, _, .doc = "From a copy of release 7317fe0: the state was read from disk, and no update has followed.") \
+    F (BOOL, restored, _, .doc = "Not used.") \
     F (BOOL, lost, _, .doc = "Of a question: the result was lost if it was sent already.") \
-    F (ENUM, result_codec, data_codec, .doc = "From a copy of release 7317fe0: how it has encoded the result.") \
+    F (ENUM, result_codec, data_codec, .doc = "Not used.") \
     F (STRING, fault, _, .max = 300, .doc = "From a relay, instead of data: how the calls of its ranks differ.") \
     F (UINT, hash, _, .since = 1, .doc = "chunk_hash of the parameters that the rank has, with a timeline or if the job verifies them now; else 0.") \
     F (UINT, combined, _, .since = 1, .doc = "0: this member contributes alone. Else the incarnation of the relay that it is for: the members of the relay have added their contributions. One of them sends the sum, the others send no payload.") \

@@ -177,7 +177,7 @@ static inline bool job_has_image (const job_spec_t *spec)
     return spec->image && *spec->image;
 }
 
-/*  Returns true if setup_timeout is not the default, which a job gets if an older master drops the field. */
+/*  Returns true if setup_timeout is not the default. */
 bool job_has_own_setup_timeout (const job_spec_t *spec);
 
 /*  Returns how long a rank waits before its next start, in milliseconds. failures counts the

@@ -7,11 +7,7 @@
 
 #include "actors/protocol/messages/job.h"
 
-enum {
-    JOB_WAITS_MAX = 1000, /* in one question: a page of jobs */
-    /*  From this cluster version on, all masters ask and answer, and a submission has a clock. */
-    JOB_WAITS_CLUSTER_VERSION = 4
-};
+enum { JOB_WAITS_MAX = 1000 }; /* in one question: a page of jobs */
 
 /* clang-format off */
 

@@ -16,7 +16,7 @@ enum { RESTART_MIN_MS = 60000, RESTART_MAX_MS = 1800000, RESTART_BYTES_PER_MS = 
     F (STRING, worker_id, _, .max = 511, .doc = "The worker's name.")
 RECORD_DECLARE (restart_request, RESTART_REQUEST)
 
-/*  A request to "restarter" on a worker with WORKER_FEATURE_RESTART. The reply is a restart_result. If
+/*  A request to "restarter" on a worker. The reply is a restart_result. If
     the worker cannot restart, the reply is a failure, and nothing has changed. */
 #define RESTART_ORDER(F) \
     F (BOOL, begin, _, .since = 2, .doc = "Restart after the reply. False: only reply.")

@@ -12,8 +12,7 @@
     So the ledger accepts the key on the disk at every moment, and any node may crash at any step.
     A worker that restarts before it has saved its new key offers another one.
 
-    "rotator" on the leader asks and proposes; "keys" on a worker only answers. Masters of 7317fe0
-    do not know the commands (cluster_version.h). Ids: 670-689.
+    "rotator" on the leader asks and proposes; "keys" on a worker only answers. Ids: 670-689.
 */
 #pragma once
 

@@ -8,7 +8,6 @@
 #include "actors/protocol/messages/cluster.h"
 
 enum {
-    SCALING_CLUSTER_VERSION = 4,
     SCALING_DEMAND_MAX = 256,
     SCALING_IDLE_MAX = 8192,
     SCALING_EVENT_MS = 2000 /* between two events, at least */

@@ -21,7 +21,7 @@ enum { TRAFFIC_PERIOD_MS = 5000, TRAFFIC_ROWS_MAX = 2048 };
     F (UINT, limited_peers, _, .max = 65536, .doc = "How many peers have a part in limited_us.")
 RECORD_DECLARE (traffic_row, TRAFFIC_ROW)
 
-/*  A request to "meter" on a worker with WORKER_FEATURE_METER. The reply is a meter_report. */
+/*  A request to "meter" on a worker. The reply is a meter_report. */
 #define METER_GET(F) \
     F (UINT, received, _, .doc = "The number of the last report that the sender has got; 0: none. If one more was sent, its counts are sent again.")
 RECORD_DECLARE (meter_get, METER_GET)

@@ -9,8 +9,6 @@
 
 #define OWNER_ACTOR "owner"
 
-enum { WORKER_FEATURE_TERMS = 67108864 }; /* it answers terms_get */
-
 /* clang-format off */
 
 #define TERMS_GET(F) F (BOOL, unused, _, .since = 4, .doc = "Not used.")
@@ -20,7 +18,7 @@ RECORD_DECLARE (terms_get, TERMS_GET)
 RECORD_DECLARE (worker_terms_query, WORKER_TERMS_QUERY)
 
 #define WORKER_TERMS(F) \
-    F (BOOL, known, _, .since = 4, .doc = "The worker has answered. False: it is silent or of an earlier release, and only unknown_users is set.") \
+    F (BOOL, known, _, .since = 4, .doc = "The worker has answered. False: it is silent, and only unknown_users is set.") \
     F (STRINGS, shares, _, .since = 4, .max = 64, .doc = "The paths that isolated jobs may read. With :rw at its end, they may also write there.") \
     F (BOOL, shares_hidden, _, .since = 4, .doc = "It has shares, but the caller may run no job there, and is no admin.") \
     F (BOOL, no_exec, _, .since = 4, .doc = "It refuses nexus job exec.") \

@@ -5,8 +5,6 @@
 
 #define REASON_OUT_OF_MEMORY "OutOfMemory"
 
-enum { TASK_MEMORY_CLUSTER_VERSION = 4 }; /* from which all masters store peaks */
-
 /*  Returns the peak of the rank's present or last run in bytes; 0: it was not measured. */
 uint64_t task_memory_peak (const task_t *task);
 

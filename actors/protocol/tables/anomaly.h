@@ -1,7 +1,7 @@
 /*  anomaly - what the rules of actors/anomalies have found, and the networks of each key
 
     Both are in the ledger. It decides whether an anomaly is new, so all masters agree, also after a
-    change of leader. Masters of older releases do not know these commands (cluster_version.h).
+    change of leader.
     Ids: 645-659.
 */
 #pragma once
@@ -10,7 +10,6 @@
 #include "transport/refusal.h"
 
 enum {
-    ANOMALY_CLUSTER_VERSION = 3,
     ANOMALY_REPEAT_MS = 3600000, /* a cause is raised once in this time */
     ANOMALIES_PER_RULE_MAX = 50, /* in that time */
     ANOMALIES_MAX = 1000,        /* the newest are kept */
@@ -60,7 +59,7 @@ RECORD_DECLARE (anomaly_query, ANOMALY_QUERY)
 
 #define ANOMALY_LIST(F) \
     F (RECORDS, anomalies, anomaly, .max = ANOMALIES_MAX, .doc = "The newest first.") \
-    F (STRING, note, _, .max = 300, .doc = "Why the rules do not run; empty: they run.")
+    F (STRING, note, _, .max = 300, .doc = "Always empty.")
 RECORD_DECLARE (anomaly_list, ANOMALY_LIST)
 
 /*  ---- between masters -------------------------------------------------------------------- */

@@ -7,7 +7,7 @@
     4. After the cut, "drills" on the leader collects these observations until all has recovered, and
        writes the report into the ledger. A new leader continues with that.
 
-    Masters of older releases do not know these commands (cluster_version.h). Ids: 730-749.
+    Ids: 730-749.
 */
 #pragma once
 

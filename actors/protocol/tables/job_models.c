@@ -221,11 +221,8 @@ static const char *explain_refusal (const task_t *task, arena_t *arena)
 }
 
 /*  Returns why no model can come as the job runs now, or NULL. */
-static const char *explain_obstacle (tables_txn_t *txn, const job_state_t *state,
-                                     const job_models_t *row, arena_t *arena)
+static const char *explain_obstacle (const job_t *job, const job_models_t *row, arena_t *arena)
 {
-    const job_t *job = &state->job;
-    worker_t worker;
     if (*job->spec.checkpoint.dir)
         return arena_printf (arena,
                              "its checkpoints are in %.200s/%s (checkpoint.dir), and are not "
@@ -234,16 +231,6 @@ static const char *explain_obstacle (tables_txn_t *txn, const job_state_t *state
     if (row->unindexed)
         return "its ranks have the package nexus of release 0.3.0 or an earlier one, whose "
                "checkpoints do not say where the model is";
-    for (size_t i = 0; !row->models.count && i < state->task_count; i++)
-        if (state->tasks[i].checkpoint.saved_ms &&
-            ledger_get (txn, LEDGER_WORKERS, ledger_key_node (&state->tasks[i].worker), arena,
-                        &worker, NULL) > 0 &&
-            !(worker.features & WORKER_FEATURE_MODELS))
-            return arena_printf (arena,
-                                 "worker %s has release 0.3.0 or an earlier one, which reports no "
-                                 "models%s",
-                                 worker.name,
-                                 job_phase_ended ((job_phase_t)job->phase) ? "" : ": upgrade it");
     return NULL;
 }
 
@@ -274,10 +261,9 @@ int job_models_check_fresh (tables_txn_t *txn, const job_t *job, arena_t *arena,
                             nexus_error_t *error)
 {
     job_models_t row;
-    job_state_t state;
-    if (read_job (txn, job, arena, &state, &row, error))
+    if (job_models_get (txn, job->id, arena, &row, error) < 0)
         return -1;
-    const char *why = explain_obstacle (txn, &state, &row, arena);
+    const char *why = explain_obstacle (job, &row, arena);
     return why ? nexus_error_set (error, NEXUS_NOT_FOUND, "job %s has no model: %s", job->id, why)
                : 0;
 }
@@ -292,7 +278,7 @@ int job_models_describe (tables_txn_t *txn, const job_t *job, arena_t *arena,
     const char *note = job->purged_ms ? purge_describe (job, arena) : NULL;
     if (!note && row.emptied)
         note = arena_printf (arena, "its models and checkpoints were %s", row.why_dropped);
-    note = note ? note : explain_obstacle (txn, &state, &row, arena);
+    note = note ? note : explain_obstacle (job, &row, arena);
     for (size_t i = 0; !note && i < state.task_count; i++)
         note = explain_refusal (&state.tasks[i], arena);
     if (!note && job->phase == JOB_STOPPING && job->keeps_models && job->started_ms)

@@ -4,7 +4,6 @@
     can check the newest. A cluster that has never replaced its root has no chain.
 
     The secret keys travel only between masters, over their links (actors/roots/keeper.h).
-    Masters of 7317fe0 know nothing of this file (cluster_version.h).
 */
 #pragma once
 
@@ -14,7 +13,6 @@
 enum {
     ROOT_CHAIN_MAX = 256,
     ROOT_NEEDS_MAX = 1000,
-    ROOT_CLUSTER_VERSION = 3,
     ROOT_NONCE_SIZE = 24 /* the first bytes of a sealed secret, which differ for each value */
 };
 

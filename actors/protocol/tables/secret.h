@@ -31,7 +31,7 @@ enum {
     F (UINT, first_job, _, .doc = "Jobs with a lower number do not get it: they were submitted before it existed, perhaps by an earlier user of that name.")
 RECORD_DECLARE (secret, SECRET)
 
-/*  Commands of the ledger. Masters of 7317fe0 do not know them (cluster_version.h). */
+/*  Commands of the ledger. */
 #define SET_SECRET(F) F (RECORD, secret, secret, .doc = "The secret. The ledger sets first_job.")
 RECORD_DECLARE (set_secret, SET_SECRET)
 #define REMOVE_SECRET(F) \

@@ -2,7 +2,7 @@
 
     All of it is in the ledger, so every master gives the same answers, and a new leader continues
     with them. The actor "survey" of the leader writes a measurement only if it has changed
-    noticeably. Masters of older releases do not know these commands (cluster_version.h). Ids: 600-619.
+    noticeably. Ids: 600-619.
 */
 #pragma once
 

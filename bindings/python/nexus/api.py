@@ -141,6 +141,9 @@ class ClusterStatus(Record):
     """What the active workers offer."""
     free: SiteResources = field(default_factory=SiteResources)
     """What no rank claims of that."""
+    refused: list[str] = field(default_factory=list)
+    """One line for each node whose release does not work with that of the answering master; 64
+    at most."""
 
     _converters = dict(masters=MasterStatus.from_json, workers=WorkerCounts.from_json,
                        jobs=JobCounts.from_json, resources=SiteResources.from_json,
@@ -396,7 +399,7 @@ class AnomalyList(Record):
     anomalies: list[Anomaly] = field(default_factory=list)
     """The newest first."""
     note: str = ""
-    """Why the rules do not run; empty: they run."""
+    """Always empty."""
 
     _converters = dict(anomalies=Anomaly.from_json)
 
@@ -2067,8 +2070,8 @@ class WorkerPaths(Record):
     paths: list[WorkerPath] = field(default_factory=list)
     """Missing ones first, then by the names of the workers."""
     unanswered: list[str] = field(default_factory=list)
-    """Workers with work whose paths are not listed: they are silent, did not answer within a
-    second, or have an older release."""
+    """Workers with work whose paths are not listed: they are silent, or did not answer within a
+    second."""
     note: str = ""
     """Why the list is empty or cut; else empty."""
 
@@ -2161,8 +2164,7 @@ class WorkerTerms(Record):
     """What the owner of a worker permits."""
 
     known: bool = False
-    """The worker has answered. False: it is silent or of an earlier release, and only
-    unknown_users is set."""
+    """The worker has answered. False: it is silent, and only unknown_users is set."""
     shares: list[str] = field(default_factory=list)
     """The paths that isolated jobs may read. With :rw at its end, they may also write there."""
     shares_hidden: bool = False
@@ -2586,7 +2588,7 @@ class Master(Record):
     """Identifies its Raft log: a random number, drawn when the log was created. Another number
     means another disk. 0: unknown."""
     site: str = ""
-    """Its site; empty: it has not said so yet, or some master has an older release."""
+    """Its site; empty: it has not said so yet."""
 
 
 @dataclass

@@ -8,6 +8,7 @@
     After changes it prints a line with three numbers: the workers that the ledger has as alive, the
     ranks that have started, and the assignments that came twice. It ends with its standard input.
 */
+#include "actors/protocol/messages/release.h"
 #include "actors/protocol/messages/audit.h"
 #include "actors/protocol/messages/cluster.h"
 #include "actors/protocol/messages/traffic.h"
@@ -99,9 +100,8 @@ static void send_report (simulated_worker_t *self)
         .resources = {.cpu = fleet.cores, .memory = (uint64_t)64 << 30},
         .tasks = {tasks, self->ranks.count},
         .tracks_waits = true,
-        .features = WORKER_FEATURE_SETUP | WORKER_FEATURE_SECRETS | WORKER_FEATURE_PARCELS |
-                    WORKER_FEATURE_MERGE | WORKER_FEATURE_ROTATION | WORKER_FEATURE_DRILLS |
-                    WORKER_FEATURE_METER};
+        .features = WORKER_FEATURES,
+        .release = RELEASE};
     master_connection_send (&self->connection,
                             (link_envelope_t){.to_actor = "registry", .from_actor = "agent"},
                             &worker_report_record, &report);
@@ -262,7 +262,8 @@ static void join_all (const master_address_t *master, const join_token_t *token)
                                         .correlation = asked + 1};
             master_connection_send (
                 &connection, envelope, &join_request_record,
-                &(join_request_t){worker->key.public_key, worker->name, "default"});
+                &(join_request_t){worker->key.public_key, worker->name, "default",
+                                  .release = RELEASE});
         }
     close (connection.client.fd);
     buffer_free (&connection.client.input);

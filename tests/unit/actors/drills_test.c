@@ -231,14 +231,13 @@ static void test_a_drill_without_a_cut_fails (void **state)
 
 static const master_t master = {.key = {{1}}, .name = "m1", .site = "a"};
 
-static void put_worker (const char *site, uint64_t features, worker_state_t state)
+static void put_worker (const char *site, worker_state_t state)
 {
     const worker_t worker = {.key = key_of (2),
                              .name = "w1",
                              .site = site,
                              .session = 1,
-                             .state = (int)state,
-                             .features = features};
+                             .state = (int)state};
     put (LEDGER_WORKERS, ledger_key_node (&worker.key), &worker);
 }
 
@@ -267,13 +266,11 @@ static void test_refuses_a_cut_that_cannot_work (void **state)
 {
     (void)state;
     put (LEDGER_MASTERS, ledger_key_node (&master.key), &master);
-    put_worker ("a", WORKER_FEATURE_DRILLS, WORKER_ACTIVE);
+    put_worker ("a", WORKER_ACTIVE);
     expect_text (ask ("a"), "a is the only site");
-    put_worker ("b", WORKER_FEATURE_MERGE, WORKER_ACTIVE);
-    expect_text (ask ("b"), "worker w1 has an older release");
-    put_worker ("b", WORKER_FEATURE_MERGE, WORKER_LOST);
+    put_worker ("b", WORKER_LOST);
     expect_text (ask ("b"), "no master or worker runs in the site b");
-    put_worker ("b", WORKER_FEATURE_DRILLS, WORKER_ACTIVE);
+    put_worker ("b", WORKER_ACTIVE);
     assert_null (ask ("b"));
 }
 

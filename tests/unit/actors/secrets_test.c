@@ -2,6 +2,7 @@
 #include "actors/gateway/api/gateway.h"
 #include "actors/gateway/api/operations.h"
 #include "actors/protocol/messages/cluster_version.h"
+#include "actors/protocol/rules/release_gap.h"
 #include "actors/protocol/messages/consensus.h"
 #include "actors/protocol/tables/secret.h"
 #include "actors/scheduler/job_secrets.h"
@@ -236,7 +237,7 @@ static void answer_probe (harness_t *gateway, uint64_t version)
 {
     assert_non_null (harness_find (gateway, gateway_probe));
     harness_reply (gateway, harness_message (gateway), &gateway_state_record,
-                   &(gateway_state_t){.version = version});
+                   &(gateway_state_t){.version = version, .release = RELEASE_UNSAID});
 }
 
 /*  Returns the refusal, or NULL if the call waits. */
@@ -267,64 +268,55 @@ static const api_answer_t *call_set (harness_t *gateway)
                      &(secret_request_t){"TOKEN", "hf_value"});
 }
 
-static void test_only_elastic_jobs_wait_for_all_masters (void **state)
+/*  Applies the version that the gateway proposes, and returns it. */
+static uint64_t record_version (harness_t *gateway)
+{
+    const propose_t *propose = harness_find (gateway, propose);
+    assert_non_null (propose);
+    assert_int_equal (
+        ledger_fixture_apply_bytes (&ledger, propose->command.data, propose->command.size), NEXUS_OK);
+    harness_reply (gateway, harness_message (gateway), &proposed_record, &(proposed_t){0});
+    tables_txn_t *txn = tables_begin (ledger.tables, false, NULL);
+    const uint64_t version = ledger_number (txn, LEDGER_CLUSTER_VERSION);
+    tables_abort (&txn);
+    return version;
+}
+
+/*  The ledger is of an old release, and the other master is down, too old, and then upgraded. */
+static void test_changes_wait_only_until_the_leader_records_a_version (void **state)
 {
     (void)state;
-    const char *command[] = {"true"};
-    job_spec_t spec;
-    record_init (&job_spec_record, &spec);
-    spec.name = "job";
-    spec.command = (record_strings_t){command, 1};
-    spec.gang.max = 2;
-    for (int i = 0; i < 4; i++) {
-        harness_t *gateway = start_gateway (&root);
-        const bool is_older = i % 2;
-        spec.gang.elastic = i / 2;
-        answer_probe (gateway, CLUSTER_VERSION_0_2 - is_older);
-        const api_answer_t *refusal = call_api (gateway, "submitJob", &job_spec_record, &spec);
-        if (is_older && spec.gang.elastic)
-            expect_text (refusal->text, "elastic jobs need this release on all masters, and m2");
-        else
-            assert_true (!refusal && harness_find (gateway, propose));
-        harness_destroy (&gateway);
-    }
     harness_t *gateway = start_gateway (&root);
-    spec.setup_timeout_ms = 60000;
-    answer_probe (gateway, CLUSTER_VERSION_0_2);
-    expect_text (call_api (gateway, "submitJob", &job_spec_record, &spec)->text,
-                 "jobs with setup_timeout need this release on all masters, and m2");
-    harness_destroy (&gateway);
-    gateway = start_gateway (&root);
-    spec.diloco = true;
+    expect_text (call_set (gateway)->text, "master m2 has not told its own");
     answer_probe (gateway, CLUSTER_VERSION_0_3);
-    expect_text (call_api (gateway, "submitJob", &job_spec_record, &spec)->text,
-                 "jobs with diloco need this release on all masters, and m2");
+    expect_text (call_set (gateway)->text, "master m2 has Nexus 0.3, which is too old for 0.5");
+    harness_destroy (&gateway);
+
+    gateway = start_gateway (&root);
+    harness_deliver (gateway, NULL, &leadership_record, &(leadership_t){.leading = true});
+    assert_int_equal (record_version (gateway), CLUSTER_VERSION_OLDEST);
+    answer_probe (gateway, CLUSTER_VERSION);
+    assert_int_equal (record_version (gateway), CLUSTER_VERSION);
+    harness_destroy (&gateway);
+
+    gateway = start_gateway (&root);
+    assert_null (call_set (gateway));
     harness_destroy (&gateway);
 }
 
-static void test_waits_for_all_masters (void **state)
+/*  m2 could lead later, and pass entries on to m3. */
+static void test_no_version_is_recorded_among_three_releases (void **state)
 {
     (void)state;
-    harness_t *gateway = start_gateway (&root);
-    expect_text (call_set (gateway)->text, "m2 has not told its release");
+    static const master_t three[] = {
+        {{{1}}, "m1", "", ""}, {{{2}}, "m2", "", ""}, {{{3}}, "m3", "", ""}};
+    const gateway_args_t args = {ledger.tables, "m1", three, 3, hold (&root)};
+    harness_t *gateway = harness_new (&gateway_behaviour, &args, &three[0].key, NULL);
+    answer_probe (gateway, CLUSTER_VERSION_0_4);
+    answer_probe (gateway, CLUSTER_VERSION_0_3);
     harness_deliver (gateway, NULL, &leadership_record, &(leadership_t){.leading = true});
-    answer_probe (gateway, 0);
-    expect_text (call_set (gateway)->text, "m2 has an older one");
-    harness_advance (gateway, 1000);
     assert_int_equal (harness_count (gateway, &propose_record), 0);
-
-    answer_probe (gateway, CLUSTER_VERSION);
-    harness_advance (gateway, 1000);
-    const propose_t *version = harness_find (gateway, propose);
-    assert_non_null (version);
-    assert_int_equal (
-        ledger_fixture_apply_bytes (&ledger, version->command.data, version->command.size),
-        NEXUS_OK);
-    harness_destroy (&gateway);
-
-    /*  The master restarts while the other one is down. */
-    gateway = start_gateway (&root);
-    assert_null (call_set (gateway));
+    expect_text (call_set (gateway)->text, "master m3 has Nexus 0.3");
     harness_destroy (&gateway);
 }
 
@@ -358,8 +350,8 @@ int main (void)
         TEST (limits),
         TEST (no_later_holder_inherits),
         TEST (jobs),
-        TEST (waits_for_all_masters),
-        TEST (only_elastic_jobs_wait_for_all_masters),
+        TEST (changes_wait_only_until_the_leader_records_a_version),
+        TEST (no_version_is_recorded_among_three_releases),
         TEST (command_tells_nothing),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);

@@ -1,5 +1,6 @@
 /*  waits_test - what the agent tells ranks and masters while a path or the leader is missing */
 #include "actors/agent/agent.h"
+#include "actors/protocol/messages/release.h"
 #include "actors/agent/waits.h"
 #include "runtime/simulator/harness.h"
 
@@ -49,7 +50,7 @@ static void pass (int seconds, bool has_leader)
 {
     for (int i = 0; i < seconds; i++) {
         deliver (ROLE_MASTER, master.key, &report_ack_record,
-                 &(report_ack_t){.leading = has_leader});
+                 &(report_ack_t){.leading = has_leader, .release = RELEASE});
         harness_advance (harness, 1000);
         collect ();
     }

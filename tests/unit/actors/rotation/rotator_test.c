@@ -3,7 +3,6 @@
     tests/simulation/rotation_test.c has the steps under faults.
 */
 #include "actors/rotation/rotator.h"
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/messages/rotation.h"
 #include "runtime/simulator/harness.h"
 #include "tests/unit/ledger_fixture.h"
@@ -14,28 +13,27 @@
 #include <cmocka.h>
 
 #define DAY_MS INT64_C (86400000)
-enum { TOKEN = 100, PLUGIN = 102, NEW = 200, OLD_RELEASE = 0 };
+enum { TOKEN = 100, PLUGIN = 102, NEW = 200 };
 
 static ledger_fixture_t ledger;
 static rotator_args_t args;
 static harness_t *harness;
 
-static worker_t describe (unsigned n, worker_state_t state, uint64_t features)
+static worker_t describe (unsigned n, worker_state_t state)
 {
     return (worker_t){.key = key_of (n),
                       .name = arena_printf (&ledger.arena, "w%u", n),
                       .site = n == 3 ? "home" : "hq",
                       .state = (int)state,
                       .resources = {.cpu = 4},
-                      .features = features,
                       .session = 1,
                       .joined_ms = context_wall_ms (harness_context (harness)) - (10 - n) * DAY_MS};
 }
 
-static void hear (unsigned n, worker_state_t state, uint64_t features)
+static void hear (unsigned n, worker_state_t state)
 {
     assert_int_equal (
-        COMMAND (&ledger, set_worker, .worker = describe (n, state, features), .heard = true), 0);
+        COMMAND (&ledger, set_worker, .worker = describe (n, state), .heard = true), 0);
 }
 
 /*  Workers 1 to 3 have keys of 9, 8 and 7 days. */
@@ -51,7 +49,7 @@ static int set_up (void **state)
         COMMAND (&ledger, add_join_token, .token = {.key = key_of (TOKEN), .uses = 9}), 0);
     for (unsigned n = 1; n <= 3; n++)
         assert_int_equal (COMMAND (&ledger, add_worker, .token = key_of (TOKEN),
-                                   .worker = describe (n, WORKER_ACTIVE, WORKER_FEATURE_ROTATION)),
+                                   .worker = describe (n, WORKER_ACTIVE)),
                           0);
     return 0;
 }
@@ -142,7 +140,7 @@ static void a_worker_cannot_take_the_key_of_another_node (void **state)
 
 static void a_new_node_cannot_take_the_key_of_a_worker (void **state)
 {
-    worker_t joiner = describe (4, WORKER_LOST, 0);
+    worker_t joiner = describe (4, WORKER_LOST);
     (void)state;
     rotate (1, NEW);
     joiner.key = key_of (NEW);
@@ -176,13 +174,10 @@ static void a_request_for_all_keeps_to_its_sites (void **state)
 
 /*  ---- the leader ---------------------------------------------------------------------- */
 
-static void old_keys_are_replaced_one_at_a_time_once_all_masters_can (void **state)
+static void old_keys_are_replaced_one_at_a_time (void **state)
 {
     (void)state;
     args.lifetime_ms = 8 * DAY_MS;
-    tick ();
-    assert_false (is_pending (1));
-    assert_int_equal (COMMAND (&ledger, set_cluster_version, CLUSTER_VERSION), 0);
     tick ();
     assert_true (is_pending (1) && !is_pending (2));
     tick ();
@@ -194,48 +189,14 @@ static void an_old_key_waits_while_a_worker_of_its_job_is_silent (void **state)
 {
     (void)state;
     args.lifetime_ms = DAY_MS;
-    assert_int_equal (COMMAND (&ledger, set_cluster_version, CLUSTER_VERSION), 0);
     place_job ();
-    hear (2, WORKER_UNREACHABLE, WORKER_FEATURE_ROTATION);
+    hear (2, WORKER_UNREACHABLE);
     tick ();
     tick ();
     assert_true (!is_pending (1) && !is_pending (2) && is_pending (3));
-    hear (2, WORKER_ACTIVE, WORKER_FEATURE_ROTATION);
+    hear (2, WORKER_ACTIVE);
     tick ();
     assert_true (is_pending (1));
-}
-
-static void old_keys_stay_until_the_last_worker_is_upgraded (void **state)
-{
-    (void)state;
-    args.lifetime_ms = DAY_MS;
-    assert_int_equal (COMMAND (&ledger, set_cluster_version, CLUSTER_VERSION), 0);
-    hear (3, WORKER_LOST, OLD_RELEASE);
-    tick ();
-    assert_false (is_pending (1));
-    hear (3, WORKER_ACTIVE, WORKER_FEATURE_ROTATION);
-    tick ();
-    assert_true (is_pending (1));
-}
-
-static void a_request_waits_for_older_releases_and_says_so (void **state)
-{
-    (void)state;
-    place_job ();
-    hear (2, WORKER_ACTIVE, OLD_RELEASE);
-    ask (1);
-    ask (2);
-    tick ();
-    assert_int_equal (harness_count (harness, &key_order_record), 0);
-    assert_non_null (
-        strstr (ledger_fixture_worker (&ledger, 1).rotation_waits, "job train-1 with worker w2"));
-    assert_non_null (strstr (ledger_fixture_worker (&ledger, 2).rotation_waits, "upgrade it"));
-    uint64_t index = ledger.index;
-    tick ();
-    assert_int_equal (ledger.index, index);
-    hear (2, WORKER_ACTIVE, WORKER_FEATURE_ROTATION);
-    tick ();
-    assert_int_equal (harness_count (harness, &key_order_record), 2);
 }
 
 static void keys_are_due_in_the_last_tenth_of_their_lifetime (void **state)
@@ -260,10 +221,8 @@ int main (void)
         TEST (a_new_node_cannot_take_the_key_of_a_worker),
         TEST (only_an_admin_brings_the_first_key_back_and_it_does_not_stay),
         TEST (a_request_for_all_keeps_to_its_sites),
-        TEST (old_keys_are_replaced_one_at_a_time_once_all_masters_can),
+        TEST (old_keys_are_replaced_one_at_a_time),
         TEST (an_old_key_waits_while_a_worker_of_its_job_is_silent),
-        TEST (old_keys_stay_until_the_last_worker_is_upgraded),
-        TEST (a_request_waits_for_older_releases_and_says_so),
         cmocka_unit_test (keys_are_due_in_the_last_tenth_of_their_lifetime)};
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

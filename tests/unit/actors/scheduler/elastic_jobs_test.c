@@ -213,20 +213,6 @@ static void test_rank_0_takes_the_place_of_the_highest_rank (void **state)
     assert_null (strstr (events (job, -1), "recovering"));
 }
 
-static void test_an_old_worker_gets_nothing_and_is_named (void **state)
-{
-    (void)state;
-    world_add_worker (&world, 4)->features = 0;
-    world_hear (&world, &w[0], WORKER_ACTIVE);
-    world_job_t *job = start (0, 1, 4);
-    assert_non_null (strstr (world_explain (&world, job).message,
-                             "worker w1 knows no elastic jobs: upgrade it"));
-    world_add_worker (&world, 1);
-    world_run (&world, 5);
-    EXPECT (job, "1---", "running");
-    assert_int_equal (view_of (job)->hosts.count, 1);
-}
-
 /*  ---- other jobs ----------------------------------------------------------------------------- */
 
 static void test_the_queue_goes_before_vacant_ranks (void **state)
@@ -293,20 +279,6 @@ static void test_a_reservation_does_not_block_the_job_that_it_waits_for (void **
     job->work_s = 0;
     world_run (&world, 10);
     assert_int_equal (other->state.job.phase, JOB_SUCCEEDED);
-}
-
-static void test_a_rank_of_a_fixed_training_prefers_a_new_worker (void **state)
-{
-    (void)state;
-    job_spec_t spec = world_spec (2, 2);
-    spec.gang.elastic = false;
-    world_job_t *job = start_spec (2, spec);
-    world_add_worker (&world, 8)->features = 0;
-    world_hear (&world, &w[2], WORKER_ACTIVE);
-    world_add_worker (&world, 1);
-    assert_int_equal (world_drain (&world, &w[1], true), NEXUS_OK);
-    world_run (&world, 5);
-    EXPECT (job, "03", "running");
 }
 
 static void test_the_ledger_never_shrinks_a_job_below_min (void **state)
@@ -538,12 +510,10 @@ int main (void)
         TEST (test_below_min_a_job_recovers_and_keeps_its_lost_ranks),
         TEST (test_a_drained_rank_stops_first_and_uses_no_attempt),
         TEST (test_rank_0_takes_the_place_of_the_highest_rank),
-        TEST (test_an_old_worker_gets_nothing_and_is_named),
         TEST (test_the_queue_goes_before_vacant_ranks),
         TEST (test_ranks_above_min_make_room_for_a_higher_priority),
         TEST (test_a_large_rank_gets_its_room_on_one_worker),
         TEST (test_a_reservation_does_not_block_the_job_that_it_waits_for),
-        TEST (test_a_rank_of_a_fixed_training_prefers_a_new_worker),
         TEST (test_the_ledger_never_shrinks_a_job_below_min),
         TEST (test_a_broken_worker_uses_up_two_ranks_at_most),
         TEST (test_a_rank_that_refuses_is_not_restarted),

@@ -357,21 +357,6 @@ static void test_a_refusal_ends_any_job (void **state)
     assert_string_equal (runs (together, 1), "1");
 }
 
-static void test_the_rules_wait_for_the_last_master (void **state)
-{
-    (void)state;
-    world_clear (&world);
-    world_init_at (&world, CLUSTER_VERSION_0_2);
-    const world_job_t *job = start (2, world_spec (1, 0));
-    w[0].idle_ms = 60000;
-    world_run (&world, 5);
-    assert_string_equal (job->state.job.reason, "Placed");
-    w[0].breaks_ranks = w[0].is_unrunnable = true;
-    w[0].exit_code = GANG_EXIT_REFUSED;
-    world_run (&world, 30);
-    assert_string_equal (runs (job, 0), "0000");
-}
-
 /*  ---- no progress ------------------------------------------------------------------------- */
 
 static void test_a_finishing_job_names_its_idle_rank_0 (void **state)
@@ -441,7 +426,7 @@ static void test_a_rank_hangs_only_if_no_other_one_works (void **state)
 {
     (void)state;
     for (size_t i = 0; i < 3; i++)
-        world_add_machine (&world, (machine_t){.cpu = 1, .features = WORKER_FEATURE_STACKS});
+        world_add_machine (&world, (machine_t){.cpu = 1});
     const world_job_t *job = start (0, world_spec (3, 0));
     w[0].standstill = waiting;
     w[2].standstill = overdue;
@@ -510,16 +495,6 @@ static void test_a_job_sets_its_limit_for_hangs (void **state)
     assert_string_equal (runs (job, 1), "1");
 }
 
-static void test_deadlines_run_on_older_workers (void **state)
-{
-    (void)state;
-    const world_job_t *job = start (2, world_spec (2, 0));
-    w[0].standstill = waiting;
-    world_run (&world, 5);
-    assert_true (job->state.tasks[0].standstill.waits);
-    assert_string_equal (awaited (job), "");
-}
-
 #define TEST(name) cmocka_unit_test_setup_teardown (name, setup, teardown)
 
 int main (void)
@@ -541,14 +516,12 @@ int main (void)
         TEST (test_a_module_that_one_worker_lacks_is_no_fault),
         TEST (test_a_worker_that_lacks_a_module_uses_up_two_ranks_at_most),
         TEST (test_a_refusal_ends_any_job),
-        TEST (test_the_rules_wait_for_the_last_master),
         TEST (test_a_finishing_job_names_its_idle_rank_0),
         TEST (test_a_fixed_job_says_for_whom_its_ranks_wait),
         TEST (test_a_rank_hangs_only_if_no_other_one_works),
         TEST (test_the_odd_rank_is_the_cause_of_a_common_failure),
         TEST (test_rank_0_may_hang_after_an_elastic_training),
         TEST (test_a_job_sets_its_limit_for_hangs),
-        TEST (test_deadlines_run_on_older_workers),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

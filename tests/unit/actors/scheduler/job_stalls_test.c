@@ -28,7 +28,6 @@ static ledger_fixture_t fixture;
 static scheduler_args_t args;
 static harness_t *harness;
 static player_t players[WORKERS + 1]; /* by the number of the worker, from 1 */
-static bool is_new_release;
 static unsigned stall_writes;
 
 static void start_leader (uint64_t term)
@@ -104,7 +103,6 @@ static void send_report (unsigned n)
                               .interval_ms = INTERVAL_MS,
                               .assignment = UINT64_MAX,
                               .tasks = {&player->task, player->task.job_id != NULL},
-                              .tracks_waits = is_new_release,
                               .restart_ms = player->restart_ms,
                               .missing_paths = {&player->path, player->path.name != NULL}};
     harness_set_role (harness, ROLE_WORKER);
@@ -194,7 +192,6 @@ static int setup (void **state)
     ledger_fixture_init (&fixture);
     args = (scheduler_args_t){fixture.tables};
     memset (players, 0, sizeof (players));
-    is_new_release = true;
     stall_writes = 0;
     start_leader (1);
     join_token_entry_t token = {.key = key_of (999), .uses = WORKERS};
@@ -370,21 +367,6 @@ static void test_a_site_that_is_cut_off (void **state)
     assert_int_equal (job ().epoch, 1);
 }
 
-/*  Masters of 7317fe0 would not apply the command. */
-static void test_nothing_new_is_written_before_the_first_worker_is_upgraded (void **state)
-{
-    (void)state;
-    is_new_release = false;
-    start_leader (2);
-    start_job (1, LAUNCH_PLAIN);
-    set_state (2, WORKER_UNREACHABLE);
-    pass (20000);
-    fail_rank (1, "exit code 1");
-    pass (1000);
-    assert_int_equal (stall_writes, 0);
-    assert_int_equal (task_on (1).failures, 1);
-}
-
 /*  ---- failures -------------------------------------------------------------------------- */
 
 static void test_a_failure_while_two_other_workers_have_no_path_uses_no_attempt (void **state)
@@ -479,7 +461,6 @@ int main (void)
         TEST (test_a_long_cause_leaves_room_for_the_remedy),
         TEST (test_a_job_without_aggregators_needs_no_path),
         TEST (test_a_site_that_is_cut_off),
-        TEST (test_nothing_new_is_written_before_the_first_worker_is_upgraded),
         TEST (test_a_failure_while_two_other_workers_have_no_path_uses_no_attempt),
         TEST (test_a_failure_waits_for_the_verdict_about_a_late_worker),
         TEST (test_torchrun_notices_a_lost_worker_before_the_masters),

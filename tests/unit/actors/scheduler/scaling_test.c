@@ -1,6 +1,5 @@
 /*  scaling_test - what waits, which workers are idle, and drains that let jobs finish, with the
     scheduler and the ledger */
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/tables/cluster_clock.h"
 #include "actors/protocol/tables/user.h"
 #include "actors/scheduler/demand.h"
@@ -262,12 +261,7 @@ static void test_a_worker_that_keeps_outputs_is_not_idle (void **state)
 static void test_only_changes_are_events_and_their_rate_is_bounded (void **state)
 {
     (void)state;
-    world_clear (&world);
-    world_init_at (&world, 0);
     world_add_worker (&world, 1);
-    world_run (&world, 10);
-    assert_int_equal (count_events (EVENT_SCALING, "changed"), 0); /* a master may be older */
-    assert_int_equal (WORLD_APPLY (&world, set_cluster_version, CLUSTER_VERSION), NEXUS_OK);
     world_run (&world, 30);
     assert_int_equal (count_events (EVENT_SCALING, "changed"), 1);
     for (int i = 0; i < 40; i++) {

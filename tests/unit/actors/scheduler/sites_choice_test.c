@@ -16,7 +16,6 @@ static ledger_fixture_t fixture;
 static cluster_state_t cluster;
 static reservation_t reservation;
 static unsigned worker_count;
-static uint64_t features;
 static int64_t clock_ms;
 
 /*  The sites are "a" to "h". The map has a row for each, and one for each pair. */
@@ -30,7 +29,6 @@ static int setup (void **state)
     (void)state;
     ledger_fixture_init (&fixture);
     worker_count = 0;
-    features = WORKER_FEATURE_MERGE | WORKER_FEATURE_ROTATION;
     clock_ms = 1000;
     for (size_t i = 0; i < SITES; i++) {
         sites[i] = (site_t){.name = names[i]};
@@ -65,7 +63,7 @@ static unsigned add_workers (const char *site, unsigned count, double cpu)
                            .site = site,
                            .lane = "tcp://192.0.2.1:7500",
                            .session = 1,
-                           .features = features,
+                           .features = WORKER_FEATURES,
                            .resources = {.cpu = cpu}};
         assert_int_equal (COMMAND (&fixture, add_worker, .worker = worker, .token = key_of (TOKEN)),
                           NEXUS_OK);
@@ -106,8 +104,6 @@ static void set_trip (const char *pair, double ms)
     path_of (pair)->round_trip_us = (uint64_t)(ms * 1000);
 }
 
-static unsigned new_keys; /* workers up to this number have replaced their keys */
-
 static void look (void)
 {
     nexus_error_t error;
@@ -116,10 +112,6 @@ static void look (void)
         fail_msg ("%s", error.text);
     tables_abort (&txn);
     cluster.map = (site_map_t){sites, SITES, paths, (size_t)SITES * SITES};
-    for (unsigned n = 1; n <= new_keys; n++) {
-        const record_key_t key = key_of (n);
-        cluster.traits |= cluster_find_worker (&cluster, &key)->traits = TRAIT_NEW_KEY;
-    }
 }
 
 /*  Plans and applies until there is nothing more to decide, like the scheduler. */
@@ -552,21 +544,6 @@ static void test_an_elastic_job_grows_at_its_own_site_first (void **state)
     assert_string_equal (rank_sites (id), "abbb");
 }
 
-static void test_older_workers_share_no_job_with_new_keys (void **state)
-{
-    (void)state;
-    add_workers ("a", 2, 1);
-    features = WORKER_FEATURE_MERGE;
-    add_workers ("b", 3, 1);
-    new_keys = 1;
-    assert_string_equal (host_sites (start (training_of (2, 2))), "aa aa");
-    const char *older = start (training_of (3, 2));
-    assert_string_equal (rank_sites (older), "bbb");
-    assert_non_null (strstr (preview (gang_of (5)).message, "older release"));
-    assert_non_null (strstr (preview (gang_of (5)).message, "would not fit even"));
-    new_keys = 0;
-}
-
 /*  ---- aggregators ----------------------------------------------------------------------- */
 
 static void test_aggregators_stay_with_a_gang_in_one_site (void **state)
@@ -683,7 +660,6 @@ int main (void)
         TEST (test_spread_uses_the_best_sites_evenly),
         TEST (test_replacements_stay_at_the_site_or_near_it),
         TEST (test_an_elastic_job_grows_at_its_own_site_first),
-        TEST (test_older_workers_share_no_job_with_new_keys),
         TEST (test_aggregators_stay_with_a_gang_in_one_site),
         TEST (test_both_copies_go_to_a_site_with_two_hosts),
         TEST (test_aggregators_go_where_a_round_is_fastest),

@@ -117,10 +117,10 @@ static void a_collector_gets_the_news_of_its_site (void **state)
 /*  ---- changes -------------------------------------------------------------------------------- */
 
 /*  Returns the assignment as a message or as a change, as the leader sends it to a worker with this one. */
-static message_t *send_next (const message_t *known, uint64_t features)
+static message_t *send_next (const message_t *known)
 {
     const worker_report_t report = {
-        .assignment = known ? ((const assignment_t *)known->body)->version : 0, .features = features};
+        .assignment = known ? ((const assignment_t *)known->body)->version : 0};
     const address_t nobody = {0};
     arena_t arena = {0};
     job.view.version = ++job.assignment.version;
@@ -150,7 +150,7 @@ static void receive (message_t **known, message_t *message)
     arena_reset (&arena);
 }
 
-static void a_change_has_only_the_news_and_an_older_worker_gets_all (void **state)
+static void a_change_has_only_the_news (void **state)
 {
     (void)state;
     message_t *known = NULL;
@@ -158,9 +158,9 @@ static void a_change_has_only_the_news_and_an_older_worker_gets_all (void **stat
     for (int step = 0; step < 4; step++) {
         job.members[7].attempt++;
         job.view.members.count -= step == 3; /* another size */
-        message_t *message = send_next (known, step == 2 ? 0 : WORKER_FEATURE_CHANGES);
+        message_t *message = send_next (known);
         const assignment_change_t *change = message_body (message, assignment_change);
-        assert_int_equal (change != NULL, step == 1);
+        assert_int_equal (change != NULL, step == 1 || step == 2);
         if (change) {
             arena_t arena = {0};
             assignment_t other = *(const assignment_t *)known->body, whole;
@@ -214,7 +214,7 @@ static void changes_give_the_view_of_the_leader_although_some_are_lost (void **s
         worker->site = kind == 4 ? (*worker->site ? "" : "back") : worker->site;
         job.shard.node = kind == 5 ? worker->node : job.shard.node;
         list_hosts (workers);
-        message_t *message = send_next (known, WORKER_FEATURE_CHANGES);
+        message_t *message = send_next (known);
         changes += message_body (message, assignment_change) != NULL;
         if (random_below (&dice, 3))
             receive (&known, message);
@@ -231,7 +231,7 @@ int main (void)
         cmocka_unit_test (aggregators_and_other_jobs_get_all_news),
         cmocka_unit_test (what_a_worker_needs_comes_at_once),
         cmocka_unit_test (a_collector_gets_the_news_of_its_site),
-        cmocka_unit_test (a_change_has_only_the_news_and_an_older_worker_gets_all),
+        cmocka_unit_test (a_change_has_only_the_news),
         cmocka_unit_test (changes_give_the_view_of_the_leader_although_some_are_lost),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);

@@ -423,19 +423,6 @@ static void test_more_charges_than_one_command_holds (void **state)
     assert_int_equal (read_cost ().bytes, 2000);
 }
 
-static void test_waits_for_older_masters (void **state)
-{
-    (void)state;
-    add_worker (1, "a", 10000);
-    tables_txn_t *txn = tables_begin (ledger.tables, true, NULL);
-    ledger_put_number (txn, LEDGER_META, ledger_key_text (LEDGER_CLUSTER_VERSION), 2, NULL);
-    tables_commit (&txn, NULL);
-    start_survey (true);
-    report_traffic ("b", "job-1", (byte_counts_t){.rounds = 1000});
-    run (10000);
-    assert_int_equal (world.commands, 0);
-}
-
 /*  ---- the API -------------------------------------------------------------------------------- */
 
 /*  Returns the answer, or NULL if the call waits for the ledger. */
@@ -576,7 +563,6 @@ int main (void)
         TEST (test_bytes_are_charged_once),
         TEST (test_a_rate_that_swings_is_written_rarely),
         TEST (test_more_charges_than_one_command_holds),
-        TEST (test_waits_for_older_masters),
         TEST (test_refuses_bad_prices),
         TEST (test_lists_sites_and_paths),
         TEST (test_hints),
