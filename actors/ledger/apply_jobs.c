@@ -360,11 +360,11 @@ static void renew_shards (application_t *self, job_state_t *state)
 
 /*  Any worker that answers may get a rank later. So ranks that exchange tensors begin with what all
     of these workers know. */
-static void note_oldest_release (application_t *self, job_state_t *state)
+static void note_oldest_release (application_t *self, job_t *job)
 {
     worker_t *workers;
     size_t count;
-    if (state->task_count < 2 || !state->job.spec.aggregation.shards ||
+    if ((job->spec.gang.min < 2 && job->spec.gang.max < 2) || !job->spec.aggregation.shards ||
         !application_has_version (self, CLUSTER_VERSION_0_5))
         return;
     if (ledger_list_workers (self->txn, &self->scratch, &workers, &count, self->error)) {
@@ -375,8 +375,8 @@ static void note_oldest_release (application_t *self, job_state_t *state)
     for (size_t i = 0; i < count; i++)
         if (!worker_is_silent (&workers[i]) && workers[i].release < oldest)
             oldest = workers[i].release;
-    if (oldest != UINT64_MAX && oldest > state->job.oldest_release)
-        state->job.oldest_release = oldest;
+    if (oldest != UINT64_MAX && oldest > job->oldest_release)
+        job->oldest_release = oldest;
 }
 
 int apply_place_job (application_t *self, const void *body)
@@ -431,7 +431,7 @@ int apply_place_job (application_t *self, const void *body)
     if (!job->epoch) {
         job->started_ms = plan->time_ms;
         job->started_clock_ms = application_clock (self, plan->clock_ms);
-        note_oldest_release (self, &state);
+        note_oldest_release (self, job);
     }
     sharing_note_start (self, job, plan);
     job->epoch++;

@@ -227,7 +227,7 @@ def test_ranks_also_recover_with_the_notes_of_release_0_4(tmp_path: Path, monkey
     monkeypatch.setattr(Rank, "oldest_release", 4)
     for job, results in disturb(tmp_path, MEAN, 3, 97, *FAULTS[name], thaws=(4, 10)):
         assert [model for model, _ in results] == [[*FINAL, STEPS - 4, *[STEPS - 10] * 3]] * 3, job.folder
-        assert "notes" in job.parameters and not {"hello", "named notes"} & job.parameters.keys()
+        assert "notes" in job.parameters and not {"hello of 3 ranks", "named notes"} & job.parameters.keys()
 
 
 def test_each_step_counts_once_if_a_rank_of_release_0_4_comes_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -50,7 +50,7 @@ def test_ranks_use_what_all_know(tmp_path):
 
     def meet(rank):
         if rank.rank:
-            own = table.Table(rank, "hello", len(later))
+            own = table.Table(rank, "hello of 2 ranks", len(later))
             own.read()
             return own.start_writing(later).wait()
         return hello.meet(rank), hello.meet(rank)  # the second call is that of a restarted rank

@@ -57,7 +57,7 @@ def find_common(hellos: Sequence[Hello]) -> Hello:
 
 
 def _exchange(group: Group) -> Hello:
-    table = Table(group, "hello", _ROW_BYTES)
+    table = Table(group, f"hello of {group.world_size} ranks", _ROW_BYTES)  # a job may restart with another size
     try:
         if not table.read():
             table.start_writing(OWN.encode()).wait()
@@ -85,5 +85,5 @@ def meet(group: Group) -> Hello:
                 raise
     group.require_release(0)
     if not group.rank:
-        log.info("a rank or a worker has release 0.4.0, so the ranks use only what that release knows")
+        log.info("the job may have a rank of release 0.4.0, so its ranks use only what that release knows")
     return Hello(RELEASE_0_4, frozenset())
