@@ -174,12 +174,13 @@ static int ask_program (char *const *arguments, char text[CHECK_TEXT_MAX], nexus
 static uint64_t ask_parent_release (void)
 {
     static const char start[] = "nexus 0.";
-    char link[40], path[PATH_MAX] = "", text[CHECK_TEXT_MAX] = "";
+    char path[40], program[PATH_MAX] = "", text[CHECK_TEXT_MAX] = "";
     nexus_error_t error;
-    (void)snprintf (link, sizeof (link), "/proc/%d/exe", (int)getppid ());
-    const char *name = readlink (link, path, sizeof (path) - 1) > 0 ? strrchr (path, '/') : NULL;
+    (void)snprintf (path, sizeof (path), "/proc/%d/exe", (int)getppid ());
+    const char *name =
+        readlink (path, program, sizeof (program) - 1) > 0 ? strrchr (program, '/') : NULL;
     if (!name || strncmp (name, "/nexus", strlen ("/nexus")) != 0 ||
-        ask_program ((char *[]){link, (char *)"version", NULL}, text, &error) ||
+        ask_program ((char *[]){path, (char *)"version", NULL}, text, &error) ||
         strncmp (text, start, strlen (start)) != 0)
         return RELEASE;
     return strtoull (text + strlen (start), NULL, 10);
