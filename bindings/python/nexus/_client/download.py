@@ -243,13 +243,9 @@ class _Download:
     async def _get_batch(self, pieces: list[tuple[_Target, int]]) -> dict[bytes, bytes]:
         """Returns chunks of the masters by their names."""
         names = [target.file.chunk_name(index).hex() for target, index in pieces if not target.file.keeper]
-        if not names or not self._transfer.batches:
+        if not names:
             return {}
-        try:
-            batch = await self._transfer.connection.get_chunks(hashes=",".join(names))
-        except NotFound:
-            self._transfer.batches = False
-            return {}
+        batch = await self._transfer.connection.get_chunks(hashes=",".join(names))
         return {name_of(chunk): chunk for chunk in split_batch(batch)}
 
     async def _get(self, pieces: list[tuple[_Target, int]]) -> None:

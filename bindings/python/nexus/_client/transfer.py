@@ -39,7 +39,6 @@ class Transfer(Generic[T]):
         self._lock = threading.Lock()
         self._items: deque[tuple[T, int]] = deque()
         self._running, self._window = 0, 2 * CHUNK  # bytes that are under way, and may be
-        self.batches = True  # False: a master is of an older release
         self._complete = False  # no more items are added
 
     def check(self) -> None:

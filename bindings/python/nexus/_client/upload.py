@@ -17,7 +17,7 @@ from nexus._client.progress import Progress, format_bytes
 from nexus._client.job_files import IGNORE, Found
 from nexus._client.transfer import Transfer
 from nexus._system import WINDOWS, is_executable, read_at
-from nexus.errors import Conflict, Exhausted, Invalid, NotFound
+from nexus.errors import Conflict, Exhausted, Invalid
 
 if TYPE_CHECKING:
     from nexus._client.client import Connection
@@ -181,20 +181,13 @@ class _Upload:
             await transport.call(lambda: read_piece(piece, checked=True))
             raise
 
-    async def _put_batch(self, pieces: list[Piece]) -> bool:
+    async def _put_batch(self, pieces: list[Piece]) -> None:
         chunks = await self._connection.transport.call(lambda: [read_piece(piece, checked=True) for piece in pieces])
-        try:
-            await self._connection.put_chunks(bundle.join_batch(chunks))
-        except NotFound:
-            self.transfer.batches = False
-            return False
-        return True
+        await self._connection.put_chunks(bundle.join_batch(chunks))
 
     async def _send(self, pieces: list[Piece]) -> None:
         try:
-            if not (len(pieces) > 1 and self.transfer.batches and await self._put_batch(pieces)):
-                for piece in pieces:
-                    await self._put(piece)
+            await (self._put(pieces[0]) if len(pieces) == 1 else self._put_batch(pieces))
         except Exhausted as error:
             raise Exhausted(f"cannot send the files of the job: {error}") from None
         self._progress.count(moved=sum(piece.size for piece in pieces if not isinstance(piece.source, bytes)))
