@@ -3,7 +3,6 @@
 
 #include "actors/node/node.h"
 #include "actors/protocol/messages/adopted.h"
-#include "actors/protocol/rules/release_gap.h"
 #include "runtime/array.h"
 #include "runtime/clock.h"
 
@@ -118,15 +117,37 @@ void reexec_finish (reexec_t *self)
 
 /*  ---- the check ------------------------------------------------------------------------- */
 
-/*  Returns 0, or an errno. */
-static int spawn_program (char *const *arguments, int output, pid_t *ret_pid)
+int reexec_check_main (int argc, char **argv)
 {
+    worker_config_t config;
+    nexus_error_t error;
+    arena_t arena;
+    arena_init (&arena, 0, NULL, 0);
+    int rc = argc < 4 || strtol (argv[2], NULL, 10) != ADOPTION_FORMAT
+                 ? nexus_error_set (&error, NEXUS_INVALID, "it reads only states of format %d",
+                                    ADOPTION_FORMAT)
+                 : node_config_load (&worker_config_record, argv[3], NULL, &arena, &config, &error);
+    if (rc)
+        printf (CHECK_FAILED "%s\n", error.text);
+    else
+        printf (CHECK_PASSED);
+    arena_reset (&arena);
+    return rc ? 1 : 0;
+}
+
+/*  Returns 0, or an errno. */
+static int spawn_check (const reexec_t *self, int output, pid_t *ret_pid)
+{
+    char format[16];
     posix_spawn_file_actions_t actions;
+    (void)snprintf (format, sizeof (format), "%d", ADOPTION_FORMAT);
+    char *arguments[] = {(char *)self->program, (char *)REEXEC_CHECK_ARGUMENT, format,
+                         (char *)self->config, NULL};
     posix_spawn_file_actions_init (&actions);
     posix_spawn_file_actions_addopen (&actions, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
     posix_spawn_file_actions_adddup2 (&actions, output, STDOUT_FILENO);
     posix_spawn_file_actions_adddup2 (&actions, output, STDERR_FILENO);
-    int reason = posix_spawn (ret_pid, arguments[0], &actions, NULL, arguments, environ);
+    int reason = posix_spawn (ret_pid, self->program, &actions, NULL, arguments, environ);
     posix_spawn_file_actions_destroy (&actions);
     return reason;
 }
@@ -145,87 +166,27 @@ static bool read_answer (int fd, char text[CHECK_TEXT_MAX])
     return true;
 }
 
-/*  Runs a program, and reads the beginning of its output. */
-static int ask_program (char *const *arguments, char text[CHECK_TEXT_MAX], nexus_error_t *error)
+int reexec_check (const reexec_t *self, nexus_error_t *error)
 {
+    char text[CHECK_TEXT_MAX] = "";
     int ends[2];
     pid_t pid;
     if (pipe2 (ends, O_CLOEXEC))
         return nexus_error_set (error, NEXUS_IO, "cannot open a pipe: %s", strerror (errno));
-    int reason = spawn_program (arguments, ends[1], &pid);
+    int reason = spawn_check (self, ends[1], &pid);
     close (ends[1]);
     bool has_answered = !reason && read_answer (ends[0], text);
     close (ends[0]);
     if (reason)
         return nexus_error_set (error, NEXUS_IO, "cannot run %.200s: %s; install Nexus again",
-                                arguments[0], strerror (reason));
+                                self->program, strerror (reason));
     kill (pid, SIGKILL);
     waitpid (pid, NULL, 0);
     if (!has_answered)
         return nexus_error_set (
             error, NEXUS_DEADLINE,
-            "%.200s did not answer within %d s; try again, or install Nexus again", arguments[0],
+            "%.200s did not answer within %d s; try again, or install Nexus again", self->program,
             CHECK_MS / 1000);
-    return 0;
-}
-
-/*  A worker before 0.5.0 does not name its release, but its program prints it. Returns RELEASE if the
-    parent is no such worker. */
-static uint64_t ask_parent_release (void)
-{
-    static const char start[] = "nexus 0.";
-    char path[40], program[PATH_MAX] = "", text[CHECK_TEXT_MAX] = "";
-    nexus_error_t error;
-    (void)snprintf (path, sizeof (path), "/proc/%d/exe", (int)getppid ());
-    const char *name =
-        readlink (path, program, sizeof (program) - 1) > 0 ? strrchr (program, '/') : NULL;
-    if (!name || strncmp (name, "/nexus", strlen ("/nexus")) != 0 ||
-        ask_program ((char *[]){path, (char *)"version", NULL}, text, &error) ||
-        strncmp (text, start, strlen (start)) != 0)
-        return RELEASE;
-    return strtoull (text + strlen (start), NULL, 10);
-}
-
-static int check_restart (int argc, char **argv, arena_t *arena, nexus_error_t *error)
-{
-    worker_config_t config;
-    if (argc < 4 || strtol (argv[2], NULL, 10) != ADOPTION_FORMAT)
-        return nexus_error_set (error, NEXUS_INVALID, "it reads only states of format %d",
-                                ADOPTION_FORMAT);
-    if (node_config_load (&worker_config_record, argv[3], NULL, arena, &config, error))
-        return -1;
-    const release_text_t refusal = release_explain (
-        "worker", config.name, argc > 4 ? strtoull (argv[4], NULL, 10) : ask_parent_release ());
-    return *refusal.text ? nexus_error_set (error, NEXUS_CONFLICT, "%s", refusal.text) : 0;
-}
-
-int reexec_check_main (int argc, char **argv)
-{
-    nexus_error_t error;
-    arena_t arena;
-    arena_init (&arena, 0, NULL, 0);
-    const int rc = check_restart (argc, argv, &arena, &error);
-    if (rc)
-        printf (CHECK_FAILED "%s\n", error.text);
-    else
-        printf (CHECK_PASSED);
-    arena_reset (&arena);
-    return rc ? 1 : 0;
-}
-
-int reexec_check (const reexec_t *self, nexus_error_t *error)
-{
-    char text[CHECK_TEXT_MAX] = "", format[16], release[16];
-    (void)snprintf (format, sizeof (format), "%d", ADOPTION_FORMAT);
-    (void)snprintf (release, sizeof (release), "%d", RELEASE);
-    char *arguments[] = {(char *)self->program,
-                         (char *)REEXEC_CHECK_ARGUMENT,
-                         format,
-                         (char *)self->config,
-                         release,
-                         NULL};
-    if (ask_program (arguments, text, error))
-        return -1;
     if (strstr (text, CHECK_PASSED))
         return 0;
     const char *refusal = strstr (text, CHECK_FAILED);

@@ -31,10 +31,6 @@ YAML
 )
 until_true 60 "the job runs" expect 0 started "$old/nexus" job logs "$job"
 
-echo "== a worker does not restart into this release"
-ln -sfn "$build" installed-w1
-expect 75 "runs on unchanged.*$(too_old 'worker w1')" "$old/nexus" worker restart w1
-
 echo "== a new worker takes no work from old masters"
 start "$build" worker w2
 until_true 60 "w2 says why" grep -E "$(too_old 'master m.')" "$dir/w2/node.log"
