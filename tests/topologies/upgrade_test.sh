@@ -1,11 +1,52 @@
 #!/usr/bin/env bash
-# A cluster of the last release is upgraded node by node. Its workers restart into the new program, and keep their ranks.
+# A cluster of the last release is upgraded node by node, as docs/operate/upgrades.md says. Its workers restart into the new
+# program, and keep their ranks. Then one rank of each training restarts with the new library, and trains beside an old one.
 # shellcheck source=tests/topologies/upgrade.sh
 . "$(dirname "$0")/upgrade.sh"
-start_release "${FROM_RELEASE:-6c9be5b2}" 2
+
+expect_first_attempts() { expect 0 '^0( 0)*$' attempts "$1"; }
+leads() { [ "$(leader)" = "$1" ] || { "$nexus" master transfer --to "$1"; false; }; }
+
+# check MOMENT: the trainings go on, and each command can submit a job, read its output, and fetch what it has written.
+check() {
+    local command before training rank
+    local -A counts
+    before=$(version) || before=0
+    for training in "${trainings[@]}"; do counts[$training]=$(counted "$training" 0); done
+    for command in "$old/nexus" "$nexus"; do check_command "$command" "$1" "$job" --secret PASSWORD; done
+    until_true 120 "$1: the training goes on" has_passed "$before"
+    # A rank counts at most four samples in a cycle. The others come from an exchange.
+    for training in "${trainings[@]}"; do
+        for rank in 0 1; do
+            until_true 120 "$1: $training goes on" has_counted "$training" $rank $((counts[$training] + 5))
+        done
+    done
+    echo "$1: the training is at version $(version) after $SECONDS s"
+}
+
+# expect_release JOB RANK BUILD: the rank's present attempt has the package and the library of that build.
+expect_release() {
+    local number
+    number=$("$3/nexus" version | cut -d' ' -f2)
+    until_true 120 "rank $2 of $1 has $number" expect 0 "package $number library $number\$" "$nexus" job logs "$1" --rank "$2"
+}
+
+start_release ffc1543a
 echo swordfish | "$old/nexus" secret set PASSWORD >/dev/null
-job_options=(--secret PASSWORD)
+trainings=()
+if python_loads_library; then
+    calm=$(learn_fixed /)
+    fixed=$(learn_fixed "$work/learned")
+    elastic=$(learn_elastic "$work/learned")
+    trainings=("$fixed" "$elastic")
+    await_job "$calm"
+    for training in "${trainings[@]}"; do
+        for rank in 0 1; do until_true 120 "rank $rank of $training trains" has_counted "$training" $rank 1; done
+    done
+fi
 start_load
+check before
+read_back "$build"
 
 # These ranks print and write through the whole upgrade.
 cat >count.sh <<'SH'
@@ -17,17 +58,45 @@ SH
 counter=$("$old/nexus" job submit count.sh "$work/end" --ranks 2 --cpu 0.1 --secret PASSWORD --outputs '*.txt')
 for rank in 0 1; do until_true 60 "rank $rank counts" expect 0 '^1 ' "$old/nexus" job logs "$counter" --rank $rank; done
 
-upgrade_masters
+for master in "${masters[@]}"; do
+    stop "$master"
+    install_build "$build" "$master"
+    start master "$master"
+    until_true 60 "$master answers" "$nexus" kv put "upgraded/$master" yes --endpoint "$(endpoint "$master")"
+    # Masters of both releases lead while they are mixed.
+    for leader in m3 m1; do
+        until_true 60 "$leader leads" leads $leader
+        check "$master-$leader"
+        [ "$master" != m3 ] || break
+    done
+done
+
 today=$("$nexus" version | cut -d' ' -f2)
 for worker in "${workers[@]}"; do
     install_build "$build" "$worker"
-    expect 0 "has restarted with version $today .*has kept 2 ranks" "$nexus" worker restart "$worker"
+    expect 0 "has restarted with version $today .*has kept $((2 + ${#trainings[@]})) ranks" "$nexus" worker restart "$worker"
     check "$worker"
 done
-expect_first_attempts "$job"
+for running in "$job" "${trainings[@]}"; do expect_first_attempts "$running"; done
+
+if python_loads_library; then
+    kill -KILL "$(last_word "$fixed" 0 process 2)" "$(last_word "$elastic" 1 process 2)"
+    expect_release "$fixed" 0 "$build"
+    expect_release "$elastic" 1 "$build"
+    until_true 120 "the new rank of $fixed trains" has_counted "$fixed" 0 $(($(counted "$fixed" 1) + 16))
+    until_true 120 "the new rank of $elastic trains" has_counted "$elastic" 1 $(($(counted "$elastic" 0) + 16))
+    touch learned
+    expect_one_model "$fixed" "$(last_word "$calm" 0 hash 2)"
+    expect_one_model "$elastic"
+    expect 0 '^1 0$' attempts "$fixed"
+    expect 0 '^0 1$' attempts "$elastic"
+    expect 0 'continues at step [1-9]' "$nexus" job logs "$fixed" --rank 0
+    expect_release "$fixed" 1 "$old"
+    expect_release "$elastic" 0 "$old"
+fi
 
 touch end
-"$nexus" job watch "$counter" --timeout 120 >/dev/null || fail "$counter fails: $("$nexus" job show "$counter")"
+await_job "$counter"
 expect_first_attempts "$counter"
 for command in "$old/nexus" "$nexus"; do
     rm -rf counted
@@ -40,5 +109,9 @@ for command in "$old/nexus" "$nexus"; do
 done
 
 # The rank that moves loads the new library, and continues from a checkpoint that the old one has written.
-drain w1
-finish_load 1
+"$nexus" worker drain w1 >/dev/null
+until_true 120 "w1 is empty" expect 0 '0 ranks, 0 aggregators' "$nexus" worker show w1
+finish_training
+expect 0 "checkpoint [1-9][0-9]* version [1-9][0-9]* hash" xargs < <(for rank in 0 1; do "$nexus" job logs "$job" --rank $rank; done)
+stop_writer
+check_ledger "$old"
