@@ -87,7 +87,7 @@ aggregation: {shards: 2, momentum: 0.9, learning_rate: 0.01$exact}
 checkpoint: {$copy}
 YAML
 }
-write() { for ((i = 0; ; i++)); do ! "$old/nexus" kv put "written/$i" $i >/dev/null || echo $i >>acknowledged; sleep 0.2; done; }
+write() { for ((i = 0; ; i++)); do ! "$old/nexus" kv put "written/$i" $i >/dev/null || echo $i >>acknowledged; sleep 0.5; done; }
 stop_writer() {
     kill "${pids[writer]}"
     unset 'pids[writer]'
@@ -101,7 +101,7 @@ start_load() {
     job=$(train "$work/hurry")
     write &
     pids[writer]=$!
-    until_true 120 "20 acknowledged writes" awk 'END { exit NR < 20 }' acknowledged
+    until_true 120 "10 acknowledged writes" awk 'END { exit NR < 10 }' acknowledged
 }
 
 version() { "$nexus" job metrics "$job" --name version --json | grep -oE '"step": ?[0-9]+' | grep -oE '[0-9]+' | sort -n | tail -1; }

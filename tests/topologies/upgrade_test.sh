@@ -79,6 +79,19 @@ for worker in "${workers[@]}"; do
 done
 for running in "$job" "${trainings[@]}"; do expect_first_attempts "$running"; done
 
+touch end
+await_job "$counter"
+expect_first_attempts "$counter"
+for command in "$old/nexus" "$nexus"; do
+    rm -rf counted
+    "$command" job fetch "$counter" counted >/dev/null
+    for rank in 0 1; do
+        expect 0 '^SWORDFISH$' cat counted/rank-$rank/first.txt
+        seq -f '%g ***' "$(cat counted/rank-$rank/last.txt)" | diff - <("$command" job logs "$counter" --rank $rank) ||
+            fail "$command: the output of rank $rank has a gap, a repetition or the secret"
+    done
+done
+
 if python_loads_library; then
     kill -KILL "$(last_word "$fixed" 0 process 2)" "$(last_word "$elastic" 1 process 2)"
     expect_release "$fixed" 0 "$build"
@@ -94,19 +107,6 @@ if python_loads_library; then
     expect_release "$fixed" 1 "$old"
     expect_release "$elastic" 0 "$old"
 fi
-
-touch end
-await_job "$counter"
-expect_first_attempts "$counter"
-for command in "$old/nexus" "$nexus"; do
-    rm -rf counted
-    "$command" job fetch "$counter" counted >/dev/null
-    for rank in 0 1; do
-        expect 0 '^SWORDFISH$' cat counted/rank-$rank/first.txt
-        seq -f '%g ***' "$(cat counted/rank-$rank/last.txt)" | diff - <("$command" job logs "$counter" --rank $rank) ||
-            fail "$command: the output of rank $rank has a gap, a repetition or the secret"
-    done
-done
 
 # The rank that moves loads the new library, and continues from a checkpoint that the old one has written.
 "$nexus" worker drain w1 >/dev/null
