@@ -5,6 +5,7 @@
 
 A batch is one sample, and training it raises that sample's count. With outer_lr=1 and outer_momentum=0, a count is 1 in a fixed
 job of two ranks. The weight depends on the order of the samples and on both momenta. A pause follows each step, until the file exists.
+Until then, the rank also does not train the sample $HOLD_SAMPLE or a later one.
 """
 
 import ast
@@ -35,6 +36,8 @@ print(f"process {os.getpid()} package {nexus.__version__} library {library and l
 for batch in loader:
     sample = batch.item()
     print(f"sample {sample} counted {counts.count_nonzero()} weight {weight.item():.4f}", flush=True)
+    while sample >= int(os.environ.get("HOLD_SAMPLE", samples)) and not hurry.exists():
+        time.sleep(0.1)
     optimizer.zero_grad()
     ((weight - 2 - math.sin(sample)).square().sum() - counts[sample]).backward()
     optimizer.step()

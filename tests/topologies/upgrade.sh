@@ -138,17 +138,17 @@ jobs_of() { "$nexus" job list --json --endpoint "$(endpoint "$1")" | sed -E 's/"
 
 samples=1200
 rank_python= # the folder with the package of the ranks; empty: that of their worker
-learn() { # NAME GANG HURRY_FILE
+learn() { # NAME GANG HURRY_FILE [HOLD_SAMPLE]
     "$old/nexus" job submit - <<YAML
 name: $1
 command: [release_trainer.py, "$samples", "1", $3, every=4, codec=none, outer_lr=0.8, outer_momentum=0.5]
-env: {PYTHONDONTWRITEBYTECODE: "1"${rank_python:+, PYTHONPATH: $rank_python}}
+env: {HOLD_SAMPLE: "${4:-$samples}", PYTHONDONTWRITEBYTECODE: "1"${rank_python:+, PYTHONPATH: $rank_python}}
 gang: {$2}
 resources: {cpu: 0.1}
 aggregation: {shards: 2}
 YAML
 }
-learn_fixed() { learn fixed 'min: 2' "$1"; }
+learn_fixed() { learn fixed 'min: 2' "$@"; }
 learn_elastic() { learn elastic 'min: 2, max: 2, elastic: true' "$1"; }
 
 # last_word JOB RANK FIRST_WORD NUMBER: prints that word of the last such line of the rank's present attempt.

@@ -40,7 +40,8 @@ fixed='' elastic=''
 if has nexus.torch diloco && python_loads_library; then
     calm=$(learn_fixed /)
     await_job "$calm"
-    fixed=$(learn_fixed "$work/hurry")
+    # It waits in the middle of a cycle. If only one rank of 0.2.0 has reached an exchange, the other one's cycle can be lost.
+    fixed=$(learn_fixed "$work/hurry" 52)
     if has job_spec.gang elastic; then elastic=$(learn_elastic "$work/hurry"); fi
 fi
 start_load
@@ -48,6 +49,7 @@ until_true 120 "two checkpoints" has_passed 10
 for training in $fixed $elastic; do
     for rank in 0 1; do until_true 120 "rank $rank of $training trains" has_counted "$training" $rank 48; done
 done
+for rank in ${fixed:+0 1}; do until_true 120 "rank $rank of $fixed waits" expect 0 "^sample $((52 + rank)) " steps_of "$fixed" "$rank"; done
 [ -z "$elastic" ] || until_true 240 "a checkpoint of $elastic" has_checkpoint "$elastic" 40
 reached=$(version)
 ended=$("$nexus" job list --json --phase succeeded | grep -oE '"id": ?"[a-z]+-[0-9]+"' | cut -d'"' -f4)
