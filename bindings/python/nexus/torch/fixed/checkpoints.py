@@ -94,7 +94,7 @@ def adopt(store: Store, cycle: int, state: State, result: Result, rank: int | No
 
 def adopt_first_release(store: Store, group: Group, wishes: Wishes) -> None:
     """Turns the snapshot of a training of release 0.1.0 into the files of this rank, unless the rank has files."""
-    found = first_release.read(group) if group.attempt and not store.find_trail() else None
+    found = first_release.read(group) if group.attempt and not store.has_snapshot else None
     if not found:
         return
     snapshot = Snapshot.from_dict(found.state)

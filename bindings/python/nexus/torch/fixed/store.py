@@ -112,6 +112,11 @@ class Store:
         stored = self._find(f"result-{cycle}")
         return None if stored is None else Result.from_dict(stored)
 
+    @property
+    def has_snapshot(self) -> bool:
+        """It reads no file, so the snapshot may be damaged."""
+        return bool(self._list("snapshot"))
+
     def find_trail(self) -> Trail | None:
         """Returns how far the intact files lead. Deletes the later ones."""
         for first in reversed(self._list("snapshot")):
