@@ -85,5 +85,6 @@ def meet(group: Group) -> Hello:
                 raise
     group.require_release(0)
     if not group.rank:
-        log.info("the job may have a rank of release 0.4.0, so its ranks use only what that release knows")
+        log.info("the job has begun before an upgrade, or may get a rank of release 0.4.0. So its ranks use only "
+                 "what that release knows")
     return Hello(RELEASE_0_4, frozenset())
