@@ -20,8 +20,11 @@ chunks() { ls "$dir/$1/chunks" | grep -c '^[0-9a-f]\{64\}$'; }
 old=$(leader)
 submit --name first --wait >"$work/first" 2>&1 & upload=$!
 until_true 40 "the upload has begun" eval '[ "$(chunks "$old")" -gt 10 ]'
+# A master compares its chunks when it starts, and then only every ten minutes. So it must start after the submission.
+pkill -STOP --pidfile "$dir/supervisor.pid"
 kill -9 "$(pid_of "$old")"
 wait $upload || fail "the upload has failed: $(cat "$work/first")"
+pkill -CONT --pidfile "$dir/supervisor.pid"
 expect 0 "$sum" "$nexus" job logs first-1
 
 # The killed master runs again, and fetches what it lacks.
