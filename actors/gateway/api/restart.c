@@ -1,6 +1,7 @@
 /*  restart - the operation that restarts a worker, and waits until it is back */
 #include "actors/protocol/messages/restart.h"
 #include "actors/gateway/api/handlers.h"
+#include "actors/protocol/rules/release_gap.h"
 
 /*  A server waits 45 s for the gateway. */
 enum { ORDER_MS = 20000, WHOLE_MS = 40000, QUESTION_MS = 500, PAUSE_MS = 100 };
@@ -78,6 +79,12 @@ int api_restart_worker (call_t *call)
     if (call_find_worker (call, name_of (call), &worker) ||
         call_check_sites (call, &(record_strings_t){&worker.site, 1}))
         return -1;
+    const worker_report_t known = {.release = worker.release, .features = worker.features};
+    if (worker_is_silent (&worker) && worker.features && release_of_worker (&known) < RELEASE_OLDEST)
+        return nexus_error_set (&call->error, NEXUS_CONFLICT,
+                                "worker %s is too old for these masters: install their release on "
+                                "its machine, and run nexus worker reload there",
+                                worker.name);
     if (worker_is_silent (&worker) || !worker.session)
         return nexus_error_set (&call->error, NEXUS_CONFLICT,
                                 "worker %s is not connected: start it on its machine", worker.name);

@@ -34,7 +34,7 @@ for release in ff1c2ee2 6c9be5b2; do
     start "$build" master m1
     until_true 60 "w1 is refused" expect 0 "lost.*too old" "$nexus" worker list
     ln -sfn "$build" installed-w1
-    kill -USR2 "${pids[w1]}"
+    "$nexus" worker reload "$dir/w1" >/dev/null
     until_true 60 "w1 is active" expect 0 "w1 .*active" "$nexus" worker list
 
     touch end

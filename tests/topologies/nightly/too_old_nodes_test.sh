@@ -42,6 +42,7 @@ upgrade master m3
 until_true 60 "m3 says why" grep -E "$(too_old 'master m1')" "$dir/m3/node.log"
 until_true 60 "the old masters go on" at m1 "$old/nexus" kv put old yes
 until_true 60 "m3 shows that" expect 0 "Refused +$(too_old 'master m.')" at m3 "$nexus" status --stale
+until_true 60 "the old masters show that" expect 0 "m3 +refused" at m1 "$old/nexus" status
 expect 66 "" at m3 "$nexus" kv get old --stale
 
 echo "== a new majority leaves out the old master and the old worker"
@@ -52,6 +53,8 @@ expect 66 "" at m1 "$old/nexus" kv get new --stale
 stop m1
 until_true 60 "w1 is lost" expect 0 "lost.*$(too_old 'worker w1')" "$nexus" worker list
 expect 0 "$(too_old 'worker w1')" "$nexus" worker show w1
+expect 0 "^Release +0\.3$" "$nexus" worker show w1
+expect 75 "too old.*nexus worker reload" "$nexus" worker restart w1
 until_true 60 "the status names w1" expect 0 "$(too_old 'worker w1')" "$nexus" status
 until_true 60 "m2 says why" grep -E "$(too_old 'worker w1')" "$dir/m2/node.log"
 until_true 60 "the rank moves to w2" expect 0 '"attempt": ?1' "$nexus" job show "$job" --json
