@@ -23,6 +23,7 @@ run_job() { "$1" job watch "$(echo '{name: short, command: ["true"], resources: 
 "$old/nexus" down >/dev/null
 for node in m1 m2 m3; do start "$old" master $node; done
 start "$old" worker w1
+until_true 60 "the old cluster answers" "$old/nexus" status
 job=$("$old/nexus" job submit - <<YAML
 name: long
 command: [sh, -c, "echo started; until [ -e $work/end ]; do sleep 0.2; done"]
