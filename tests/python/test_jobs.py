@@ -169,7 +169,7 @@ def test_a_worker_gives_no_rights(folder: Path) -> None:
             return self
 
         async def get_chunks(self, hashes: str) -> bytes:
-            raise nexus.NotFound("an older master has no such operation")
+            return b""  # each chunk is then requested alone
 
         async def get_chunk(self, name: str) -> bytes:
             return stored[bytes.fromhex(name)]
