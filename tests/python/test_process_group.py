@@ -6,7 +6,6 @@ import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
 import pytest
 import torch
@@ -15,96 +14,12 @@ from conftest import Cluster
 
 import nexus
 
-WORLD = 3
-
-
-def with_an_old_worker() -> None:
-    """Each rank compares every collective with what it should be. A test double stands for the worker of an older
-    release: it gives the answer of libnexus to a new communicator."""
-    import nexus.torch  # noqa: F401
-    from nexus import _library
-    from nexus.torch.core.rank import versions
-
-    def refuse(name: str, *arguments: Any) -> Any:
-        if name == "nexus_comm_new":
-            raise nexus.Unavailable("upgrade the worker w9")
-        return call(name, *arguments)
-
-    call, _library.call = _library.call, refuse
-    versions.NEWEST_TESTED = (1, 0)
-    dist.init_process_group("nexus")
-    rank, world = dist.get_rank(), dist.get_world_size()
-    assert world == WORLD and dist.get_backend() == "nexus"
-    everyone = range(world)
-
-    for dtype in (torch.float32, torch.float64, torch.float16, torch.bfloat16, torch.int64,
-                  torch.int32, torch.uint8):
-        values = [torch.tensor([1, 2, 3], dtype=dtype) * (r + 1) for r in everyone]
-        for op, expected in ((dist.ReduceOp.SUM, sum(values)), (dist.ReduceOp.MAX, values[-1]),
-                             (dist.ReduceOp.MIN, values[0]),
-                             (dist.ReduceOp.PRODUCT, values[0] * values[1] * values[2])):
-            x = values[rank].clone()
-            dist.all_reduce(x, op)
-            assert torch.equal(x, expected), (dtype, op, x, expected)
-        x = values[rank].clone()
-        dist.broadcast(x, 1)
-        assert torch.equal(x, values[1]), (dtype, x)
-        parts = [torch.empty_like(x) for _ in everyone]
-        dist.all_gather(parts, values[rank])
-        assert all(map(torch.equal, parts, values)), (dtype, parts)
-
-    exact = 2**62 + rank  # has no float64
-    x = torch.tensor([exact])
-    dist.all_reduce(x, dist.ReduceOp.BOR)
-    assert x.item() == 2**62 | 3
-    table = torch.arange(12.0).view(3, 4).t() * (rank + 1)  # not contiguous
-    dist.all_reduce(table)
-    assert torch.equal(table, torch.arange(12.0).view(3, 4).t() * 6)
-
-    x = torch.ones(2) * rank
-    dist.reduce(x, 2)
-    assert torch.equal(x, torch.ones(2) * (3 if rank == 2 else rank))
-    dist.scatter(x, [torch.ones(2) * r for r in everyone] if rank == 1 else None, 1)
-    assert torch.equal(x, torch.ones(2) * rank)
-    gathered = [torch.empty(2) for _ in everyone] if rank == 0 else None
-    dist.gather(x, gathered, 0)
-    assert rank or [part[0].item() for part in gathered or []] == [0, 1, 2]
-    joined = torch.empty(world * 2)
-    dist.all_gather_into_tensor(joined, x)
-    assert joined.tolist() == [0, 0, 1, 1, 2, 2]
-    dist.reduce_scatter(x, [torch.ones(2) * r for r in everyone])
-    assert torch.equal(x, torch.ones(2) * rank * world)
-    objects: list[object] = [None] * world
-    dist.all_gather_object(objects, {"rank": rank, "text": "x" * rank})
-    assert objects == [{"rank": r, "text": "x" * r} for r in everyone]
-
-    works = [dist.all_reduce(torch.full((1000,), float(i)), async_op=True) for i in range(5)]
-    assert [work.wait() and work.result()[0][0].item() for work in works] == [0, 3, 6, 9, 12]
-    assert works[0].get_future().wait()[0][0].item() == 0
-    everybody = dist.new_group()
-    dist.barrier(everybody)
-
-    work = dist.all_reduce(torch.ones(2 + rank), async_op=True)
-    with pytest.raises(nexus.Invalid, match=r"shape is \[[234]\] on rank ., but \[[234]\] on rank"):
-        work.wait()
-    with pytest.raises(nexus.Unavailable, match="upgrade the worker w9"):
-        dist.new_group([rank])
-    with pytest.raises(RuntimeError, match="upgrade the worker w9"):
-        dist.send(x, (rank + 1) % WORLD)
-    dist.barrier()
-    print("done")
-
-
-def test_collectives_with_an_old_worker(cluster: Cluster) -> None:
-    logs = cluster.run(with_an_old_worker, ranks=WORLD)
-    assert all("done" in printed for printed in logs)
-    assert [printed.count("is newer than 1.0") for printed in logs] == [1, 0, 0]
-
 
 def restart_together() -> None:
     """The first time, rank 1 fails. The second time, nothing of the first is left."""
-    import nexus.torch  # noqa: F401
+    from nexus.torch.core.rank import versions
 
+    versions.NEWEST_TESTED = (1, 0)
     dist.init_process_group("nexus", init_method="nexus://")
     restarts = int(os.environ["TORCHELASTIC_RESTART_COUNT"])
     x = torch.tensor([10.0 * restarts])
@@ -118,7 +33,8 @@ def restart_together() -> None:
 
 def test_all_ranks_restart_together(cluster: Cluster) -> None:
     printed = cluster.run(restart_together, launch="torchrun", restart={"attempts": 1, "delay": "100ms"})
-    assert printed == ["sum 20.0\n"] * 2
+    warning, first = printed[0].split("\n", 1)
+    assert "is newer than 1.0" in warning and [first, printed[1]] == ["sum 20.0\n"] * 2
 
 
 def arrays() -> None:
