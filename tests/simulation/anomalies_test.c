@@ -186,7 +186,6 @@ static void test_masters_see_different_addresses (void **state)
     model_t *worker = &world->workers[HQ];
     worker->record.key = key_of (50);
     worker->record.name = "new";
-    worker->record.features = 0;
     put_worker (world, HQ);
     for (size_t m = 0; m < MASTERS; m++) {
         snprintf (worker->address, sizeof worker->address, m ? "203.0.113.1" : "10.0.0.5");

@@ -166,11 +166,21 @@ static inline void apply_proposals (world_t *self, harness_t *h)
     }
 }
 
+/*  Returns the receiver of the present message. A test may have given it another key. */
+static inline model_t *find_receiver (world_t *self, harness_t *h)
+{
+    size_t w = 0;
+    while (w < WORKERS &&
+           !record_key_equal (&self->workers[w].record.key, &harness_message (h)->to.node))
+        w++;
+    return &self->workers[w < WORKERS ? w : harness_message (h)->to.node.bytes[1]];
+}
+
 static inline void answer_as_workers (world_t *self, harness_t *h)
 {
     EACH_SENT (h, meter_get, get)
     {
-        model_t *worker = &self->workers[harness_message (h)->to.node.bytes[1]];
+        model_t *worker = find_receiver (self, h);
         size_t count = 0;
         while (count < 2 &&
                (worker->rows[count].site || !record_key_is_zero (&worker->rows[count].node)))
@@ -181,7 +191,7 @@ static inline void answer_as_workers (world_t *self, harness_t *h)
     EACH_SENT (h, paths_get, get)
     {
         assert_string_equal (get->job_id, "");
-        model_t *worker = &self->workers[harness_message (h)->to.node.bytes[1]];
+        model_t *worker = find_receiver (self, h);
         harness_reply (h, harness_message (h), &path_list_record,
                        &(path_list_t){{&worker->path, !record_key_is_zero (&worker->path.node)}});
     }
