@@ -81,6 +81,10 @@ function (nexus_cluster_test name configurations)
     endif ()
 endfunction ()
 
+# These read files of the source tree. __FILE__ would not do: the compiler cache serves objects of other clones.
+set_source_files_properties (unit/golden_test.c unit/raft_stories_test.c unit/cli/client/twins_test.c fuzz/standalone.c
+                             PROPERTIES COMPILE_DEFINITIONS TESTS_DIR="${CMAKE_CURRENT_SOURCE_DIR}")
+
 function (nexus_test_programs label)
     file (GLOB_RECURSE sources CONFIGURE_DEPENDS ${label}/*_test.c)
     foreach (source ${sources})
@@ -91,7 +95,6 @@ function (nexus_test_programs label)
             target_link_libraries (${name} PRIVATE nexus_faults)
         endif ()
         target_link_libraries (${name} PRIVATE nexus_cli PkgConfig::CMOCKA)
-        # A compiler cache may make __FILE__ relative to the build directory.
         set (command $<TARGET_FILE:${name}>)
         if (name STREQUAL snapshot_masters_test)
             list (PREPEND command ${own_network})

@@ -66,14 +66,13 @@ static bool load (const char *path, input_t *input)
 /*  The corpus stands beside this file, in a folder by the target's name. */
 static void load_corpus (const char *program)
 {
-    char name[256], folder[1024], source[512];
+    char name[256], folder[1024];
     snprintf (name, sizeof name, "%s", program);
     char *base = basename (name);
     char *suffix = strstr (base, "_fuzz");
     if (suffix)
         *suffix = 0;
-    snprintf (source, sizeof source, "%s", __FILE__);
-    snprintf (folder, sizeof folder, "%s/corpus/%s", dirname (source), base);
+    snprintf (folder, sizeof folder, "%s/fuzz/corpus/%s", TESTS_DIR, base);
     struct dirent **entries;
     int count = scandir (folder, &entries, NULL, alphasort); /* in order: same seed, same inputs */
     for (int i = 0; i < count; i++) {

@@ -409,8 +409,7 @@ int main (void)
         cmocka_unit_test (test_seeds),    cmocka_unit_test (test_growth),
         cmocka_unit_test (test_commands),
     };
-    snprintf (folder, sizeof folder, "%s", __FILE__);
-    *strrchr (folder, '/') = 0;
+    snprintf (folder, sizeof folder, "%s/unit", TESTS_DIR);
     arena_init (&arena, 0, NULL, 0);
     int rc = cmocka_run_group_tests (tests, NULL, NULL);
     arena_reset (&arena);

@@ -533,8 +533,7 @@ static void run_command (story_t *self, const char *line)
 static FILE *open_story (const char *name, const char *mode)
 {
     char path[TEXT_MAX];
-    const char *end = strrchr (__FILE__, '/');
-    snprintf (path, sizeof path, "%.*s/raft_stories/%s.txt", (int)(end - __FILE__), __FILE__, name);
+    snprintf (path, sizeof path, "%s/unit/raft_stories/%s.txt", TESTS_DIR, name);
     FILE *file = fopen (path, mode);
     if (!file)
         fail_msg ("can't open %s", path);

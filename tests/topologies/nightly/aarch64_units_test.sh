@@ -28,7 +28,6 @@ names=("${@:2}")
 [ $# -gt 1 ] || mapfile -t names < <(find "$root/tests/unit" -name '*_test.c' -printf '%f\n' | sed 's/\.c$//' | sort |
     grep -vxFf <(printf '%s_test\n' "${left_out[@]}"))
 build_for_arm nvml_double cuda_driver_double nccl_double "${names[@]}"
-ln -sfn "$root/tests/unit" "$arm/tests/unit" # tests find their files by __FILE__, which the portable build shortens
 # Debian's glibc for cross compilers lacks the modules of iconv.
 GCONV_PATH=$("$root/cmake/portable/libraries" aarch64)/tools/aarch64-conda-linux-gnu/sysroot/usr/lib64/gconv
 export GCONV_PATH

@@ -368,8 +368,7 @@ int main (int argc, char **argv)
         cmocka_unit_test (test_all_tables),
         cmocka_unit_test (test_a_proxy_without_a_port_has_that_of_curl)};
     arena_init (&arena, 0, NULL, 0);
-    const char *usual = arena_printf (&arena, "%.*s/../../../twins",
-                                      (int)(strrchr (__FILE__, '/') - __FILE__), __FILE__);
+    const char *usual = TESTS_DIR "/twins";
     if (sodium_init () < 0 || !realpath (argc > 1 ? argv[1] : usual, tables) ||
         chdir (temp_dir_new (dir))) {
         perror ("twins_test");
