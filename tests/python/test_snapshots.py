@@ -5,7 +5,8 @@ from dataclasses import fields
 import pytest
 
 from nexus.torch.core.state import AtStep, SavedScript, SavedVariables, Snapshot, SynchronousSnapshot
-from nexus.torch.elastic import notes, timeline
+from nexus.torch.elastic import checkpoints as elastic_checkpoints
+from nexus.torch.elastic import notes
 from nexus.torch.fixed import checkpoints, store
 from nexus.torch.fixed.notes import Notes
 
@@ -22,7 +23,7 @@ KEYS = {
     store.Result: "base, buffers, notes, named notes, seconds, momentum",
     store.Mark: "number, notes, named notes",
     checkpoints.Checkpoint: "state, result, end, named end, at exit, momentum",
-    timeline.Checkpoint: "model, shapes, position, base, buffers, late, momentum, time, state, own",
+    elastic_checkpoints.Checkpoint: "model, shapes, position, base, buffers, late, momentum, time, state, own",
     notes.Note: "number, progress, steps, rates, variables, data, order, given, ended, rank, refusal, named, has_more, unsaved, "
                 "fingerprint, thawed, claims",
 }

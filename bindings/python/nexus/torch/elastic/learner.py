@@ -22,13 +22,14 @@ from nexus.torch.core.model import UNDONE, Loads, Tensors, Undoing, count_steps_
 from nexus.torch.core.rank import RESUMED, Refusal, job_ends, log, replica
 from nexus.torch.core.start import Options
 from nexus.torch.core.state import Held, Holders, JointState, Snapshot, has_only_schedulers, loading
+from nexus.torch.elastic.checkpoints import Checkpoint
 from nexus.torch.elastic.conversion import FixedCheckpoint
 from nexus.torch.elastic.late import Late, agree_on_checksum
 from nexus.torch.elastic.merger import ATTRIBUTES, Merger
 from nexus.torch.elastic.notes import Note
 from nexus.torch.elastic.stop import StopSignal
 from nexus.torch.elastic.tally import Tally
-from nexus.torch.elastic.timeline import Checkpoint, Timeline, Waiting, is_fixed
+from nexus.torch.elastic.timeline import Timeline, Waiting, is_fixed
 
 _AGE_MAX = 2  # cycles
 #: Calls of the coordinator that only the leader of a replica makes.

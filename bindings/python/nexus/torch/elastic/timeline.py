@@ -6,7 +6,6 @@ The founder begins with the newest checkpoint of the group. If there is none, it
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from nexus.elastic import Coordinator, Status
@@ -14,41 +13,19 @@ from nexus.errors import Conflict, NotFound
 from nexus.group import Group
 from nexus.torch.core.exchange import Fragment, Fragments, Layout, momentum, slow_link
 from nexus.torch.core.model import ByName, Tensors
-from nexus.torch.core.rank import RESUMED, Refusal, job_ends, log
-from nexus.torch.core.state import GroupCheckpoint, Held, ModelIndex, Record, SavedScript, Snapshot, State, read_model
+from nexus.torch.core.rank import RESUMED, Refusal, log
+from nexus.torch.core.state import SavedScript, Snapshot, State, read_model
+from nexus.torch.elastic.checkpoints import Checkpoint, Saver, StateSource
 from nexus.torch.elastic.conversion import FixedCheckpoint
 from nexus.torch.elastic.late import Late, SavedLots
 from nexus.torch.elastic.notes import Note
 
 _NOTICE_S = 15.0
 _NO_MODEL = "the lowest rank has not given the model to the aggregators yet"
-#: So many ranks write the final checkpoint, beside the leader: the script of any one may still test the model.
-_FINAL_WRITERS = 3
-#: They wait for its copy at most so long. A minute after the end of rank 0, they are stopped.
-_FINAL_S = 30.0
 
 
-@dataclass
-class Checkpoint(Record):
-    model: int = 0  # these two as in Timeline
-    shapes: int | None = None
-    position: bytes | None = None  # of the coordinator
-    base: Any = None
-    buffers: Any = None
-    late: SavedLots = field(default_factory=SavedLots)
-    time: float = 0.0
-    state: Held | None = None
-    own: ByName = field(default_factory=dict)  # buffers that are not exchanged
-    momentum: Any = None  # of the outer optimizer, if the job ends
-
-
-class Source(Protocol):
+class Source(StateSource, Protocol):
     """What only the learner knows."""
-
-    def read_joint_state(self) -> dict[str, Any]:
-        """Returns what the checkpoints contain beside the model and the position."""
-
-    def read_loss(self) -> float | None: ...
 
     def convert(self, saved: Snapshot) -> tuple[Note, int, int]:
         """Returns the note with which a fixed training continues, the units of its pass, and those that are done."""
@@ -82,8 +59,8 @@ class Timeline:
         self._source, self._late, self._shapes, self._tensors = source, late, shapes, tensors
         self._group, self._coordinator, self._fragments, self._model = group, coordinator, layout.fragments, model
         self._layout = layout
-        self._saved = 0  # the progress of the last checkpoint
-        self._checkpoint = GroupCheckpoint(group, self._index)
+        self._saver = Saver(group, coordinator, layout.fragments, late, model, shapes, tensors, source)
+        self._checkpoint = self._saver.checkpoint
 
     def peek(self) -> Snapshot | None:
         """Waits for a timeline or a founder. Returns the position of a fixed job, if this rank will continue that."""
@@ -109,7 +86,7 @@ class Timeline:
                     self._transfer(status.timeline, create=False)
                     self._check_entries()
                     self._late.enter(status.timeline)
-                    self._saved = status.progress
+                    self._saver.saved = status.progress
                     return status.timeline
             except NotFound:
                 log.warning("the aggregators have lost the model, and no rank has it")
@@ -147,7 +124,7 @@ class Timeline:
         fragments = self._fragments
         for fragment in fragments:
             self._group.release_base(fragment.name)
-        self._saved, stored = self._checkpoint.newest() or (0, {})
+        self._saver.saved, stored = self._checkpoint.newest() or (0, {})
         model = read_model(self._checkpoint.path, self._tensors) if stored and RESUMED else None
         if is_fixed(stored):
             return self._continue_fixed(FixedCheckpoint.from_dict(stored), model)
@@ -189,49 +166,19 @@ class Timeline:
             lot.write_model()
             self._late.thaw(thawed)
         self._coordinator.publish_timeline()
-        self._saved = note.progress + done
-        log.info("the fixed training continues as an elastic one: its step %d counts as the progress %d", saved.steps, self._saved)
+        self._saver.saved = note.progress + done
+        log.info("the fixed training continues as an elastic one: its step %d counts as the progress %d", saved.steps, self._saver.saved)
         return number
 
     def read_newest(self) -> dict[str, Any]:
         """Returns the content of the newest checkpoint, or nothing."""
         return (self._checkpoint.newest() or (0, {}))[1]
 
-    def _is_unsaved(self, status: Status) -> bool:
-        """Returns whether this rank writes the checkpoints, and the group has trained since the last one."""
-        return status.is_leader and status.progress > self._saved
-
     def is_due(self, status: Status, is_last: bool = False) -> bool:
-        return self._is_unsaved(status) and (self._checkpoint.is_due() or is_last) and bool(self._coordinator.state())
+        return self._saver.is_due(status, is_last)
 
     def save(self, status: Status, waits: bool = False) -> None:
-        """Begins to write a checkpoint. No merge may be on its way, and later ones start when the base is copied. The
-        position is so old that the base has all its batches."""
-        if self._is_unsaved(status) and (position := self._coordinator.state()):
-            fragments, self._saved = self._fragments, status.progress
-            steady = [fragments.base, fragments.buffers.base, *(lot.base for lot in self._late.thawed)]
-            kept = momentum.read(self._group, fragments, lambda one: one.name, status.timeline) if job_ends() else None
-            self._checkpoint.start(status.progress, self._describe(position, kept), steady if kept is None else [*steady, kept], fragments.background)
-        if waits or job_ends():
-            self._checkpoint.wait()
+        self._saver.save(status, waits)
 
     def finish(self, status: Status) -> None:
-        """Leaves the rounds, and keeps the final model for the case that rank 0 and the aggregators are lost. No merge may
-        be on its way. Rank 0 does not wait for the copy: if it gets to its end, nobody needs that."""
-        rank = self._group.rank
-        self._coordinator.train(False)
-        if (rank < _FINAL_WRITERS or status.is_leader) and status.progress and (position := self._coordinator.state()):
-            # A checkpoint from the last cycle has the same progress, but an older position.
-            self._checkpoint.write_final(status.progress + 1, self._describe(position), _FINAL_S if rank else 0)
-
-    def _describe(self, position: bytes, kept: Any = None) -> dict[str, Any]:
-        return Checkpoint(self._model, self._shapes, position, self._fragments.base, self._fragments.buffers.base, self._late.describe(),
-                          time.time(), Held.from_dict(self._source.read_joint_state()), dict(self._tensors.own), kept).to_dict()
-
-    def _index(self, stored: State) -> ModelIndex:
-        found, status = Checkpoint.from_dict(stored), self._coordinator.status()
-        index = ModelIndex(self._tensors, "elastic", max(status.ranks, 1), status.progress, self._source.read_loss())
-        for tensors, base in ((self._tensors.trained, found.base), (self._tensors.averaged, found.buffers), *self._late.list_bases()):
-            index.add_base(tensors, base)
-        index.add(found.own, found.state.untrained if found.state else {})
-        return index
+        self._saver.finish(status)

@@ -1,0 +1,93 @@
+"""Writes the checkpoints of an elastic job. timeline.py continues from them."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+from nexus.elastic import Coordinator, Status
+from nexus.group import Group
+from nexus.torch.core.exchange import Fragments, momentum
+from nexus.torch.core.model import ByName, Tensors
+from nexus.torch.core.rank import job_ends
+from nexus.torch.core.state import GroupCheckpoint, Held, ModelIndex, Record, State
+from nexus.torch.elastic.late import Late, SavedLots
+
+#: So many ranks write the final checkpoint, beside the leader: the script of any one may still test the model.
+_FINAL_WRITERS = 3
+#: They wait for its copy at most so long. A minute after the end of rank 0, they are stopped.
+_FINAL_S = 30.0
+
+
+@dataclass
+class Checkpoint(Record):
+    model: int = 0  # these two as in Timeline
+    shapes: int | None = None
+    position: bytes | None = None  # of the coordinator
+    base: Any = None
+    buffers: Any = None
+    late: SavedLots = field(default_factory=SavedLots)
+    time: float = 0.0
+    state: Held | None = None
+    own: ByName = field(default_factory=dict)  # buffers that are not exchanged
+    momentum: Any = None  # of the outer optimizer, if the job ends
+
+
+class StateSource(Protocol):
+    """What only the learner knows."""
+
+    def read_joint_state(self) -> dict[str, Any]:
+        """Returns what the checkpoints contain beside the model and the position."""
+
+    def read_loss(self) -> float | None: ...
+
+
+class Saver:
+    """model and shapes: as in Timeline. saved: the progress of the last checkpoint."""
+
+    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, late: Late, model: int,
+                 shapes: int, tensors: Tensors, source: StateSource):
+        self._group, self._coordinator, self._fragments, self._late = group, coordinator, fragments, late
+        self._model, self._shapes, self._tensors, self._source = model, shapes, tensors, source
+        self.saved = 0
+        self.checkpoint = GroupCheckpoint(group, self._index)
+
+    def _is_unsaved(self, status: Status) -> bool:
+        """Returns whether this rank writes the checkpoints, and the group has trained since the last one."""
+        return status.is_leader and status.progress > self.saved
+
+    def is_due(self, status: Status, is_last: bool = False) -> bool:
+        return self._is_unsaved(status) and (self.checkpoint.is_due() or is_last) and bool(self._coordinator.state())
+
+    def save(self, status: Status, waits: bool = False) -> None:
+        """Begins to write a checkpoint. No merge may be on its way, and later ones start when the base is copied. The
+        position is so old that the base has all its batches."""
+        if self._is_unsaved(status) and (position := self._coordinator.state()):
+            fragments, self.saved = self._fragments, status.progress
+            steady = [fragments.base, fragments.buffers.base, *(lot.base for lot in self._late.thawed)]
+            kept = momentum.read(self._group, fragments, lambda one: one.name, status.timeline) if job_ends() else None
+            self.checkpoint.start(status.progress, self._describe(position, kept), steady if kept is None else [*steady, kept], fragments.background)
+        if waits or job_ends():
+            self.checkpoint.wait()
+
+    def finish(self, status: Status) -> None:
+        """Leaves the rounds, and keeps the final model for the case that rank 0 and the aggregators are lost. No merge may
+        be on its way. Rank 0 does not wait for the copy: if it gets to its end, nobody needs that."""
+        rank = self._group.rank
+        self._coordinator.train(False)
+        if (rank < _FINAL_WRITERS or status.is_leader) and status.progress and (position := self._coordinator.state()):
+            # A checkpoint from the last cycle has the same progress, but an older position.
+            self.checkpoint.write_final(status.progress + 1, self._describe(position), _FINAL_S if rank else 0)
+
+    def _describe(self, position: bytes, kept: Any = None) -> dict[str, Any]:
+        return Checkpoint(self._model, self._shapes, position, self._fragments.base, self._fragments.buffers.base, self._late.describe(),
+                          time.time(), Held.from_dict(self._source.read_joint_state()), dict(self._tensors.own), kept).to_dict()
+
+    def _index(self, stored: State) -> ModelIndex:
+        found, status = Checkpoint.from_dict(stored), self._coordinator.status()
+        index = ModelIndex(self._tensors, "elastic", max(status.ranks, 1), status.progress, self._source.read_loss())
+        for tensors, base in ((self._tensors.trained, found.base), (self._tensors.averaged, found.buffers), *self._late.list_bases()):
+            index.add_base(tensors, base)
+        index.add(found.own, found.state.untrained if found.state else {})
+        return index
