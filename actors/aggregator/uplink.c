@@ -6,7 +6,7 @@
 
 enum {
     ASK_MS = 1000,      /* the first question; the next ones after twice the time each */
-    ASK_MS_MAX = 16000, /* later than that, the link has dropped what it could not send */
+    ASK_MS_MAX = 16000,
     STALE_MS = 100,     /* until the views agree */
     FLOWS_MS = 1000,    /* a shard that has answered so lately is not asked */
     HOLDS_MAX = 6,      /* after so many questions, no shard needs the result any more */
@@ -131,6 +131,7 @@ static void send_push (uplink_t *self, context_t *ctx, const address_t *to, tran
     }
     push.codec = CODEC_NONE;
     push.lost = transfer->lost;
+    push.is_repeated = mode == PUSH_READ && transfer->sent && !transfer->lost;
     payload_t *payload = NULL;
     if (mode != PUSH_ASK && mode != PUSH_READ && mode != PUSH_HOLD)
         payload = self->events->load (self->owner, ctx, transfer, &push);
@@ -172,7 +173,6 @@ static int64_t patience_ms (const transfer_t *transfer)
 static void send_transfer (uplink_t *self, context_t *ctx, transfer_t *transfer)
 {
     int64_t wait = patience_ms (transfer);
-    transfer->lost |= wait == ASK_MS_MAX;
     push (self, ctx, transfer,
           transfer->sent ? question_mode (transfer) : (push_mode_t)transfer->push.mode);
     if (transfer->tries < 10)
@@ -214,6 +214,14 @@ static bool flows (const uplink_t *self, context_t *ctx, size_t peer)
     return heard && context_now (ctx) - heard < MS_TO_NS (FLOWS_MS);
 }
 
+/*  An offer may wait behind the results that this member gives. */
+static bool has_expired (const uplink_t *self, context_t *ctx, const transfer_t *transfer)
+{
+    const int64_t heard_ns = self->peers.items[transfer->peer].heard_ns;
+    return transfer->push.mode == PUSH_HOLD && transfer->tries >= HOLDS_MAX &&
+           (!heard_ns || context_now (ctx) - heard_ns >= MS_TO_NS (ASK_MS_MAX));
+}
+
 /*  Leaves a detour that is gone, or has not answered a question. */
 static void check_detour (uplink_t *self, context_t *ctx, transfer_t *transfer)
 {
@@ -238,7 +246,7 @@ void uplink_tick (uplink_t *self, context_t *ctx)
             check_detour (self, ctx, transfer);
         if (!transfer || transfer->due_ns > now || !is_ready (self, peer_of (transfer)))
             continue;
-        if (transfer->push.mode == PUSH_HOLD && transfer->tries >= HOLDS_MAX) {
+        if (has_expired (self, ctx, transfer)) {
             self->peers.items[transfer->peer].misses_offers |= !transfer->answered;
             uplink_cancel (self, transfer);
         } else if (transfer->sent && !transfer->lost && flows (self, ctx, peer_of (transfer)))
@@ -387,7 +395,9 @@ static void handle (uplink_t *self, context_t *ctx, transfer_t *transfer,
     case CHUNK_PENDING:
         snprintf (peer->waiting, sizeof (peer->waiting), "%s", result->text);
         break;
-    case CHUNK_SENT:
+    case CHUNK_SENT: /* the result would have come before this answer */
+        transfer->lost = true;
+        send_transfer (self, ctx, transfer);
         break;
     case CHUNK_ALONE:
     case CHUNK_MISSING:

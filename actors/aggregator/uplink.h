@@ -47,7 +47,7 @@ typedef struct {
     uint8_t tries;
     bool sent;
     bool answered; /* its last push */
-    bool lost; /* an answer may have got lost with its connection */
+    bool lost; /* its result was lost, or may have got lost with its connection */
 } transfer_t;
 
 typedef struct {

@@ -432,6 +432,13 @@ static int check_versions (exchange_t *self, context_t *ctx, open_t *open)
     return -1;
 }
 
+/*  The chunks of the calls after this one wait behind its own. */
+static void note_progress (exchange_t *self, context_t *ctx, const open_t *open)
+{
+    for (size_t i = self->open.count; i > 0 && self->open.items[i - 1] != open; i--)
+        self->open.items[i - 1]->progress_ns = context_now (ctx);
+}
+
 /*  Ends the call if all chunks are there. */
 static void advance (exchange_t *self, context_t *ctx, open_t *open)
 {
@@ -502,9 +509,10 @@ static void complete_result (exchange_t *self, context_t *ctx, flight_t *flight,
     open->oldest = result->step < open->oldest ? result->step : open->oldest;
     open->newest = result->step > open->newest ? result->step : open->newest;
     if (call->merge.has_base)
-        merges_take_result (self, ctx, flight, result);
+        merges_take_result (self, flight, result);
     else
         keep_result (self, flight, result, payload);
+    note_progress (self, ctx, open);
     advance (self, ctx, open);
 }
 
@@ -613,8 +621,10 @@ static void ended (void *owner, context_t *ctx, transfer_t *transfer, const chun
     bool has_given = flight->given_ns;
     if (is_done)
         exchange_free_flight (self, flight);
-    if (has_given)
+    if (has_given) {
+        self->gave_ns = context_now (ctx);
         merges_give (self, ctx);
+    }
     open_calls_pump (self, ctx);
 }
 

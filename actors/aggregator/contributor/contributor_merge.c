@@ -10,7 +10,7 @@
 
 #include <stdatomic.h>
 
-/*  A shard repeats its request while a chunk is on its way. After this time, the chunk is lost. */
+/*  A shard repeats its request while a chunk is on its way. If none arrives for so long, it is lost. */
 enum { GIVEN_MS = 8000 };
 /*  The window of reads does not grow: they share the shard's link with results that ranks wait for. */
 enum { READING_BYTES = 8 << 20 };
@@ -217,17 +217,14 @@ void merges_note_wait (const exchange_t *self, const transfer_t *transfer, uint6
                   now_ns - open->unhindered_ns);
 }
 
-void merges_take_result (exchange_t *self, context_t *ctx, const flight_t *flight,
-                         const chunk_result_t *result)
+void merges_take_result (exchange_t *self, const flight_t *flight, const chunk_result_t *result)
 {
     open_t *open = flight->open;
     base_set_version (&open->series->base, flight->chunk, result->step, &open->call->terms);
     open->series->base.omits_hash[flight->chunk] = result->needs_no_hash;
     open->call->rejected |= result->rejected;
-    open->missing_ns = 0;
-    for (size_t i = 0; open->call->terms.timeline && i < self->open.count; i++)
-        if (self->open.items[i]->order > open->order) /* its chunks wait behind these */
-            self->open.items[i]->progress_ns = context_now (ctx);
+    for (size_t i = 0; open->call->reads && i < self->open.count; i++)
+        self->open.items[i]->missing_ns = 0; /* ranks give one base after the other */
 }
 
 /*  ---- giving --------------------------------------------------------------------------------- */
@@ -244,7 +241,8 @@ bool merges_may_give (exchange_t *self, context_t *ctx, transfer_t *transfer)
     if (!flight->offers_base)
         return true;
     flight->is_wanted = true;
-    if (flight->given_ns ? now - flight->given_ns < MS_TO_NS (GIVEN_MS) : !has_room_to_give (self))
+    const int64_t since_ns = flight->given_ns > self->gave_ns ? flight->given_ns : self->gave_ns;
+    if (flight->given_ns ? now - since_ns < MS_TO_NS (GIVEN_MS) : !has_room_to_give (self))
         return false;
     self->giving += !flight->given_ns;
     flight->given_ns = now + !now; /* never 0 */

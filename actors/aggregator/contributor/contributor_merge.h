@@ -21,8 +21,7 @@ payload_t *merges_load (exchange_t *self, flight_t *flight, chunk_push_t *push);
 int merges_check_result (const exchange_t *self, const flight_t *flight,
                          const chunk_result_t *result, nexus_error_t *error);
 /*  Notes a result that is in the base now. */
-void merges_take_result (exchange_t *self, context_t *ctx, const flight_t *flight,
-                         const chunk_result_t *result);
+void merges_take_result (exchange_t *self, const flight_t *flight, const chunk_result_t *result);
 /*  Tells the participant how long an elastic merge has waited for other ranks, or for a lost collector. */
 void merges_note_wait (const exchange_t *self, const transfer_t *transfer, uint64_t waited_us,
                        int64_t now_ns);

@@ -93,6 +93,7 @@ typedef struct {
     window_t window;
     size_t fetching;       /* bytes that are on their way from GPUs */
     size_t giving;         /* chunks of bases that are on their way to a shard */
+    int64_t gave_ns;       /* when one of them has arrived last */
     codec_auto_t encoding; /* on the way to other workers */
     gpus_t *gpus;          /* NULL: no tensor was on a GPU */
     sums_t *sums;

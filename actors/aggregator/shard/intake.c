@@ -497,6 +497,11 @@ bool intake_admit (part_t *self, context_t *ctx, const message_t *message, const
                        data_tensor_name (&push->terms), fault);
         return false;
     }
+    if (push->is_repeated) {
+        payload_release (&in.payload);
+        answer_status (self, ctx, &in.question, CHUNK_SENT, NULL);
+        return false;
+    }
     if (in.payload)
         part_count_traffic (self, &self->roster->members[push->member].node,
                             (data_codec_t)push->codec, 0, in.payload->size);

@@ -131,6 +131,18 @@ static void read_up (part_t *part, context_t *ctx, const round_terms_t *terms, u
     uplink_send (&part->up, ctx, 0, &up, read, 0);
 }
 
+/*  Returns whether this relay has passed that read on, and waits for the result. */
+static bool is_reading (const part_t *part, const chunk_push_t *push)
+{
+    for (size_t i = 0; push->lost && i < part->up.transfers.count; i++) {
+        const transfer_t *transfer = part->up.transfers.items[i];
+        const read_t *read = transfer && transfer->push.mode == PUSH_READ ? transfer->context : NULL;
+        if (read && read->member == push->member && read->ticket == push->ticket)
+            return true;
+    }
+    return false;
+}
+
 /*  Asks the shard whether it has the result of a round already. Some ranks of this relay may have
     got it there, before the relay existed. */
 static void ask_for_round (part_t *part, context_t *ctx, const place_t *place)
@@ -330,7 +342,7 @@ static void take_push (part_t *part, context_t *ctx, const message_t *message,
     case INTAKE_LATE: /* jobs with a quorum have no relays */
         break;
     case INTAKE_READ:
-        if (part->up.count < TRANSFERS_MAX)
+        if (part->up.count < TRANSFERS_MAX && !is_reading (part, push))
             read_up (part, ctx, &push->terms, push->chunk, push->member, push->ticket);
         else
             answer_status (part, ctx, &(question_t){message, push->ticket, push->terms.step},

@@ -31,6 +31,11 @@
         update      Trains the parameters with this tensor's name. Step 0 sets them to those of rank 0.
                     Step s adds an update, and its result is version s of the parameters.
 
+    No time limit decides that data was lost, because a link may be slow. A question travels behind the
+    data that it asks about, and its answer behind the result. So the pushes between two actors must
+    keep their order, and so must the results. The answer "sent" to an open push shows that its result
+    was lost: the member asks again with `lost`, and gets it.
+
     Elastic merges
 
     An update whose terms have a timeline is a merge of an elastic job. Each
@@ -198,7 +203,9 @@ RECORD_DECLARE (collected_push, COLLECTED_PUSH)
     F (BYTES, expected, _, .since = 2, .max = 512, .doc = "With a timeline: the ranks that the round waits for. Rank r is bit r % 8 of byte r / 8.") \
     F (RECORDS, collected, collected_push, .since = 3, .max = 4096, .doc = "With a timeline, from the relay of a site: the contributions whose mean this is.") \
     F (BOOL, wants_int2, _, .since = 4, .doc = "Of a merge: the result is in int2 if all members of the round say this. No other member gets that codec.") \
-    F (UINT, release, _, .since = 5, .flags = RECORD_RELEASE, .doc = "The release of the rank's library; from a relay: the newest one of its members. 0: not known.")
+    F (UINT, release, _, .since = 5, .flags = RECORD_RELEASE, .doc = "The release of the rank's library; from a relay: the newest one of its members. 0: not known.") \
+    F (BOOL, is_repeated, _, .since = 5, .doc = "Of a read: it was sent before, so the answer is only \"sent\".") \
+    F (BOOL, is_first, _, .since = 5, .doc = "Of step 0 of an update: the ranks that have version 0 offer it, and the aggregator asks one of them.")
 RECORD_DECLARE (chunk_push, CHUNK_PUSH)
 
 #define CHUNK_RESULT(F) \
