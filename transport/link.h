@@ -21,6 +21,9 @@
     to encrypt on several cores (flows/flows.h). Actors notice nothing of them, except that the link
     keeps a payload until it has arrived.
 
+    Overtaking. Over a distance, a tensor may be on its way for minutes. The small messages that
+    link_config_t.overtakes names do not wait for that. They keep their order among themselves.
+
     Files and logs. A worker sends the kinds that the catalog marks on channels: further connections
     to a master, which its pacer slows down while tensors wait (pacer.h). They may overtake other
     kinds.
@@ -102,6 +105,7 @@ typedef struct {
     bool channels; /* it sends files and logs on channels: the control link of a worker */
     link_targets_t targets; /* or zero */
     uint64_t fast_bytes_per_ms; /* from this rate on, a far path gets TLS flows; 0: 100,000 */
+    bool (*overtakes) (const message_t *message); /* of a lane: see "Overtaking"; or NULL */
 } link_config_t;
 
 enum { LINK_WITNESSES_MAX = 96 };
@@ -133,7 +137,8 @@ RECORD_DECLARE (link_hangup, LINK_HANGUP)
 /*  Sends the sender a peer_event for each peer that is connected, and one for each later change. An
     event with up is repeated when a connection was replaced: then messages may have been lost. */
 #define LINK_SUBSCRIBE(F)                                                                              \
-    F (BOOL, off, _, .doc = "Stop the events.")
+    F (BOOL, off, _, .doc = "Stop the events.")                                                        \
+    F (BOOL, progress, _, .since = 5, .doc = "Also send peer_progress.")
 RECORD_DECLARE (link_subscribe, LINK_SUBSCRIBE)
 
 #define PEER_EVENT(F)                                                                                  \
@@ -149,12 +154,26 @@ RECORD_DECLARE (link_subscribe, LINK_SUBSCRIBE)
     F (BOOL,   channels,    _, .since = 2, .doc = "The peer is a master that accepts channels.")
 RECORD_DECLARE (peer_event, PEER_EVENT)
 
+/*  Says that large messages advance on a far connection: at most once a second for each connection, and only
+    if 16 KiB or more have arrived in that second. Messages that overtake do not count. */
+#define PEER_PROGRESS(F)                                                                               \
+    F (KEY,  node,      _, .doc = "The public key of the peer.")                                       \
+    F (UINT, received,  _, .unit = "bytes", .doc = "What has arrived from it in that second.")  \
+    F (UINT, delivered, _, .unit = "bytes", .doc = "What has arrived there.")
+RECORD_DECLARE (peer_progress, PEER_PROGRESS)
+
 /*  Tells the same subscribers, on a link for data, how busy the worker's slow connections are: every 2 s,
     once one of them had more to send than the network could carry. */
 #define LINK_LOAD(F)                                                                                   \
     F (UINT,   bytes_per_s, _, .unit = "bytes", .doc = "What these connections can carry together, each second.") \
     F (UINT,   sent,        _, .unit = "bytes", .doc = "What they have carried, each second.")
 RECORD_DECLARE (link_load, LINK_LOAD)
+
+/*  Lets a data lane fill the far connections that it has dialled for about a second. The reply is a
+    link_load, whose rate is 0 if they were not full for long. Without far connections it comes at once. */
+#define LINK_MEASURE(F)                                                                                \
+    F (UINT, bytes, _, .unit = "bytes", .doc = "About how much it may send.")
+RECORD_DECLARE (link_measure, LINK_MEASURE)
 
 /*  Replaces the key pair with which this node authenticates; its ID stays. Peers must accept the new
     key first (keyring.h). The link ends all connections of the old key and opens them again, so
@@ -193,7 +212,8 @@ RECORD_DECLARE (link_status, LINK_STATUS)
     F (BOOL,   far,         _, .since = 2, .doc = "The caller has found that the connection crosses a distance.") \
     F (UINT,   threads,     _, .since = 2, .max = 65535, .doc = "How many threads of the sender encrypt for this link.") \
     F (BOOL,   follows_keys, _, .since = 2, .doc = "The sender can follow a peer that replaces its key.") \
-    F (KEY,    next_credential, _, .since = 2, .doc = "The key with which the sender is about to authenticate; zero: it keeps its key.")
+    F (KEY,    next_credential, _, .since = 2, .doc = "The key with which the sender is about to authenticate; zero: it keeps its key.") \
+    F (BOOL,   overtaking,  _, .since = 5, .doc = "The sender accepts frames that overtake others.")
 RECORD_DECLARE (link_hello, LINK_HELLO)
 
 #define LINK_REFUSAL(F)                                                                                \

@@ -8,6 +8,7 @@
 #include "group_private.h"
 
 #include "actors/node/capacity.h"
+#include "actors/protocol/overtaking.h"
 #include "actors/protocol/rules/metric_name.h"
 #include "actors/protocol/messages/parcel.h"
 #include "actors/protocol/rules/sizing.h"
@@ -35,6 +36,7 @@ enum {
     MAILBOX_BYTES_MAX = 512 << 20,
     TIMEOUT_S_MAX = 43200,
     CALL_MS = 86400000, /* the contributor has shorter time limits */
+    MEASURED_BYTES_MIN = 64 << 10, /* a smaller model waits for round trips, not for bandwidth */
     SHARE_MS = 2000,
     EXIT_MS = 30000, /* for the data of communicators, if the program does not call nexus_leave */
 };
@@ -313,6 +315,7 @@ static int start_actors (nexus_group_t *self, nexus_error_t *error)
     self->link_config = config;
     self->lane_config = config;
     self->lane_config.data = true;
+    self->lane_config.overtakes = message_may_overtake;
     self->lane_config.directory = address_remote (&self->task.agent, "paths", 0);
     runtime_route (self->runtime, false, "link");
     runtime_route (self->runtime, true, "lane");
@@ -494,6 +497,20 @@ int nexus_has_old_worker (const nexus_group_t *group)
     return 0;
 }
 
+/*  A training chooses its codec by the rate, so it must know that before its first exchange. */
+static void measure_link (nexus_group_t *group, uint64_t model_bytes)
+{
+    message_t *reply = NULL;
+    if (model_bytes < MEASURED_BYTES_MIN || atomic_load (&group->shared.link_rate) ||
+        group_ask (group, "lane", &link_measure_record, &(link_measure_t){model_bytes}, &reply,
+                   NULL) < 0)
+        return;
+    const link_load_t *load = message_body (reply, link_load);
+    if (load && load->bytes_per_s)
+        atomic_store (&group->shared.link_rate, load->bytes_per_s);
+    message_release (&reply);
+}
+
 int nexus_announce_model (nexus_group_t *group, uint64_t parameters, int merges,
                           nexus_error_t *error)
 {
@@ -502,10 +519,15 @@ int nexus_announce_model (nexus_group_t *group, uint64_t parameters, int merges,
     if (parameters > MODEL_PARAMETERS_MAX)
         return nexus_error_set (error, NEXUS_INVALID,
                                 "a model has at most 999,000 million parameters");
-    if (parameters < SIZING_PARAMETERS_MIN || !atomic_load (&group->shared.has_aggregators))
+    if (!atomic_load (&group->shared.has_aggregators))
         return 0;
     const contributor_join_t join = {group->join_ms, {parameters, merges != 0}};
-    return group_ask (group, "contributor", &contributor_join_record, &join, NULL, error);
+    if (parameters >= SIZING_PARAMETERS_MIN &&
+        group_ask (group, "contributor", &contributor_join_record, &join, NULL, error) < 0)
+        return -1;
+    if (merges)
+        measure_link (group, parameters * sizeof (float));
+    return 0;
 }
 
 int nexus_stopping (const nexus_group_t *group)

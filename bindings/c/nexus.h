@@ -215,8 +215,10 @@ typedef enum {
     that adds its gradients with all_reduce.
 
     Blocks until the aggregators fit. Fails with NEXUS_CANCELLED if the rank must stop instead: the job
-    starts again with other aggregators, or the cluster cannot hold it. Returns at once for a small
-    model. Of several models, the largest one counts. */
+    starts again with other aggregators, or the cluster cannot hold it. It does not wait for that with a
+    small model. Of several models, the largest one counts.
+
+    With merges and distant aggregators, it also takes about 2 s to measure nexus_link_rate. */
 NEXUS_EXPORT int nexus_announce_model (nexus_group_t *group, uint64_t parameters, int merges,
                                        nexus_error_t *error);
 

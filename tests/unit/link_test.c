@@ -209,7 +209,7 @@ static void envelopes_are_checked (void **state)
     assert_int_equal (parse ("9b"
                              "01"
                              "10"
-                             "08"
+                             "10"
                              "a161"
                              "00"
                              "a162"

@@ -127,6 +127,8 @@ flows_status_t flows_status (const flows_t *self)
 {
     return (flows_status_t){.open = self->sender.open,
                             .backlog = self->sender.backlog.bytes,
+                            .waits = self->sender.backlog.uncut || self->sender.backlog.orphans,
+                            .arrived = self->sender.backlog.arrived,
                             .repeated = self->sender.repeated,
                             .held = self->reassembly.bytes};
 }

@@ -49,6 +49,8 @@ typedef struct {
 typedef struct {
     size_t open;       /* flows */
     uint64_t backlog;  /* bytes that have not arrived at the peer */
+    bool waits;        /* no flow has taken some of them yet */
+    uint64_t arrived;  /* bytes, at the peer, since the start */
     uint64_t repeated; /* bytes that were sent again, since the start */
     uint64_t held;     /* bytes of received frames that are incomplete, or wait for others */
 } flows_status_t;

@@ -126,7 +126,8 @@ static void on_subscribe (link_t *self, const message_t *message, const link_sub
         reply_done (self->ctx, message);
         return;
     }
-    if (!subscribers_add (&self->subscribers, &message->from, SUBSCRIBE_ALL)) {
+    const uint64_t topics = TOPIC_EVENTS | (body->progress ? TOPIC_PROGRESS : 0U);
+    if (!subscribers_add (&self->subscribers, &message->from, topics)) {
         context_reply_failure (self->ctx, message, NEXUS_EXHAUSTED,
                                "link: more than %d subscribers", SUBSCRIBERS_MAX);
         return;
@@ -163,6 +164,14 @@ static void on_down (link_t *self, const down_t *down)
     for (peer_t *peer = self->peers; peer; peer = peer->next)
         if (holders_end (peer, &address))
             hang_up (self, peer);
+}
+
+static void on_load (link_t *self, const link_load_t *load)
+{
+    if (load->bytes_per_s)
+        subscribers_send (&self->subscribers, self->ctx, TOPIC_EVENTS, &link_load_record, load);
+    if (self->measure.phase == MEASURE_ASKS)
+        measure_end (self, load);
 }
 
 static bool is_from_directory (const link_t *self, const message_t *message)
@@ -206,7 +215,9 @@ static void link_receive (void *state, context_t *ctx, const message_t *message)
     else if ((subscribe = message_body (message, link_subscribe)))
         on_subscribe (self, message, subscribe);
     else if (message_body (message, link_load))
-        subscribers_send (&self->subscribers, ctx, SUBSCRIBE_ALL, message->kind, message->body);
+        on_load (self, message->body);
+    else if (message_body (message, link_measure))
+        measure_begin (self, message);
     else if (message_body (message, link_rekey))
         keys_rekey (self, message);
     else if (message_body (message, link_status))
@@ -272,6 +283,7 @@ static void step (link_t *self)
 {
     receive_check_budgets (self);
     bundles_step (self);
+    measure_step (self);
     for (peer_t *peer = self->dialled; peer && self->config->data; peer = peer->dial->next) {
         flows_dial_step (self, peer->dial);
         if (!holders_need (peer->dial))
@@ -427,6 +439,7 @@ static int link_start (void *state, context_t *ctx, const void *args, nexus_erro
 static void link_stop (void *state, context_t *ctx)
 {
     link_t *self = state;
+    measure_end (self, &(link_load_t){0});
     link_end_turn (self, ctx);
     drain_all (self);
     while (self->peers) {

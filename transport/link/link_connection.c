@@ -14,6 +14,11 @@ uint64_t connection_cost (const link_t *self, size_t bytes)
     return bytes + self->window / 1024;
 }
 
+uint64_t connection_next_position (const connection_t *connection)
+{
+    return connection->received - connection->received_ahead;
+}
+
 /*  A sender with a little credit left may send one more frame. The last term is for heartbeats and
     for what the wire adds. */
 uint64_t connection_bytes_max (const link_t *self)
@@ -140,6 +145,7 @@ void connection_send_hello (link_t *self, peer_t *peer, connection_t *connection
         .far = connection->flows.far,
         .threads = link_socket_threads (&self->profile),
         .follows_keys = true,
+        .overtaking = self->config->data,
         .next_credential = connection->local ? (record_key_t){{0}} : self->rekey.key.public_key,
     };
     int rc = connection_send_record (self, peer, connection, &link_hello_record, &hello);

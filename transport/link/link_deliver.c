@@ -145,16 +145,27 @@ void deliver_joined (link_t *self, peer_t *peer, connection_t *connection)
 {
     whole_frame_t frame;
     while (connection->bundle &&
-           flows_take (connection->bundle->flows, connection->received, &frame)) {
+           flows_take (connection->bundle->flows, connection_next_position (connection), &frame)) {
         deliver_all (self, peer, connection, frame.head, frame.head_size, frame.payload);
         whole_frame_free (&frame);
     }
+}
+
+static bool has_overtaken (zmq_msg_t *head)
+{
+    const uint8_t *data = zmq_msg_data (head);
+    link_envelope_t first;
+    return link_frame_next (&(link_frame_t){data, data + zmq_msg_size (head)}, &first) == 1 &&
+           first.flags & LINK_OVERTAKES;
 }
 
 void deliver_plain (link_t *self, peer_t *peer, connection_t *connection, zmq_msg_t *head,
                     zmq_msg_t *bulk)
 {
     payload_t *payload = bulk ? deliver_take_payload (bulk) : NULL;
+    if (connection->flows.far && has_overtaken (head))
+        connection->received_ahead +=
+            connection_cost (self, zmq_msg_size (head) + (payload ? payload->size : 0));
     deliver_all (self, peer, connection, zmq_msg_data (head), zmq_msg_size (head), payload);
     payload_release (&payload);
     deliver_joined (self, peer, connection);

@@ -16,7 +16,7 @@ bool drain_is_done (link_t *self, peer_t *peer, connection_t *connection)
         return true;
     bundle_touch (bundle);
     return flows_confirm (bundle->flows, connection->sent) &&
-           !(peer->route == connection && peer->queue.count);
+           !(peer->route == connection && peer->waiting);
 }
 
 /*  ---- a link that stops ------------------------------------------------------ */

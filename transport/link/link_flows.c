@@ -10,6 +10,7 @@
 #include <sys/socket.h>
 
 enum { GUESSED_ROUND_TRIP_US = 100000 }; /* until the first probe returns */
+enum { PROGRESS_US = 1000000 };
 enum { TLS_RETRY_MS = 2000, TLS_RETRY_DOUBLINGS = 8 };
 
 /*  ---- sending ---------------------------------------------------------------- */
@@ -106,7 +107,7 @@ bool bundle_send (link_t *self, peer_t *peer, connection_t *connection, payload_
                            : connection->bundle;
     if (!bundle || !flows_takes (bundle->flows, size))
         return false;
-    flows_send (bundle->flows, connection->sent,
+    flows_send (bundle->flows, connection->sent - connection->sent_ahead,
                 &(record_bytes_t){self->frame.data, self->frame.size}, payload, link_now_us ());
     bundle_touch (bundle);
     return true;
@@ -306,6 +307,21 @@ void bundles_end_turn (link_t *self)
     self->due_bundles.count = 0;
 }
 
+static void report_progress (link_t *self, bundle_t *bundle, int64_t now_us)
+{
+    const uint64_t arrived = flows_status (bundle->flows).arrived;
+    const peer_progress_t progress = {bundle->peer->key, bundle->received,
+                                      arrived - bundle->delivered};
+    if (!bundle->connection->flows.far || now_us - bundle->reported_us < PROGRESS_US)
+        return;
+    if (progress.received >= FLOW_UNIT || progress.delivered >= FLOW_UNIT)
+        subscribers_send (&self->subscribers, self->ctx, TOPIC_PROGRESS, &peer_progress_record,
+                          &progress);
+    bundle->received = 0;
+    bundle->delivered = arrived;
+    bundle->reported_us = now_us;
+}
+
 static void step (link_t *self, bundle_t *bundle)
 {
     int64_t now_us = link_now_us ();
@@ -313,6 +329,7 @@ static void step (link_t *self, bundle_t *bundle)
         if (bundle->slots[slot].open && flows_is_dead (bundle->flows, slot, now_us))
             bundle_close_flow (bundle, slot);
     flows_step (bundle->flows, now_us);
+    report_progress (self, bundle, now_us);
     uint64_t repeated = flows_status (bundle->flows).repeated;
     metric_add (self->metrics.repeated, (double)(repeated - bundle->repeated));
     bundle->repeated = repeated;

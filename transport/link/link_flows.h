@@ -38,6 +38,9 @@ struct link_bundle {
     bool due;                     /* it is in the link's list of bundles to flush */
     uint64_t bytes;               /* of pieces on further flows, in both directions */
     uint64_t repeated;            /* bytes, as far as the metric has them */
+    uint64_t received;            /* bytes of pieces, since the last peer_progress */
+    uint64_t delivered;           /* bytes that had arrived at the peer then */
+    int64_t reported_us;          /* when that was */
     int64_t tls_retry_ms;         /* no TLS flow is dialled before that */
     unsigned tls_failures;        /* lately */
 

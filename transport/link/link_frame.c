@@ -128,7 +128,8 @@ static int get_fields (link_frame_t *f, link_envelope_t *e)
     for (int i = FIELDS; i < fields; i++)
         if (skip (f) == -1)
             return -1;
-    if (kind == 0 || kind > UINT16_MAX || flags > (LINK_REQUEST | LINK_REPLY | LINK_PAYLOAD) ||
+    if (kind == 0 || kind > UINT16_MAX ||
+        flags > (LINK_REQUEST | LINK_REPLY | LINK_PAYLOAD | LINK_OVERTAKES) ||
         (flags & LINK_REQUEST && flags & LINK_REPLY) ||
         (flags & (LINK_REQUEST | LINK_REPLY) && e->correlation == 0) ||
         body_size > (uint64_t)(f->end - f->at))

@@ -24,6 +24,7 @@ enum {
     LINK_REQUEST = 1,
     LINK_REPLY = 2,
     LINK_PAYLOAD = 4,
+    LINK_OVERTAKES = 8, /* in the first message: the frame does not wait for earlier pieces */
 };
 
 typedef struct {

@@ -109,6 +109,7 @@ void peer_forget (link_t *self, peer_t *peer)
     else
         self->peers = peer->next;
     link_queue_free (&peer->queue);
+    link_queue_free (&peer->urgent);
     buffer_free (&peer->pieces);
     free (peer);
 }

@@ -16,11 +16,13 @@ static void take_piece (bundle_t *bundle, size_t slot, record_bytes_t first, pay
     connection_t *connection = bundle->connection;
     piece_t piece;
     if (piece_read (first.data, first.size, second, &piece) == -1 ||
-        flows_receive (bundle->flows, slot, &piece, connection->received, link_now_us ()) == -1) {
+        flows_receive (bundle->flows, slot, &piece, connection_next_position (connection),
+                       link_now_us ()) == -1) {
         pieces_end_connection (bundle->link, bundle->peer, connection);
         return;
     }
     bundle->bytes += slot ? first.size + piece.payload.size : 0;
+    bundle->received += piece.head.size + piece.payload.size;
     bundle_touch (bundle);
     deliver_joined (bundle->link, bundle->peer, connection);
 }

@@ -19,6 +19,7 @@
     - link_receive.c: reads the sockets, and handles the link's own records
     - link_watch.c: finds connections that make no progress
     - link_drain.c: waits for what is on its way before a connection closes
+    - link_measure.c: fills far connections, so that their rate becomes known
     - link_cut.c: drops the traffic with other sites during a drill
     - link.c: the actor
 
@@ -108,6 +109,9 @@ typedef struct {
     uint64_t window;             /* bytes that may be in flight to the peer */
     uint64_t sent, acknowledged; /* cost of frames to the peer */
     uint64_t received, credited; /* cost of frames from the peer, and what it knows of that */
+    bool overtakes;              /* it is far, and the peer accepts frames that overtake */
+    /*  The parts of sent and received that have overtaken. Such frames take no position. */
+    uint64_t sent_ahead, received_ahead;
     connection_watch_t watch;
     flows_offer_t flows;
     bundle_t *bundle; /* link_flows.h; NULL: it has needed none */
@@ -193,6 +197,7 @@ struct link_peer { /* NOLINT(clang-analyzer-optin.performance.Padding): fields a
     peer_t *waiting_next, *waiting_previous; /* in the list of peers with a queue */
     bool waiting;
     link_queue_t queue;
+    link_queue_t urgent; /* messages that may overtake those */
 
     /* link_flows.c */
     size_t flows_learned; /* by earlier connections; 0: nothing */
@@ -231,6 +236,17 @@ typedef struct {
     uint64_t correlation; /* 0: unused */
     uint8_t route[ROUTE_SIZE];
 } joiner_request_t;
+
+typedef enum {
+    MEASURE_IDLE,
+    MEASURE_CONNECTS,
+    MEASURE_FILLS,
+    MEASURE_SETTLES,
+    MEASURE_ASKS /* the pacer */
+} measure_phase_t;
+
+/*  For subscribers_t. */
+enum { TOPIC_EVENTS = 1, TOPIC_PROGRESS = 2 };
 
 struct link_state {
     /* link.c, at the start */
@@ -292,6 +308,14 @@ struct link_state {
     ARRAY (bundle_t *) bundles, due_bundles;
     struct tls_pool *tls; /* NULL: it has no TLS flows */
 
+    /* link_measure.c */
+    struct {
+        message_t *request; /* retained; NULL while it is idle */
+        measure_phase_t phase;
+        int64_t since_ms;
+        uint64_t sent; /* bytes */
+    } measure;
+
     cut_t cut; /* link_cut.c */
 
     /* link_accept.c */
@@ -341,6 +365,8 @@ void link_drop (link_t *self, peer_t *peer, drop_t reason, const char *detail);
 
 /*  Returns what a frame with that many bytes costs of the window. */
 uint64_t connection_cost (const link_t *self, size_t bytes);
+/*  Returns the position of the next frame that is delivered in order. */
+uint64_t connection_next_position (const connection_t *connection);
 /*  Returns how many bytes may be in flight to this node on a connection. */
 uint64_t connection_bytes_max (const link_t *self);
 /*  Writes HOST:PORT of the other end. Returns text, or otherwise if fd is not a connection. */
@@ -523,6 +549,15 @@ poll_fn receive_server, receive_server_events, receive_client, receive_client_ev
 poll_fn receive_attempt_events, receive_flow;
 /*  Ends connections with too many bytes in flight. */
 void receive_check_budgets (link_t *self);
+
+/*  ---- link_measure.c ------------------------------------------------------- */
+
+/*  Handles a link_measure. */
+void measure_begin (link_t *self, const message_t *request);
+/*  Call it every FLOWS_STEP_MS. */
+void measure_step (link_t *self);
+/*  Replies to the request, if there is one. */
+void measure_end (link_t *self, const link_load_t *load);
 
 /*  ---- link_cut.c ----------------------------------------------------------- */
 

@@ -244,6 +244,8 @@ static void open_connection (link_t *self, peer_t *peer, connection_t *connectio
     connection->window = hello->window < self->window ? hello->window : self->window;
     connection->sent = connection->acknowledged = 0;
     connection->received = connection->credited = 0;
+    connection->overtakes = connection->flows.far && hello->overtaking;
+    connection->sent_ahead = connection->received_ahead = 0;
     service_announce (self, peer, connection);
     peer_update (self, peer);
 }

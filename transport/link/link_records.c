@@ -35,3 +35,9 @@ RECORD_DEFINE (link_status, 22, 0, "The status of a link.", LINK_STATUS)
 #define RECORD_SELF link_rekey_t
 RECORD_DEFINE (link_rekey, 0, 0, "Replaces the key pair of a link.", LINK_REKEY)
 #undef RECORD_SELF
+#define RECORD_SELF link_measure_t
+RECORD_DEFINE (link_measure, 0, 0, "Measures the rate of far connections.", LINK_MEASURE)
+#undef RECORD_SELF
+#define RECORD_SELF peer_progress_t
+RECORD_DEFINE (peer_progress, 0, 0, "Large messages from or to a peer advance.", PEER_PROGRESS)
+#undef RECORD_SELF

@@ -4,6 +4,8 @@
 #include <stdio.h>
 #include <string.h>
 
+enum { OVERTAKING_BYTES_MAX = 256 << 10 }; /* of a message */
+
 /*  ---- the queue ------------------------------------------------------------ */
 
 static void add_waiting (link_t *self, peer_t *peer)
@@ -20,7 +22,7 @@ static void add_waiting (link_t *self, peer_t *peer)
 
 static void remove_waiting (link_t *self, peer_t *peer)
 {
-    if (!peer->waiting || peer->queue.count)
+    if (!peer->waiting || peer->queue.count || peer->urgent.count)
         return;
     peer->waiting = false;
     if (peer->waiting_next)
@@ -69,21 +71,29 @@ static int64_t expiry_of (const link_t *self, const message_t *message)
                                                                      : expires_ns;
 }
 
-void send_expire (link_t *self, peer_t *peer)
+static void expire_queue (link_t *self, peer_t *peer, link_queue_t *queue)
 {
     /*  Data may wait long for a slow path. Dropping it would only make its sender repeat it. */
     if (self->config->data && peer->route &&
         !stall_is_stalled (&peer->route->watch.stall, STALL_PATIENCE_MS))
-        for (size_t i = 0; i < peer->queue.count; i++) {
-            link_item_t *item = link_queue_at (&peer->queue, i);
+        for (size_t i = 0; i < queue->count; i++) {
+            link_item_t *item = link_queue_at (queue, i);
             item->expires_ns = expiry_of (self, item->message);
         }
-    link_queue_expire (&peer->queue, context_now (self->ctx), expired, &(expiry_t){self, peer});
+    link_queue_expire (queue, context_now (self->ctx), expired, &(expiry_t){self, peer});
+}
+
+void send_expire (link_t *self, peer_t *peer)
+{
+    expire_queue (self, peer, &peer->urgent);
+    expire_queue (self, peer, &peer->queue);
     remove_waiting (self, peer);
 }
 
 void send_drop_all (link_t *self, peer_t *peer, drop_t reason)
 {
+    while (peer->urgent.count)
+        drop_message (self, peer, link_queue_pop (&peer->urgent), reason);
     while (peer->queue.count)
         drop_message (self, peer, link_queue_pop (&peer->queue), reason);
     remove_waiting (self, peer);
@@ -101,13 +111,13 @@ void send_move (link_t *self, peer_t *from, peer_t *to)
 
 /*  ---- frames ---------------------------------------------------------------- */
 
-static void append (link_t *self, const message_t *message, int64_t now)
+static void append (link_t *self, const message_t *message, int64_t now, bool overtakes)
 {
     link_envelope_t envelope = {
         .kind = message->kind->id,
         .flags = (message->flags & MESSAGE_REQUEST ? LINK_REQUEST : 0u) |
                  (message->flags & MESSAGE_REPLY ? LINK_REPLY : 0u) |
-                 (message->payload ? LINK_PAYLOAD : 0u),
+                 (message->payload ? LINK_PAYLOAD : 0u) | (overtakes ? LINK_OVERTAKES : 0u),
         .to_instance = message->to.instance,
         .from_instance = message->from.instance,
         .correlation = message->correlation,
@@ -120,30 +130,35 @@ static void append (link_t *self, const message_t *message, int64_t now)
     link_frame_append (&self->frame, &envelope, message->kind, message->body);
 }
 
+static bool overtakes (const peer_t *peer, const link_queue_t *queue)
+{
+    return queue == &peer->urgent && peer->route->overtakes;
+}
+
 /*  Packs the first messages of the queue into self->frame, and drops those that are too old or too
     large. Returns how many are in the frame. They stay in the queue, which holds *ret_payload. */
-static size_t pack (link_t *self, peer_t *peer, payload_t **ret_payload)
+static size_t pack (link_t *self, peer_t *peer, link_queue_t *queue, payload_t **ret_payload)
 {
     int64_t now = context_now (self->ctx);
     size_t count = 0;
     *ret_payload = NULL;
     buffer_clear (&self->frame);
-    while (count < peer->queue.count && self->frame.size < COALESCE_SIZE && !*ret_payload) {
-        link_item_t *item = link_queue_at (&peer->queue, count);
+    while (count < queue->count && self->frame.size < COALESCE_SIZE && !*ret_payload) {
+        link_item_t *item = link_queue_at (queue, count);
         const message_t *message = item->message;
         size_t before = self->frame.size;
         bool late = now >= item->expires_ns;
         size_t payload = message->payload ? message->payload->size : 0;
         bool large = payload > self->message_max;
         if (!late && !large) {
-            append (self, message, now);
+            append (self, message, now, !count && overtakes (peer, queue));
             large = self->frame.size - before + payload > self->message_max || self->frame.failed;
         }
         if (late || large) {
             self->frame.size = before;
             if (count) /* send the packed ones first: then this message is the first one */
                 break;
-            drop_message (self, peer, link_queue_pop (&peer->queue),
+            drop_message (self, peer, link_queue_pop (queue),
                           late ? DROP_DEADLINE : DROP_TOO_LARGE);
             buffer_clear (&self->frame);
             continue;
@@ -154,12 +169,13 @@ static size_t pack (link_t *self, peer_t *peer, payload_t **ret_payload)
     return count;
 }
 
-static void sent (link_t *self, peer_t *peer, connection_t *connection, size_t count, size_t bytes)
+static void sent (link_t *self, peer_t *peer, link_queue_t *queue, size_t count, size_t bytes)
 {
-    const payload_t *payload = link_queue_at (&peer->queue, count - 1)->message->payload;
+    connection_t *connection = peer->route;
+    const payload_t *payload = link_queue_at (queue, count - 1)->message->payload;
     size_t frame_size = bytes - (payload ? payload->size : 0);
     for (size_t i = 0; i < count; i++) {
-        message_t *message = link_queue_pop (&peer->queue);
+        message_t *message = link_queue_pop (queue);
         if (self->config->data)
             tally_add_data (&self->tally, &peer->key, message, frame_size / count);
         else if (self->config->channels)
@@ -167,6 +183,8 @@ static void sent (link_t *self, peer_t *peer, connection_t *connection, size_t c
         message_release (&message);
     }
     connection->sent += connection_cost (self, bytes);
+    if (overtakes (peer, queue))
+        connection->sent_ahead += connection_cost (self, bytes);
     metric_add (self->metrics.messages_out, (double)count);
     metric_add (self->metrics.frames_out, 1);
     metric_add (self->metrics.bytes_out, (double)bytes);
@@ -191,13 +209,27 @@ static int send_pieces (link_t *self, peer_t *peer, connection_t *connection)
 }
 
 /*  Sends self->frame and the payload. Returns -1 with errno on failure. */
-static int send_frame (link_t *self, peer_t *peer, connection_t *connection, payload_t *payload)
+static int send_frame (link_t *self, peer_t *peer, const link_queue_t *queue, payload_t *payload)
 {
+    connection_t *connection = peer->route;
     if (peer->channel && self->frame.size > PIECE_SIZE)
         return send_pieces (self, peer, connection);
-    if (bundle_send (self, peer, connection, payload))
+    if (!overtakes (peer, queue) && bundle_send (self, peer, connection, payload))
         return 0;
     return connection_send_frame (self, peer, connection, payload);
+}
+
+/*  A receiver tolerates its window and one frame of the largest size. Frames that overtake may use what
+    the last frame has left of that. */
+static bool has_credit (const link_t *self, const peer_t *peer, const link_queue_t *queue)
+{
+    const connection_t *connection = peer->route;
+    const uint64_t in_flight = connection->sent - connection->acknowledged;
+    if (in_flight < connection->window)
+        return true;
+    return overtakes (peer, queue) &&
+           in_flight + COALESCE_SIZE + OVERTAKING_BYTES_MAX <
+               connection->window + (uint64_t)self->profile.frame_max;
 }
 
 void send_flush (link_t *self, peer_t *peer)
@@ -206,24 +238,24 @@ void send_flush (link_t *self, peer_t *peer)
         send_drop_all (self, peer, DROP_REVOKED);
         return;
     }
-    while (peer->queue.count && peer->route) {
+    while ((peer->urgent.count || peer->queue.count) && peer->route) {
         if (!service_may_send (self) || !peer->route)
             break; /* until the next tick */
-        connection_t *connection = peer->route;
-        service_announce (self, peer, connection);
-        if (connection->sent - connection->acknowledged >= connection->window)
+        service_announce (self, peer, peer->route);
+        link_queue_t *queue = peer->urgent.count ? &peer->urgent : &peer->queue;
+        if (!peer->route || !has_credit (self, peer, queue))
             break; /* until the peer sends credit */
         payload_t *payload;
-        size_t count = pack (self, peer, &payload);
+        size_t count = pack (self, peer, queue, &payload);
         if (count == 0)
             continue;
         size_t bytes = self->frame.size + (payload ? payload->size : 0);
-        if (send_frame (self, peer, connection, payload) == 0)
-            sent (self, peer, connection, count, bytes);
+        if (send_frame (self, peer, queue, payload) == 0)
+            sent (self, peer, queue, count, bytes);
         else if (errno == EAGAIN)
             break; /* until the next tick; credit should prevent this */
         else
-            peer_close_connection (self, peer, connection);
+            peer_close_connection (self, peer, peer->route);
     }
     remove_waiting (self, peer);
 }
@@ -266,7 +298,7 @@ static void reply_to_joiner (link_t *self, peer_t *peer, message_t *message)
         request->correlation = 0;
     }
     buffer_clear (&self->frame);
-    append (self, message, context_now (self->ctx));
+    append (self, message, context_now (self->ctx), false);
     bool fits = !self->frame.failed && self->frame.size <= self->message_max;
     if (!request || !fits ||
         connection_send_frame (self, peer, &connection, message->payload) == -1) {
@@ -284,12 +316,22 @@ static size_t queue_bytes_max (const link_t *self, const peer_t *peer)
     return (size_t)MIB * (self->config->data ? 512 : peer->entry.role == ROLE_MASTER ? 64 : 16);
 }
 
+/*  On a near connection nothing waits for long, so all messages keep their order. */
+static link_queue_t *choose_queue (const link_t *self, peer_t *peer, const message_t *message)
+{
+    const bool is_urgent = self->config->overtakes && (!peer->route || peer->route->flows.far) &&
+                           message->size <= OVERTAKING_BYTES_MAX &&
+                           self->config->overtakes (message);
+    return is_urgent ? &peer->urgent : &peer->queue;
+}
+
 void send_message (link_t *self, peer_t *peer, message_t *message)
 {
     const link_config_t *config = self->config;
     size_t count_max = config->queue_count_max ? config->queue_count_max : 16384;
     int64_t now = context_now (self->ctx);
     int64_t expires = expiry_of (self, message);
+    link_queue_t *queue = peer ? choose_queue (self, peer, message) : NULL;
     if (!peer)
         drop_message (self, NULL, message, DROP_UNKNOWN_PEER);
     else if (!record_key_is_zero (&message->from.node) &&
@@ -299,11 +341,11 @@ void send_message (link_t *self, peer_t *peer, message_t *message)
         reply_to_joiner (self, peer, message);
     else if (expires <= now)
         drop_message (self, peer, message, DROP_DEADLINE);
-    else if (peer->queue.count >= count_max ||
-             peer->queue.bytes + message->size > queue_bytes_max (self, peer))
+    else if (queue->count >= count_max ||
+             queue->bytes + message->size > queue_bytes_max (self, peer))
         drop_message (self, peer, message, DROP_QUEUE_FULL);
     else {
-        link_queue_push (&peer->queue, message, expires);
+        link_queue_push (queue, message, expires);
         add_waiting (self, peer);
     }
 }

@@ -4,12 +4,14 @@
 #include "transport/pace/pace_limit.h"
 
 #include <math.h>
+#include <string.h>
 
 enum {
     SLOW_MAX = 125000000,  /* a faster connection is not slow */
     PROOF_STEPS = 4,       /* of waiting without a pause */
     MUCH_BYTES = 64 << 10, /* in a step: more than the burst of a home router ... */
-    FAST_BYTES = 1 << 20   /* ... and of any router */
+    FAST_BYTES = 1 << 20,  /* ... and of any router */
+    OUTDATED_STEPS = 60 * PACE_STEPS
 };
 #define WAITING_SECONDS 0.5
 
@@ -90,6 +92,19 @@ static double take_rate (pace_span_t *span)
     return rate;
 }
 
+/*  TCP is slower than the network when it begins to send, and so is the end of a burst. So the highest
+    recent estimate counts. */
+static void add_estimate (pace_load_t *self, double rate)
+{
+    if (self->age_steps > OUTDATED_STEPS)
+        memset (self->estimates, 0, sizeof self->estimates);
+    memmove (self->estimates + 1, self->estimates, sizeof self->estimates - sizeof (double));
+    self->estimates[0] = self->carries = rate;
+    self->age_steps = 0;
+    for (int i = 1; i < PACE_ESTIMATES; i++)
+        self->carries = fmax (self->carries, self->estimates[i]);
+}
+
 double pace_load_step (pace_load_t *self)
 {
     pace_span_t step = self->step;
@@ -99,9 +114,10 @@ double pace_load_step (pace_load_t *self)
     } else if (self->carries > 0 && step.bytes >= MUCH_BYTES)
         extend (&self->passing, &step);
     if (self->waiting.seconds >= WAITING_SECONDS)
-        follow_peak (&self->carries, take_rate (&self->waiting), 0.25);
+        add_estimate (self, take_rate (&self->waiting));
     if (self->passing.steps == PACE_STEPS)
-        follow_peak (&self->carries, take_rate (&self->passing), 0);
+        add_estimate (self, fmax (take_rate (&self->passing), self->carries));
+    self->age_steps += self->age_steps <= OUTDATED_STEPS;
     self->step = (pace_span_t){0};
     self->limited = false;
     return step.bytes;

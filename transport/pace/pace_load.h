@@ -7,8 +7,9 @@
     without a pause for some steps.
 
     The rate of slow connections is what has arrived, divided by the time for which it was on its
-    way, over at least half a second of waiting. It also rises if large amounts pass more quickly,
-    many times and without waiting.
+    way, over at least half a second of waiting. The highest of the last such estimates counts, so
+    the rate follows a link that has become slower after three seconds of waiting. It also rises if
+    large amounts pass more quickly, many times and without waiting.
 
         pace_load_add (&load, &speed, &sample);     for each connection with tensors
         pace_load_step (&load);                     every PACE_STEP_MS
@@ -33,9 +34,13 @@ typedef struct {
     unsigned steps;
 } pace_span_t;
 
+enum { PACE_ESTIMATES = 6 };
+
 /*  All zero at the start. */
 typedef struct {
     double carries;      /* 0: not known */
+    double estimates[PACE_ESTIMATES]; /* newest first */
+    unsigned age_steps;               /* of the newest one */
     pace_span_t step;    /* the current one */
     bool limited;        /* in it, a slow connection waits for the network */
     pace_span_t waiting; /* such steps, since the last estimate */

@@ -126,6 +126,12 @@ static void count_sent (pacer_t *self, pace_socket_t *socket)
                            .counts = {.sent = bytes, .tunnels = *socket->hosted_job ? bytes : 0}});
 }
 
+static link_load_t current_load (const pacer_t *self, uint64_t sent)
+{
+    const uint64_t carries = (uint64_t)self->pace.load.carries;
+    return (link_load_t){carries && sent > carries ? sent : carries, sent};
+}
+
 /*  ---- in a worker --------------------------------------------------------------------------- */
 
 /*  If a rank uses a tunnel, it sees only loopback, and the slow socket is the worker's. */
@@ -142,7 +148,7 @@ static void take_report (pacer_t *self, context_t *ctx, const message_t *message
         pace_note (&self->pace, rank, &sample, now_ms);
         rates.rates.items[i] = (pace_rate_t){sample.id, pace_limit_of (&self->pace, rank, &sample)};
         if (pace_is_slow (&self->pace, &sample.peer))
-            rates.carries = self->load.bytes_per_s;
+            rates.carries = current_load (self, self->load.sent).bytes_per_s;
     }
     for (size_t i = 0; i < report->rows.count; i++) {
         const tally_row_t *row = &report->rows.items[i];
@@ -211,11 +217,19 @@ static uint64_t take_rate (pacer_t *self, pace_kind_t kind)
 
 static void tell_load (pacer_t *self, context_t *ctx, bool led)
 {
-    uint64_t sent = take_rate (self, PACE_TENSORS), carries = (uint64_t)self->pace.load.carries;
+    uint64_t sent = take_rate (self, PACE_TENSORS);
     if (!led)
-        self->load = (link_load_t){carries && sent > carries ? sent : carries, sent};
+        self->load = current_load (self, sent);
     if (self->load.bytes_per_s)
         context_send (ctx, &self->args->lane, &link_load_record, &self->load);
+}
+
+/*  The lane has filled its connections, and waits for the result. */
+static void tell_measurement (pacer_t *self, context_t *ctx, int64_t now_ms)
+{
+    if (now_ms >= self->led_until_ms)
+        self->load = current_load (self, self->load.sent);
+    context_send (ctx, &self->args->lane, &link_load_record, &self->load);
 }
 
 static void tell_traffic (pacer_t *self, context_t *ctx, int64_t now_ms)
@@ -281,6 +295,8 @@ static void pacer_receive (void *state, context_t *ctx, const message_t *message
         take_watch (self, message->body, now_ms);
     else if (message->role == ROLE_LOCAL && message_body (message, tally_rows))
         take_rows (self, message->body);
+    else if (message->role == ROLE_LOCAL && message_body (message, link_measure))
+        tell_measurement (self, ctx, now_ms);
     else if (message->role == ROLE_TASK && message_body (message, pace_report))
         take_report (self, ctx, message, now_ms);
     else if (message->role == ROLE_WORKER && message_body (message, pace_rates) &&

@@ -6,6 +6,7 @@
 */
 #include "tests/unit/link_node.h"
 #include "transport/bridge.h"
+#include "transport/flows/flow.h"
 #include "transport/flows/tls_flow.h"
 #include "transport/loan.h"
 #include "transport/paths/path.h"
@@ -132,7 +133,14 @@ static const behaviour_t directory_behaviour = {.name = "paths", .receive = dire
 typedef struct {
     uint64_t sent;
     _Atomic uint64_t arrived, wrong, events;
+    _Atomic uint64_t urgent, overtaken; /* messages without a payload; chunks before the last one */
+    _Atomic uint64_t reported;          /* bytes that peer_progress has named as received */
 } stream_t;
+
+static bool has_no_payload (const message_t *message)
+{
+    return !message->payload;
+}
 
 static stream_t to_peer, to_caller;
 
@@ -155,10 +163,18 @@ static void sink_receive (void *state, context_t *ctx, const message_t *message)
     const payload_t *payload = message->payload;
     if (message_body (message, peer_event))
         stream->events++;
+    const peer_progress_t *progress = message_body (message, peer_progress);
+    if (progress)
+        stream->reported += progress->received;
     if (!chunk)
         return;
-    if (chunk->number != stream->arrived || !payload ||
-        payload->size != size_of_chunk (chunk->number) ||
+    if (!payload) {
+        stream->wrong += chunk->number != stream->urgent;
+        stream->overtaken = stream->arrived;
+        stream->urgent++;
+        return;
+    }
+    if (chunk->number != stream->arrived || payload->size != size_of_chunk (chunk->number) ||
         memcmp (payload->data, bytes_of_chunk (chunk->number), payload->size) != 0)
         stream->wrong++;
     stream->arrived++;
@@ -173,9 +189,10 @@ static zactor_t *hosts[3];
 static zactor_t *start_sink (node_t *node)
 {
     address_t lane = address_local ("lane", 0), sink = address_local ("sink", 0);
+    const link_subscribe_t subscription = {.progress = true};
     zactor_t *host = node_host (node, &sink_behaviour, "sink", NULL);
     message_t *subscribe =
-        message_new (&link_subscribe_record, &(link_subscribe_t){0}, NULL, &lane, &sink);
+        message_new (&link_subscribe_record, &subscription, NULL, &lane, &sink);
     runtime_send (node->runtime, &subscribe);
     return host;
 }
@@ -194,6 +211,7 @@ static void connect_nodes (bool far, int io_threads)
     peer.lane_endpoint = "tcp://127.0.0.1:*";
     caller.io_threads = peer.io_threads = io_threads;
     caller.link_config.fast_bytes_per_ms = fast_bytes_per_ms;
+    caller.link_config.overtakes = peer.link_config.overtakes = has_no_payload;
     if (far)
         caller.link_config.directory = address_local ("paths", 0);
     node_trust (&peer, &caller, ROLE_TASK);
@@ -534,6 +552,92 @@ static void a_lane_stops_although_its_peer_is_silent (void **state)
     assert_true (to_peer.arrived < to_peer.sent);
 }
 
+static void send_urgent (uint64_t number)
+{
+    address_t sink = address_remote (&peer.pair.public_key, "sink", 0);
+    address_t app = address_local ("app", 0);
+    message_t *message = message_new (&chunk_record, &(chunk_t){number}, NULL, &sink, &app);
+    runtime_send (caller.runtime, &message);
+}
+
+static double lane_counter (node_t *node, const char *name, const char *labels)
+{
+    return metric_value (metrics_counter (runtime_metrics (node->runtime), name, "", labels));
+}
+
+static void small_messages_overtake_more_than_a_window_of_tensors (void **state)
+{
+    (void)state;
+    static const char total[] = "nexus_link_messages_total";
+    static const char out[] = "link=\"lane\",direction=\"out\"";
+    enum { URGENT = 3, WINDOW = 32 << 20 };
+    connect_nodes (true, 2);
+    relay.limit = 1;
+    relay.states[0] = RELAYED_STALLS;
+    send_chunks (&to_peer, 6 * BURST);
+    assert_true (WAIT_FOR (lane_counter (&caller, "nexus_link_bytes_total", out) +
+                                   lane_counter (&caller, total, out) * WINDOW / 1024 >=
+                               WINDOW,
+                           WAIT_MS));
+    const double before = lane_counter (&caller, total, out);
+    for (uint64_t i = 0; i < URGENT; i++)
+        send_urgent (i);
+    assert_true (WAIT_FOR (lane_counter (&caller, total, out) >= before + URGENT, WAIT_MS));
+    relay.states[0] = RELAYED_PASSES;
+    expect_all_arrived ();
+    assert_int_equal (to_peer.urgent, URGENT);
+    assert_in_range (to_peer.overtaken, 0, 3);
+    assert_true (WAIT_FOR (to_peer.reported > 0, WAIT_MS));
+
+    /*  Later frames still find their positions, and a hangup waits for both kinds. */
+    exchange ();
+    expect_undisturbed ();
+    send_urgent (URGENT);
+    hang_up ();
+    assert_true (WAIT_FOR (to_peer.events == 2, WAIT_MS));
+    assert_int_equal (to_peer.urgent, URGENT + 1);
+}
+
+static void a_near_connection_keeps_the_order_of_all_messages (void **state)
+{
+    (void)state;
+    connect_nodes (false, 2);
+    send_chunks (&to_peer, 6 * BURST);
+    send_urgent (0);
+    assert_true (WAIT_FOR (to_peer.urgent == 1, WAIT_MS));
+    assert_int_equal (to_peer.overtaken, to_peer.sent);
+}
+
+/*  Returns the bytes that have arrived at the peer when the measurement and an exchange have ended. */
+static double measure (uint64_t bytes)
+{
+    address_t lane = address_local ("lane", 0);
+    message_t *reply = runtime_call (caller.runtime, &lane, &link_measure_record,
+                                     &(link_measure_t){bytes}, WAIT_MS, NULL);
+    assert_non_null (reply);
+    assert_non_null (message_body (reply, link_load));
+    message_release (&reply);
+    send_chunks (&to_peer, 1);
+    expect_all_arrived ();
+    expect_undisturbed ();
+    return lane_counter (&peer, "nexus_link_bytes_total", "link=\"lane\",direction=\"in\"") -
+           (double)size_of_chunk (0);
+}
+
+static void a_measurement_fills_a_far_connection_within_its_limit (void **state)
+{
+    (void)state;
+    connect_nodes (true, 2);
+    assert_in_range (measure (1 << 20), FLOW_UNIT, (1 << 20) + 2 * FLOW_UNIT);
+}
+
+static void a_measurement_sends_nothing_to_a_near_peer (void **state)
+{
+    (void)state;
+    connect_nodes (false, 2);
+    assert_in_range (measure (1 << 20), 0, 1024);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -554,6 +658,12 @@ int main (void)
         cmocka_unit_test_teardown (a_caller_that_stops_loses_no_pieces, stop_nodes),
         cmocka_unit_test_teardown (a_called_lane_that_stops_loses_no_plain_frames, stop_nodes),
         cmocka_unit_test_teardown (a_lane_stops_although_its_peer_is_silent, stop_nodes),
+        cmocka_unit_test_teardown (small_messages_overtake_more_than_a_window_of_tensors,
+                                   stop_nodes),
+        cmocka_unit_test_teardown (a_near_connection_keeps_the_order_of_all_messages, stop_nodes),
+        cmocka_unit_test_teardown (a_measurement_fills_a_far_connection_within_its_limit,
+                                   stop_nodes),
+        cmocka_unit_test_teardown (a_measurement_sends_nothing_to_a_near_peer, stop_nodes),
     };
     for (size_t i = 0; i < sizeof noise; i++)
         noise[i] = (uint8_t)(i * 2654435761U >> 13);

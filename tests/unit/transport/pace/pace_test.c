@@ -570,7 +570,7 @@ static void the_rate_counts_only_the_time_of_sending (void **state)
     assert_between (carry (&load, &speed, 100, little), 2490000, 2510000);
     assert_between (carry (&load, &speed, 10, passes), 24900000, 25100000);
     waits.sending_percent = 100;
-    assert_between (carry (&load, &speed, 200, waits), 990000, 1010000);
+    assert_between (carry (&load, &speed, 40, waits), 990000, 1010000);
     carry (&load, &speed, 1, fast);
     assert_false (speed.slow);
     waits.sending_percent = 10; /* a fast link is full for a moment */
