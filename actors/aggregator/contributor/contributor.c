@@ -419,6 +419,7 @@ static void contributor_timer (void *state, context_t *ctx, uint64_t timer, uint
     open_calls_take_gpu_work (&self->exchange, ctx);
     uplink_tick (&self->exchange.up, ctx);
     open_calls_check (&self->exchange, ctx);
+    transfer_watch_tick (&self->metrics.transfer, &self->exchange, ctx);
     rank_metrics_count_batches (&self->metrics, ctx, false);
     if (now - self->metrics.metrics_at >= MS_TO_NS (1000))
         rank_metrics_flush (&self->metrics, ctx);

@@ -45,6 +45,9 @@ typedef struct {
     _Atomic uint64_t pulled;
     _Atomic uint64_t batches;    /* that this process has trained in an elastic job */
     _Atomic uint64_t base_bytes; /* of its largest base */
+    /*  As of the last tick: how many calls are open, and the fields of a model_transfer. */
+    _Atomic uint64_t open_calls, transfer_done, transfer_total, transfer_left_ms;
+    _Atomic bool catches_up; /* written by the participant: merges count as a transfer */
     /*  By elastic round, modulo the size: how long its merge has waited for other ranks. */
     _Atomic int64_t round_waits_ns[CONTRIBUTOR_ROUNDS];
     /*  What slow connections carry each second: of this worker, and the usual one of an elastic job. 0: none. */

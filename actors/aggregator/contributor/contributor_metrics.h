@@ -1,7 +1,7 @@
 /*  contributor_metrics - metric values and measurements on their way to the agent */
 #pragma once
 
-#include "actors/aggregator/contributor/exchange.h"
+#include "actors/aggregator/contributor/contributor_transfer.h"
 
 enum { POINTS_MAX = 1024 };
 
@@ -24,6 +24,7 @@ typedef struct {
 typedef struct {
     exchange_t *exchange; /* what is measured */
     communicator_state_t communicator;
+    transfer_watch_t transfer;
     point_t points[POINTS_MAX];
     size_t point_count;
     size_t points_sent;
