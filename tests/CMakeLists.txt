@@ -177,9 +177,10 @@ add_dependencies (events_bench nexus)
 
 # accuracy_bench.py trains the example.
 add_custom_target (accuracy_bench)
-add_dependencies (accuracy_bench nexus-fashion-mnist wan_emulator)
+add_dependencies (accuracy_bench nexus-fashion-mnist)
 
 add_custom_target (rivals_bench)
+add_custom_target (speedup_bench)
 
 add_custom_target (diloco_bench)
 add_dependencies (diloco_bench wan_emulator)

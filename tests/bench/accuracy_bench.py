@@ -8,27 +8,25 @@ from __future__ import annotations
 import argparse
 from pathlib import Path
 
-from accuracy import elastic, fashion, language, pretrained, replicas, weights
+from accuracy import elastic, fashion, language, replicas, weights
 from accuracy.cluster import BUILD
 from accuracy.trainings import DOCUMENTATION, FORTUNES
 
 PARTS = {"fashion-mnist": (fashion.measure, [fashion.DATA]), "language": (language.measure, [DOCUMENTATION, FORTUNES]),
          "elastic": (elastic.measure, [DOCUMENTATION]),
-         "weights": (weights.measure, [DOCUMENTATION]), "replicas": (replicas.measure, [DOCUMENTATION]),
-         "pretrained": (pretrained.measure, [DOCUMENTATION])}
+         "weights": (weights.measure, [DOCUMENTATION]), "replicas": (replicas.measure, [DOCUMENTATION])}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="tests/bench/run accuracy", description="""Compares the results of trainings:
         Fashion-MNIST with each codec, and a language model with DiLoCo, in an elastic job, with
-        bfloat16 or sparse weights, and on replicas of unequal size; and a pretrained model on links of three speeds.
+        bfloat16 or sparse weights, and on replicas of unequal size.
         TORCH_PYTHON names the Python of the ranks. All parts take several hours.""")
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; default: all")
     parser.add_argument("--quick", action="store_true", help="one seed and a fifth of the steps")
     parser.add_argument("--seeds", type=int, metavar="N", help="trainings with each method; default: 3")
     parser.add_argument("--only", metavar="NAMES", type=lambda names: names.split(","),
                         help="these methods, and what they need; for example: int4,DiLoCo,synchronous")
-    parser.add_argument("--rows", nargs="+", metavar="ROW", help='of the pretrained model, only these; for example: "LoRA, 4 ranks"')
     parser.add_argument("--results", metavar="FOLDER", default=BUILD / "accuracy",
                         help="keeps finished trainings of the language model, which are not repeated; "
                              "default: %(default)s")

@@ -122,7 +122,9 @@ def download(path: Path) -> None:
     for name, tensor in AutoModelForCausalLM.from_pretrained(MODEL, dtype=torch.float32).state_dict().items():
         short = ".".join(part for part in name.replace("lm_head", "embed_out").split(".") if part not in ("gpt_neox", "attention", "mlp"))
         weights[short] = tensor[kept] if short.startswith("embed_") else tensor
-    torch.save([weights, pieces[TEST_SAMPLES:], pieces[:TEST_SAMPLES]], path)
+    partial = path.with_suffix(".part")  # an interruption must not leave half a file
+    torch.save([weights, pieces[TEST_SAMPLES:], pieces[:TEST_SAMPLES]], partial)
+    partial.replace(path)
 
 
 def load(path: Path) -> Data:

@@ -9,7 +9,7 @@ Six observations shape the rules (``tests/bench/run accuracy language`` measures
   harms while the model changes quickly. So it begins at 0.
 - In cycles of a few steps it adds to the momentum of the inner optimizer, and the model oscillates. So it stays low there.
 - A whole step of momentum after a cycle that was cut short, as at the end of an epoch, overshoots. So the step is cut too.
-- On a slow link, more exchanges gain more than exact ones (``accuracy pretrained``). So they have 2 bits, and follow each other
+- On a slow link, more exchanges gain more than exact ones (``accuracy/candidates.py``). So they have 2 bits, and follow each other
   without a pause. Long cycles are too few to build up momentum, so the outer optimizer begins with longer steps. And no
   later cycle corrects what the last ones overshoot, so the momentum fades before the end.
 """

@@ -1,0 +1,72 @@
+"""Trains and tests in plain PyTorch, at full speed. Prints its result in JSON."""
+
+from __future__ import annotations
+
+import argparse
+import json
+from pathlib import Path
+
+from accuracy.workloads import Data, Pythia, load
+from safetensors.torch import load_file
+from speedup.rows import HOMES
+from speedup.training import make_training
+
+#: The lengths of the trainings of one machine, as multiples of the steps of one home.
+LENGTHS = (0.5, 1, 1.5, 2, 3, 4, 6)
+#: Synchronous training has larger batches, which may allow a higher rate than that of the script.
+RATE_FACTORS = (1, 2, 4)
+
+
+def count_trained(model: Pythia) -> dict[str, int]:
+    return {name: parameter.numel() for name, parameter in model.named_parameters() if parameter.requires_grad}
+
+
+def train(data: Data, workload: str, seed: int, steps: int, machines: int = 1, rate_factor: float = 1) -> float:
+    """Returns the test loss after a whole schedule."""
+    training = make_training(data, workload, seed, steps, machines, rate_factor)
+    scheduler = training.make_scheduler()
+    for batch in training.loader:
+        training.compute_gradients(batch)
+        training.optimizer.step()
+        scheduler.step()
+    return data.judge(training.model)
+
+
+def train_references(data: Data, workload: str, seed: int, steps: int) -> dict[str, object]:
+    lengths = [round(length * steps) for length in LENGTHS]
+    return {
+        "parameters": sum(count_trained(make_training(data, workload, seed, 1).model).values()),
+        "one_machine": {length: train(data, workload, seed, length) for length in lengths},
+        "synchronous": {factor: train(data, workload, seed, steps, HOMES, factor) for factor in RATE_FACTORS},
+    }
+
+
+def judge_file(data: Data, workload: str, seed: int, path: Path) -> float:
+    """Returns the test loss of a file from ``nexus job model``, which leaves out frozen parameters."""
+    model = make_training(data, workload, seed, 1).model
+    weights = load_file(path)
+    if weights.keys() != count_trained(model).keys():
+        raise ValueError(f"{path} has other tensors than the trained parameters")
+    model.load_state_dict(weights, strict=False)
+    return data.judge(model)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--data", type=Path, required=True, help="is downloaded if it is missing")
+    parser.add_argument("--workload", required=True)
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--steps", type=int, help="train the references for homes with so many steps")
+    parser.add_argument("--model", type=Path, help="test this file")
+    options = parser.parse_args()
+    data = load(options.data)
+    result: dict[str, object] = {}
+    if options.steps:
+        result |= train_references(data, options.workload, options.seed, options.steps)
+    if options.model:
+        result["loss"] = judge_file(data, options.workload, options.seed, options.model)
+    print(json.dumps(result))
+
+
+if __name__ == "__main__":
+    main()

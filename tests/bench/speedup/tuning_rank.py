@@ -1,0 +1,28 @@
+"""Fine-tunes a language model: an ordinary script with the two lines."""
+
+import argparse
+from pathlib import Path
+
+from accuracy.workloads import load
+from speedup import pacing
+from speedup.training import make_training
+
+import nexus.torch
+
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("--data", type=Path, required=True)
+parser.add_argument("--workload", required=True)
+parser.add_argument("--seed", type=int, required=True)
+parser.add_argument("--batches", type=int, required=True, help="of all ranks")
+pacing.add_arguments(parser)
+options = parser.parse_args()
+
+training = make_training(load(options.data), options.workload, options.seed, options.batches)
+pacer = pacing.Pacer(options, training.optimizer)
+nexus.torch.diloco(training.model, training.optimizer, training.loader)
+scheduler = training.make_scheduler()
+for batch in training.loader:
+    with pacer.pad():
+        training.compute_gradients(batch)
+    training.optimizer.step()
+    scheduler.step()
