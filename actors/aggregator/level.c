@@ -41,10 +41,13 @@ struct level {
 size_t level_copy_in_use (const group_view_t *view, size_t part)
 {
     size_t parts = view->aggregation.shards;
-    for (size_t i = part; i < view->shards.count; i += parts)
-        if (view->shards.items[i].ready && !record_key_is_zero (&view->shards.items[i].node))
-            return i;
-    return part;
+    size_t used = SIZE_MAX;
+    for (size_t i = part; i < view->shards.count; i += parts) {
+        const group_shard_t *copy = &view->shards.items[i];
+        if (copy->ready && !record_key_is_zero (&copy->node) && (used == SIZE_MAX || copy->preferred))
+            used = i;
+    }
+    return used == SIZE_MAX ? part : used;
 }
 
 size_t level_other_copy (const group_view_t *view, size_t shard)

@@ -49,7 +49,7 @@ typedef struct {
 #define LEVEL_NONE SIZE_MAX
 
 /*  Returns the index in view->shards of the copy of this part that is in use: the first one that is
-    ready. If none is ready, returns the first one. */
+    ready, unless the second one is ready and preferred. If none is ready, returns the first one. */
 size_t level_copy_in_use (const group_view_t *view, size_t part);
 /*  Returns the other copy of a shard's part, or the shard itself if there is only one. */
 size_t level_other_copy (const group_view_t *view, size_t shard);

@@ -20,7 +20,7 @@ static site_t get_site (application_t *self, const char *name)
 
 static void put_site (application_t *self, const site_t *site)
 {
-    if (site->priced || site->trips.count)
+    if (site->priced || site->trips.count || site->uplink)
         application_put (self, LEDGER_SITES, ledger_key_text (site->name), &site_record, site);
     else if (application_has (self, LEDGER_SITES, ledger_key_text (site->name)))
         application_erase (self, LEDGER_SITES, ledger_key_text (site->name));
@@ -198,6 +198,15 @@ int apply_measure_sites (application_t *self, const void *body)
     }
     for (size_t i = 0; i < command->paths.count; i++)
         put_path (self, &command->paths.items[i]);
+    for (size_t i = 0; i < command->links.count; i++) {
+        const site_t *measured = &command->links.items[i];
+        if (!*measured->name)
+            continue;
+        site_t site = get_site (self, measured->name);
+        site.uplink = measured->uplink;
+        site.downlink = measured->downlink;
+        put_site (self, &site);
+    }
     return 0;
 }
 

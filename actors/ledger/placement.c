@@ -165,7 +165,7 @@ void application_place_shard (application_t *self, shard_t *shard, const record_
 {
     shard->worker = *worker;
     shard->phase = SHARD_ASSIGNED;
-    shard->lost = shard->leaving = false;
+    shard->lost = shard->leaving = shard->preferred = false;
     shard->last_worker = *worker;
     shard->generation++;
     application_put_bytes (self, LEDGER_PLACEMENTS,
@@ -181,7 +181,7 @@ void application_free_shard (application_t *self, shard_t *shard)
     application_erase (self, LEDGER_PLACEMENTS,
                        ledger_key_placement (&shard->worker, shard->job_id, true, shard->index));
     shard->phase = SHARD_WAITING;
-    shard->lost = shard->leaving = false;
+    shard->lost = shard->leaving = shard->preferred = false;
     shard->worker = (record_key_t){{0}};
     application_put_shard (self, shard);
 }

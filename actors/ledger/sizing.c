@@ -8,6 +8,7 @@
 #include "actors/ledger/phases.h"
 #include "actors/ledger/placement.h"
 #include "actors/ledger/sharing.h"
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/gang.h"
 
 #include <inttypes.h>
@@ -99,6 +100,18 @@ int apply_size_shards (application_t *self, const void *body)
     return 0;
 }
 
+static int take_over (application_t *self, job_state_t *state, const place_t *copy, size_t other)
+{
+    const shard_t *shard = &state->shards[copy->number];
+    if (shard->phase != SHARD_READY || shard->leaving ||
+        !record_key_equal (&shard->worker, &copy->worker))
+        return reject (self, state->job.id, "the copy is not ready on that worker");
+    shard_t *second = &state->shards[copy->number > other ? copy->number : other];
+    second->preferred = second == shard;
+    application_put_shard (self, second);
+    return 0;
+}
+
 int apply_move_shard (application_t *self, const void *body)
 {
     const move_shard_t *command = body;
@@ -108,7 +121,8 @@ int apply_move_shard (application_t *self, const void *body)
     if (load (self, command->job_id, command->epoch, &state))
         return -1;
     job_t *job = &state.job;
-    if (!job_is_elastic (job) || !may_leave (&state, to->number))
+    if ((!job_is_elastic (job) && !application_has_version (self, CLUSTER_VERSION_0_5)) ||
+        !may_leave (&state, to->number))
         return reject (self, job->id, "a part of the parameters would have no copy");
     const size_t other =
         job_other_copy (&job->spec.aggregation, state.shard_count, (size_t)to->number);
@@ -117,14 +131,18 @@ int apply_move_shard (application_t *self, const void *body)
         worker.state != WORKER_ACTIVE || !worker_can_host (&worker, &job->spec) ||
         !application_admits (self, &worker, job))
         return reject (self, job->id, "the worker cannot host this one");
-    vacate (self, &state.shards[to->number]);
-    application_place_shard (self, &state.shards[to->number], &to->worker);
+    if (!command->takes_over) {
+        vacate (self, &state.shards[to->number]);
+        application_place_shard (self, &state.shards[to->number], &to->worker);
+    } else if (take_over (self, &state, to, other))
+        return -1;
     job->moved_clock_ms = application_clock (self, command->clock_ms);
     job->epoch++;
-    application_add_event (self, EVENT_JOB, job->id, -1,
-                           record_choice_name (&job_phase_choices, job->phase),
-                           arena_printf (&self->arena, "aggregator %" PRIu64 " moves to worker %s",
-                                         to->number, worker.name));
+    application_add_event (
+        self, EVENT_JOB, job->id, -1, record_choice_name (&job_phase_choices, job->phase),
+        arena_printf (&self->arena, "aggregator %" PRIu64 " %s worker %s%s%s", to->number,
+                      command->takes_over ? "takes over on" : "moves to", worker.name,
+                      *command->why ? ": " : "", command->why));
     application_update_phase (self, &state, command->time_ms);
     return 0;
 }

@@ -17,6 +17,7 @@
 #include "actors/executor/session/sessions.h"
 #include "actors/executor/setup/trimmer.h"
 #include "actors/executor/stacks/inspector.h"
+#include "actors/meter/echo.h"
 #include "actors/meter/meter.h"
 #include "actors/node/capacity.h"
 #include "actors/node/former_checkpoints.h"
@@ -534,6 +535,7 @@ static int compose_services (worker_node_t *self, log_t *log, nexus_error_t *err
         {.behaviour = &torchrun_check_behaviour, .name = "torchrun", .thread = true},
         {.behaviour = &drill_participant_behaviour, .name = "drill", .args = &self->drill},
         {.behaviour = &meter_behaviour, .name = "meter"},
+        {.behaviour = &echo_behaviour, .name = "echo"},
         /*  The agent starts last, because the others must run when it sends the first orders. */
         {.behaviour = &agent_behaviour, .name = "agent", .args = &self->agent, .thread = true},
         {.behaviour = &gpus_behaviour, .name = "gpus", .args = &self->gpus, .thread = true},

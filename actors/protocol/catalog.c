@@ -16,6 +16,7 @@
 #include "actors/protocol/messages/job_plan.h"
 #include "actors/protocol/messages/job_waits.h"
 #include "actors/protocol/messages/kept.h"
+#include "actors/protocol/messages/link_test.h"
 #include "actors/protocol/messages/parcel.h"
 #include "actors/protocol/messages/plugin.h"
 #include "actors/protocol/messages/profile.h"
@@ -156,6 +157,8 @@ static const catalog_entry_t entries[] = {
     {&rank_directive_record, WORKER},
     {&rank_copies_get_record, WORKER},
     {&rank_copies_record, MASTER},
+    {&echo_ask_record, MASTER},
+    {&echo_answer_record, WORKER},
     {&job_plan_get_record, MASTER},
     {&job_plan_record, MASTER},
     {&meter_get_record, MASTER},

@@ -65,6 +65,7 @@ void assignment_make_view (const cluster_state_t *cluster, const cluster_job_t *
         view->complete &= view->min_ranks || member->done || task->finishing ||
                           !record_key_is_zero (&member->key);
     }
+    const bool prefers = cluster_job_can_prefer_copies (job);
     for (size_t i = 0; i < job->shard_count; i++) {
         const shard_t *shard = &job->shards[i];
         const cluster_worker_t *host = cluster_find_worker (cluster, &shard->worker);
@@ -73,7 +74,8 @@ void assignment_make_view (const cluster_state_t *cluster, const cluster_job_t *
                             .generation = shard->generation,
                             .node = shard->worker,
                             .endpoint = host ? host->worker.lane : "",
-                            .ready = shard->phase == SHARD_READY};
+                            .ready = shard->phase == SHARD_READY,
+                            .preferred = prefers && shard->preferred};
         size_t other = job_other_copy (&job->job.spec.aggregation, job->shard_count, i);
         view->complete &= shard->phase == SHARD_READY ||
                           (other < job->shard_count && job->shards[other].phase == SHARD_READY);

@@ -39,6 +39,7 @@ typedef struct {
     uint8_t *doubts;    /* by worker; NULL: no rank of the job has left one after failures */
     const site_offer_t *offers; /* by site: which ones get its ranks; NULL: all alike */
     host_sites_t *host_sites;
+    bool *has_room;          /* by site: scratch for host_sites_choose */
     trial_t *taken;          /* for each rank in the plan */
     bool spreads_over_sites; /* cluster_spreads_over_sites */
     double quota_gpus;       /* with a range of GPUs: how many the owner's quota still allows */
@@ -453,8 +454,8 @@ static int compare_distances (const cluster_worker_t *first, const cluster_worke
 
 /*  Returns true if worker a is a better choice than b. One that may be broken loses. Else the one that
     more ranks reach directly wins. Else a second copy goes to the site of the first one; to a worker with
-    ranks of the job, which then need no new connections for it; and to the nearest site. Apart from that,
-    the worker with the fewest aggregators is the best; of those, the one with the most ranks. */
+    ranks of the job, which then need no new connections for it; to the downlink with the most time to spare; and
+    to the nearest site. Apart from that, the worker with the fewest aggregators is the best; of those, the one with the most ranks. */
 static bool is_better_host (const cluster_state_t *cluster, const share_t *share, size_t first,
                             size_t a, size_t b)
 {
@@ -469,6 +470,10 @@ static bool is_better_host (const cluster_state_t *cluster, const share_t *share
             return near_a;
         if (!share->ranks[a] != !share->ranks[b])
             return share->ranks[a] > 0;
+        const double at_a = host_sites_time_copies (share->host_sites, cluster->workers[a].site, 1);
+        const double at_b = host_sites_time_copies (share->host_sites, cluster->workers[b].site, 1);
+        if (at_a < at_b || at_a > at_b)
+            return at_a < at_b;
         int order = compare_distances (&cluster->workers[first], &cluster->workers[a],
                                        &cluster->workers[b], cluster);
         if (order)
@@ -494,23 +499,54 @@ static size_t choose_host_at (const cluster_state_t *cluster, const share_t *sha
     return best;
 }
 
-/*  A first copy goes to the best sites, unless their memory is used up. */
+/*  Returns true if the ranks will use this copy when it is ready. */
+static bool will_serve (const cluster_state_t *cluster, const share_t *share,
+                        const cluster_job_t *job, size_t shard)
+{
+    const size_t parts = (size_t)job->job.spec.aggregation.shards, second = shard % parts + parts;
+    const bool prefers_second = second < job->shard_count && job->shards[second].preferred &&
+                                !job->shards[second].lost &&
+                                share->hosts[second] < cluster->worker_count;
+    return (shard == second) == prefers_second;
+}
+
+/*  A copy that will serve goes to the best sites that have the memory. But it joins the other copy at its site if
+    it can, because it gets the state from there. */
 static size_t choose_host (const cluster_state_t *cluster, const share_t *share,
                            const cluster_job_t *job, size_t shard)
 {
-    const size_t none = cluster->worker_count;
-    const size_t best =
-        find_other_host (cluster, share, job, shard) == none
-            ? choose_host_at (cluster, share, job, shard, host_sites_choose (share->host_sites))
-            : none;
+    const size_t none = cluster->worker_count, other = find_other_host (cluster, share, job, shard);
+    size_t best = none;
+    if (other == none || will_serve (cluster, share, job, shard)) {
+        memset (share->has_room, 0, cluster->site_count);
+        for (size_t i = 0; i < none; i++)
+            share->has_room[cluster->workers[i].site] =
+                share->has_room[cluster->workers[i].site] ||
+                (can_host (cluster, share, job, shard, i) &&
+                 has_room (cluster, share, job, other < none, i));
+        if (other == none || !share->has_room[cluster->workers[other].site])
+            best = choose_host_at (cluster, share, job, shard,
+                                   host_sites_choose (share->host_sites, share->has_room));
+    }
     return best < none ? best : choose_host_at (cluster, share, job, shard, NULL);
+}
+
+/*  Counts the traffic of a copy that has a worker. */
+static void note_copy (const cluster_state_t *cluster, const share_t *share,
+                       const cluster_job_t *job, size_t shard, size_t worker)
+{
+    const size_t other = find_other_host (cluster, share, job, shard);
+    const size_t site = cluster->workers[worker].site;
+    if (will_serve (cluster, share, job, shard))
+        host_sites_add (share->host_sites, site);
+    else if (other == cluster->worker_count || cluster->workers[other].site != site)
+        host_sites_add_copy (share->host_sites, site);
 }
 
 static void place_shard (const cluster_state_t *cluster, const cluster_job_t *job, size_t shard,
                          size_t worker, share_t *share, place_job_t *plan)
 {
-    if (find_other_host (cluster, share, job, shard) == cluster->worker_count)
-        host_sites_add (share->host_sites, cluster->workers[worker].site);
+    note_copy (cluster, share, job, shard, worker);
     share->hosts[shard] = worker;
     share->shards[worker]++;
     cluster->workers[worker].free.memory -= job->job.shard_memory;
@@ -544,17 +580,19 @@ static bool place_copies (const cluster_state_t *cluster, const cluster_job_t *j
 static bool survey_hosts (const cluster_state_t *cluster, const cluster_job_t *job, share_t *share,
                           arena_t *arena)
 {
-    const size_t none = cluster->worker_count;
-    if (!job->shard_count)
+    bool waits = false;
+    for (size_t s = 0; s < job->shard_count; s++)
+        waits |= share->hosts[s] == cluster->worker_count;
+    if (!waits)
         return true;
     reach_table_costs (cluster->reach, cluster, share->ranks, share->detours);
-    share->host_sites = host_sites_new (cluster, job, share->site_ranks, share->detours, arena);
-    for (size_t s = 0; share->host_sites && s < job->job.spec.aggregation.shards; s++) {
-        size_t host = share->hosts[s] < none ? share->hosts[s] : find_other_host (cluster, share, job, s);
-        if (host < none)
-            host_sites_add (share->host_sites, cluster->workers[host].site);
-    }
-    return share->host_sites != NULL;
+    share->has_room = arena_alloc (arena, cluster->site_count + 1);
+    share->host_sites =
+        host_sites_new (cluster, job, share->site_ranks, share->detours, NULL, arena);
+    for (size_t s = 0; share->host_sites && s < job->shard_count; s++)
+        if (share->hosts[s] < cluster->worker_count)
+            note_copy (cluster, share, job, s, share->hosts[s]);
+    return share->host_sites && share->has_room;
 }
 
 /*  Shards return to their last workers, which may have stored their state. Then each part gets a

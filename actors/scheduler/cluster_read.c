@@ -3,6 +3,7 @@
     The tables say which rows have changed (tables_each_change). A job that has changed is taken out of
     everything that counts it, read, and put in again. So the result is that of a read from the start.
 */
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/constraints.h"
 #include "actors/protocol/rules/gpu_range.h"
 #include "actors/scheduler/cluster_state.h"
@@ -278,19 +279,19 @@ static void count_usage (cluster_state_t *self, const cluster_job_t *job, int64_
 
 /*  ---- loaded jobs ----------------------------------------------------------------------- */
 
-static bool must_watch (const cluster_job_t *job)
+static bool must_watch (const cluster_state_t *self, const cluster_job_t *job)
 {
     const job_spec_t *spec = &job->job.spec;
     return job->waits || job->grace_ms || spec->gang.elastic || spec->preemptible ||
            spec->max_runtime_ms || spec->secrets.count || host_memory_is_due (job) ||
-           PLANTED (PREEMPT_ANY);
+           (job->shard_count && cluster_job_spans_sites (self, job)) || PLANTED (PREEMPT_ANY);
 }
 
 static void add_job (cluster_state_t *self, cluster_job_t *job)
 {
     size_t i = cluster_find_number (self->loaded.items, self->loaded.count, job->job.number);
     *array_insert (&self->loaded, i) = job;
-    job->is_watched = must_watch (job);
+    job->is_watched = must_watch (self, job);
     if (job->is_watched) {
         if (self->job_count == self->job_room)
             self->jobs = (cluster_job_t **)array_grown ((void *)self->jobs, self->job_count + 1,
@@ -583,6 +584,7 @@ static int read_changes (reading_t *reading)
         if (site_map_read (&self->map, txn, &self->map_arena, error))
             return -1;
     }
+    self->version = ledger_number (txn, LEDGER_CLUSTER_VERSION);
     if (read_users (self, txn, error) ||
         (self->changes.of_workers && read_workers (self, txn, error)) || read_jobs (reading))
         return -1;

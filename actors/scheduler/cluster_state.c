@@ -2,6 +2,7 @@
     active jobs */
 #include "actors/scheduler/cluster_state.h"
 
+#include "actors/protocol/messages/release.h"
 #include "actors/protocol/rules/consent.h"
 #include "actors/protocol/rules/constraints.h"
 #include "actors/scheduler/tenancy.h"
@@ -195,6 +196,26 @@ bool cluster_worker_is_allowed (const cluster_state_t *self, size_t worker,
            !(job->unnamed_sites && self->sites[self->workers[worker].site].is_named) &&
            worker_has_features (&self->workers[worker].worker, &job->job.spec) &&
            cluster_worker_matches (&self->workers[worker], &job->job);
+}
+
+bool cluster_job_spans_sites (const cluster_state_t *self, const cluster_job_t *job)
+{
+    const cluster_worker_t *first = NULL;
+    for (size_t i = 0; self->site_count > 1 && i < job->task_count; i++) {
+        const cluster_worker_t *worker = cluster_worker_of_task (self, &job->tasks[i]);
+        if (worker && first && worker->site != first->site)
+            return true;
+        first = first ? first : worker;
+    }
+    return false;
+}
+
+bool cluster_job_can_prefer_copies (const cluster_job_t *job)
+{
+    for (size_t i = 0; i < job->host_count; i++)
+        if (job->hosts[i]->worker.release < RELEASE_0_5)
+            return false;
+    return job->job.oldest_release >= RELEASE_0_5;
 }
 
 bool cluster_spreads_over_sites (const cluster_job_t *job)

@@ -55,6 +55,7 @@ typedef struct {
     /*  Bytes that its ranks use without a claim (host_memory.h): in this plan, and in the ledger. */
     uint64_t rank_memory, known_rank_memory;
     uint64_t shard_memory; /* that its aggregators claim in the ledger */
+    int64_t active_ms;     /* by the cluster clock: since when it is active; set by the caller, or 0 */
     worker_gate_t gate; /* whether it gets new ranks */
     bool is_changed; /* it is among the changes of the last read */
     cluster_devices_t devices;
@@ -126,12 +127,13 @@ typedef struct {
     resources_t largest_site; /* no site has more of any resource */
     bool limits_users;        /* a worker accepts only some users, or one at a time */
     site_map_t map;
+    uint64_t version;    /* that all masters have reached (cluster_version.h) */
     user_amount_t total; /* of the active workers */
 
     queue_index_t queue;
     ARRAY (cluster_job_t *) loaded; /* by number */
     /*  The loaded jobs that a plan looks at, by number: they wait, may give up ranks, or have a time
-        limit, secrets or a new model. The others only take resources. */
+        limit, secrets, a new model or aggregators for several sites. The others only take resources. */
     cluster_job_t **jobs;
     size_t job_count, job_room;
     ARRAY (cluster_usage_t) usages; /* by name */
@@ -207,6 +209,11 @@ bool cluster_rank_waits (const cluster_job_t *job, size_t rank, bool lost);
 bool cluster_shard_waits (const cluster_job_t *job, size_t index, bool lost);
 /*  Returns how many ranks must find resources at once. */
 size_t cluster_ranks_needed (const cluster_job_t *job, bool lost);
+
+/*  Returns true if the job has ranks at two sites or more. */
+bool cluster_job_spans_sites (const cluster_state_t *self, const cluster_job_t *job);
+/*  Returns true if all its ranks and workers know shard.preferred. Else that field has no effect. */
+bool cluster_job_can_prefer_copies (const cluster_job_t *job);
 
 /*  Returns true if the job asks for ranks at many sites, and can run so. */
 bool cluster_spreads_over_sites (const cluster_job_t *job);

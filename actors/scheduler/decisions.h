@@ -2,6 +2,7 @@
 #pragma once
 
 #include "actors/protocol/rules/resize.h"
+#include "actors/protocol/rules/sizing.h"
 #include "actors/scheduler/cluster_state.h"
 
 enum { QUEUE_DECISIONS_MAX = 512 };
@@ -13,7 +14,7 @@ typedef struct {
     bool placed, shrinks, moves, resizes;
     place_job_t places;  /* if placed */
     shrink_job_t shrink; /* if it shrinks */
-    place_t move;        /* if it moves an aggregator */
+    move_shard_t move;   /* if it moves an aggregator */
     resize_job_t resize; /* if it resizes */
     const cluster_job_t *yields_to; /* the whole job is preempted for this one; or NULL */
     wait_reason_t reason;           /* otherwise */

@@ -148,12 +148,24 @@ static bool lacks_copies (const cluster_job_t *job)
     return lacks;
 }
 
+/*  For a job that is not elastic. */
+static bool may_move (const cluster_state_t *cluster, const cluster_job_t *job)
+{
+    return job->job.phase == JOB_RUNNING && job->shard_count &&
+           cluster_job_spans_sites (cluster, job);
+}
+
 static bool plan_job (growth_t *self, cluster_job_t *job, queue_decision_t *decision)
 {
     *decision = (queue_decision_t){.job = job};
     if (job_is_resizable (&job->job.spec))
         return resizing_plan (self->cluster, job, self->clock_ms, &self->next_ms, decision);
     const bool is_elastic = job_is_elastic (&job->job);
+    if (!is_elastic && job->job.phase == JOB_RUNNING) {
+        decision->moves = spread_choose (self->cluster, job, self->clock_ms, &self->next_ms,
+                                         self->arena, &decision->move);
+        return decision->moves;
+    }
     decision->shrinks = is_elastic && leave_silent_workers (self, job, &decision->shrink);
     if (decision->shrinks)
         return true;
@@ -215,7 +227,7 @@ int64_t growth_plan (cluster_state_t *cluster, int64_t clock_ms, arena_t *arena,
             continue;
         if (job->spec.gang.elastic
                 ? job->epoch && job->phase != JOB_STOPPING && !job_is_yielding (job)
-                : lacks_copies (cluster->jobs[i]))
+                : lacks_copies (cluster->jobs[i]) || may_move (cluster, cluster->jobs[i]))
             jobs[count++] =
                 (entry_t){cluster->jobs[i], shares_of (cluster->shares, cluster->jobs[i])};
     }

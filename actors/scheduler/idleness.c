@@ -13,6 +13,10 @@ static void note_work (worker_idleness_t *known, const cluster_worker_t *worker,
         known->lost_since_ms = 0;
     else if (!known->lost_since_ms)
         known->lost_since_ms = clock_ms;
+    if (worker->worker.state != WORKER_ACTIVE)
+        known->active_since_ms = 0;
+    else if (!known->active_since_ms)
+        known->active_since_ms = clock_ms;
 }
 
 /*  Both lists are sorted by key. */

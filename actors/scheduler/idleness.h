@@ -14,6 +14,7 @@ typedef struct {
     int64_t since_ms;      /* by the cluster clock; 0: it has ranks or aggregators */
     int64_t kept_until_ms; /* time of day until which it keeps outputs */
     int64_t lost_since_ms; /* by the cluster clock; 0: it is not lost */
+    int64_t active_since_ms; /* by the cluster clock; 0: it is not active */
 } worker_idleness_t;
 
 /*  All zero: it knows nothing. */

@@ -78,8 +78,11 @@ static void count_aggregators (preview_t *self, const place_job_t *places)
         }
     }
     if (far_parts)
-        warn (self, "aggregators run at a site without ranks, because the ranks' workers have no "
-                    "lane or would need tunnels: all gradients travel there");
+        warn (self, self->used_sites > 1
+                        ? "aggregators run at a site without ranks, because its link makes an "
+                          "exchange faster, or the ranks' workers have no lane or would need tunnels"
+                        : "aggregators run at a site without ranks, because the ranks' workers "
+                          "have no lane or would need tunnels: all gradients travel there");
     if (far_copies)
         warn (self, "second copies of aggregators are at another site, so each update of the "
                     "parameters travels there: add a worker to the site of the first copies");

@@ -4,6 +4,7 @@
 #include "actors/protocol/tables/cluster_clock.h"
 #include "actors/protocol/rules/job_check.h"
 #include "actors/protocol/messages/job_waits.h"
+#include "actors/protocol/messages/link_test.h"
 #include "actors/scheduler/growth.h"
 #include "actors/scheduler/host_memory.h"
 #include "actors/scheduler/job_secrets.h"
@@ -27,6 +28,7 @@ enum {
     CAUSE_MAX = 500,    /* bytes of a message */
     /*  Lag of the cluster clock while there is an elastic job: its times begin at that clock. */
     ELASTIC_LAG_MS = 5000,
+    LINKS_WAIT_MS = 12000,
     MEMORY_MAX = 1 << 30
 };
 
@@ -39,6 +41,9 @@ typedef struct {
     worker_sync_t workers;
     reach_table_t reach;
     scaling_watch_t scaling;
+    link_tests_t links;   /* as the survey has said last */
+    bool has_survey;      /* it has said something */
+    int64_t links_due_ns; /* from then on, no job waits for the pending tests; 0: none has waited */
 
     cluster_state_t cluster; /* the ledger as it was at cluster_index */
     uint64_t cluster_index;
@@ -162,6 +167,39 @@ static void complete_cluster (scheduler_t *self, context_t *ctx)
     worker_sync_apply_gates (&self->workers, &self->cluster);
     reach_table_expire (&self->reach, &self->cluster, context_now (ctx));
     self->cluster.reach = &self->reach;
+    for (size_t i = 0; i < self->scaling.idleness.worker_count; i++)
+        self->cluster.workers[i].active_ms = self->scaling.idleness.workers[i].active_since_ms;
+}
+
+static bool spans_sites (const cluster_state_t *cluster, const place_job_t *plan)
+{
+    for (size_t i = 1; i < plan->tasks.count; i++)
+        if (cluster_find_worker (cluster, &plan->tasks.items[i].worker)->site !=
+            cluster_find_worker (cluster, &plan->tasks.items[0].worker)->site)
+            return true;
+    return false;
+}
+
+/*  Returns true if the hosts of a new job's aggregators may be known better in a moment. A later move would
+    cost a transfer of the model. */
+static bool awaits_tests (scheduler_t *self, context_t *ctx, const place_job_t *plan)
+{
+    const bool awaits_reach = reach_table_test (&self->reach, ctx, &self->cluster, plan);
+    const bool is_pending =
+        self->has_survey && (self->links.pending || self->links.workers < self->cluster.worker_count);
+    if (!is_pending || !plan->shards.count || !spans_sites (&self->cluster, plan))
+        return awaits_reach;
+    if (!self->links_due_ns)
+        self->links_due_ns = context_now (ctx) + MS_TO_NS (LINKS_WAIT_MS);
+    return awaits_reach || context_now (ctx) < self->links_due_ns;
+}
+
+static void take_link_tests (scheduler_t *self, const link_tests_t *links)
+{
+    self->links = *links;
+    self->has_survey = true;
+    if (!links->pending)
+        self->links_due_ns = 0;
 }
 
 /*  Gives workers to the jobs that fit, in the order of the queue, and lets others preempt or
@@ -197,11 +235,11 @@ static void plan (scheduler_t *self, context_t *ctx)
                              .clock_ms = clock_ms};
         decision->places.time_ms = decision->shrink.time_ms = context_wall_ms (ctx);
         decision->places.clock_ms = decision->shrink.clock_ms = clock_ms;
-        decision->resize.time_ms = context_wall_ms (ctx);
-        decision->resize.clock_ms = clock_ms;
+        decision->resize.time_ms = decision->move.time_ms = context_wall_ms (ctx);
+        decision->resize.clock_ms = decision->move.clock_ms = clock_ms;
         /*  A job that has run is not held up: its ranks wait for what is placed. */
         if (decision->placed && !decision->job->job.started_ms &&
-            reach_table_test (&self->reach, ctx, &self->cluster, &decision->places))
+            awaits_tests (self, ctx, &decision->places))
             plan_at (self, clock_ms + TICK_MS);
         else if (decision->placed) {
             propose_plan (self, ctx, &place_job_record, &decision->places);
@@ -211,9 +249,7 @@ static void plan (scheduler_t *self, context_t *ctx)
         else if (decision->resizes)
             propose_plan (self, ctx, &resize_job_record, &decision->resize);
         else if (decision->moves)
-            propose_plan (self, ctx, &move_shard_record,
-                          &(move_shard_t){decision->job->job.id, decision->job->job.epoch,
-                                          decision->move, context_wall_ms (ctx), clock_ms});
+            propose_plan (self, ctx, &move_shard_record, &decision->move);
         else if (decision->yields_to)
             propose_plan (self, ctx, &preempt_job_record,
                           &(preempt_job_t){decision->job->job.id, decision->yields_to->job.id,
@@ -466,6 +502,8 @@ static void scheduler_receive (void *state, context_t *ctx, const message_t *mes
         return;
     else if (message_body (message, ledger_changed))
         self->stale = true;
+    else if (message_body (message, link_tests))
+        take_link_tests (self, message->body);
     else if (message_body (message, worker_reach))
         reach_table_take (&self->reach, message->body);
     else if (message_body (message, worker_health)) {

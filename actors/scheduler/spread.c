@@ -1,28 +1,64 @@
-/*  spread - moves the aggregators of an elastic job to the workers that have joined it */
+/*  spread - moves the aggregators of a running job to better workers */
 #include "actors/scheduler/spread.h"
 
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/scheduler/host_memory.h"
 #include "actors/scheduler/host_sites.h"
 #include "actors/scheduler/reach_table.h"
+#include "actors/scheduler/tenancy.h"
 #include "runtime/planted.h"
+
+#include <math.h>
 
 typedef struct {
     const cluster_state_t *cluster;
     const cluster_job_t *job;
     size_t parts;
+    bool is_elastic, can_take_over;
+    bool spans_sites;              /* with its ranks */
     size_t *hosts;                 /* by shard: its worker */
     size_t *ranks, *detours;       /* by worker */
-    size_t *firsts, *copies;       /* by worker */
+    size_t *serves, *copies;       /* by worker: those in use, and all */
+    size_t *settled;               /* by worker: its ranks that have run for long enough */
     size_t *site_ranks;            /* by site */
-    size_t *targets, target_count; /* workers that may get a copy */
-    arena_t *arena;
+    size_t *site_serves, *shares;  /* by site: the parts that it serves, and that it should */
+    size_t *targets, target_count; /* workers that may get a copy, or take over */
+    host_sites_t *sites;
+    exchange_time_t now;
+    double gain; /* with the shares */
 } spread_t;
+
+typedef enum { FOR_NOTHING, FOR_BALANCE, FOR_NEARNESS, FOR_SPEED } motive_t;
+
+typedef struct {
+    motive_t motive;
+    size_t shard, worker; /* a standby that is on that worker takes over */
+} move_t;
 
 static bool is_past (int64_t due_ms, int64_t clock_ms, int64_t *next_ms)
 {
     if (due_ms > clock_ms && due_ms < *next_ms)
         *next_ms = due_ms;
     return due_ms <= clock_ms;
+}
+
+/*  ---- where the copies are ------------------------------------------------------------------ */
+
+static size_t site_of (const spread_t *self, size_t worker)
+{
+    return self->cluster->workers[worker].site;
+}
+
+static size_t find_used (const spread_t *self, size_t part)
+{
+    return self->can_take_over && self->job->shards[part + self->parts].preferred
+               ? part + self->parts
+               : part;
+}
+
+static size_t find_standby (const spread_t *self, size_t part)
+{
+    return find_used (self, part) == part ? part + self->parts : part;
 }
 
 /*  Returns false unless all copies are ready on workers that answer. */
@@ -35,8 +71,12 @@ static bool count_copies (spread_t *self)
             (shard->phase != SHARD_READY && !PLANTED (DROP_ONLY_COPY)))
             return false;
         self->hosts[i] = (size_t)(worker - self->cluster->workers);
-        self->firsts[self->hosts[i]] += i < self->parts;
         self->copies[self->hosts[i]]++;
+    }
+    for (size_t part = 0; part < self->parts; part++) {
+        const size_t host = self->hosts[find_used (self, part)];
+        self->serves[host]++;
+        self->site_serves[site_of (self, host)]++;
     }
     return true;
 }
@@ -51,120 +91,270 @@ static void list_targets (spread_t *self, int64_t clock_ms, int64_t *next_ms)
         const size_t index = (size_t)(worker - self->cluster->workers);
         self->ranks[index]++;
         self->site_ranks[worker->site]++;
-        if (task->phase == TASK_RUNNING && !task->leaving && !worker->is_marked &&
+        self->settled[index] +=
+            task->phase == TASK_RUNNING && !task->leaving &&
+            is_past (task->running_clock_ms + SPREAD_SETTLE_MS, clock_ms, next_ms);
+    }
+    for (size_t i = 0; i < self->cluster->worker_count; i++) {
+        const cluster_worker_t *worker = &self->cluster->workers[i];
+        if ((self->ranks[i] ? self->settled[i] > 0 : self->spans_sites) && !worker->is_marked &&
             cluster_worker_can_host (worker, job) &&
-            host_memory_find_room (worker) >= job->job.shard_memory &&
-            is_past (task->running_clock_ms + SPREAD_SETTLE_MS, clock_ms, next_ms))
-            self->targets[self->target_count++] = index;
+            (self->ranks[i] || is_past (worker->active_ms + SPREAD_STEADY_MS, clock_ms, next_ms)))
+            self->targets[self->target_count++] = i;
     }
 }
 
-static size_t site_of (const spread_t *self, size_t worker)
+/*  Returns how many further copies fit on a worker. */
+static size_t count_room (const spread_t *self, size_t worker)
 {
-    return self->cluster->workers[worker].site;
+    const uint64_t bytes = self->job->job.shard_memory;
+    const uint64_t room = host_memory_find_room (&self->cluster->workers[worker]);
+    return bytes && room / bytes < self->parts ? (size_t)(room / bytes) : self->parts;
 }
 
-static bool is_too_slow (const spread_t *self, size_t from, size_t to)
+/*  Finds the shares, and what they gain. Returns false if the arena is full. */
+static bool compare_sites (spread_t *self, arena_t *arena)
 {
+    const size_t site_count = self->cluster->site_count;
+    size_t *most = self->shares, left = self->parts;
+    for (size_t site = 0; site < site_count; site++)
+        most[site] = self->site_serves[site];
+    for (const size_t *to = self->targets; to < self->targets + self->target_count; to++)
+        most[site_of (self, *to)] += self->copies[*to] - self->serves[*to] + count_room (self, *to);
+    self->sites =
+        host_sites_new (self->cluster, self->job, self->site_ranks, self->detours, most, arena);
+    if (!self->sites)
+        return false;
+    for (size_t site = 0; site < site_count; site++) {
+        self->shares[site] = host_sites_list_shares (self->sites)[site];
+        left -= self->shares[site];
+    }
+    for (size_t site = 0; site < site_count; site++) /* parts without room stay */
+        for (; left && self->shares[site] < self->site_serves[site]; left--)
+            self->shares[site]++;
+    const exchange_time_t best = host_sites_estimate (self->sites, self->shares);
+    self->now = host_sites_estimate (self->sites, self->site_serves);
+    self->gain = exchange_time_find_gain (&self->now, &best);
+    for (size_t part = 0; part < self->parts; part++) {
+        const size_t used = site_of (self, self->hosts[find_used (self, part)]);
+        const size_t standby = site_of (self, self->hosts[find_standby (self, part)]);
+        host_sites_add (self->sites, used);
+        if (standby != used)
+            host_sites_add_copy (self->sites, standby);
+    }
+    return true;
+}
+
+/*  ---- one move ------------------------------------------------------------------------------ */
+
+/*  Returns true if a copy fits on the worker, and gets its state from the source in time. */
+static bool can_fill (const spread_t *self, size_t source, size_t to)
+{
+    const site_map_t *map = &self->cluster->map;
     const cluster_worker_t *workers = self->cluster->workers;
-    const site_path_t *path = site_map_find_path (&self->cluster->map, workers[from].worker.site,
-                                                  workers[to].worker.site);
-    return site_of (self, from) != site_of (self, to) && path && path->bytes_per_s &&
-           self->job->job.shard_memory / path->bytes_per_s > SPREAD_COPY_MAX_S;
+    if (source == to || !count_room (self, to))
+        return false;
+    if (site_of (self, source) == site_of (self, to))
+        return true;
+    const uint64_t up = site_map_link (map, workers[source].worker.site).uplink;
+    const uint64_t down = site_map_link (map, workers[to].worker.site).downlink;
+    const uint64_t rate = down && (down < up || !up) ? down : up;
+    return !rate || self->job->job.shard_memory / rate <= SPREAD_COPY_MAX_S;
 }
 
-static bool is_gain (const spread_t *self, size_t shard, size_t to)
+static bool is_gain (const size_t *load, size_t from, size_t to)
 {
-    const size_t from = self->hosts[shard];
-    const size_t other = self->hosts[(shard + self->parts) % (2 * self->parts)];
-    const size_t gap = PLANTED (MOVE_FOR_NOTHING) ? 1 : 2;
-    const bool was_near = site_of (self, from) == site_of (self, other);
-    const bool is_near = site_of (self, to) == site_of (self, other);
-    const bool is_better = shard < self->parts   ? self->firsts[to] + gap <= self->firsts[from]
-                           : was_near != is_near ? is_near
-                                                 : self->copies[to] + gap <= self->copies[from];
-    return is_better && to != other && self->detours[to] <= self->detours[from] &&
-           !is_too_slow (self, other, to);
+    return load[to] + (PLANTED (MOVE_FOR_NOTHING) ? 1 : 2) <= load[from];
 }
 
-/*  Returns the best sites for the first copy of a part if all others stay, or NULL if the arena is full. */
-static const bool *choose_sites (const spread_t *self, size_t part)
+/*  The rules 1 and 2. */
+static motive_t judge_serving (const spread_t *self, size_t from, size_t to)
 {
-    host_sites_t *sites =
-        host_sites_new (self->cluster, self->job, self->site_ranks, self->detours, self->arena);
-    for (size_t i = 0; sites && i < self->parts; i++)
-        if (i != part)
-            host_sites_add (sites, site_of (self, self->hosts[i]));
-    return sites ? host_sites_choose (sites) : NULL;
+    const size_t old = site_of (self, from), new = site_of (self, to);
+    const bool balances = self->is_elastic && self->ranks[to] && is_gain (self->serves, from, to);
+    if (old == new)
+        return balances ? FOR_BALANCE : FOR_NOTHING;
+    if (self->site_serves[old] <= self->shares[old] || self->site_serves[new] >= self->shares[new])
+        return FOR_NOTHING;
+    const bool has_begun = !self->site_ranks[new] && self->site_serves[new];
+    if (self->spans_sites && self->gain >= (has_begun ? 1 + 1e-6 : HOST_SITES_GAIN))
+        return FOR_SPEED;
+    return balances && self->gain >= 1 - 1e-6 ? FOR_BALANCE : FOR_NOTHING;
 }
 
-/*  Returns the best new worker for a copy, or SIZE_MAX. */
-static size_t choose_target (const spread_t *self, size_t shard)
+static move_t plan_serving (const spread_t *self, size_t part, size_t to)
 {
-    const size_t *load = shard < self->parts ? self->firsts : self->copies;
-    const bool *sites = NULL;
-    size_t best = SIZE_MAX;
-    for (size_t i = 0; i < self->target_count; i++) {
-        const size_t to = self->targets[i];
-        if ((best != SIZE_MAX && load[to] >= load[best]) || !is_gain (self, shard, to))
-            continue;
-        if (shard < self->parts && !sites)
-            sites = choose_sites (self, shard);
-        if (shard >= self->parts || (sites && sites[site_of (self, to)]))
-            best = to;
+    const size_t used = find_used (self, part), standby = find_standby (self, part);
+    const size_t from = self->hosts[used];
+    const motive_t motive =
+        self->detours[to] <= self->detours[from] ? judge_serving (self, from, to) : FOR_NOTHING;
+    /*  A preferred copy that moved itself would come back as the standby. */
+    const bool by_standby =
+        self->can_take_over &&
+        (used != part || (self->spans_sites && site_of (self, from) != site_of (self, to)));
+    const bool is_possible =
+        motive && (by_standby ? self->hosts[standby] == to || can_fill (self, from, to)
+                              : can_fill (self, self->hosts[standby], to));
+    return (move_t){is_possible ? motive : FOR_NOTHING, by_standby ? standby : used, to};
+}
+
+/*  Rule 3. */
+static move_t plan_standby (const spread_t *self, size_t part, size_t to)
+{
+    const size_t standby = find_standby (self, part), from = self->hosts[standby];
+    const size_t source = self->hosts[find_used (self, part)];
+    const size_t old = site_of (self, from), new = site_of (self, to);
+    const bool was_near = old == site_of (self, source), is_near = new == site_of (self, source);
+    motive_t motive = FOR_NOTHING;
+    if (was_near != is_near)
+        motive = is_near ? FOR_NEARNESS : FOR_NOTHING;
+    else if (self->is_elastic && self->ranks[to] && is_gain (self->copies, from, to) &&
+             (old == new || host_sites_time_copies (self->sites, new, 1) <=
+                                HOST_SITES_GAIN * host_sites_time_copies (self->sites, old, 0)))
+        motive = FOR_BALANCE;
+    const bool is_possible =
+        motive && self->detours[to] <= self->detours[from] && can_fill (self, source, to);
+    return (move_t){is_possible ? motive : FOR_NOTHING, standby, to};
+}
+
+static bool takes_over (const spread_t *self, const move_t *move)
+{
+    return move->motive && self->hosts[move->shard] == move->worker;
+}
+
+/*  A takeover goes first, because no state travels. Then the worker with the highest load gives a copy to the
+    one with the lowest. Part 0 comes last, because the coordinator moves with it. */
+static move_t choose_move (const spread_t *self, bool of_standby)
+{
+    const size_t *load = of_standby ? self->copies : self->serves;
+    move_t best = {FOR_NOTHING};
+    size_t most = 0;
+    for (size_t part = self->parts; part-- > 0;) {
+        const size_t from =
+            self->hosts[of_standby ? find_standby (self, part) : find_used (self, part)];
+        for (const size_t *to = self->targets; to < self->targets + self->target_count; to++) {
+            const bool is_better = !best.motive || load[from] > most ||
+                                   (load[from] == most && load[*to] < load[best.worker]);
+            if (!is_better && *to != self->hosts[find_standby (self, part)])
+                continue;
+            const move_t move =
+                of_standby ? plan_standby (self, part, *to) : plan_serving (self, part, *to);
+            if (!of_standby && takes_over (self, &move))
+                return move;
+            if (move.motive && is_better && !takes_over (self, &move)) {
+                best = move;
+                most = load[from];
+            }
+        }
     }
     return best;
 }
 
-/*  Chooses among the first or the second copies: one of the worker that has the most. Part 0 comes last,
-    because the coordinator moves with it. */
-static bool choose_move (const spread_t *self, size_t begin, size_t *ret_shard, size_t *ret_worker)
+static const char *explain (const spread_t *self, const move_t *move, arena_t *arena)
 {
-    const size_t *load = begin ? self->copies : self->firsts;
-    size_t most = 0;
-    for (size_t shard = begin + self->parts; shard-- > begin;) {
-        const size_t to = load[self->hosts[shard]] > most ? choose_target (self, shard) : SIZE_MAX;
-        if (to == SIZE_MAX)
-            continue;
-        most = load[self->hosts[shard]];
-        *ret_shard = shard;
-        *ret_worker = to;
-    }
-    return most > 0;
+    const cluster_site_t *sites = self->cluster->sites;
+    const size_t site = site_of (self, move->worker);
+    if (self->cluster->version < CLUSTER_VERSION_0_5)
+        return "";
+    if (move->motive == FOR_NEARNESS)
+        return "the copy in use is at that site";
+    if (move->motive == FOR_BALANCE)
+        return "it has fewer aggregators of the job";
+    return arena_printf (
+        arena,
+        "an exchange will be about %.2f times as fast when site %s serves %zu of %zu parts; "
+        "now it waits longest for the link of site %s",
+        fmin (self->gain, 1000), sites[site].name, self->shares[site], self->parts,
+        sites[self->now.bottleneck].name);
+}
+
+/*  ---- the job ------------------------------------------------------------------------------- */
+
+static bool loses_precision (int codec)
+{
+    return codec != CODEC_AUTO && codec != CODEC_NONE;
+}
+
+static bool has_tested_site (const site_map_t *map)
+{
+    for (size_t i = 0; i < map->site_count; i++)
+        if (map->sites[i].uplink)
+            return true;
+    return false;
+}
+
+/*  A rank that restarts or has ended may need results that only the copy in use has. */
+static bool may_move_fixed_job (const cluster_state_t *cluster, const cluster_job_t *job)
+{
+    const job_spec_t *spec = &job->job.spec;
+    for (size_t i = 0; i < job->task_count; i++)
+        if (job->tasks[i].phase != TASK_RUNNING || job->tasks[i].finishing || job->tasks[i].leaving)
+            return false;
+    return !loses_precision (spec->aggregation.codec) &&
+           !(spec->diloco && loses_precision (spec->diloco_options.codec)) &&
+           cluster_job_can_prefer_copies (job) && has_tested_site (&cluster->map);
+}
+
+/*  Returns false if the arena is full. */
+static bool allocate (spread_t *self, arena_t *arena)
+{
+    const size_t count = self->cluster->worker_count + 1;
+    size_t **arrays[] = {&self->ranks,       &self->detours, &self->serves,
+                         &self->copies,      &self->settled, &self->site_ranks,
+                         &self->site_serves, &self->shares,  &self->targets};
+    for (size_t i = 0; i < sizeof (arrays) / sizeof (arrays[0]); i++)
+        *arrays[i] = arena_alloc (arena, count * sizeof (size_t));
+    self->hosts = arena_alloc (arena, self->job->shard_count * sizeof (size_t));
+    return !arena->failed;
+}
+
+static move_t find_move (spread_t *self, int64_t clock_ms, int64_t *next_ms, arena_t *scratch)
+{
+    const move_t none = {FOR_NOTHING};
+    if (!allocate (self, scratch) || !count_copies (self))
+        return none;
+    list_targets (self, clock_ms, next_ms);
+    reach_table_costs (self->cluster->reach, self->cluster, self->ranks, self->detours);
+    if (!self->target_count || !compare_sites (self, scratch))
+        return none;
+    move_t move = choose_move (self, false);
+    if (!move.motive)
+        move = choose_move (self, true);
+    const int64_t pause_ms = move.motive == FOR_SPEED ? SPREAD_HASTE_MS : SPREAD_PAUSE_MS;
+    return move.motive && (takes_over (self, &move) ||
+                           is_past (self->job->job.moved_clock_ms + pause_ms, clock_ms, next_ms))
+               ? move
+               : none;
 }
 
 bool spread_choose (cluster_state_t *cluster, const cluster_job_t *job, int64_t clock_ms,
-                    int64_t *next_ms, arena_t *arena, place_t *ret_move)
+                    int64_t *next_ms, arena_t *arena, move_shard_t *ret_move)
 {
-    const size_t parts = (size_t)job->job.spec.aggregation.shards,
-                 count = cluster->worker_count + 1;
-    if (job->job.phase != JOB_RUNNING || !parts ||
-        job->shard_count != 2 * parts || job->host_count < 3 || host_memory_is_due (job) ||
-        !is_past (job->job.moved_clock_ms + SPREAD_PAUSE_MS, clock_ms, next_ms))
-        return false;
-    size_t *numbers =
-        arena_alloc (arena, (5 * count + job->shard_count + job->task_count) * sizeof (*numbers));
-    if (!numbers)
-        return false;
     spread_t self = {.cluster = cluster,
                      .job = job,
-                     .parts = parts,
-                     .ranks = numbers,
-                     .detours = numbers + count,
-                     .firsts = numbers + 2 * count,
-                     .copies = numbers + 3 * count,
-                     .site_ranks = numbers + 4 * count,
-                     .hosts = numbers + 5 * count,
-                     .targets = numbers + 5 * count + job->shard_count,
-                     .arena = arena};
-    if (!count_copies (&self))
+                     .parts = (size_t)job->job.spec.aggregation.shards,
+                     .is_elastic = job_is_elastic (&job->job),
+                     .can_take_over = cluster_job_can_prefer_copies (job),
+                     .spans_sites = cluster_job_spans_sites (cluster, job)};
+    if (job->job.phase != JOB_RUNNING || !self.parts || job->shard_count != 2 * self.parts ||
+        (!self.spans_sites && job->host_count < 3) || host_memory_is_due (job) ||
+        (!self.is_elastic && !may_move_fixed_job (cluster, job)))
         return false;
-    list_targets (&self, clock_ms, next_ms);
-    reach_table_costs (cluster->reach, cluster, self.ranks, self.detours);
-    size_t shard = 0, worker = 0;
-    if (!choose_move (&self, 0, &shard, &worker) && !choose_move (&self, parts, &shard, &worker))
-        return false;
-    cluster->workers[worker].free.memory -= job->job.shard_memory;
-    *ret_move = (place_t){shard, cluster->workers[worker].worker.key};
-    return true;
+    arena_t scratch = {.limit = arena->limit};
+    const move_t move = find_move (&self, clock_ms, next_ms, &scratch);
+    const char *why = move.motive ? explain (&self, &move, arena) : NULL;
+    if (why) {
+        cluster_worker_t *worker = &cluster->workers[move.worker];
+        *ret_move = (move_shard_t){.job_id = job->job.id,
+                                   .epoch = job->job.epoch,
+                                   .to = {move.shard, worker->worker.key},
+                                   .takes_over = takes_over (&self, &move),
+                                   .why = why};
+        if (!ret_move->takes_over) {
+            worker->free.memory -= job->job.shard_memory;
+            tenancy_add (worker, job);
+        }
+    }
+    arena_reset (&scratch);
+    return why != NULL;
 }

@@ -13,12 +13,6 @@ static void finish (routes_t *routes)
     routes->knows_uses = true;
 }
 
-static bool has_work (tables_txn_t *txn, const worker_t *worker)
-{
-    return tables_has_prefix (txn, LEDGER_PLACEMENTS,
-                              (slice_t){worker->key.bytes, sizeof (worker->key)});
-}
-
 bool path_poll_start (path_poll_t *self, context_t *ctx, tables_txn_t *txn,
                       const survey_nodes_t *nodes, routes_t *routes)
 {
@@ -28,7 +22,7 @@ bool path_poll_start (path_poll_t *self, context_t *ctx, tables_txn_t *txn,
     for (size_t i = 0; i < nodes->worker_count && self->open.count < PATH_POLL_WORKERS_MAX; i++) {
         const worker_t *worker = &nodes->workers[i];
         address_t to = address_remote (&worker->key, "paths", 0);
-        if (worker_is_silent (worker) || !has_work (txn, worker))
+        if (worker_is_silent (worker) || !survey_worker_has_work (txn, worker))
             continue;
         uint64_t request =
             context_request (ctx, &to, &paths_get_record, &(paths_get_t){""}, ANSWER_MS);

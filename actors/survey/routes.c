@@ -55,6 +55,12 @@ route_t *routes_upsert (routes_t *self, const char *from, const char *to)
     return upsert (self, from, false, to);
 }
 
+const route_t *routes_find_to_master (const routes_t *self, const char *site, const char *master)
+{
+    size_t i = 0;
+    return search (self, site, true, master, &i) ? &self->list.items[i] : NULL;
+}
+
 void routes_clear (routes_t *self)
 {
     array_free (&self->list);

@@ -52,6 +52,9 @@ typedef struct {
     Earlier pointers to routes end. */
 route_t *routes_upsert (routes_t *self, const char *from, const char *to);
 
+/*  Returns the route from a site to a master, or NULL. */
+const route_t *routes_find_to_master (const routes_t *self, const char *site, const char *master);
+
 /*  Removes the routes of sites and masters that are gone. Adds one from each site to each master, within
     each site, between the large sites, and for each path in the ledger. */
 void routes_follow (routes_t *self, const survey_nodes_t *nodes);

@@ -1,8 +1,10 @@
 /*  survey - the actor of a master that measures the paths between sites */
 #include "actors/survey/survey.h"
 
+#include "actors/protocol/messages/link_test.h"
 #include "actors/survey/path_poll.h"
 #include "actors/survey/round_trips.h"
+#include "actors/survey/site_links.h"
 #include "actors/survey/site_metrics.h"
 #include "actors/survey/transfers.h"
 
@@ -21,6 +23,9 @@ typedef struct {
     routes_t routes;
     path_poll_t poll;
     transfers_t transfers;
+    site_links_t links;
+    bool lacks_links;  /* the ledger does not show the last rates of links yet */
+    link_tests_t told; /* to the scheduler */
     bool has_news;     /* routes and nodes may differ */
     uint64_t proposal; /* of measure_sites; 0: none is open */
     uint64_t proposed; /* log index of the last one */
@@ -39,8 +44,10 @@ static int follow_ledger (survey_t *self, context_t *ctx, tables_txn_t *txn, nex
     self->nodes = nodes;
     self->stale = false;
     self->has_news = true;
-    if (self->leading)
+    if (self->leading) {
         routes_follow (&self->routes, &self->nodes);
+        site_links_follow (&self->links, &self->nodes, context_now (ctx));
+    }
     return 0;
 }
 
@@ -49,7 +56,9 @@ static void propose_news (survey_t *self, context_t *ctx)
     arena_t arena = {0};
     self->routes.holds_rates = context_now (ctx) < self->rates_ns;
     measure_sites_t command = routes_compare (&self->routes, &self->nodes, &arena);
-    if (command.sites.count || command.paths.count)
+    site_links_compare (&self->links, &self->nodes, &arena, &command);
+    self->lacks_links = command.links.count > 0;
+    if (command.sites.count || command.paths.count || command.links.count)
         self->proposal = command_propose (ctx, &measure_sites_record, &command);
     if (command.paths.count && !self->routes.holds_rates)
         self->rates_ns = context_now (ctx) + MS_TO_NS (RATES_MS);
@@ -57,21 +66,35 @@ static void propose_news (survey_t *self, context_t *ctx)
     arena_reset (&arena);
 }
 
+static void tell_scheduler (survey_t *self, context_t *ctx)
+{
+    const link_tests_t now = {self->nodes.worker_count,
+                              self->links.is_pending || (self->told.pending && self->lacks_links)};
+    const address_t scheduler = address_local ("scheduler", 0);
+    if (now.workers != self->told.workers || now.pending != self->told.pending)
+        context_send (ctx, &scheduler, &link_tests_record, &now);
+    self->told = now;
+}
+
 static void lead (survey_t *self, context_t *ctx, tables_txn_t *txn)
 {
     round_trips_test (&self->routes, ctx, &self->nodes);
     self->has_news |= path_poll_start (&self->poll, ctx, txn, &self->nodes, &self->routes);
+    if (site_links_test (&self->links, ctx, txn, &self->nodes, &self->routes))
+        self->has_news = self->lacks_links = true;
     if (self->has_news && !self->proposal && ledger_number (txn, LEDGER_APPLIED) >= self->proposed)
         propose_news (self, ctx);
+    tell_scheduler (self, ctx);
 }
 
 static void forget (survey_t *self)
 {
     routes_clear (&self->routes);
     path_poll_clear (&self->poll);
+    site_links_clear (&self->links);
 }
 
-static void take_reply (survey_t *self, const context_t *ctx, const message_t *reply)
+static void take_reply (survey_t *self, context_t *ctx, const message_t *reply)
 {
     const proposed_t *proposed = message_body (reply, proposed);
     self->has_news = true;
@@ -79,7 +102,9 @@ static void take_reply (survey_t *self, const context_t *ctx, const message_t *r
         self->proposal = 0;
         self->proposed = proposed ? proposed->index : 0;
         self->stale = true;
-    } else if (!transfers_take_reply (&self->transfers, reply) &&
+    } else if (site_links_take_reply (&self->links, ctx, reply))
+        self->lacks_links = true;
+    else if (!transfers_take_reply (&self->transfers, reply) &&
                !path_poll_take_reply (&self->poll, reply, &self->nodes, &self->routes))
         round_trips_take_reply (&self->routes, ctx, reply);
 }

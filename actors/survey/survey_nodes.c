@@ -76,3 +76,9 @@ const master_t *survey_nodes_find_master (const survey_nodes_t *self, const char
             return &self->masters[i];
     return NULL;
 }
+
+bool survey_worker_has_work (tables_txn_t *txn, const worker_t *worker)
+{
+    return tables_has_prefix (txn, LEDGER_PLACEMENTS,
+                              (slice_t){worker->key.bytes, sizeof (worker->key)});
+}

@@ -27,3 +27,6 @@ const survey_site_t *survey_nodes_find_site (const survey_nodes_t *self, const c
 const worker_t *survey_nodes_find_worker (const survey_nodes_t *self, const record_key_t *key);
 const master_t *survey_nodes_find_master (const survey_nodes_t *self, const char *name);
 
+
+/*  Returns true if the worker has a rank or an aggregator. */
+bool survey_worker_has_work (tables_txn_t *txn, const worker_t *worker);

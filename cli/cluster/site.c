@@ -37,6 +37,12 @@ static void add_masters (table_t *table, const record_strings_t *names)
     table_cell (table, "%s", text);
 }
 
+static void add_rate (table_t *table, uint64_t bytes_per_s)
+{
+    table_cell (table, "%s%s", bytes_per_s ? figure_bytes (bytes_per_s).text : "",
+                bytes_per_s ? "/s" : "");
+}
+
 static void add_site (table_t *table, const site_info_t *site)
 {
     table_cell (table, "%s", site->name);
@@ -49,10 +55,26 @@ static void add_site (table_t *table, const site_info_t *site)
     table_cell (table, "%s", site->priced ? figure_price (site->price_gb).text : "no price");
 }
 
-static void add_rate (table_t *table, uint64_t bytes_per_s)
+static void print_links (const site_list_t *list)
 {
-    table_cell (table, "%s%s", bytes_per_s ? figure_bytes (bytes_per_s).text : "",
-                bytes_per_s ? "/s" : "");
+    table_t *table = table_new ("");
+    size_t count = 0;
+    table_headers (table, "link of,>uplink,>downlink");
+    for (const site_info_t *site = list->sites.items; site < list->sites.items + list->sites.count;
+         site++) {
+        if (!site->uplink)
+            continue;
+        table_cell (table, "%s", site->name);
+        add_rate (table, site->uplink);
+        add_rate (table, site->downlink);
+        count++;
+    }
+    if (!count) {
+        table_destroy (&table);
+        return;
+    }
+    putchar ('\n');
+    table_show (&table, 0);
 }
 
 /*  back: the other direction; NULL within a site, or if it is not known. */
@@ -107,6 +129,7 @@ static void print_list (const void *value)
     for (size_t i = 0; i < list->sites.count; i++)
         add_site (table, &list->sites.items[i]);
     table_show (&table, 0);
+    print_links (list);
     print_paths (list);
     fflush (stdout);
     if (*list->note)

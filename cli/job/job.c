@@ -8,6 +8,7 @@
 #include "cli/common/client_options.h"
 #include "cli/common/command.h"
 #include "cli/job/job_array.h"
+#include "cli/job/job_links.h"
 #include "cli/job/job_memory.h"
 #include "cli/job/job_stack.h"
 #include "cli/common/membership.h"
@@ -155,7 +156,7 @@ static void print_tasks (const job_detail_t *detail)
         printf ("  %s%zu vacant\n", vacant < detail->tasks.count ? "and " : "", vacant);
 }
 
-static void print_shards (const job_detail_t *detail)
+static void print_shards (const job_detail_t *detail, const site_list_t *sites)
 {
     uint64_t parts = detail->job.spec.aggregation.shards;
     table_t *table = table_new ("");
@@ -175,6 +176,7 @@ static void print_shards (const job_detail_t *detail)
     table_show (&table, 2);
     if (detail->job.shard_memory)
         printable_print (stdout, "  %s\n", aggregators_describe_memory (detail).text);
+    job_links_print (detail, sites);
     const aggregators_text_t missing = aggregators_warn_of_missing_copies (detail);
     const aggregators_text_t far = aggregators_warn_of_far_copies (detail);
     if (*missing.text)
@@ -448,7 +450,8 @@ static void print_cost (const cost_info_t *cost, bool ended)
     putchar ('\n');
 }
 
-static void print_job (const job_detail_t *detail, const usage_report_t *usage)
+static void print_job (const job_detail_t *detail, const usage_report_t *usage,
+                       const site_list_t *sites)
 {
     const job_t *job = &detail->job;
     printf ("%-11s%s\n%-11s%s", "Job", job->id, "Phase",
@@ -511,7 +514,7 @@ static void print_job (const job_detail_t *detail, const usage_report_t *usage)
     print_tasks (detail);
     if (detail->shards.count && !job_phase_ended ((job_phase_t)job->phase)) {
         printable_print (stdout, "Aggregators: %s\n", aggregators_describe (detail).text);
-        print_shards (detail);
+        print_shards (detail, sites);
     }
     membership_print_shares (&detail->membership, SIZE_MAX);
     if (!job_has_vacancies (&job->spec)) /* its changes follow */
@@ -543,8 +546,10 @@ static int show_job (client_t *client, const char *path)
     usage_report_t usage = {0};
     if (rc == 0 && (detail.job.spec.resources.gpus || detail.job.spec.max_gpus))
         usage = usage_fetch (client, "jobs", detail.job.id, &arena);
-    if (rc == 0)
-        print_job (&detail, &usage);
+    if (rc == 0) {
+        const site_list_t sites = job_links_fetch (client, &detail, &arena);
+        print_job (&detail, &usage, &sites);
+    }
     if (rc == 0 && job_has_vacancies (&detail.job.spec)) {
         event_list_t changes = membership_fetch_changes (client, detail.job.id, &arena);
         membership_print_changes (&changes, detail.job.id, CHANGES_SHOWN);

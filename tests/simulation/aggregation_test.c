@@ -6,7 +6,7 @@
     Contributions are multiples of 1/1024, so that their sums do not depend on which ranks run
     together. With some seeds the tensors are on (simulated) GPUs, and those of a worker add their
     contributions first. In one test the ranks merge instead, and a rank that restarts repeats its
-    last merge. NEXUS_SEEDS sets the number of seeds, NEXUS_SEED selects one. */
+    last merge. NEXUS_SEEDS sets the number of seeds, NEXUS_SEED selects one, and NEXUS_TEST a test. */
 #include "actors/aggregator/aggregator.h"
 #include "actors/aggregator/contributor/contributor.h"
 #include "actors/aggregator/shard/shard.h"
@@ -76,7 +76,7 @@ typedef struct {
 typedef struct {
     unsigned worker;
     uint64_t generation;
-    bool ready;
+    bool ready, preferred;
     uint64_t reported; /* the generation that its aggregator reports as ready */
     int64_t place_at;  /* the time of the next placement; 0: it is placed */
 } placed_t;
@@ -94,6 +94,7 @@ struct cluster {
     bool gpus;      /* the tensors are there */
     bool aborts;    /* ranks run on one worker, and end while their GPUs add */
     bool merges;    /* the parameters are a base, and the gradient is sent */
+    bool takeovers; /* ready copies change their roles */
     uint64_t segment_bytes;
     unsigned workers[WORKERS];
     record_key_t worker_keys[WORKERS];
@@ -563,7 +564,8 @@ static void make_view (const cluster_t *cluster, view_buffer_t *out)
                                          .generation = placed->generation,
                                          .node = cluster->worker_keys[placed->worker],
                                          .endpoint = "tcp://127.0.0.1:1",
-                                         .ready = placed->ready};
+                                         .ready = placed->ready,
+                                         .preferred = placed->preferred};
         out->view.complete &=
             placed->ready || cluster->placed[(i + cluster->shards) % cluster->copies].ready;
     }
@@ -762,7 +764,7 @@ static void recover (cluster_t *cluster)
         placed->place_at = 0;
         placed->worker = w;
         placed->generation++;
-        placed->ready = false;
+        placed->ready = placed->preferred = false;
         changed (cluster, true);
     }
     for (size_t i = 0; i < cluster->world; i++) {
@@ -837,6 +839,20 @@ static void misfortune (cluster_t *cluster)
             crash_worker (cluster, w, false);
         break;
     }
+}
+
+static unsigned takeovers;
+
+static void change_roles (cluster_t *cluster)
+{
+    const size_t part = draw (cluster) % cluster->shards;
+    placed_t *second = &cluster->placed[part + cluster->shards];
+    if (!cluster->placed[part].ready || !second->ready)
+        return;
+    simulator_note (cluster->sim, "TEST the copies of part %zu change their roles", part);
+    second->preferred = !second->preferred;
+    takeovers++;
+    changed (cluster, true);
 }
 
 static unsigned aborted_sums;
@@ -921,6 +937,8 @@ static void run (cluster_t *cluster, uint64_t seed, const char *profile, bool mi
         recover (cluster);
         if (cluster->aborts)
             abort_sum (cluster);
+        if (cluster->takeovers && !calm && slice % 40 == 39)
+            change_roles (cluster);
         if (misfortunes && !calm && now >= next && is_whole (cluster)) {
             misfortune (cluster);
             next = now + draw_ms (cluster, 100, 3000);
@@ -995,6 +1013,23 @@ static void test_crashes_and_losses (void **state)
 {
     (void)state;
     run_seeds ("swarm", 60, true);
+}
+
+static void test_takeovers (void **state)
+{
+    (void)state;
+    const char *one = getenv ("NEXUS_SEED");
+    const uint64_t first = one ? strtoull (one, NULL, 10) : 1;
+    for (uint64_t seed = first; seed <= (one ? first : seeds (16)); seed++) {
+        cluster_t *cluster = new_cluster (seed);
+        cluster->copies = 2 * cluster->shards;
+        cluster->takeovers = true;
+        cluster->merges = seed % 4 == 0;
+        if (cluster->merges)
+            cluster->momentum = cluster->gpus = false;
+        run (cluster, seed, seed % 3 ? "swarm" : "lan", seed % 5 != 0);
+    }
+    assert_true (one || takeovers >= seeds (16));
 }
 
 static void test_merges (void **state)
@@ -1090,6 +1125,7 @@ static int run_all (void)
         cmocka_unit_test (test_crashes),
         cmocka_unit_test (test_crashes_and_losses),
         cmocka_unit_test (test_merges),
+        cmocka_unit_test (test_takeovers),
         cmocka_unit_test (test_aborted_sums),
         cmocka_unit_test (test_quorum),
         cmocka_unit_test (test_gpus_were_used),
@@ -1099,6 +1135,7 @@ static int run_all (void)
 
 int main (void)
 {
+    cmocka_set_test_filter (getenv ("NEXUS_TEST"));
     if (run_all ())
         return 1;
     setenv ("CMOCKA_TEST_ABORT", "1", 1); /* the first failure is enough for a planted bug */

@@ -59,6 +59,7 @@ typedef struct {
     uint64_t assignment; /* version */
     standstill_t standstill; /* of its ranks in their first attempt */
     bool is_ephemeral;
+    uint64_t release;
     uint64_t idle_timeout_ms;
     leaving_t leaving;
     ARRAY (process_t) processes;
@@ -194,6 +195,7 @@ static inline worker_t world_describe (const machine_t *machine, worker_state_t 
                                              : "no heartbeat",
         .session = machine->session,
         .features = machine->features,
+        .release = machine->release,
         .ephemeral = machine->is_ephemeral,
         .idle_timeout_ms = machine->idle_timeout_ms,
         .resources = {.cpu = machine->cpu, .memory = machine->memory, .gpus = machine->gpus},

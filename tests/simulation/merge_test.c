@@ -50,6 +50,7 @@ typedef struct {
     bool has_sites;
     bool wants_int2; /* except the last rank, whose library is older */
     bool has_quorum; /* ranks push gradients, as nexus_push_pull does */
+    bool takeovers;  /* ready copies change their roles */
 } scenario_t;
 
 typedef struct {
@@ -604,6 +605,17 @@ static void harm_worker (trial_t *trial)
         lose_worker (world, other, WORKER_CRASHES);
 }
 
+static void change_roles (world_t *world)
+{
+    const size_t part = draw (world, world->parts);
+    placed_t *second = &world->placed[part + world->parts];
+    if (!world->placed[part].ready || !second->ready)
+        return;
+    simulator_note (world->sim, "TEST the copies of part %zu change their roles", part);
+    second->preferred = !second->preferred;
+    announce_view (world);
+}
+
 static void harm (trial_t *trial)
 {
     world_t *world = &trial->world;
@@ -614,6 +626,8 @@ static void harm (trial_t *trial)
         return;
     if (scenario->restores && !kind && trial->timeline + 1 < TIMELINES)
         trial->timeline++;
+    else if (scenario->takeovers && kind % 2)
+        change_roles (world);
     else if (scenario->workers_fail && kind < 6)
         harm_worker (trial);
     else if (scenario->ranks_fail && world->ranks[rank].runs && (!scenario->parts_fail || kind > 7))
@@ -835,6 +849,16 @@ static void test_workers_fail (void **state)
     run_seeds (12, (scenario_t){"swarm", CODEC_NONE, .ranks_fail = true, .workers_fail = true});
 }
 
+static void test_takeovers (void **state)
+{
+    (void)state;
+    run_seeds (4, (scenario_t){"wan", CODEC_NONE, .ranks_fail = true, .workers_fail = true,
+                               .takeovers = true});
+    run_seeds (4, (scenario_t){"lan", CODEC_AUTO, .has_sites = true, .wants_int2 = true,
+                               .takeovers = true});
+    run_seeds (2, (scenario_t){"wan", CODEC_NONE, .has_quorum = true, .takeovers = true});
+}
+
 static void test_timelines (void **state)
 {
     (void)state;
@@ -912,6 +936,7 @@ static int run_all (void)
         cmocka_unit_test (test_sites),
         cmocka_unit_test (test_workers_fail),
         cmocka_unit_test (test_int2),
+        cmocka_unit_test (test_takeovers),
         cmocka_unit_test (test_collection_is_overtaken),
         cmocka_unit_test (test_coverage),
     };

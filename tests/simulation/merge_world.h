@@ -40,7 +40,7 @@ typedef struct {
     uint64_t generation;
     uint64_t reported; /* the generation that its aggregator reports as ready */
     int64_t place_at;  /* 0: it has a worker */
-    bool ready;
+    bool ready, preferred;
 } placed_t;
 
 typedef struct world world_t;
@@ -137,7 +137,8 @@ static void make_view (const world_t *self, view_buffer_t *out)
         out->shards[i] = (group_shard_t){.index = i,
                                          .generation = placed->generation,
                                          .endpoint = "tcp://127.0.0.1:1",
-                                         .ready = placed->ready};
+                                         .ready = placed->ready,
+                                         .preferred = placed->preferred};
         if (!placed->place_at)
             out->shards[i].node = self->workers[placed->worker].key;
         out->view.complete &= placed->ready || other_copy (self, i)->ready;

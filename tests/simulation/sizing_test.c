@@ -2,6 +2,9 @@
 
     The real scheduler and ledger, with models of workers (gang_world.h). Each command is checked, in the stories
     and under random faults. SEED=n runs only that seed, and SEEDS=n runs that many. */
+#include "actors/aggregator/level.h"
+#include "actors/protocol/messages/link_test.h"
+#include "actors/protocol/messages/release.h"
 #include "actors/protocol/rules/sizing.h"
 #include "actors/scheduler/spread.h"
 #include "find_planted.h"
@@ -14,6 +17,8 @@ static const model_size_t model = {3000000000, true};
 static world_t world;
 static uint64_t seed;
 static unsigned moves, restarts;
+static unsigned transfers; /* the moves for which state travels */
+static uint64_t release;   /* of new workers */
 
 #define EXPECT(condition, of, text)                                                        \
     do {                                                                                   \
@@ -74,6 +79,8 @@ static void check_command (world_t *self, const world_job_t *job, const job_stat
             EXPECT (has_ready_copy (&job->state, part) || !has_ready_copy (before, part), job,
                     "a part has lost its only ready copy");
     moves += now->moved_clock_ms != before->job.moved_clock_ms;
+    for (size_t i = 0; kind == move_shard_record.id && i < job->state.shard_count; i++)
+        transfers += job->state.shards[i].generation != before->shards[i].generation;
     restarts += is_restarted;
 }
 
@@ -105,7 +112,8 @@ static void begin (void)
 {
     world_init (&world);
     world.check = check_command;
-    moves = restarts = 0;
+    moves = restarts = transfers = 0;
+    release = RELEASE_OLDEST;
 }
 
 static machine_t *add_worker (double cpu, uint64_t memory_per_mille, const char *site)
@@ -113,6 +121,7 @@ static machine_t *add_worker (double cpu, uint64_t memory_per_mille, const char 
     return world_add_machine (&world, (machine_t){.cpu = cpu,
                                                   .memory = per_mille (memory_per_mille),
                                                   .site = site,
+                                                  .release = release,
                                                   .features = FEATURES});
 }
 
@@ -318,6 +327,164 @@ static void aggregators_spread_when_the_job_grows (void **state)
     }
 }
 
+/*  ---- links --------------------------------------------------------------------------------- */
+
+static void set_link (const char *site, uint64_t up_mbit, uint64_t down_mbit)
+{
+    site_t link = {.name = site, .uplink = up_mbit * 125000, .downlink = down_mbit * 125000};
+    assert_int_equal (WORLD_APPLY (&world, measure_sites, .links = {&link, 1}), NEXUS_OK);
+}
+
+/*  Returns the parts that a worker serves, by the view that the workers have got. */
+static size_t count_served (const world_job_t *job, const machine_t *machine)
+{
+    const group_view_t *view = ((const assignment_t *)job->assignment->body)->groups.items;
+    size_t count = 0;
+    for (size_t part = 0; part < view->aggregation.shards; part++)
+        count += record_key_equal (&view->shards.items[level_copy_in_use (view, part)].node,
+                                   &machine->key);
+    return count;
+}
+
+static void add_homes (size_t first, size_t end)
+{
+    static const char *const sites[] = {"a", "b", "c", "d"};
+    for (size_t i = first; i < end; i++) {
+        add_worker (1, 1200, sites[i])->copy_ms = 5000;
+        set_link (sites[i], 200, 1000);
+    }
+}
+
+static machine_t *add_hub (uint64_t memory_per_mille)
+{
+    set_link ("hub", 4000, 4000);
+    return add_worker (0.5, memory_per_mille, "hub");
+}
+
+static void expect_homes_to_serve (const world_job_t *job)
+{
+    for (size_t i = 0; i < 4; i++)
+        assert_int_equal (count_served (job, &world.workers[i]), 2);
+    assert_int_equal (count_ready (job), 16);
+    expect_rest (job);
+}
+
+static void expect_hub_to_serve (const world_job_t *job, const machine_t *hub)
+{
+    transfers = 0;
+    run (SPREAD_STEADY_MS / 1000 - 2);
+    assert_int_equal (transfers, 0);
+    for (int seconds = 0; seconds < 100; seconds++) {
+        run (1);
+        EXPECT (count_ready (job) >= 15, job, "two copies move at once");
+        EXPECT (job->state.job.phase == JOB_RUNNING, job, "it waits for a move");
+    }
+    assert_int_equal (count_served (job, hub), 8);
+    assert_int_equal (transfers, 8);
+    expect_rest (job);
+}
+
+static void aggregators_follow_a_fast_worker (void **state)
+{
+    (void)state;
+    for (uint64_t max = 0; max <= 4; max += 4) {
+        begin ();
+        release = RELEASE;
+        add_homes (0, 4);
+        const world_job_t *job = submit (describe (max ? 2 : 4, max, 8, false), FOR_EVER_S);
+        run (10);
+        expect_homes_to_serve (job);
+        assert_int_equal (moves, 0);
+        machine_t *hub = add_hub (1200);
+        expect_hub_to_serve (job, hub);
+        world_hear (&world, hub, WORKER_LOST);
+        run (100);
+        expect_homes_to_serve (job);
+        world_hear (&world, hub, WORKER_ACTIVE);
+        expect_hub_to_serve (job, hub);
+        assert_int_equal (world_drain (&world, hub, true), NEXUS_OK);
+        run (100);
+        expect_homes_to_serve (job);
+        world_clear (&world);
+    }
+}
+
+static void a_standby_at_the_fast_worker_only_takes_over (void **state)
+{
+    (void)state;
+    begin ();
+    release = RELEASE;
+    add_homes (0, 1);
+    const machine_t *hub = add_hub (1200);
+    const world_job_t *job = submit (describe (1, 3, 8, false), FOR_EVER_S);
+    run (100);
+    assert_int_equal (count_served (job, hub), 0);
+    add_homes (1, 3);
+    run (20);
+    assert_int_equal (count_served (job, hub), 8);
+    assert_int_equal (transfers, 0);
+
+    /*  An older worker would use the first copies, so all do. */
+    world.workers[0].release = RELEASE_OLDEST;
+    world_hear (&world, &world.workers[0], WORKER_ACTIVE);
+    run (2);
+    assert_int_equal (count_served (job, hub), 0);
+    world_clear (&world);
+}
+
+static void a_fast_worker_gets_only_what_it_may (void **state)
+{
+    (void)state;
+    static const struct {
+        uint64_t max, release, memory, up_mbit;
+        data_codec_t codec;
+        size_t served;
+    } cases[] = {{0, RELEASE, 1200, 4000, CODEC_NONE, 8},
+                 {0, RELEASE, 1200, 4000, CODEC_INT8, 0}, /* its bits would change */
+                 {4, RELEASE, 1200, 4000, CODEC_INT8, 8},
+                 {0, RELEASE_OLDEST, 1200, 4000, CODEC_AUTO, 0},
+                 {4, RELEASE_OLDEST, 1200, 4000, CODEC_AUTO, 8},
+                 {0, RELEASE, 600, 4000, CODEC_AUTO, 4},
+                 {0, RELEASE, 1200, 250, CODEC_AUTO, 0}};
+    for (size_t i = 0; i < sizeof (cases) / sizeof (cases[0]); i++) {
+        begin ();
+        release = cases[i].release;
+        add_homes (0, 4);
+        job_spec_t spec = describe (4, cases[i].max, 8, false);
+        spec.aggregation.codec = (int)cases[i].codec;
+        const world_job_t *job = submit (spec, FOR_EVER_S);
+        run (70);
+        const machine_t *hub = add_hub (cases[i].memory);
+        set_link ("hub", cases[i].up_mbit, cases[i].up_mbit);
+        run (100);
+        assert_int_equal (count_served (job, hub), cases[i].served);
+        world_clear (&world);
+    }
+}
+
+static void a_new_job_waits_a_moment_for_the_tests_of_links (void **state)
+{
+    (void)state;
+    begin ();
+    add_homes (0, 4);
+    const machine_t *hub = add_worker (0.5, 1200, "hub");
+    harness_deliver (world.harness, NULL, &link_tests_record, &(link_tests_t){4, false});
+    world_job_t *job = submit (describe (4, 0, 8, false), FOR_EVER_S);
+    run (3);
+    assert_int_equal (job->state.job.phase, JOB_QUEUED);
+    set_link ("hub", 4000, 4000);
+    harness_deliver (world.harness, NULL, &link_tests_record, &(link_tests_t){5, false});
+    run (5);
+    assert_int_equal (count_served (job, hub), 8);
+    job->work_s = 0;
+    run (10);
+    harness_deliver (world.harness, NULL, &link_tests_record, &(link_tests_t){5, true});
+    job = submit (describe (4, 0, 8, false), FOR_EVER_S);
+    run (20);
+    assert_int_equal (job->state.job.phase, JOB_RUNNING);
+    world_clear (&world);
+}
+
 /*  ---- random clusters ------------------------------------------------------------------------ */
 
 static random_t dice;
@@ -331,6 +498,9 @@ static void add_any_worker (void)
 {
     static const char *const sites[] = {"a", "b", "c"};
     machine_t *machine = add_worker ((double)draw (1, 2), draw (100, 1500), sites[draw (0, 2)]);
+    const uint64_t up_mbit = UINT64_C (100) << draw (0, 6);
+    if (seed % 3)
+        set_link (machine->site, up_mbit, up_mbit * draw (1, 5));
     machine->copy_ms = (int64_t)draw (0, 30000);
     machine->stop_ms = (int64_t)draw (0, 5000);
 }
@@ -365,6 +535,7 @@ static void jobs_end_and_moves_cease (void **state)
     for (seed = first; seed < first + count; seed++) {
         begin ();
         random_seed (&dice, seed);
+        release = seed % 2 ? RELEASE : RELEASE_OLDEST;
         add_any_worker ();
         add_any_worker ();
         world_job_t *lasting = submit (describe (1, 6, draw (1, 6), true), FOR_EVER_S);
@@ -408,6 +579,10 @@ static int run_all (void)
         cmocka_unit_test (jobs_wait_for_the_memory_of_aggregators),
         cmocka_unit_test (a_training_on_an_older_worker_is_only_counted),
         cmocka_unit_test (aggregators_spread_when_the_job_grows),
+        cmocka_unit_test (aggregators_follow_a_fast_worker),
+        cmocka_unit_test (a_standby_at_the_fast_worker_only_takes_over),
+        cmocka_unit_test (a_fast_worker_gets_only_what_it_may),
+        cmocka_unit_test (a_new_job_waits_a_moment_for_the_tests_of_links),
         cmocka_unit_test (jobs_end_and_moves_cease)};
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

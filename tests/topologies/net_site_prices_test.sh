@@ -23,6 +23,7 @@ start_worker home w2
 until_true 60 "the workers" workers_are_up w1 w2
 until_true 60 "the round trip" holds 'not path["hq", "home"]["estimated"] and path["hq", "home"]["round_trip_us"] >= 39000
     and j["sites"][0]["master_round_trip_us"] >= 39000 > j["sites"][1]["master_round_trip_us"] > 0' site list
+until_true 60 "the test of the link" holds '0 < j["sites"][0]["uplink"] < 3e6 and j["sites"][1]["uplink"] > 0' site list
 until_true 60 "all masters" expect 0 '^hq +1/1 +2/2 +0/0 +m1,m2,m3 .* no price +no price$' "$nexus" site list
 
 expect 66 'no site "hom".*Known sites: (hq, home|home, hq)' "$nexus" site set hom --clear

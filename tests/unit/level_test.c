@@ -56,6 +56,12 @@ static void test_copies (void **state)
     assert_int_equal (level_copy_in_use (&f.view, 1), 1);
     assert_int_equal (level_other_copy (&f.view, 1), 3);
     assert_int_equal (level_other_copy (&f.view, 3), 1);
+    f.shards[3].preferred = true;
+    assert_int_equal (level_copy_in_use (&f.view, 1), 3);
+    f.shards[3].ready = false;
+    assert_int_equal (level_copy_in_use (&f.view, 1), 1);
+    f.shards[3].ready = true;
+    f.shards[3].preferred = false;
     f.shards[1].ready = false;
     assert_int_equal (level_copy_in_use (&f.view, 1), 3);
     f.shards[3].node = (record_key_t){{0}}; /* ready, but it has lost its worker */

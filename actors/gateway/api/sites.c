@@ -57,12 +57,15 @@ static site_info_t describe_site (const site_map_t *map, const char *name)
 {
     const site_t *site = site_map_find (map, name);
     const master_trip_t *trip = site_map_nearest_master (map, name);
+    const site_link_t link = site_map_link (map, name);
     return (site_info_t){.name = name,
                          .priced = site->priced,
                          .price_hour = site->price_hour,
                          .price_gb = site->price_gb,
                          .nearest_master = trip->master,
-                         .master_round_trip_us = trip->round_trip_us};
+                         .master_round_trip_us = trip->round_trip_us,
+                         .uplink = link.uplink,
+                         .downlink = link.downlink};
 }
 
 static int name_sites (call_t *call, const nodes_t *nodes, site_list_t *list)

@@ -447,7 +447,8 @@ RECORD_DECLARE (group_member, GROUP_MEMBER)
     F (UINT, generation, _, .doc = "Incarnation of the shard.") \
     F (KEY, node, _, .doc = "Key of the worker that hosts it.") \
     F (STRING, endpoint, _, .max = 200, .doc = "That worker's data lane.") \
-    F (BOOL, ready, _, .doc = "It serves.")
+    F (BOOL, ready, _, .doc = "It serves.") \
+    F (BOOL, preferred, _, .since = 5, .doc = "Of a second copy: while it is ready, it is in use instead of the first one.")
 RECORD_DECLARE (group_shard, GROUP_SHARD)
 #define GROUP_HOST(F) \
     F (KEY, node, _, .doc = "Key of the worker.") \

@@ -466,7 +466,8 @@ RECORD_ENUM (shard_phase, SHARD_PHASES)
     F (UINT, generation, _, .flags = RECORD_COLUMN, .doc = "Grows each time it is placed; a new generation starts empty.") \
     F (BOOL, lost, _, .doc = "Its worker is lost. The shard may still run there, and continues if the worker returns before it is replaced.") \
     F (KEY, last_worker, _, .since = 1, .doc = "The worker that it was placed on last: its state may be stored there.") \
-    F (BOOL, leaving, _, .since = 1, .doc = "Its worker is drained. The shard stays there until the other copy of its part is ready.")
+    F (BOOL, leaving, _, .since = 1, .doc = "Its worker is drained. The shard stays there until the other copy of its part is ready.") \
+    F (BOOL, preferred, _, .since = 5, .doc = "Of a second copy: while it is ready, the ranks use it instead of the first one.")
 RECORD_DECLARE (shard, SHARD)
 
 /*  A job with its ranks and its aggregators: tasks[i] is rank i, shards[i] has index i.

@@ -39,13 +39,16 @@ enum {
     F (INT, clock_ms, _, .doc = "The cluster clock.")
 RECORD_DECLARE (size_shards, SIZE_SHARDS)
 
-/*  The aggregator starts empty on the worker, and gets its state from the other copy. */
+/*  The aggregator starts empty on the worker, and gets its state from the other copy. With takes_over, it is
+    there already, and no state travels. Fixed jobs, takes_over and why need CLUSTER_VERSION_0_5. */
 #define MOVE_SHARD(F) \
-    F (STRING, job_id, _, .max = 63, .doc = "An elastic job.") \
+    F (STRING, job_id, _, .max = 63, .doc = "Job.") \
     F (UINT, epoch, _, .doc = "The epoch that was planned on: another one is a conflict.") \
     F (RECORD, to, place, .doc = "The aggregator, and its new worker. The other copy must be ready.") \
     F (INT, time_ms, _, .doc = "When.") \
-    F (INT, clock_ms, _, .doc = "The cluster clock.")
+    F (INT, clock_ms, _, .doc = "The cluster clock.") \
+    F (BOOL, takes_over, _, .since = 5, .doc = "The aggregator stays on that worker, and the ranks use it from now on. It must be ready.") \
+    F (STRING, why, _, .since = 5, .max = 300, .doc = "For the event.")
 RECORD_DECLARE (move_shard, MOVE_SHARD)
 
 /* clang-format on */

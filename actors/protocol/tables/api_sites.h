@@ -34,7 +34,9 @@ RECORD_DECLARE (site_query, SITE_QUERY)
     F (RECORD, free, site_resources, .doc = "What no rank claims of that.") \
     F (STRING, nearest_master, _, .max = 63, .doc = "The master with the shortest round trip; empty: unknown.") \
     F (UINT, master_round_trip_us, _, .unit = "us", .doc = "That round trip; 0: unknown.") \
-    F (STRING, warning, _, .since = 3, .max = 600, .doc = "Of setSite: the site was not known before, so its name may be misspelt. Else empty.")
+    F (STRING, warning, _, .since = 3, .max = 600, .doc = "Of setSite: the site was not known before, so its name may be misspelt. Else empty.") \
+    F (UINT, uplink, _, .since = 5, .unit = "bytes", .doc = "What it can send to other sites in a second, at least; 0: unknown.") \
+    F (UINT, downlink, _, .since = 5, .unit = "bytes", .doc = "The same for what it can receive.")
 RECORD_DECLARE (site_info, SITE_INFO)
 
 #define SITE_LIST(F) \

@@ -33,7 +33,9 @@ RECORD_DECLARE (master_trip, MASTER_TRIP)
     F (BOOL, priced, _, .doc = "An operator has set a price.") \
     F (REAL, price_hour, _, .doc = "Of one worker for an hour.") \
     F (REAL, price_gb, _, .doc = "Of 10^9 bytes that leave the site.") \
-    F (RECORDS, trips, master_trip, .max = 96, .doc = "Its round trips to the masters.")
+    F (RECORDS, trips, master_trip, .max = 96, .doc = "Its round trips to the masters.") \
+    F (UINT, uplink, _, .since = 5, .unit = "bytes", .doc = "What it has sent in a second of a test; 0: not tested.") \
+    F (UINT, downlink, _, .since = 5, .unit = "bytes", .doc = "The same for what it has received.")
 RECORD_DECLARE (site, SITE)
 
 /*  A row of LEDGER_SITE_PATHS. With from equal to to, it is the path within a site. */
@@ -73,7 +75,8 @@ RECORD_DECLARE (set_site, SET_SITE)
 
 #define MEASURE_SITES(F) \
     F (RECORDS, sites, site, .max = 1024, .doc = "New round trips to the masters; they replace all earlier ones of the site. Prices stay as they are.") \
-    F (RECORDS, paths, site_path, .max = 1024, .doc = "New paths. One of which nothing is known is removed.")
+    F (RECORDS, paths, site_path, .max = 1024, .doc = "New paths. One of which nothing is known is removed.") \
+    F (RECORDS, links, site, .since = 5, .max = 1024, .doc = "New uplinks and downlinks. The rest of these sites stays as it is.")
 RECORD_DECLARE (measure_sites, MEASURE_SITES)
 
 #define TRAFFIC_CHARGE(F) \

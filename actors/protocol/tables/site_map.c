@@ -91,6 +91,25 @@ site_path_t site_map_path (const site_map_t *self, const char *from, const char 
     return path;
 }
 
+site_link_t site_map_link (const site_map_t *self, const char *name)
+{
+    const site_t *site = site_map_find (self, name);
+    uint64_t uplink = site->uplink;
+    size_t first = 0;
+    for (size_t end = self->path_count; first < end;) {
+        const size_t middle = first + (end - first) / 2;
+        if (strcmp (self->paths[middle].from, name) < 0)
+            first = middle + 1;
+        else
+            end = middle;
+    }
+    for (size_t i = first; i < self->path_count && strcmp (self->paths[i].from, name) == 0; i++)
+        if (self->paths[i].bytes_per_s > uplink && strcmp (self->paths[i].to, name) != 0)
+            uplink = self->paths[i].bytes_per_s;
+    const uint64_t downlink = uplink && site->downlink > uplink ? site->downlink : uplink;
+    return (site_link_t){uplink, downlink, site->uplink > 0};
+}
+
 const master_trip_t *site_map_nearest_master (const site_map_t *self, const char *name)
 {
     static const master_trip_t unknown = {.master = ""};

@@ -32,5 +32,15 @@ const site_path_t *site_map_find_path (const site_map_t *self, const char *from,
     master with the lowest sum. A site without workers is as far as its nearest master. Within a site it is never estimated: 0 also means a single worker. */
 site_path_t site_map_path (const site_map_t *self, const char *from, const char *to);
 
+/*  The link of a site to all others, in bytes a second. The link may carry more. */
+typedef struct {
+    uint64_t uplink, downlink; /* both are 0 if nothing is known */
+    bool is_tested;            /* else only transfers of jobs tell */
+} site_link_t;
+
+/*  Returns the highest rates that a test or a job has reached. A downlink counts as at least as fast as the
+    uplink. It also takes a step for each path from the site. */
+site_link_t site_map_link (const site_map_t *self, const char *name);
+
 /*  Returns the round trip of a site to its nearest master; never NULL. 0 and "": unknown. */
 const master_trip_t *site_map_nearest_master (const site_map_t *self, const char *name);

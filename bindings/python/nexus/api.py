@@ -1225,6 +1225,8 @@ class Shard(Record):
     """The worker that it was placed on last: its state may be stored there."""
     leaving: bool = False
     """Its worker is drained. The shard stays there until the other copy of its part is ready."""
+    preferred: bool = False
+    """Of a second copy: while it is ready, the ranks use it instead of the first one."""
 
 
 @dataclass
@@ -2266,6 +2268,10 @@ class SiteInfo(Record):
     """That round trip; 0: unknown. (us)"""
     warning: str = ""
     """Of setSite: the site was not known before, so its name may be misspelt. Else empty."""
+    uplink: int = 0
+    """What it can send to other sites in a second, at least; 0: unknown. (bytes)"""
+    downlink: int = 0
+    """The same for what it can receive. (bytes)"""
 
     _converters = dict(resources=SiteResources.from_json, free=SiteResources.from_json)
 

@@ -31,11 +31,13 @@ static inline nexus_code_t planning_propose (ledger_fixture_t *fixture, queue_de
 {
     const char *id = decision->job->job.id;
     nexus_code_t code = NEXUS_OK;
-    decision->places.clock_ms = decision->shrink.clock_ms = clock_ms;
+    decision->places.clock_ms = decision->shrink.clock_ms = decision->move.clock_ms = clock_ms;
     if (decision->placed)
         code = ledger_fixture_apply (fixture, &place_job_record, &decision->places);
     else if (decision->shrinks)
         code = ledger_fixture_apply (fixture, &shrink_job_record, &decision->shrink);
+    else if (decision->moves)
+        code = ledger_fixture_apply (fixture, &move_shard_record, &decision->move);
     else if (decision->yields_to)
         code = COMMAND (fixture, preempt_job, .job_id = id,
                         .yields_to = decision->yields_to->job.id, .clock_ms = clock_ms);

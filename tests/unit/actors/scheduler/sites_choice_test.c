@@ -1,4 +1,5 @@
 /*  sites_choice_test - which sites get the ranks and aggregators of a job, and what a dry run says */
+#include "actors/protocol/rules/exchange_time.h"
 #include "actors/scheduler/growth.h"
 #include "actors/scheduler/preview.h"
 #include "tests/unit/actors/scheduler/planning.h"
@@ -610,6 +611,107 @@ static void test_without_relays_aggregators_go_to_the_most_ranks (void **state)
     assert_string_equal (run_training (spec), "bb bb bb bb");
 }
 
+static void set_link (char site, uint64_t up_mbit, uint64_t down_mbit)
+{
+    sites[site - 'a'].uplink = up_mbit * 125000;
+    sites[site - 'a'].downlink = down_mbit * 125000;
+}
+
+/*  Four homes with a worker each. The worker at h is too small for a rank. */
+static void add_homes_and_hub (void)
+{
+    for (size_t i = 0; i < 4; i++) {
+        add_workers (names[i], 1, 1);
+        set_link (*names[i], 20, 100);
+    }
+    add_workers ("h", 1, 0.5);
+}
+
+/*  Returns the sites of the copies in use, or of the second ones, sorted: "aabb". */
+static const char *list_copies (const char *pairs, size_t copy)
+{
+    const size_t parts = (strlen (pairs) + 1) / 3;
+    char *text = arena_alloc (&fixture.arena, parts + 1);
+    for (size_t i = 0; i < parts; i++)
+        text[i] = pairs[3 * i + copy];
+    qsort (text, parts, 1, by_letter);
+    return text;
+}
+
+static void test_a_fast_link_serves_and_homes_keep_the_copies (void **state)
+{
+    (void)state;
+    add_homes_and_hub ();
+    job_spec_t spec = training_of (4, 4);
+    assert_string_equal (list_copies (run_training (spec), 0), "abcd"); /* h is not tested */
+    set_link ('h', 20, 100);
+    assert_string_equal (list_copies (run_training (spec), 0), "abcd");
+    set_link ('h', 400, 400);
+    assert_string_equal (run_training (spec), "ha hb hc hd");
+    assert_non_null (strstr (preview (spec).warnings.items[1], "makes an exchange faster"));
+    spec.gang = (gang_t){2, 4, true};
+    assert_string_equal (host_sites (start (spec)), "ha hb hc hd");
+}
+
+static void test_a_fast_link_serves_only_if_the_job_may_use_it (void **state)
+{
+    (void)state;
+    add_homes_and_hub ();
+    set_link ('h', 400, 400);
+    job_spec_t spec = training_of (4, 4);
+    spec.sites = (record_strings_t){(const char **)names, 4};
+    assert_null (strchr (run_training (spec), 'h'));
+    spec = training_of (4, 4);
+    set_prices ('h', 0, 0.09);
+    assert_string_equal (list_copies (run_training (spec), 0), "hhhh");
+    spec.prefer = PREFER_CHEAP;
+    assert_null (strchr (run_training (spec), 'h'));
+    add_workers ("e", 2, 4); /* a job in one site sends nothing to others */
+    set_link ('e', 20, 20);
+    assert_string_equal (run_training (training_of (8, 2)), "ee ee");
+}
+
+static void test_homes_serve_what_their_uplinks_carry (void **state)
+{
+    (void)state;
+    add_homes_and_hub ();
+    const char *found = run_training (training_of (4, 8));
+    assert_string_equal (list_copies (found, 0), "aabbccdd");
+    assert_string_equal (list_copies (found, 1), "aabbccdd");
+    set_link ('a', 40, 100); /* it sends 23/8 models, and the others 11/8 */
+    assert_string_equal (list_copies (run_training (training_of (4, 8)), 0), "aaaaabcd");
+    set_link ('a', 1, 5);
+    found = run_training (training_of (4, 6));
+    assert_string_equal (list_copies (found, 0), "bbccdd");
+    assert_null (strchr (found, 'a'));
+    set_link ('h', 400, 400); /* the others gain, although a stays as slow */
+    assert_string_equal (run_training (training_of (4, 3)), "hb hc hd");
+}
+
+static void test_the_estimate_counts_each_model (void **state)
+{
+    (void)state;
+    exchange_site_t links[5] = {[4] = {100, 100}};
+    const exchange_plan_t plan = {links, 5, 4, 4};
+    for (size_t i = 0; i < 4; i++)
+        links[i] = (exchange_site_t){2, 10, 1, .serves = 1, .far_copies = 1, .guest_copies = 1};
+    const exchange_time_t before = exchange_time_estimate (&plan);
+    assert_float_equal (exchange_count_sent (&plan, links), 1.75, 1e-6);
+    assert_float_equal (before.slowest, 0.875, 1e-6);
+    for (size_t i = 0; i < 4; i++)
+        links[i].serves = links[i].far_copies = 0;
+    links[4].serves = links[4].far_copies = 4;
+    exchange_time_t after = exchange_time_estimate (&plan);
+    assert_float_equal (exchange_count_sent (&plan, links), 1, 1e-6);
+    assert_float_equal (exchange_count_received (&plan, links), 1.25, 1e-6);
+    assert_float_equal (exchange_count_sent (&plan, links + 4), 5, 1e-6);
+    assert_float_equal (exchange_time_find_gain (&before, &after), 1.75, 1e-6);
+    links[4].downlink = 4;
+    after = exchange_time_estimate (&plan);
+    assert_int_equal (after.bottleneck, 4);
+    assert_float_equal (exchange_time_find_gain (&before, &after), 0.875, 1e-6);
+}
+
 /*  ---- size ------------------------------------------------------------------------------ */
 
 static void test_thousands_of_jobs_wait_for_hundreds_of_sites (void **state)
@@ -664,6 +766,10 @@ int main (void)
         TEST (test_both_copies_go_to_a_site_with_two_hosts),
         TEST (test_aggregators_go_where_a_round_is_fastest),
         TEST (test_without_relays_aggregators_go_to_the_most_ranks),
+        TEST (test_a_fast_link_serves_and_homes_keep_the_copies),
+        TEST (test_a_fast_link_serves_only_if_the_job_may_use_it),
+        TEST (test_homes_serve_what_their_uplinks_carry),
+        TEST (test_the_estimate_counts_each_model),
         TEST (test_thousands_of_jobs_wait_for_hundreds_of_sites),
         TEST (test_a_job_that_is_too_large_learns_how_much_fits),
     };

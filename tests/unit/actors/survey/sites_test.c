@@ -4,13 +4,17 @@
 #include "actors/protocol/tables/api_sites.h"
 #include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/messages/consensus.h"
+#include "actors/protocol/messages/link_test.h"
+#include "actors/protocol/messages/release.h"
 #include "actors/protocol/messages/traffic.h"
 #include "actors/survey/round_trips.h"
+#include "actors/survey/site_links.h"
 #include "actors/survey/survey.h"
 #include "runtime/simulator/harness.h"
 #include "tests/unit/ledger_fixture.h"
 #include "transport/paths/probe.h"
 
+#include <math.h>
 #include <setjmp.h>
 #include <stdarg.h>
 
@@ -28,6 +32,7 @@ static struct {
     bool behind_nat[NODES_MAX], needs_proxy[NODES_MAX];
     path_list_t paths_of_first;
     uint64_t noise_us;
+    uint64_t release; /* of new workers */
     size_t probes, commands;
     bool loses_answer; /* of the next command, after it was applied */
 } world;
@@ -67,6 +72,7 @@ static void add_worker (unsigned n, const char *site, uint64_t to_master_us)
     worker_t worker = {.key = key_of (n),
                        .name = arena_printf (&ledger.arena, "w%u", n),
                        .site = site,
+                       .release = world.release,
                        .resources = {4, 16000000000, 0},
                        .addresses = {&address, 1}};
     world.sites[n] = site;
@@ -204,25 +210,30 @@ static void apply_proposal (const message_t *request, const propose_t *propose)
     harness_deliver (actor, NULL, &ledger_changed_record, &(ledger_changed_t){0});
 }
 
+static void answer_all (void)
+{
+    while (harness_count (actor, &probe_ask_record)) {
+        const probe_ask_t *ask = harness_find (actor, probe_ask);
+        answer_probe (harness_message (actor), ask);
+    }
+    while (harness_count (actor, &paths_get_record) && harness_find (actor, paths_get)) {
+        const message_t *request = harness_message (actor);
+        harness_reply (actor, request, &path_list_record,
+                       number_of (&request->to.node) == 1 ? &world.paths_of_first
+                                                          : &(path_list_t){0});
+    }
+    while (harness_count (actor, &propose_record)) {
+        const propose_t *propose = harness_find (actor, propose);
+        apply_proposal (harness_message (actor), propose);
+    }
+}
+
 /*  Each request is answered half a tick after it was sent. */
 static void run (int64_t ms)
 {
     for (; ms > 0; ms -= TICK_MS) {
         harness_advance (actor, TICK_MS);
-        while (harness_count (actor, &probe_ask_record)) {
-            const probe_ask_t *ask = harness_find (actor, probe_ask);
-            answer_probe (harness_message (actor), ask);
-        }
-        while (harness_count (actor, &paths_get_record) && harness_find (actor, paths_get)) {
-            const message_t *request = harness_message (actor);
-            harness_reply (actor, request, &path_list_record,
-                           number_of (&request->to.node) == 1 ? &world.paths_of_first
-                                                              : &(path_list_t){0});
-        }
-        while (harness_count (actor, &propose_record)) {
-            const propose_t *propose = harness_find (actor, propose);
-            apply_proposal (harness_message (actor), propose);
-        }
+        answer_all ();
     }
 }
 
@@ -316,6 +327,174 @@ static void test_hundreds_of_homes_stay_cheap (void **state)
     assert_int_equal (world.probes, ROUTES * ROUND_TRIPS_SERIES);
     assert_in_range (world.commands, 1, 20);
     assert_int_equal (read_path ("home200", "home300").round_trip_us, 30000 + 40000);
+}
+
+/*  ---- tests of links ---------------------------------------------------------------------------- */
+
+enum { HOMES_MAX = 5, STEP_MS = 5, HOME_TRIP_MS = 30 };
+
+typedef struct {
+    message_t *request;
+    double left; /* bytes */
+    int64_t due_ms;
+} echo_t;
+
+/*  By worker; 0 is the leader. Rates are in Mbit/s, up and down. */
+static struct {
+    double rates[HOMES_MAX + 1][2];
+    ARRAY (echo_t) queues[HOMES_MAX + 1];
+    int64_t now_ms, longest_ms; /* that a message has waited */
+    uint64_t bytes;
+    bool is_pending;
+} links;
+
+static void take_echoes (void)
+{
+    while (harness_count (actor, &echo_ask_record)) {
+        const echo_ask_t *ask = harness_find (actor, echo_ask);
+        message_t *request = message_retain ((message_t *)harness_message (actor));
+        const unsigned n = number_of (&request->to.node);
+        assert_true (world.to_master_us[n] >= SITE_NEAR_US);
+        links.bytes += ask->wanted + ask->padding.size;
+        *array_add (&links.queues[n]) = (echo_t){request, (double)(ask->wanted + ask->padding.size),
+                                                 links.now_ms + HOME_TRIP_MS};
+    }
+    while (harness_count (actor, &link_tests_record))
+        links.is_pending = harness_find (actor, link_tests)->pending;
+}
+
+/*  The workers that send or receive share the leader's link equally. */
+static void carry (unsigned n, double sharers)
+{
+    for (double ms = STEP_MS; links.queues[n].count;) {
+        echo_t *first = links.queues[n].items;
+        const bool is_up = ((const echo_ask_t *)first->request->body)->wanted > 0;
+        const double per_ms = 125 * fmin (links.rates[n][!is_up], links.rates[0][is_up] / sharers);
+        if (first->due_ms >= links.now_ms)
+            return;
+        if (per_ms > 0 && (first->left -= per_ms * ms) > 0)
+            return;
+        echo_t done = *first;
+        array_remove (&links.queues[n], 0);
+        if (links.now_ms - done.due_ms > links.longest_ms)
+            links.longest_ms = links.now_ms - done.due_ms;
+        if (per_ms > 0) {
+            ms = -done.left / per_ms;
+            harness_reply (actor, done.request, &echo_answer_record, &(echo_answer_t){{NULL, 0}});
+        } else
+            harness_reply_failure (actor, done.request, NEXUS_DEADLINE, "no answer");
+        message_release (&done.request);
+    }
+}
+
+static void run_links (int64_t ms)
+{
+    for (; ms > 0; ms -= STEP_MS) {
+        double sharers = 0;
+        harness_advance (actor, STEP_MS);
+        links.now_ms += STEP_MS;
+        for (unsigned n = 1; n <= HOMES_MAX; n++)
+            sharers += links.queues[n].count > 0;
+        for (unsigned n = 1; n <= HOMES_MAX; n++)
+            carry (n, sharers);
+        take_echoes ();
+        if (links.now_ms % TICK_MS == 0)
+            answer_all ();
+    }
+}
+
+static void add_home (unsigned n, double up_mbit, double down_mbit)
+{
+    links.rates[n][0] = up_mbit;
+    links.rates[n][1] = down_mbit;
+    add_worker (n, arena_printf (&ledger.arena, "home%u", n), HOME_TRIP_MS * UINT64_C (1000));
+}
+
+static void begin_links (double up_mbit, double down_mbit)
+{
+    for (unsigned n = 1; n <= HOMES_MAX; n++)
+        array_free (&links.queues[n]);
+    memset (&links, 0, sizeof (links));
+    links.rates[0][0] = up_mbit;
+    links.rates[0][1] = down_mbit;
+    world.release = RELEASE;
+}
+
+static void expect_uplink (const char *site, uint64_t mbit)
+{
+    const site_map_t map = read_map ();
+    assert_in_range (site_map_link (&map, site).uplink, mbit * 110000, mbit * 130000);
+}
+
+static void test_links_are_known_before_the_first_job (void **state)
+{
+    (void)state;
+    begin_links (10000, 10000);
+    add_home (1, 20, 100);
+    add_home (2, 20, 100);
+    add_home (3, 1, 5);
+    start_survey (true);
+    run_links (1000);
+    assert_true (links.is_pending);
+    run_links (6000);
+    assert_false (links.is_pending);
+    expect_uplink ("home1", 20);
+    expect_uplink ("home3", 1);
+    assert_in_range (links.bytes, 1, 20 << 20);
+    assert_in_range (links.longest_ms, 1, 600);
+
+    /*  A worker beside the leader gets what all homes have received together, without a test. */
+    links.bytes = 0;
+    add_worker (5, "hub", 100);
+    harness_deliver (actor, NULL, &ledger_changed_record, &(ledger_changed_t){0});
+    run_links (3000);
+    expect_uplink ("hub", 200);
+    start_survey (true);
+    run_links (5000);
+    assert_int_equal (links.bytes, 0);
+
+    /*  A link that has changed shows in the next period. */
+    links.rates[1][0] = 50;
+    harness_destroy (&actor);
+    assert_int_equal (COMMAND (&ledger, remove_worker, key_of (3)), NEXUS_OK);
+    start_survey (true);
+    run_links (3000);
+    assert_int_equal (read_map ().site_count, 3);
+    run (SITE_LINKS_PERIOD_MS - 5000);
+    run_links (15000);
+    expect_uplink ("home1", 50);
+}
+
+static void test_a_leader_at_home_does_not_make_the_others_look_slow (void **state)
+{
+    (void)state;
+    begin_links (20, 20);
+    for (unsigned n = 1; n <= 3; n++)
+        add_home (n, 20, 20);
+    add_home (4, 0, 0); /* it does not answer */
+    add_worker (5, "hub", 100);
+    start_survey (true);
+    run_links (12000);
+    assert_false (links.is_pending);
+    expect_uplink ("hub", 20);
+    expect_uplink ("home1", 20);
+    expect_uplink ("home3", 20);
+    expect_uplink ("home4", 0);
+    assert_in_range (links.longest_ms, 1, 600);
+    links.rates[4][0] = links.rates[4][1] = 10;
+    run_links (SITE_LINKS_RETRY_MS + 5000);
+    expect_uplink ("home4", 10);
+}
+
+static void test_a_pause_does_not_spoil_a_test (void **state)
+{
+    (void)state;
+    for (unsigned pause = 0; pause < BURSTS_MAX; pause++) {
+        bursts_t test = bursts_begin (30000);
+        while (!test.is_done) /* a byte takes a microsecond */
+            (void)bursts_note (&test, 30000 + test.bytes + (test.count == pause ? 2000000 : 0));
+        assert_in_range (test.bytes_per_s, 999000, 1001000);
+    }
 }
 
 static void report_traffic (const char *to, const char *job, byte_counts_t counts)
@@ -559,6 +738,9 @@ int main (void)
         TEST (test_estimates_between_nats_and_behind_a_proxy),
         TEST (test_forgets_a_direct_path_that_has_closed),
         TEST (test_hundreds_of_homes_stay_cheap),
+        TEST (test_links_are_known_before_the_first_job),
+        TEST (test_a_leader_at_home_does_not_make_the_others_look_slow),
+        TEST (test_a_pause_does_not_spoil_a_test),
         TEST (test_tunnels_and_rates_of_a_job),
         TEST (test_bytes_are_charged_once),
         TEST (test_a_rate_that_swings_is_written_rarely),
