@@ -19,6 +19,8 @@ void rank_progress_take_metrics (rank_progress_t *self, const task_metrics_t *me
 {
     const uint64_t bytes = metrics->bytes_pushed + metrics->bytes_pulled;
     bool has_news = bytes != self->bytes;
+    if (has_news)
+        self->moved_ns = now_ns;
     for (size_t i = 0; i < metrics->points.count; i++) {
         const char *name = metrics->points.items[i].name;
         /*  A rank also reports that its speed has fallen to 0. */

@@ -19,6 +19,7 @@ typedef struct {
     int64_t since_ns;   /* its last progress, or when it began to wait */
     int64_t longest_ns; /* of its pauses that have ended */
     int64_t heard_ns;   /* its last profile */
+    int64_t moved_ns;   /* when bytes has grown last; 0: never */
 } rank_progress_t;
 
 void rank_progress_take_metrics (rank_progress_t *self, const task_metrics_t *metrics,

@@ -44,9 +44,12 @@ void standstills_report (standstills_t *self, const standstill_facts_t *facts, i
         return;
     task->standstill.waits =
         is_blocked && NS_TO_MS (now_ns - progress.since_ns) >= hang_notice_ms (limit_ms) / 2;
-    if (is_blocked)
+    if (is_awaited && !task->standstill.waits && progress.moved_ns &&
+        now_ns - progress.moved_ns < MS_TO_NS (SILENT_MS))
+        task->standstill.work = STANDSTILL_TENSORS;
+    if (is_blocked || task->standstill.work)
         return;
-    task->standstill.work = task->sends_files                    ? "sends files to the masters"
+    task->standstill.work = task->sends_files                    ? STANDSTILL_FILES
                             : has_busy_gpu (facts->usage, order) ? "computes on a GPU"
                                                                  : "";
     if (*task->standstill.work)

@@ -27,6 +27,10 @@ static const char *describe_awaited (const cluster_job_t *job, arena_t *arena)
     const hang_verdict_t verdict = hang_judge (&job->job, job->tasks, job->task_count);
     if (!verdict.awaited)
         return "";
+    const char *work = standstill_get_work (&verdict.awaited->standstill);
+    if (!strcmp (work, STANDSTILL_TENSORS) || !strcmp (work, STANDSTILL_FILES))
+        return arena_printf (arena, REASON_TRANSFER ": rank %u %s; to see the links: nexus job top %s",
+                             (unsigned)verdict.awaited->rank, work, job->job.id);
     const char *cause = REASON_BUSY_RANK ": a rank has not reached its call";
     if (verdict.stage >= HANG_FOUND)
         cause = REASON_HANG ": a rank does nothing";

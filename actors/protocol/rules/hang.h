@@ -17,6 +17,11 @@
 
 #define REASON_HANG      "Hang"
 #define REASON_BUSY_RANK "BusyRank"
+#define REASON_TRANSFER  "Transfer"
+
+/*  The kinds of standstill.work in which a rank waits for bytes. */
+#define STANDSTILL_TENSORS "sends or receives tensors"
+#define STANDSTILL_FILES   "sends files to the masters"
 
 enum { HANG_TIMEOUT_MS = 300000 }; /* the default */
 

@@ -12,6 +12,8 @@ static const char *judge (const standstill_facts_t *facts, task_state_t task, in
     standstills_report (&self, facts, MS_TO_NS (1000 * now_s), &task);
     const bool is_watched = self.next.count > 0;
     standstills_free (&self);
+    if (!strcmp (standstill_get_work (&task.standstill), STANDSTILL_TENSORS))
+        return "transfers";
     return is_watched ? "watched" : task.standstill.waits ? "waits" : "works";
 }
 
@@ -49,6 +51,11 @@ static void test_only_a_rank_without_an_excuse_is_watched (void **state)
     task.sends_files = false;
     gpu.index = 1;
     assert_string_equal (judge (&facts, task, 40), "works");
+
+    gpu.index = 0;
+    rank_progress_take_metrics (&progress, &(task_metrics_t){.bytes_pulled = 1}, MS_TO_NS (50000));
+    assert_string_equal (judge (&facts, task, 59), "transfers");
+    assert_string_equal (judge (&facts, task, 60), "watched");
 }
 
 int main (void)

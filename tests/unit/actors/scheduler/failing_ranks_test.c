@@ -433,6 +433,9 @@ static void test_a_rank_hangs_only_if_no_other_one_works (void **state)
     world_run (&world, 5);
     assert_non_null (strstr (awaited (job), "BusyRank: "));
     assert_false (job->state.tasks[2].hang.found);
+    w[1].standstill.work = STANDSTILL_TENSORS;
+    world_run (&world, 5);
+    assert_non_null (strstr (awaited (job), "Transfer: rank 1 sends or receives tensors"));
     w[2].standstill.overdue = false;
     world_run (&world, 2);
     w[1].standstill = waiting;
