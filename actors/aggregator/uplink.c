@@ -131,6 +131,7 @@ static void send_push (uplink_t *self, context_t *ctx, const address_t *to, tran
     }
     push.codec = CODEC_NONE;
     push.lost = transfer->lost;
+    push.is_first &= mode != PUSH_ASK;
     push.is_repeated = mode == PUSH_READ && transfer->sent && !transfer->lost;
     payload_t *payload = NULL;
     if (mode != PUSH_ASK && mode != PUSH_READ && mode != PUSH_HOLD)
@@ -214,11 +215,18 @@ static bool flows (const uplink_t *self, context_t *ctx, size_t peer)
     return heard && context_now (ctx) - heard < MS_TO_NS (FLOWS_MS);
 }
 
+/*  Returns whether a shard may do without the transfer. Of the first model, a call waits for its
+    offers, but not for what it gives to a second copy. */
+static bool is_optional (const transfer_t *transfer)
+{
+    return transfer->push.mode == (transfer->push.is_first ? PUSH_RESULT : PUSH_HOLD);
+}
+
 /*  An offer may wait behind the results that this member gives. */
 static bool has_expired (const uplink_t *self, context_t *ctx, const transfer_t *transfer)
 {
     const int64_t heard_ns = self->peers.items[transfer->peer].heard_ns;
-    return transfer->push.mode == PUSH_HOLD && transfer->tries >= HOLDS_MAX &&
+    return is_optional (transfer) && transfer->tries >= HOLDS_MAX &&
            (!heard_ns || context_now (ctx) - heard_ns >= MS_TO_NS (ASK_MS_MAX));
 }
 
@@ -244,6 +252,11 @@ void uplink_tick (uplink_t *self, context_t *ctx)
         transfer_t *transfer = self->transfers.items[i];
         if (transfer && transfer->detour)
             check_detour (self, ctx, transfer);
+        if (transfer && transfer->push.is_first && is_optional (transfer) &&
+            !is_ready (self, transfer->peer)) {
+            uplink_cancel (self, transfer);
+            continue;
+        }
         if (!transfer || transfer->due_ns > now || !is_ready (self, peer_of (transfer)))
             continue;
         if (has_expired (self, ctx, transfer)) {
@@ -264,7 +277,7 @@ static void start_anew (uplink_t *self, context_t *ctx, size_t peer)
         transfer_t *transfer = self->transfers.items[i];
         if (!transfer || peer_of (transfer) != peer)
             continue;
-        if (transfer->push.mode == PUSH_HOLD)
+        if (is_optional (transfer))
             uplink_cancel (self, transfer);
         else
             restart_transfer (transfer, context_now (ctx));
@@ -397,6 +410,7 @@ static void handle (uplink_t *self, context_t *ctx, transfer_t *transfer,
         break;
     case CHUNK_SENT: /* the result would have come before this answer */
         transfer->lost = true;
+        transfer->tries = 0;
         send_transfer (self, ctx, transfer);
         break;
     case CHUNK_ALONE:

@@ -520,6 +520,22 @@ nexus_call_t *nexus_start_base (nexus_tensor_t *base, uint64_t timeline, int cre
                        &(contributor_merge_t){.has_base = true, .only_reads = !create}, error);
 }
 
+nexus_call_t *nexus_start_base_known (nexus_tensor_t *base, uint64_t timeline, int create,
+                                      const uint8_t *known, nexus_error_t *error)
+{
+    _Static_assert (NEXUS_BASE_BLOCK == (int)CONTRIBUTOR_BLOCK, "one size");
+    if (!known) {
+        nexus_error_set (error, NEXUS_INVALID, "known: expected a byte for each block, not NULL");
+        return NULL;
+    }
+    const contributor_merge_t merge = {.has_base = true,
+                                       .only_reads = !create || timeline,
+                                       .known = known,
+                                       .offers = create,
+                                       .wants_int2 = true};
+    return start_base (base, timeline, &merge, error);
+}
+
 nexus_call_t *nexus_start_base_at (nexus_tensor_t *base, uint64_t version, nexus_error_t *error)
 {
     if (version == UINT64_MAX) {

@@ -369,7 +369,18 @@ NEXUS_EXPORT int nexus_fd (const nexus_group_t *group);
     offers them within 5 s. In an elastic job each chunk has a version, and the outcome the lowest. */
 NEXUS_EXPORT nexus_call_t *nexus_start_base (nexus_tensor_t *base, uint64_t timeline, int create,
                                              nexus_error_t *error);
-/*  Does the same for one version, in a job that is not elastic. So a rank that has restarted can
+/*  Does the same for a rank that has the first parameters already, or some of them, for example from a
+    pretrained model. These do not travel to this rank. known has a byte for each NEXUS_BASE_BLOCK elements,
+    and stays valid until the call ends. The byte is not 0 if the tensor has the first parameters there.
+
+    With create 1, each aggregator takes a block from the nearest rank that knows it, so ranks must not claim
+    different values. In a job that is not elastic, all ranks must call this. The second copy may get the
+    parameters only later: keep the base until all ranks have read it. */
+#define NEXUS_BASE_BLOCK 65536
+NEXUS_EXPORT nexus_call_t *nexus_start_base_known (nexus_tensor_t *base, uint64_t timeline,
+                                                   int create, const uint8_t *known,
+                                                   nexus_error_t *error);
+/*  Reads one version, in a job that is not elastic. So a rank that has restarted can
     repeat its last merge, which counts once. The aggregators keep two versions; the call fails with
     NEXUS_NOT_FOUND for others. */
 NEXUS_EXPORT nexus_call_t *nexus_start_base_at (nexus_tensor_t *base, uint64_t version,

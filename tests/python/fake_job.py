@@ -151,7 +151,7 @@ class Rank:
         return SimpleNamespace(done=done, wait=wait, add_done_callback=lambda _: None)
 
     def base(self, base: torch.Tensor, *, name: str, create: bool = True, version: int | None = None,
-             async_op: bool = False) -> Any:
+             async_op: bool = False, known: bytes | None = None) -> Any:
         def close(held: Parameters, pushes: list[Any]) -> None:
             held.values = pushes[0]
 
@@ -164,6 +164,10 @@ class Rank:
             return held.version
 
         held, self._versions[name] = self.job.parameters[name], -1
+        if create and held.version < 0 and known and all(known):
+            self.wait()
+            if held.version < 0:
+                held.version, held.values, held.pushes = 0, base.clone(), {}
         call = self._push(name, base, base.clone(), close) if create and held.version < 0 else SimpleNamespace(wait=read)
         return call if async_op else call.wait()
 

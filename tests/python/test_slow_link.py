@@ -26,4 +26,4 @@ def test_a_rank_says_how_long_its_first_model_travels(monkeypatch):
     monkeypatch.setattr(slow_link.log, "warning", lambda text, *values: (lines.append(text % values), told.set()))
     with slow_link.giving_model(Mock(link_rate=12_500_000), 10**9):
         assert told.wait(60)
-    assert "4000 MB at 100 Mbit/s take about 11 min, and each later exchange at least 45.0 s" in lines[0]
+    assert "4000 MB at 100 Mbit/s take up to 11 min, and each later exchange at least 45.0 s" in lines[0]

@@ -7,6 +7,7 @@
 #include "actors/aggregator/aggregator.h"
 #include "actors/aggregator/contributor/contributor.h"
 #include "actors/aggregator/shard/shard.h"
+#include "actors/protocol/messages/release.h"
 #include "runtime/simulator/simulator.h"
 
 #include <setjmp.h>
@@ -46,6 +47,7 @@ typedef struct {
 typedef struct world world_t;
 struct world {
     bool spills;           /* shards keep their arrays in files, however small they are */
+    bool is_fixed;         /* the job is not elastic */
     bool has_sites;        /* the first two workers are in one, and the others in another */
     unsigned rank_workers; /* ranks run only on so many of the last workers; 0: on all */
     simulator_t *sim;
@@ -115,12 +117,13 @@ static void make_view (const world_t *self, view_buffer_t *out)
                                     .complete = true,
                                     .aggregation = {.shards = self->parts,
                                                     .chunk_bytes = CHUNK_BYTES,
-                                                    .quorum = MIN_RANKS,
+                                                    .quorum = self->is_fixed ? 0 : MIN_RANKS,
                                                     .learning_rate = 1},
                                     .members = {out->members, RANKS},
                                     .shards = {out->shards, self->copies},
                                     .hosts = {out->hosts, WORKERS},
-                                    .min_ranks = MIN_RANKS}};
+                                    .min_ranks = self->is_fixed ? 0 : MIN_RANKS,
+                                    .oldest_release = RELEASE}};
     for (size_t i = 0; i < WORKERS; i++)
         out->hosts[i] = (group_host_t){
             self->workers[i].key, self->has_sites && i >= 2 ? "home" : "hq", "tcp://127.0.0.1:1"};

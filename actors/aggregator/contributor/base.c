@@ -83,8 +83,8 @@ chunk_push_t base_describe_offer (const base_t *self, uint64_t chunk)
 payload_t *base_load_offer (const base_t *self, const chunk_push_t *push)
 {
     const round_terms_t *terms = &push->terms;
-    if (!self->is_read || terms->count != self->terms->count ||
-        terms->timeline != self->terms->timeline ||
+    if (!(push->is_first ? self->data != NULL : self->is_read) ||
+        terms->count != self->terms->count || terms->timeline != self->terms->timeline ||
         self->versions[push->chunk] != (terms->timeline ? push->base_version : terms->step))
         return NULL;
     uint8_t *data;

@@ -2,6 +2,7 @@
 #include "actors/aggregator/contributor/contributor.h"
 
 #include "actors/aggregator/contributor/contributor_calls.h"
+#include "actors/aggregator/contributor/contributor_first.h"
 #include "actors/aggregator/contributor/contributor_gpu.h"
 #include "actors/aggregator/contributor/contributor_metrics.h"
 #include "actors/aggregator/contributor/contributor_sum.h"
@@ -41,7 +42,7 @@ typedef struct {
     exchange_t exchange;
     rank_metrics_t metrics;
     arena_t arena;         /* of the view */
-    record_key_t *dialled; /* by peer of the uplink: the shard of each part, then its collector */
+    record_key_t *dialled; /* by peer of the uplink */
     int64_t load_ns;       /* when the link has last said that it is slow */
 
     message_t *join;
@@ -187,6 +188,7 @@ static void use_view (contributor_t *self, context_t *ctx)
             uplink_set_peer (&self->exchange.up, ctx, self->exchange.view.aggregation.shards + part,
                              &address);
     }
+    first_set_view (&self->exchange, ctx);
     for (size_t peer = 0; peer < self->exchange.up.peers.count; peer++)
         dial (self, ctx, peer);
     sums_set_view (&self->exchange, ctx, level);
@@ -231,7 +233,7 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
     self->exchange.view = copy;
     permit_hosts (self);
     if (!self->exchange.has_view)
-        self->dialled = memory_new ((2 * copy.aggregation.shards + 1) * sizeof (*self->dialled));
+        self->dialled = memory_new ((3 * copy.aggregation.shards + 1) * sizeof (*self->dialled));
     self->exchange.has_view = true;
     atomic_store (&self->exchange.args->shared->epoch, copy.epoch);
     atomic_store (&self->exchange.args->shared->quorum, (int)copy.aggregation.quorum);

@@ -36,7 +36,7 @@
 
 #include <stdatomic.h>
 
-enum { CONTRIBUTOR_ROUNDS = 64 };
+enum { CONTRIBUTOR_ROUNDS = 64, CONTRIBUTOR_BLOCK = 65536 };
 
 /*  What other threads may read at any time. */
 typedef struct {
@@ -113,6 +113,9 @@ typedef struct {
     bool only_reads;          /* of a call that reads: it never sets the parameters */
     uint64_t version;         /* of such a call: 0 the newest one; else a version + 1 */
     float *sent;              /* of a merge, instead of an input */
+    /*  Of a call that reads, by CONTRIBUTOR_BLOCK elements: not 0 if the base has version 0 there. Or NULL. */
+    const uint8_t *known;
+    bool offers; /* with known: the aggregators may get these chunks from this rank */
     uint64_t round, grace_us; /* with a timeline: as in chunk_push */
     record_bytes_t expected;
     bool wants_int2; /* instead of what CODEC_AUTO chooses */

@@ -4,6 +4,7 @@
     because ranks may start calls in different orders, and would otherwise wait for each other. */
 #include "actors/aggregator/contributor/contributor_calls.h"
 
+#include "actors/aggregator/contributor/contributor_first.h"
 #include "actors/aggregator/contributor/contributor_gpu.h"
 #include "actors/aggregator/contributor/contributor_merge.h"
 #include "actors/aggregator/contributor/contributor_payloads.h"
@@ -146,6 +147,8 @@ void open_calls_start (exchange_t *self, context_t *ctx, contributor_call_t *cal
     open->has_loan = !call->output_on_gpu && series_use_loan (&self->series, series, call->output);
     if (call->terms.operation == OPERATION_UPDATE)
         merges_begin (self, open);
+    if (call->merge.known)
+        first_begin (self, open);
     exchange_add_call (self, ctx, open);
     open_calls_pump (self, ctx);
 }
@@ -168,6 +171,8 @@ static void send_chunk (exchange_t *self, context_t *ctx, open_t *open, uint64_t
     flight_t *flight = exchange_new_flight (self, ctx, open, chunk, mode, &push);
     if (call->merge.has_base)
         merges_complete_push (open, &push);
+    if (open->known)
+        first_complete_push (open, &push);
     const float *verified = is_verified (self, &push) ? (const float *)call->output +
                                                             exchange_first_element (self, flight)
                                                       : NULL;
@@ -204,7 +209,8 @@ static void pump_call (exchange_t *self, context_t *ctx, open_t *open)
         uint64_t chunk = open->next++;
         if ((open->settled && open->settled[chunk]) || (open->versions && open->versions[chunk]))
             continue;
-        send_chunk (self, ctx, open, chunk, open->mode);
+        send_chunk (self, ctx, open, chunk,
+                    open->known ? first_choose_mode (open, chunk) : open->mode);
         sent += self->view.aggregation.chunk_bytes;
         if (sent >= flush_at) { /* the first chunks travel while the others are copied */
             context_flush (ctx);
@@ -512,6 +518,8 @@ static void complete_result (exchange_t *self, context_t *ctx, flight_t *flight,
         merges_take_result (self, flight, result);
     else
         keep_result (self, flight, result, payload);
+    if (open->known)
+        first_take_result (self, ctx, flight, result);
     note_progress (self, ctx, open);
     advance (self, ctx, open);
 }
@@ -604,10 +612,12 @@ static void ended (void *owner, context_t *ctx, transfer_t *transfer, const chun
     open_t *open = flight->open;
     bool is_done = true;
     exchange_end_loan (flight); /* a push that was sent twice must not carry the result */
-    if (open && transfer->push.mode != PUSH_HOLD) {
+    if (open) {
         open->flights--;
         if (!sums_take_answer (self, transfer, result)) {
             /*  Its chunks are sent again. */
+        } else if (result->status == CHUNK_DONE && transfer->push.mode == PUSH_HOLD) {
+            send_chunk (self, ctx, open, flight->chunk, PUSH_READ); /* another rank may have sent it */
         } else if (result->status == CHUNK_DONE) {
             measure (self, ctx, transfer, result, payload);
             is_done = take_result (self, ctx, flight, result, payload);
@@ -643,6 +653,8 @@ static payload_t *load (void *owner, context_t *ctx, transfer_t *transfer, chunk
     (void)ctx;
     exchange_t *self = owner;
     flight_t *flight = transfer->context;
+    if (transfer->peer >= self->view.aggregation.shards) /* for a second copy on this worker */
+        return payload_retain (flight->payload);
     int64_t begun_ns = profiler_begin_work (&self->profiler);
     payload_t *payload = load_flight (self, flight, push);
     size_t size = payload ? payload->size : push->size;
@@ -673,13 +685,28 @@ static void offer (void *owner, series_t *series, const chunk_push_t *push)
     exchange_send_empty (with->exchange, with->ctx, flight, push);
 }
 
+/*  The second copy may have lacked chunks of the first model that an open call has finished. */
+static void offer_again (exchange_t *self, context_t *ctx, open_t *open, size_t part)
+{
+    if (!open->known || !open->call->merge.offers)
+        return;
+    for (uint64_t chunk = part; chunk < open->chunks; chunk += self->view.aggregation.shards)
+        if (open->known[chunk] && open->versions[chunk]) {
+            open->done--;
+            open->versions[chunk] = 0;
+            send_chunk (self, ctx, open, chunk, PUSH_HOLD);
+        }
+}
+
 /*  Tells a new shard which results this rank still has. */
 static void replaced (void *owner, context_t *ctx, size_t peer)
 {
     exchange_t *self = owner;
-    if (peer >= self->view.aggregation.shards) /* a collector */
+    if (peer >= self->view.aggregation.shards) /* a collector, or a second copy */
         return;
     window_reset (&self->window);
+    for (size_t i = 0; i < self->open.count; i++)
+        offer_again (self, ctx, self->open.items[i], peer);
     series_list_kept (&self->series, peer, self->view.aggregation.shards, offer,
                       &(offering_t){self, ctx});
 }

@@ -182,8 +182,9 @@ int merges_check_result (const exchange_t *self, const flight_t *flight,
 {
     const contributor_call_t *call = flight->open->call;
     uint64_t version = flight->series->base.versions[flight->chunk];
-    uint64_t changes = call->terms.timeline ? result->changes : 1;
-    bool has_values = !call->reads || (call->terms.timeline && !call->merge.only_reads);
+    uint64_t changes = call->terms.timeline ? result->changes : !call->reads;
+    bool has_values = !call->reads || (call->terms.timeline && !call->merge.only_reads) ||
+                      (flight->open->known && flight->open->known[flight->chunk]);
     if (result->is_change && (!has_values || result->step != version + changes))
         return nexus_error_set (error, NEXUS_CORRUPT,
                                 "base \"%s\": an aggregator has sent a change to another version: "

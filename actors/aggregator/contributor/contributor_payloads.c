@@ -268,7 +268,7 @@ int payloads_store (exchange_t *self, const flight_t *flight, const chunk_result
         return call->terms.type != TYPE_FLOAT32
                    ? -1
                    : base_add_changes (output, count, (data_codec_t)result->codec, payload,
-                                       call->terms.timeline ? result->changes : 1);
+                                       call->terms.timeline ? result->changes : !call->reads);
     if (result->place) {
         if (!payload || payload->size != size)
             return -1;

@@ -137,6 +137,7 @@ static void release_call (exchange_t *self, context_t *ctx, open_t *open)
     open->series->users--;
     free (open->versions);
     free (open->restored);
+    free (open->known);
     free (open->first);
     free (open->settled);
     free (open);

@@ -6,6 +6,7 @@
     contributor_metrics   metric values and measurements on their way to the agent
     contributor_calls     starts calls, takes their results, ends them
     contributor_merge     calls on a base, and its chunks for a shard that has lost them
+    contributor_first     a base that has the first parameters already, in part or as a whole
     contributor_sum       the GPUs of a worker add their contributions first
     contributor_gpu       tensors on GPUs: copied, encoded and decoded there in the background
     contributor_payloads  the form in which data travels: shared memory, encoded, or as it is
@@ -43,6 +44,7 @@ typedef struct {
     uint64_t reading;        /* of a call that reads: 0 the newest version; else a version + 1 */
     uint64_t *versions;      /* of such a call: by chunk, plus 1; 0: there are none yet */
     bool *restored;          /* of such a call, by chunk: the version was read from disk */
+    bool *known;             /* of such a call, by chunk: the base has version 0; or NULL */
     size_t on_gpu;           /* works of GPUs for this call that are not done */
     int64_t ended_ns;        /* 0: the call is open. Otherwise it waits for them only */
     bool begun;              /* sums_pump has decided about it */
@@ -89,7 +91,7 @@ typedef struct {
     deadlines_t deadlines;
     int64_t lacked_ranks_ns; /* when an elastic job lacked ranks for an update last */
 
-    uplink_t up; /* a peer for each part */
+    uplink_t up; /* peers by part: its shard; then its collector; then its second copy on this worker */
     window_t window;
     size_t fetching;       /* bytes that are on their way from GPUs */
     size_t giving;         /* chunks of bases that are on their way to a shard */

@@ -1,5 +1,6 @@
 /*  copy - one of the two copies of a part: it is in use or stands by, as the view says */
 #include "actors/aggregator/shard/carry_over.h"
+#include "actors/aggregator/shard/first_model.h"
 #include "actors/aggregator/shard/intake.h"
 #include "actors/aggregator/shard/merge_intake.h"
 #include "actors/aggregator/shard/primary.h"
@@ -191,6 +192,26 @@ static void receive_merged (part_copy_t *self, context_t *ctx, const message_t *
         answer_status (part, ctx, &question, merge_copy_follow (&self->merges.copy, message), NULL);
 }
 
+/*  Returns false unless this is the second copy, and a rank beside it gives it version 0 of a chunk. */
+static bool receive_first (part_copy_t *self, context_t *ctx, const message_t *message,
+                           const chunk_push_t *push)
+{
+    const question_t question = {.message = message, .ticket = push->ticket};
+    if (self->in_use || self->recovery.state != RECOVERY_READY ||
+        !first_model_is_from_beside (self->part, message, push))
+        return false;
+    if (!has_room (self, ctx, &question))
+        return true;
+    if (push->terms.timeline)
+        merge_copy_take_first (&self->merges.copy, push, message->payload);
+    else
+        standby_take_state (self->part, ctx,
+                            &(replica_state_t){.terms = push->terms, .chunk = push->chunk},
+                            message->payload);
+    answer_status (self->part, ctx, &question, CHUNK_DONE, NULL);
+    return true;
+}
+
 /*  Updates wait for a copy that may take over. If that lacks memory, the ranks must learn it. */
 static bool refuse_for_copy (part_copy_t *self, context_t *ctx, const message_t *message,
                              const chunk_push_t *push)
@@ -219,7 +240,8 @@ static void copy_receive (void *state, context_t *ctx, const message_t *message)
         receive_merged (self, ctx, message, about);
     else if (replication_read (message, &body))
         receive_replica (self, ctx, message, &body);
-    else if (!push || refuse_for_copy (self, ctx, message, push))
+    else if (!push || receive_first (self, ctx, message, push) ||
+             refuse_for_copy (self, ctx, message, push))
         return;
     else if (push->terms.timeline)
         merge_intake_push (&self->merges, ctx, message, push);
@@ -268,6 +290,7 @@ static void copy_set_view (void *state, context_t *ctx)
         store_visit_open (&part->store, context_now (ctx), advance, &self->primary, ctx);
     update_serving (self);
     merges_poll (&self->merges, ctx);
+    first_model_poll (self->part, ctx);
 }
 
 static void copy_poll (void *state, context_t *ctx)
@@ -281,6 +304,7 @@ static void copy_poll (void *state, context_t *ctx)
         primary_poll (&self->primary, ctx);
     update_serving (self);
     merges_poll (&self->merges, ctx);
+    first_model_poll (self->part, ctx);
 }
 
 static void copy_tick (void *state, context_t *ctx)

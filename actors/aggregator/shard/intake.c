@@ -3,6 +3,7 @@
 
 #include "actors/aggregator/shard/admission.h"
 #include "actors/aggregator/shard/compute.h"
+#include "actors/aggregator/shard/first_model.h"
 #include "actors/aggregator/shard/lates.h"
 #include "actors/aggregator/shard/momentum.h"
 #include "actors/protocol/messages/release.h"
@@ -100,6 +101,22 @@ static bool send_momentum (const arrival_t *in)
     return place.round;
 }
 
+/*  Returns false unless the push has the hash of these first parameters. */
+static bool confirm_hash (const arrival_t *in, const place_t *place)
+{
+    const payload_t *result = place->round->result;
+    if (!in->push->hash || place->step->terms.step || !result || !spill_count_resident (result) ||
+        chunk_hash (result->data, result->size) != in->push->hash)
+        return false;
+    const chunk_result_t same = {.ticket = in->push->ticket,
+                                 .status = CHUNK_DONE,
+                                 .codec = CODEC_NONE,
+                                 .is_change = true,
+                                 .restored = place->round->restored};
+    answer_member (in->part, in->ctx, in->push->member, &same, NULL);
+    return true;
+}
+
 static intake_t take_read (const arrival_t *in, const place_t *newest)
 {
     const round_terms_t *terms = &in->push->terms;
@@ -108,10 +125,12 @@ static intake_t take_read (const arrival_t *in, const place_t *newest)
     if (in->part->args->relay)
         return (intake_t){.kind = INTAKE_READ};
     if (!newest->round)
-        return send_momentum (in) ? nothing : reply (in, CHUNK_MISSING);
+        return send_momentum (in) || first_model_await (in->part, in->ctx, &in->question, in->push)
+                   ? nothing
+                   : reply (in, CHUNK_MISSING);
     place_t place = wanted ? series_place (newest->series, wanted - 1, newest->local) : *newest;
     if (place.round && place.round->state == ROUND_DONE)
-        return send_result (in, &place);
+        return update && confirm_hash (in, &place) ? nothing : send_result (in, &place);
     if (!update)
         return reply (in, CHUNK_MISSING);
     answer_refuse (in->part, in->ctx, &in->question, "version", NEXUS_NOT_FOUND,
@@ -309,6 +328,8 @@ static intake_t take_outdated (const arrival_t *in, const place_t *newest)
 {
     const chunk_push_t *push = in->push;
     uint64_t step = push->terms.step, version = newest->step->terms.step;
+    if (push->is_first) /* the chunk may have come in another way */
+        first_model_finish (in->part, in->ctx, push);
     if (push->mode == PUSH_HOLD || push->mode == PUSH_RESULT)
         return reply (in, CHUNK_DONE);
     if (!step || step + 1 >= version || in->part->view.aggregation.quorum)
@@ -346,6 +367,33 @@ static intake_t refuse_outsider (const arrival_t *in, uint64_t ranks)
     return refuse (in, "mismatch", NEXUS_INVALID, why);
 }
 
+static bool is_first (const chunk_push_t *push)
+{
+    return push->is_first && push->terms.operation == OPERATION_UPDATE && !push->terms.step;
+}
+
+/*  Takes a push of the first model to an open round. A relay asks each member that offers it. */
+static intake_t take_first (const arrival_t *in, const place_t *place)
+{
+    part_t *part = in->part;
+    place->series->is_first = true;
+    if (part->args->relay)
+        return take_to_round (in, place);
+    if (in->push->mode == PUSH_HOLD) {
+        first_model_await (part, in->ctx, &in->question, in->push);
+        return nothing;
+    }
+    const intake_t intake = take_to_round (in, place);
+    if (intake.kind == INTAKE_ADDED)
+        first_model_note_lack (part, in->ctx, in->push);
+    if (intake.kind != INTAKE_ADOPTED)
+        return intake;
+    first_model_finish (part, in->ctx, in->push);
+    if (first_model_is_beside_copy (part))
+        series_slot (place->series, place->local)->copied = 1;
+    return intake;
+}
+
 static intake_t take_push (const arrival_t *in)
 {
     const chunk_push_t *push = in->push;
@@ -369,7 +417,8 @@ static intake_t take_push (const arrival_t *in)
     }
     if (terms->operation == OPERATION_UPDATE && newest.round &&
         terms->step <= newest.step->terms.step) {
-        if (terms->step || push->mode != PUSH_CONTRIBUTE || !newest.round->restored)
+        const bool sets = !terms->step && (push->mode == PUSH_CONTRIBUTE || push->is_first);
+        if (!sets || !newest.round->restored)
             return take_outdated (in, &newest);
         store_drop_restored (store, series, newest.local); /* the ranks start again */
     }
@@ -383,7 +432,8 @@ static intake_t take_push (const arrival_t *in)
                              error.text);
     if (contributes && push->member >= place.step->ranks)
         return refuse_outsider (in, place.step->ranks);
-    return take_to_round (in, &place);
+    return is_first (push) && place.round->state == ROUND_OPEN ? take_first (in, &place)
+                                                               : take_to_round (in, &place);
 }
 
 /*  ---- accepted senders ----------------------------------------------------------------------- */

@@ -45,6 +45,8 @@ static const char *check_step (const part_t *part, const shard_role_t *role, con
 void invariants_check_all (const part_t *part, const shard_role_t *role, const void *state)
 {
     const char *violated = store_check (&part->store);
+    if (!violated)
+        violated = givers_check (&part->givers);
     if (!violated && role->check)
         violated = role->check (state);
     STORE_EACH_SERIES (series, &part->store)

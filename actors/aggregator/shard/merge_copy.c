@@ -172,6 +172,18 @@ static chunk_status_t take_state (merge_store_t *store, const replica_merge_stat
     return CHUNK_DONE;
 }
 
+void merge_copy_take_first (merge_copy_t *self, const chunk_push_t *push, const payload_t *payload)
+{
+    const round_terms_t *terms = &push->terms;
+    const merged_tensor_t *tensor = merge_store_find (self->store, terms);
+    if (tensor && tensor->terms.timeline >= terms->timeline &&
+        (tensor->terms.timeline > terms->timeline || tensor->terms.count != terms->count ||
+         merge_store_find_chunk (self->store, tensor, push->chunk)))
+        return;
+    merge_state_read (self->store, terms, push->chunk, chunk_hash (payload->data, payload->size),
+                      &(merge_state_t){0}, payload);
+}
+
 chunk_status_t merge_copy_follow (merge_copy_t *self, const message_t *message)
 {
     const merge_head_t *about = merge_copy_find_head (message);
@@ -187,6 +199,8 @@ chunk_status_t merge_copy_follow (merge_copy_t *self, const message_t *message)
         return CHUNK_PENDING;
     if (chunk)
         chunk->order = (message_order_t){about->start, about->serial};
+    if (chunk && !tensor->order.start) /* a rank has brought this timeline */
+        chunk->tensor->order = chunk->order;
     if (chunk && chunk->state.stamp == about->stamp)
         return CHUNK_DONE;
     if (step)

@@ -44,5 +44,7 @@ bool merge_copy_take_answer (merge_copy_t *self, const transfer_t *transfer, chu
 
 /*  Returns the head of a replica_merge message; NULL for any other message. */
 const merge_head_t *merge_copy_find_head (const message_t *message);
-/*  Takes such a message, and returns the status of the answer. */
+/*  Takes version 0 of a chunk from a rank, unless this copy has a state of it. Its stamp is its hash. */
+void merge_copy_take_first (merge_copy_t *self, const chunk_push_t *push, const payload_t *payload);
+/*  Takes a replica_merge message, and returns the status of the answer. */
 chunk_status_t merge_copy_follow (merge_copy_t *self, const message_t *message);

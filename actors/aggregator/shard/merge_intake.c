@@ -1,6 +1,7 @@
 /*  merge_intake - takes a push whose terms have a timeline */
 #include "actors/aggregator/shard/merge_intake.h"
 
+#include "actors/aggregator/shard/first_model.h"
 #include "actors/aggregator/shard/intake.h"
 #include "actors/aggregator/shard/merge_math.h"
 #include "actors/aggregator/shard/momentum.h"
@@ -81,9 +82,13 @@ static merged_chunk_t *adopt (const merge_arrival_t *in, uint64_t version)
     merge_math_set (in->part, chunk, x, version);
     free (x);
     chunk->state.first_version = version;
-    chunk->state.stamp = context_random (in->ctx) | 1;
-    merge_store_set_copy (store, chunk, COPY_LACKS);
+    const bool is_beside = in->push->is_first && first_model_is_beside_copy (in->part);
+    if (is_beside)
+        chunk->state.hash = chunk_hash (in->payload->data, in->payload->size);
+    chunk->state.stamp = is_beside ? chunk->state.hash : context_random (in->ctx) | 1;
+    merge_store_set_copy (store, chunk, is_beside ? COPY_HAS : COPY_LACKS);
     merges_advance (in->merges, in->ctx, chunk);
+    first_model_finish (in->part, in->ctx, in->push);
     return chunk;
 }
 
@@ -121,7 +126,7 @@ static void take_read (const merge_arrival_t *in)
         deliver (in, in->chunk);
     else if (is_offered && context_now (in->ctx) - in->merges->offered_ns < MS_TO_NS (OFFER_MS))
         reply (in, CHUNK_PENDING, "the parameters that another rank sends to a new aggregator");
-    else if (!send_momentum (in))
+    else if (!send_momentum (in) && !first_model_await (in->part, in->ctx, &in->question, in->push))
         reply (in, CHUNK_MISSING, NULL);
 }
 
@@ -142,6 +147,16 @@ static void take_offer (const merge_arrival_t *in)
         reply (in, CHUNK_WANTED, NULL);
     else if (!is_wanted || adopt (in, in->push->base_version))
         reply (in, in->push->terms.step ? CHUNK_MISSING : CHUNK_DONE, NULL);
+}
+
+/*  Takes the offer of version 0, or the chunk that was asked for. */
+static void take_first (const merge_arrival_t *in)
+{
+    const bool lacks = !in->chunk || in->chunk->state.restored;
+    if (lacks && in->push->mode == PUSH_HOLD)
+        first_model_await (in->part, in->ctx, &in->question, in->push);
+    else if (!lacks || adopt (in, 0))
+        reply (in, CHUNK_DONE, NULL);
 }
 
 /*  ---- contributions -------------------------------------------------------------------------- */
@@ -258,7 +273,7 @@ static bool find_tensor (merge_arrival_t *in)
         in->tensor = tensor;
         return true;
     }
-    if ((!terms->step && push->mode <= PUSH_ASK && is_restored (tensor)) ||
+    if ((!terms->step && (push->mode <= PUSH_ASK || push->is_first) && is_restored (tensor)) ||
         PLANTED (OLDER_TIMELINE_WINS))
         return replace_tensor (in, tensor);
     if (is_older)
@@ -285,6 +300,8 @@ static const char *check_fields (const merge_arrival_t *in)
         return "only elastic jobs have timelines: set gang.elastic";
     if (in->part->store.args.chunk_bytes > MERGED_CHUNK_BYTES_MAX)
         return "aggregation.chunk_size may be at most 2MiB in an elastic job";
+    if (push->is_first && (terms->step || push->mode < PUSH_HOLD))
+        return "only an offer of step 0 can be that of the first parameters";
     if (!terms->step || push->mode > PUSH_ASK)
         return NULL;
     if (!push->round || !push->sequence)
@@ -311,6 +328,8 @@ static void take_push (merge_arrival_t *in)
         reply (in, CHUNK_ALONE, NULL);
     else if (push->mode == PUSH_READ)
         take_read (in);
+    else if (push->is_first)
+        take_first (in);
     else if (contributes && !push->terms.step)
         take_set (in);
     else if (contributes && !is_ahead (in))

@@ -243,6 +243,8 @@ void part_free (part_t *self)
     leases_free (&self->leases, self->args->memory);
     roster_release (&self->roster);
     roster_release (&self->other);
+    givers_free (&self->givers);
+    roster_release (&self->givers_roster);
     array_free (&self->summands);
     array_free (&self->buffers);
     profiler_free (&self->profiler);

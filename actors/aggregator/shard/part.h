@@ -2,6 +2,7 @@
 #pragma once
 
 #include "actors/aggregator/codec_auto.h"
+#include "actors/aggregator/shard/givers.h"
 #include "actors/aggregator/shard/leases.h"
 #include "actors/aggregator/shard/shard.h"
 #include "actors/aggregator/shard/store.h"
@@ -33,6 +34,8 @@ typedef struct {
     uint64_t given_back; /* store.versions when freed memory last went back to the system */
     log_t *log;
     leases_t leases;
+    givers_t givers;
+    const roster_t *givers_roster; /* whose members they have; or NULL */
     uplink_t up;           /* of a relay: to the shard; else to the other copy */
     char shortage[200];    /* why that copy has no memory for a transfer; empty: it has */
     record_key_t dialled;  /* the node of that shard, if the lane connects to it */

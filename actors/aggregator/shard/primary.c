@@ -10,8 +10,8 @@
 #include <assert.h>
 #include <stdio.h>
 
-/*  So long, a round waits for the other copy. If that has failed, the masters say so much
-    earlier. */
+/*  So long, a round waits for another copy that answers nothing. If that has failed, the masters say
+    so much earlier. */
 enum { COPY_MS = 30000 };
 #define WINDOW_BYTES ((size_t)8 << 20)  /* of state on its way */
 #define MEAN_SENDER  (UINT64_MAX << 48) /* no relay has this number: see compute_encode_reduced */
@@ -32,7 +32,9 @@ static bool goes_on (primary_t *self, context_t *ctx, int64_t due_ns)
         return true;
     if (part->view.min_ranks && part_other_copy (part)->ready)
         return false;
-    if (!self->copy_is_silent && context_now (ctx) >= due_ns) {
+    const int64_t now = context_now (ctx), heard_ns = part_peer (part)->heard_ns;
+    const bool advances = heard_ns && now - heard_ns < MS_TO_NS (COPY_MS);
+    if (!self->copy_is_silent && now >= due_ns && !advances) {
         log_warning (context_log (ctx),
                      "the other copy of an aggregator does not answer; continuing without it",
                      LOG_TEXT ("job", part->job_id), LOG_UINT ("shard", part->index));
@@ -112,9 +114,11 @@ static bool copy_round (primary_t *self, context_t *ctx, const place_t *place)
     if (!can_copy (self))
         return false;
     uint64_t step = place->step->terms.step;
-    bool has_base = step && series_slot (place->series, place->local)->copied == step;
+    const slot_t *slot = series_slot (place->series, place->local);
+    bool has_base = step && slot->copied == step;
     place_t next = find_next (place);
-    send_version (self->part, ctx, &next, has_base ? REPLICATION_UPDATE : REPLICATION_STATE);
+    if (step != 1 || !slot->copying) /* otherwise version 0 is on its way, and this round follows it */
+        send_version (self->part, ctx, &next, has_base ? REPLICATION_UPDATE : REPLICATION_STATE);
     return !goes_on (self, ctx, INT64_MAX);
 }
 
@@ -356,8 +360,10 @@ void primary_take_answer (primary_t *self, context_t *ctx, const transfer_t *tra
         send_version (self->part, ctx, &place, REPLICATION_STATE);
     else if (place.round->state == ROUND_CLOSED)
         finish_closed (self, ctx, &place);
-    else if (next.round && next.round->state == ROUND_CLOSED) /* this was the version before it */
-        send_version (self->part, ctx, &next, REPLICATION_STATE);
+    /*  This was the version before. It has lacked the optimizer's state, but version 0 has none. */
+    else if (next.round && next.round->state == ROUND_CLOSED)
+        send_version (self->part, ctx, &next,
+                      !version && slot->has_base ? REPLICATION_UPDATE : REPLICATION_STATE);
     if (!self->copy_is_complete)
         primary_pump (self, ctx);
 }

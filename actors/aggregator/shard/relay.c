@@ -34,8 +34,10 @@ typedef struct {
 
 static chunk_push_t make_push (const part_t *part, const place_t *place, push_mode_t mode)
 {
-    return (chunk_push_t){
-        .terms = place->step->terms, .chunk = store_chunk (&part->store, place), .mode = (int)mode};
+    return (chunk_push_t){.terms = place->step->terms,
+                          .chunk = store_chunk (&part->store, place),
+                          .mode = (int)mode,
+                          .is_first = place->series->is_first && !place->step->terms.step};
 }
 
 /*  Returns the mean weight of the ranks in a sum; 1 if it is a mean already. */
@@ -116,18 +118,19 @@ static void free_read (read_t *read)
     free (read);
 }
 
-static void read_up (part_t *part, context_t *ctx, const round_terms_t *terms, uint64_t chunk,
-                     uint64_t member, uint64_t ticket)
+/*  asked: the read of a member, or one with the member NOBODY. */
+static void read_up (part_t *part, context_t *ctx, const chunk_push_t *asked)
 {
     read_t *read = memory_new (sizeof (*read));
     arena_init (&read->arena, 0, NULL, 0);
-    read->member = member;
-    read->ticket = ticket;
-    if (record_clone (&round_terms_record, terms, &read->arena, &read->terms) < 0) {
+    read->member = asked->member;
+    read->ticket = asked->ticket;
+    if (record_clone (&round_terms_record, &asked->terms, &read->arena, &read->terms) < 0) {
         free_read (read);
         return;
     }
-    chunk_push_t up = {.terms = read->terms, .chunk = chunk, .mode = PUSH_READ};
+    chunk_push_t up = {
+        .terms = read->terms, .chunk = asked->chunk, .mode = PUSH_READ, .hash = asked->hash};
     uplink_send (&part->up, ctx, 0, &up, read, 0);
 }
 
@@ -155,7 +158,9 @@ static void ask_for_round (part_t *part, context_t *ctx, const place_t *place)
             newest version, if there is one. */
         if (terms.operation == OPERATION_UPDATE && terms.step)
             terms.step++;
-        read_up (part, ctx, &terms, store_chunk (&part->store, place), NOBODY, 0);
+        read_up (part, ctx,
+                 &(chunk_push_t){
+                     .terms = terms, .chunk = store_chunk (&part->store, place), .member = NOBODY});
     }
     if (now >= round->due_ns)
         round->due_ns = now + MS_TO_NS (ASK_MS);
@@ -343,7 +348,7 @@ static void take_push (part_t *part, context_t *ctx, const message_t *message,
         break;
     case INTAKE_READ:
         if (part->up.count < TRANSFERS_MAX && !is_reading (part, push))
-            read_up (part, ctx, &push->terms, push->chunk, push->member, push->ticket);
+            read_up (part, ctx, push);
         else
             answer_status (part, ctx, &(question_t){message, push->ticket, push->terms.step},
                            CHUNK_PENDING, NULL);

@@ -51,12 +51,12 @@
         merge_store                        merged chunks by name, and their memory
         standby  intake  replication       the second copy; pushes of members; messages to the other copy
         admission  lates                   whether a contribution counts; gradients that came too late
-        momentum                           lets a rank read that of the outer optimizer
+        momentum  first_model              lets a rank read that of the outer optimizer; version 0 from offers
         answers  compute
         spilling                           arrays that wait in a file
         part                               what all roles have
         store  leases  rendezvous          rounds by name; results that ranks have yet to read; NCCL
-        round  merge_round                 pure: decide what happens to one chunk
+        round  merge_round  givers         pure: decide what happens to one chunk
         roster                             pure: the members of a group
 */
 #pragma once

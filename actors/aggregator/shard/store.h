@@ -89,6 +89,7 @@ struct series {
     uint64_t forgotten; /* results of steps below this one may have been dropped */
     size_t absent;      /* ranks that have ended, and are missing in all results ... */
     uint64_t since;     /* ... from this step on */
+    bool is_first;      /* of a relay: a push has had that flag */
     tensor_rounds_t rounds;
 };
 

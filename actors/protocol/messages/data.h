@@ -36,6 +36,18 @@
     keep their order, and so must the results. The answer "sent" to an open push shows that its result
     was lost: the member asks again with `lost`, and gets it.
 
+    The first model
+
+    A rank that has version 0 of a chunk already sends no payload, and gets none. With and without a timeline:
+
+    1. It offers the chunk: "hold" of step 0 with is_first. The shard answers "wanted" to one member,
+       which sends "result". Then all get "done". What the shard has read from disk gives way.
+    2. It reads the chunk with its hash. If that is the hash of the newest version, the answer has
+       is_change and no payload. A read that has waited for step 1 gets "sent".
+    3. If the second copy is on its worker, it sends that one "result" with is_first.
+
+    A rank that lacks the chunk only reads; without a timeline it contributes to step 0 instead.
+
     Elastic merges
 
     An update whose terms have a timeline is a merge of an elastic job. Each

@@ -138,6 +138,7 @@ _FAILING: tuple[tuple[Any, ...], ...] = (
     ("nexus_start_update", c.c_void_p, _tensor, _tensor, c.POINTER(Update), c.POINTER(Options)),
     ("nexus_wait", c.c_int, c.POINTER(c.c_void_p), c.c_int64, c.POINTER(Outcome)),
     ("nexus_start_base", c.c_void_p, _tensor, c.c_uint64, c.c_int),
+    ("nexus_start_base_known", c.c_void_p, _tensor, c.c_uint64, c.c_int, c.c_char_p),
     ("nexus_start_base_at", c.c_void_p, _tensor, c.c_uint64),
     ("nexus_start_merge", c.c_void_p, _tensor, _data, c.POINTER(Merge)),
     ("nexus_wait_merge", c.c_int, c.POINTER(c.c_void_p), c.c_int64, c.POINTER(MergeOutcome)),

@@ -33,6 +33,7 @@ from nexus.errors import Invalid, NoAggregators, NotFound, Unavailable
 REDUCTIONS = ("sum", "mean", "max", "or", "min")
 CODECS = ("auto", "none", "bfloat16", "float16", "int8", "int4", "top_k")
 MERGE_CODECS = (*CODECS, "int2")
+BASE_BLOCK = 65536  # NEXUS_BASE_BLOCK of nexus.h
 OPTIMIZERS = ("sgd", "nesterov", "adam", "adamw")
 
 _INT32 = list(TYPES).index("int32")
@@ -306,7 +307,7 @@ class Group:
     # ---- merging models ---------------------------------------------------------------------------------
 
     def base(self, base: Any, *, name: str, timeline: int = 0, create: bool = True, version: int | None = None,
-             async_op: bool = False) -> Any:
+             async_op: bool = False, known: bytes | None = None) -> Any:
         """Reads the parameters of this name into an array of float32 in main memory, and returns their version. From now
         on the array is the rank's only copy of them: do not change it before :meth:`release_base`, and read it only
         between calls.
@@ -316,8 +317,13 @@ class Group:
         False: raises :class:`NotFound` unless a rank offers them within 5 s.
         version: reads this one of the last two versions, so that a rank that has restarted can repeat its last merge.
         Not in an elastic job.
+        known: a byte for each ``BASE_BLOCK`` elements, which is not 0 if the array has the first parameters there already.
+        These do not travel to this rank. With ``create``, the aggregators take them from the nearest rank that knows them.
         """
         tensor = self._base_tensor(base, name)
+        blocks = -(-raw_memory(base)[1] // (4 * BASE_BLOCK))
+        if known is not None and (not isinstance(known, bytes) or len(known) != blocks or version is not None):
+            raise Invalid(f"base {name!r}: expected known as {blocks} bytes, and no version")
         if timeline < 0 or version is not None and (version < 0 or timeline or self.min_ranks):
             raise Invalid(f"base {name!r}: expected a timeline from 0; or a version from 0, in a job without gang.elastic")
         address, size = raw_memory(base)
@@ -325,9 +331,13 @@ class Group:
             first, length = raw_memory(array)
             if (first < address + size and address < first + length) != (other == name):
                 self.release_base(other)
-        handle = (_library.call("nexus_start_base", tensor.handle, timeline, create) if version is None else
-                  _library.call("nexus_start_base_at", tensor.handle, version))
-        started = Started(handle, [tensor, base, self._bases.get(name)])
+        if known is not None:
+            handle = _library.call("nexus_start_base_known", tensor.handle, timeline, create, known)
+        elif version is not None:
+            handle = _library.call("nexus_start_base_at", tensor.handle, version)
+        else:
+            handle = _library.call("nexus_start_base", tensor.handle, timeline, create)
+        started = Started(handle, [tensor, base, self._bases.get(name), known])
         self._bases[name] = base
         return self._call(started, lambda: int(started.outcome.version), async_op)
 

@@ -6,14 +6,18 @@ The founder begins with the newest checkpoint of the group. If there is none, it
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Protocol
 
+from nexus._call import Call
 from nexus.elastic import Coordinator, Status
-from nexus.errors import Conflict, NotFound
+from nexus.errors import Conflict, Error, NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragment, Fragments, Layout, momentum, slow_link
+from nexus.torch.core.exchange import Fragments, Layout, first_model, momentum, slow_link
 from nexus.torch.core.model import ByName, Tensors
 from nexus.torch.core.rank import RESUMED, Refusal, log
+from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import SavedScript, Snapshot, State, read_model
 from nexus.torch.elastic.checkpoints import Checkpoint, Saver, StateSource
 from nexus.torch.elastic.conversion import FixedCheckpoint
@@ -21,6 +25,9 @@ from nexus.torch.elastic.late import Late, SavedLots
 from nexus.torch.elastic.notes import Note
 
 _NOTICE_S = 15.0
+_CHECKSUMS = "checksums"
+#: After so many cycles, the aggregators no longer have the changes that lead from the first model to the newest one.
+_FIRST_CYCLES = 8
 _NO_MODEL = "the lowest rank has not given the model to the aggregators yet"
 
 
@@ -33,6 +40,15 @@ class Source(StateSource, Protocol):
 
 def is_fixed(stored: State) -> bool:
     return "result" in stored
+
+
+def _wait_for_all(calls: list[Call[int]]) -> None:
+    """Raises the first error only when no call writes into a base any more."""
+    for call in calls:
+        with suppress(Error):
+            call.wait()
+    for call in calls:
+        call.wait()
 
 
 class Waiting:
@@ -83,7 +99,7 @@ class Timeline:
                 if status.is_founder:
                     return self._found()
                 if status.timeline:
-                    self._transfer(status.timeline, create=False)
+                    self._read(status)
                     self._check_entries()
                     self._late.enter(status.timeline)
                     self._saver.saved = status.progress
@@ -95,23 +111,56 @@ class Timeline:
                 pass  # another rank has begun a newer timeline
             status = wait()
 
-    def _transfer(self, timeline: int, create: bool) -> None:
-        def transfer(fragment: Fragment) -> None:
-            if len(fragment.base):
-                self._group.base(fragment.base, name=fragment.name, timeline=timeline, create=create)
+    def _compares(self) -> bool:
+        """Returns whether the ranks compare their models. A founder of release 0.4.0 gives no checksums."""
+        has_release = self._group.require_release(RELEASE_0_5)
+        self._group.require_release(0)
+        return has_release and first_model.is_worth_comparing(self._fragments.trained)
 
-        for fragment in self._fragments.trained:
-            transfer(fragment)
-        if create:
-            transfer(self._fragments.buffers)
-        else:
-            self._layout.read(lambda: transfer(self._fragments.buffers))
+    def _take_own_model(self) -> None:
+        for fragment in self._fragments:
+            self._group.release_base(fragment.name)
+            self._fragments.read(fragment, fragment.base)
 
-    def _create(self, timeline: int, kept: Any) -> None:
-        """kept: the outer momentum. That of a fixed job in which parameters have thawed has another layout."""
+    def _start_trained(self, timeline: int, create: bool, known: first_model.Known | None) -> list[Call[int]]:
+        """All fragments travel at once, so all aggregators send or receive."""
+        return [self._group.base(fragment.base, name=fragment.name, timeline=timeline, create=create, async_op=True,
+                                 known=known[fragment] if known else None)
+                for fragment in self._fragments.trained if len(fragment.base)]
+
+    def _transfer_buffers(self, timeline: int, create: bool) -> None:
+        buffers = self._fragments.buffers
+        if len(buffers.base):
+            self._group.base(buffers.base, name=buffers.name, timeline=timeline, create=create)
+
+    def _read(self, status: Status) -> None:
+        trained, known = self._fragments.trained, None
+        if self._compares():
+            known = first_model.know_all(trained, False)
+        if known and status.cycle <= _FIRST_CYCLES:
+            self._take_own_model()
+            with suppress(NotFound):
+                known = first_model.compare(self._group, trained, _CHECKSUMS, status.timeline, create=False)
+        # After the first batch, aggregators that have lost the model must not get the first one again.
+        offers = bool(known) and not status.progress
+        _wait_for_all(self._start_trained(status.timeline, offers, known))
+        self._layout.read(lambda: self._transfer_buffers(status.timeline, create=False))
+
+    def _create(self, timeline: int, kept: Any, meanwhile: Callable[[], None] = lambda: None) -> None:
+        """kept: the outer momentum. That of a fixed job in which parameters have thawed has another layout.
+        meanwhile: is called when other ranks can begin to read."""
+        trained = self._fragments.trained
+        self._transfer_buffers(timeline, create=True)
+        known = first_model.compare(self._group, trained, _CHECKSUMS, timeline) if self._compares() else None
         with slow_link.giving_model(self._group, len(self._fragments.base)):
-            self._transfer(timeline, create=True)
-        for fragment in self._fragments.trained if kept is not None and len(kept) == len(self._fragments.base) else ():
+            calls = self._start_trained(timeline, True, known)
+            try:
+                if not known:  # readers wait only for what is offered
+                    _wait_for_all(calls)
+                meanwhile()
+            finally:
+                _wait_for_all(calls)
+        for fragment in trained if kept is not None and len(kept) == len(self._fragments.base) else ():
             momentum.give(self._group, self._fragments, fragment, fragment.name, kept, 1, timeline=timeline, round=1)
 
     def _check_entries(self) -> None:
@@ -137,17 +186,23 @@ class Timeline:
             fragments.buffers.base.copy_(found.buffers)
             self._check_entries()
         else:
-            for fragment in fragments:
-                fragments.read(fragment, fragment.base)
+            self._take_own_model()
             if self._group.attempt:
                 log.warning("there is no checkpoint yet, so the training begins anew")
         number = self._coordinator.begin_timeline(found.position)
+
+        def publish() -> None:
+            self._late.enter(number, found.late)
+            self._coordinator.publish_timeline()
+
+        if not stored:  # other ranks may have the same model, and give their parts
+            self._create(number, None, publish)
+            return number
         self._create(number, found.momentum)
-        self._late.enter(number, found.late)
-        self._coordinator.publish_timeline()
-        if stored:  # the number in the file's name also counts batches that were not merged
-            log.warning("the training continues from the checkpoint after batch %d, which is %d s old; the group trains "
-                        "all later batches again", self._coordinator.status().progress, max(time.time() - found.time, 0))
+        publish()
+        # The number in the file's name also counts batches that were not merged.
+        log.warning("the training continues from the checkpoint after batch %d, which is %d s old; the group trains "
+                    "all later batches again", self._coordinator.status().progress, max(time.time() - found.time, 0))
         return number
 
     def _continue_fixed(self, found: FixedCheckpoint, model: ByName | None) -> int:

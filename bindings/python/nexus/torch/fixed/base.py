@@ -11,7 +11,7 @@ import torch
 from nexus._call import Call
 from nexus.errors import Corrupt, NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragment, Layout, Push, Rule, momentum, slow_link
+from nexus.torch.core.exchange import Fragment, Layout, Push, Rule, first_model, momentum, slow_link
 from nexus.torch.core.state import loading
 from nexus.torch.fixed.notes import Notes
 from nexus.torch.fixed.store import Result
@@ -73,10 +73,11 @@ class Base:
         for fragment in self.travelling:
             self._group.release_base(self._name(fragment))
 
-    def _start_reading(self, generation: int, create: bool) -> list[Call[int]]:
+    def _start_reading(self, generation: int, create: bool, known: first_model.Known | None = None) -> list[Call[int]]:
         self.release()
         self.generation = generation
-        return [self._group.base(fragment.base, name=self._name(fragment), create=create, async_op=True)
+        return [self._group.base(fragment.base, name=self._name(fragment), create=create, async_op=True,
+                                 known=known[fragment] if known else None)
                 for fragment in self.travelling]
 
     def _read_versions(self, generation: int, create: bool) -> dict[Fragment, int]:
@@ -115,10 +116,17 @@ class Base:
         self.release()
         return False
 
-    def create(self, generation: int) -> dict[Fragment, int]:
-        """Gives the aggregators the base of rank 0, unless they have this generation. Returns the versions."""
+    def compare(self, generation: int) -> first_model.Known | None:
+        """Returns the blocks in which this base is that of rank 0. None: the model is too small for that."""
+        if not first_model.is_worth_comparing(self.travelling):
+            return None
+        return first_model.compare(self._group, self.travelling, f"checksums.{generation:x}")
+
+    def create(self, generation: int, known: first_model.Known | None) -> dict[Fragment, int]:
+        """Gives the aggregators the blocks that ranks know, and otherwise those of rank 0. They keep what they have of
+        this generation. Returns the versions."""
         with nullcontext() if self._group.rank else slow_link.giving_model(self._group, len(self.fragments.base)):
-            versions = [call.wait() for call in self._start_reading(generation, True)]
+            versions = [call.wait() for call in self._start_reading(generation, True, known)]
         return dict(zip(self.travelling, versions))
 
     def send(self, push: Push, rule: Rule, weight: float, measures: bool = False) -> None:

@@ -24,9 +24,10 @@ import torch
 from nexus.errors import Corrupt
 from nexus.group import Group
 from nexus.torch.core import start
-from nexus.torch.core.exchange import Fragment, Push, Rule
+from nexus.torch.core.exchange import Fragment, Push, Rule, first_model
 from nexus.torch.core.model import Tensors
 from nexus.torch.core.rank import Refusal, log, patience_s
+from nexus.torch.core.rank.hello import Feature
 from nexus.torch.core.state import GroupCheckpoint, loading
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base
@@ -49,6 +50,7 @@ class Joining:
     def __init__(self, group: Group, board: Board, base: Base, store: Store, checkpoint: GroupCheckpoint, codec: str, tensors: Tensors):
         self._group, self._rank, self._codec, self._tensors = group, group.rank, codec, tensors
         self._board, self._base, self._store, self._checkpoint = board, base, store, checkpoint
+        self._offers_blocks = Feature.KNOWN_BLOCKS in board.common.features
         self._trail = store.find_trail()
         self._has_base = False
         self._restores = 0
@@ -190,8 +192,14 @@ class Joining:
         follows = bool(trail and trail.last == best.cycle and self._load_own() == best.checksum)
         self._base.layout.choose(best.is_lean)
         self._base.set_level(best.level)
-        self._set_parameters(notes.ranks[0].generation, donor,
-                             self._store.read_result(best.cycle) if follows and donor == self._rank else None, notes.has_momentum)
+        result = self._store.read_result(best.cycle) if follows and donor == self._rank else None
+        if self._offers_blocks:
+            versions = self._base.create(notes.ranks[0].generation, first_model.know_all(self._base.travelling, follows))
+            self._base.version = 0
+        else:
+            versions = self._add_to_zeros(notes.ranks[0].generation, donor, result)
+        if notes.has_momentum:
+            self._give_momentum(versions, donor, result)
         self._has_base = self._base.checksum() == best.checksum  # not if the donor has lost its files since its offer
         if not self._has_base and self._restores >= _RESTORES_MAX:
             raise Corrupt(f"the aggregators have not got the parameters of rank {donor} in {self._restores} attempts")
@@ -210,25 +218,30 @@ class Joining:
         self._base.layout.choose(len(checksums) == 1)
         for fragment in self._base.travelling if self._group.attempt else ():
             self._base.fragments.read(fragment, fragment.base)
-        self._set_parameters(notes.ranks[0].generation, 0, None)
+        generation = notes.ranks[0].generation
+        self._base.create(generation, self._base.compare(generation) if self._offers_blocks else None)
+        self._base.version = 0
         self._trail = None
         self._store.clear()
         self._store.remember("generation", Mark(self._base.generation))
 
-    def _set_parameters(self, generation: int, donor: int, result: Result | None, has_momentum: bool = False) -> None:
-        """New parameters are those of rank 0. Another donor adds its result to zeros, which changes no bit."""
+    def _add_to_zeros(self, generation: int, donor: int, result: Result | None) -> dict[Fragment, int]:
+        """Beside ranks of 0.4.0, new parameters are those of rank 0. So another donor adds its result to zeros, which
+        changes no bit. Returns the versions that the fragments had."""
         base, fragments = self._base, self._base.fragments
         base.release()
         for fragment in base.travelling if donor else ():
             fragment.base.zero_()
-        versions = base.create(generation)
+        versions = base.create(generation, None)
         for fragment in [one for one, version in versions.items() if version == 0] if donor else ():
             sent = fragments.lend(fragment).copy_(base.select(result, fragment) if result else fragment.base)
             base.send(push := Push(fragments, fragment, lambda _: None, sent), Rule(), float(donor == self._rank))
             push.wait()
             fragments.release(fragment, sent)
         base.version = 1 if donor else 0
-        if has_momentum:
-            for fragment in [one for one, version in versions.items() if version <= base.version]:
-                base.give_momentum(fragment, self._find_momentum(result), float(donor == self._rank))
-            base.version += 1
+        return versions
+
+    def _give_momentum(self, versions: dict[Fragment, int], donor: int, result: Result | None) -> None:
+        for fragment in [one for one, version in versions.items() if version <= self._base.version]:
+            self._base.give_momentum(fragment, self._find_momentum(result), float(donor == self._rank))
+        self._base.version += 1

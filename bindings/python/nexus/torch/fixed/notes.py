@@ -191,7 +191,7 @@ class Board:
     """The notes on the aggregators. common: what all ranks know."""
 
     def __init__(self, group: Group, common: Hello):
-        self._group = group
+        self._group, self.common = group, common
         if Feature.NAMED_FIELDS in common.features:
             self._table = Table(group, "named notes", ROW_BYTES)
             self._encode, self._decode = _encode_note, Notes.decode

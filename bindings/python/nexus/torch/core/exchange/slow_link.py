@@ -41,7 +41,7 @@ def giving_model(group: Group, elements: int) -> Iterator[None]:
     def tell() -> None:
         if rate := group.link_rate:
             seconds = _COPIES * 4 * elements / rate
-            log.warning("the first model travels unencoded: %.0f MB at %.3g Mbit/s take about %.0f min, and each later exchange at least %s. "
+            log.warning("the first model travels unencoded: %.0f MB at %.3g Mbit/s take up to %.0f min, and each later exchange at least %s. "
                         "Further machines gain little if the training takes less than %.0f min. What helps: %s", elements * 4e-6,
                         rate * 8e-6, max(seconds / 60, 1), format_duration(seconds * _INT2_SHARE), max(2 * seconds / 60, 1), REMEDIES)
 

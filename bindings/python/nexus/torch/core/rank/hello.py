@@ -27,6 +27,8 @@ class Feature:
 
     #: The notes of DiLoCo and the header of DistributedDataParallel have a field for each fact.
     NAMED_FIELDS = "named fields"
+    #: The ranks offer the blocks of the first model that they have, instead of getting those of rank 0.
+    KNOWN_BLOCKS = "known blocks"
 
 
 @dataclass(frozen=True)
@@ -48,7 +50,7 @@ class Hello:
         return Hello(said["release"], frozenset(said["features"]))
 
 
-OWN = Hello(RELEASE_0_5, frozenset({Feature.NAMED_FIELDS}))
+OWN = Hello(RELEASE_0_5, frozenset({Feature.NAMED_FIELDS, Feature.KNOWN_BLOCKS}))
 
 
 def find_common(hellos: Sequence[Hello]) -> Hello:

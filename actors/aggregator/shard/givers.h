@@ -1,0 +1,81 @@
+/*  givers - which member sends a chunk of the first parameters
+
+    Often all ranks have the first parameters already, because they have loaded the same pretrained
+    model. So they only offer a chunk, and the shard asks one of them:
+
+    - It asks the nearest member: on its own worker, else in its site, else elsewhere.
+    - It waits a moment for a nearer member that has said nothing yet.
+    - Members at the same distance share the chunks. Each one is asked for about a second of data, so
+      a fast link gives more than a slow one.
+
+        givers_add            a member waits for a chunk       -> givers_verdict_t
+        givers_next_request   time has passed, or one of these -> the next offer to accept
+        givers_remove         the chunk has arrived            -> the members to answer
+
+    Pure: no context, clock or socket. All zero: nothing is missing.
+*/
+#pragma once
+
+#include "actors/protocol/messages/data.h"
+#include "runtime/array.h"
+
+typedef enum { DISTANCE_WORKER, DISTANCE_SITE, DISTANCE_FAR, DISTANCE_NONE } distance_t;
+
+typedef struct {
+    uint64_t incarnation;
+    distance_t distance;  /* DISTANCE_NONE: it does not run */
+    bool has_offered;
+    size_t asked;         /* chunks that it must still send */
+    size_t delivered[2];  /* chunks: in the second from counted_ns on, and in the one before */
+    int64_t counted_ns;
+    int64_t delivered_ns; /* of its last chunk */
+} giver_t;
+
+/*  A push that waits for a chunk. */
+typedef struct {
+    size_t member;
+    uint64_t ticket;
+    push_mode_t mode; /* PUSH_HOLD: the member has the chunk. Otherwise it may lack it. */
+    int64_t asked_ns; /* 0: it was not asked to send */
+} waiter_t;
+typedef ARRAY (waiter_t) waiters_t;
+
+typedef struct {
+    char tensor[TENSOR_NAME_MAX + 1];
+    uint64_t timeline, chunk;
+    waiters_t waiters;
+    int64_t heard_ns; /* of its last push */
+} missing_chunk_t;
+
+typedef struct {
+    ARRAY (giver_t) members;
+    ARRAY (missing_chunk_t) missing; /* the oldest one first */
+    distance_t nearest;              /* of all members */
+    /*  When the offers began, or when a member at that distance has pushed last. */
+    int64_t nearest_ns;
+    uint64_t timeline;  /* of the last offer ... */
+    int64_t offered_ns; /* ... and its time; 0: there was none */
+} givers_t;
+
+typedef enum {
+    GIVERS_IGNORED, /* nobody offers the chunk: go on as without offers */
+    GIVERS_PENDING, /* answer that the push waits */
+    GIVERS_ASKED    /* answer that the request was sent */
+} givers_verdict_t;
+
+/*  Describes a member. If it is another process now, its pushes are forgotten. */
+void givers_set_member (givers_t *self, size_t member, uint64_t incarnation, distance_t distance);
+/*  Notes an offer, a read or a contribution for a chunk that the shard lacks. The member must be set. */
+givers_verdict_t givers_add (givers_t *self, const chunk_push_t *push, int64_t now_ns);
+/*  Returns an offer whose member must send its chunk now, or NULL. It is valid until the next call. */
+const waiter_t *givers_next_request (givers_t *self, int64_t now_ns);
+/*  Forgets the chunk of this push, because the shard has it. Returns the pushes that have waited for
+    it, which the caller frees. */
+waiters_t givers_remove (givers_t *self, const chunk_push_t *push, int64_t now_ns);
+/*  Forgets chunks that nobody offers or asks for any more. Their members repeat their pushes. */
+void givers_expire (givers_t *self, int64_t now_ns);
+/*  Forgets everything. The object stays usable. */
+void givers_free (givers_t *self);
+
+/*  Returns the invariant that the object violates, or NULL. Reads everything. */
+const char *givers_check (const givers_t *self);
