@@ -12,12 +12,11 @@ static bool is_of_small_tensor (const chunk_push_t *push)
     return push->terms.count <= SMALL_ELEMENTS;
 }
 
-/*  The other answers say that the shard lacks or refuses something. They must stay behind a result
-    that it has sent before. */
+/*  The other answers must stay behind a result that the shard has sent before. "sent" without that
+    result means that it was lost. */
 static bool is_good_news (const chunk_result_t *result)
 {
-    return result->ticket && (result->status == CHUNK_DONE || result->status == CHUNK_PENDING ||
-                              result->status == CHUNK_SENT);
+    return result->ticket && (result->status == CHUNK_DONE || result->status == CHUNK_PENDING);
 }
 
 bool message_may_overtake (const message_t *message)

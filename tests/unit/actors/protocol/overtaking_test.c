@@ -38,7 +38,7 @@ static void an_answer_overtakes_if_it_is_small_and_asks_for_nothing (void **stat
     for (int status = CHUNK_DONE; status <= CHUNK_ALONE; status++) {
         const chunk_result_t result = {.ticket = 1, .status = status};
         assert_int_equal (overtakes (&chunk_result_record, &result, 0),
-                          status == CHUNK_DONE || status == CHUNK_PENDING || status == CHUNK_SENT);
+                          status == CHUNK_DONE || status == CHUNK_PENDING);
         assert_false (overtakes (&chunk_result_record, &result, 1 << 16));
     }
     assert_false (overtakes (&chunk_result_record, &(chunk_result_t){.ticket = 0}, 0));
