@@ -389,6 +389,15 @@ void uplink_give (uplink_t *self, context_t *ctx, transfer_t *transfer)
         transfer->tries = HOLDS_MAX - 2;
 }
 
+/*  Several questions may be on their way, and each gets the answer "wanted". With a new ticket, only the first
+    answer counts, so the data travels once. */
+static void send_wanted (uplink_t *self, context_t *ctx, transfer_t *transfer)
+{
+    if (transfer->push.mode == PUSH_RESULT)
+        transfer->push.ticket = ++self->tickets << 32 | (transfer->push.ticket & UINT32_MAX);
+    push (self, ctx, transfer, (push_mode_t)transfer->push.mode);
+}
+
 static void handle (uplink_t *self, context_t *ctx, transfer_t *transfer,
                     const chunk_result_t *result, payload_t *payload)
 {
@@ -429,7 +438,7 @@ static void handle (uplink_t *self, context_t *ctx, transfer_t *transfer,
         else if (transfer->push.terms.timeline && !self->send) /* the shard lacks the base */
             push (self, ctx, transfer, PUSH_RESULT);
         else
-            push (self, ctx, transfer, (push_mode_t)transfer->push.mode);
+            send_wanted (self, ctx, transfer);
         break;
     case CHUNK_STALE:
         transfer->sent = false;

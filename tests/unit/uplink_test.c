@@ -220,6 +220,24 @@ static void test_greeting (void **state)
     tear_down (&f);
 }
 
+static void test_wanted_data_travels_once (void **state)
+{
+    (void)state;
+    fixture_t f;
+    set_up (&f);
+    send (&f, PUSH_RESULT);
+    const uint64_t asked = expect (&f, PUSH_RESULT)->ticket;
+    answer (&f, CHUNK_WANTED);
+    const uint64_t sent = expect (&f, PUSH_RESULT)->ticket;
+    f.ticket = asked;
+    answer (&f, CHUNK_WANTED); /* to a second question, which has left before the data */
+    assert_true (harness_quiet (f.h));
+    f.ticket = sent;
+    answer (&f, CHUNK_DONE);
+    assert_int_equal (f.owner->ended, 1);
+    tear_down (&f);
+}
+
 /*  A slot that is used again tells the shard that its last result was read. */
 static void test_reserved_slot (void **state)
 {
@@ -372,6 +390,7 @@ int main (void)
         cmocka_unit_test (test_reserved_slot),       cmocka_unit_test (test_shard_is_not_ready),
         cmocka_unit_test (test_replaced_shard), cmocka_unit_test (test_stale),
         cmocka_unit_test (test_offers),         cmocka_unit_test (test_tickets),
+        cmocka_unit_test (test_wanted_data_travels_once),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
