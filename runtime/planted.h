@@ -19,6 +19,7 @@
 #include "runtime/planted/dial.h"
 #include "runtime/planted/flows.h"
 #include "runtime/planted/gang.h"
+#include "runtime/planted/links.h"
 #include "runtime/planted/merge.h"
 #include "runtime/planted/p2p.h"
 #include "runtime/planted/resize.h"
@@ -79,6 +80,7 @@ typedef enum {
     PLANTED_FLOWS,        PLANTED_FLOWS_BUGS (PLANTED_ID)
     PLANTED_P2P,          PLANTED_P2P_BUGS (PLANTED_ID)
     PLANTED_COORDINATOR,  PLANTED_COORDINATOR_BUGS (PLANTED_ID)
+    PLANTED_LINKS,        PLANTED_LINKS_BUGS (PLANTED_ID)
     PLANTED_GANG,         PLANTED_GANG_BUGS (PLANTED_ID)
     PLANTED_MERGE,        PLANTED_MERGE_BUGS (PLANTED_ID)
     PLANTED_ROTATION,     PLANTED_ROTATION_BUGS (PLANTED_ID)

@@ -47,6 +47,7 @@ typedef struct {
     char job_id[64];
     uint64_t rank, attempt;
     uint64_t pushed, pulled;
+    model_transfer_t transfer;
     bool stop_sent;
     bool has_joined;
     bool follows_keys;        /* as in its task_join */
@@ -177,6 +178,7 @@ static void list_tasks (agent_t *self, int64_t now_ns, worker_report_t *out)
                 continue;
             task->bytes_pushed = client->pushed;
             task->bytes_pulled = client->pulled;
+            task->transfer = client->transfer;
             task->model = client->model;
             task->release = client->release;
             rank_progress_report (&client->progress, now_ns, task);
@@ -476,6 +478,7 @@ static void take_metrics (agent_t *self, context_t *ctx, const message_t *messag
     rank_progress_take_metrics (&client->progress, metrics, context_now (ctx));
     client->pushed = metrics->bytes_pushed;
     client->pulled = metrics->bytes_pulled;
+    client->transfer = metrics->transfer;
     size_t count = self->points.count + metrics->points.count;
     if (count > POINTS_MAX)
         drop_points (self, count - POINTS_MAX);

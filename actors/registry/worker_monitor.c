@@ -635,7 +635,8 @@ static void add_traffic (cluster_view_t *view, const worker_report_t *report, co
                 (task_traffic_t){.rank = task->rank,
                                  .attempt = task->attempt,
                                  .bytes_pushed = task->bytes_pushed,
-                                 .bytes_pulled = task->bytes_pulled};
+                                 .bytes_pulled = task->bytes_pulled,
+                                 .transfer = task->transfer};
     }
 }
 

@@ -129,8 +129,13 @@ static void print_tasks (const job_detail_t *detail)
             continue;
         }
         uint64_t pushed = task->bytes_pushed, pulled = task->bytes_pulled;
+        const model_transfer_t *transfer = NULL;
         for (size_t j = 0; j < detail->traffic.count; j++) {
             const task_traffic_t *traffic = &detail->traffic.items[j];
+            if (traffic->rank == task->rank && traffic->attempt == task->attempt &&
+                traffic->transfer.bytes_total && task->phase == TASK_RUNNING && !task->lost &&
+                !task->finishing)
+                transfer = &traffic->transfer;
             pushed += traffic->rank == task->rank ? traffic->bytes_pushed : 0;
             pulled += traffic->rank == task->rank ? traffic->bytes_pulled : 0;
         }
@@ -144,7 +149,10 @@ static void print_tasks (const job_detail_t *detail)
         table_cell (table, "%s", pulled ? figure_bytes (pulled).text : "");
         /*  After some seconds, the reason tells how far the outputs are. */
         bool sends = task->finishing && !task->lost && !strncmp (task->reason, "exited", 6);
-        if (task->idle_since_ms)
+        if (transfer && !task->idle_since_ms)
+            table_cell (table, "the model travels: %s%s%s", model_transfer_describe (transfer).text,
+                        *task->reason ? "; " : "", task->reason);
+        else if (task->idle_since_ms)
             table_cell (table, "%s for %s%s%s", task->blocked ? "has waited" : "no progress",
                         figure_duration (clock_wall_ms () - task->idle_since_ms).text,
                         *task->reason ? "; " : "", task->reason);

@@ -8,7 +8,7 @@
     B (LEASE_TWICE,         "lease-twice",         "the leases of a healthy rank are free",                  "actors/aggregator/coordinator/grants.c, grants_count") \
     B (LOST_STAYS_TRAINED,  "lost-stays-trained",  "the batches of a lost rank are not trained again",       "actors/aggregator/coordinator/grants.c, grants_count") \
     B (TRAIN_ON_STALE_BASE, "train-on-stale-base", "a rank takes leases although its pushes will be rejected", "actors/aggregator/coordinator/participant.c, is_stale") \
-    B (NO_ROUND_LIMIT,      "no-round-limit",      "rounds open although a slow link is far behind",         "actors/aggregator/coordinator/rounds.c, rounds_plan") \
+    B (NO_ROUND_LIMIT,      "no-round-limit",      "rounds open although a slow link is far behind",         "actors/aggregator/coordinator/rounds.c, set_limits") \
     B (SILENT_IS_HEALTHY,   "silent-is-healthy",   "all wait for a frozen rank",                             "actors/aggregator/coordinator/peers.c, peers_count") \
     B (STALL_UNNOTICED,     "stall-unnoticed",     "all wait for a rank that tests its model",               "actors/aggregator/coordinator/timing.c, timing_patience_ns") \
     B (EXPECT_SLOW_RANKS,   "expect-slow-ranks",   "each round waits for the slowest rank",                  "actors/aggregator/coordinator/rounds.c, rounds_plan") \

@@ -7,7 +7,7 @@
     B (COPY_FORGETS_TALLIES, "copy-forgets-tallies", "the second copy does not learn who was counted",    "actors/aggregator/shard/merge_copy.c, take_step") \
     B (NEW_COPY_LACKS_LATE,  "new-copy-lacks-late",  "a new copy gets no late contributions",             "actors/aggregator/shard/merge_state.c, describe") \
     B (BOTH_COPIES_SERVE,    "both-copies-serve",    "a copy in use confirms the steps of the other one", "actors/aggregator/shard/copy.c, receive_merged") \
-    B (CHANGES_PILE_UP,      "changes-pile-up",      "the kept changes are larger than the parameters",   "actors/aggregator/shard/merge_math.c, keep_change") \
+    B (CHANGES_PILE_UP,      "changes-pile-up",      "the kept changes are larger than the parameters",   "actors/protocol/rules/kept_changes.c, kept_changes_retain") \
     B (CHANGE_TO_ANY_BASE,   "change-to-any-base",   "a rank gets a change to parameters that it lacks",  "actors/aggregator/shard/merge_math.c, merge_math_count_changes") \
     B (LATE_COUNTS_AGAIN,    "late-counts-again",    "late contributions stay after their round",         "actors/aggregator/shard/merge_math.c, merge_math_apply") \
     B (RESIDUAL_DROPPED,     "residual-dropped",     "what an encoded change loses is dropped",           "actors/aggregator/shard/merge_math.c, encode_change") \

@@ -489,7 +489,7 @@ static void run_seed (uint64_t seed)
     world_t dice = {.random = seed * 104729};
     plan_t plan = {.passes = 6,
                    .batches = seed % 5 ? 150 + draw (&dice, 200) : 1 + draw (&dice, 20),
-                   .fragments = 1 + draw (&dice, FRAGMENTS_MAX),
+                   .fragments = 1 + draw (&dice, 6),
                    .every = 1 + draw (&dice, seed % 3 ? 20 : 3),
                    .min_ranks = 1 + draw (&dice, 2),
                    .waits = seed % 6 == 0,

@@ -1,8 +1,10 @@
-/*  coordinator_world - an elastic job in virtual time, for coordinator_test.c
+/*  coordinator_world - an elastic job in virtual time, for coordinator_test.c and slow_links_test.c
 
     Coordinators and participants are the real actors. The training programs and the shards are models: a
     parameter fragment is the set of the batches that it contains. The invariants are checked as the
-    programs run; the first broken one is in world->fault. */
+    programs run; the first broken one is in world->fault.
+
+    A push takes the time that the plan gives, and the model travels at once, unless the world has links. */
 #pragma once
 
 #include "actors/aggregator/coordinator/coordinator.h"
@@ -13,7 +15,7 @@ enum {
     RANKS = 4,
     WORKERS = 2,
     PROCESSES_MAX = 60,
-    FRAGMENTS_MAX = 6,
+    FRAGMENTS_MAX = 16,
     BATCHES_MAX = 16384,
     BUFFERS = 2
 };
@@ -58,7 +60,7 @@ typedef struct {
 
 typedef struct {
     world_t *world;
-    size_t rank;
+    size_t rank, index; /* among all processes */
     uint64_t attempt;
     unsigned node;
     record_key_t key;
@@ -91,8 +93,22 @@ typedef struct {
     uint64_t weight, last_weight; /* for the open round; of the last one */
 } tensor_model_t;
 
+/*  Carries the bytes of the ranks. */
+typedef struct {
+    /*  Calls take_push when the push has arrived. */
+    void (*push) (process_t *process, size_t fragment);
+    /*  Sets the time of the flight when its answer has arrived. */
+    void (*answer) (process_t *process, size_t fragment);
+    /*  Begins or continues to give the model to the shards, or to read it into the bases. Returns whether
+        that is complete. */
+    bool (*move_model) (process_t *process, uint64_t timeline, bool gives);
+    void (*advance) (world_t *world, int64_t slice_ns);
+} links_t;
+
 struct world {
     plan_t plan;
+    const links_t *links; /* or NULL */
+    void *network;        /* their state */
     simulator_t *sim;
     uint64_t random, epoch;
     process_t *processes[PROCESSES_MAX], *current[RANKS];
@@ -170,13 +186,16 @@ static bool covers (const plan_t *plan, const batches_t *set, const intervals_t 
 
 /*  ---- the shards ----------------------------------------------------------------------------- */
 
-static void answer (const world_t *world, flight_t *flight, const tensor_model_t *shard,
-                    int64_t now_ns)
+static void answer (process_t *self, size_t fragment, int64_t now_ns)
 {
+    const world_t *world = self->world;
+    flight_t *flight = &self->flights[fragment];
     flight->waited_ns = flight->phase == FLIGHT_IN_ROUND ? now_ns - flight->at_ns : 0;
     flight->phase = FLIGHT_ANSWERED;
-    flight->result = shard->base;
-    flight->at_ns = now_ns + to_ns (world->plan.delay_ms);
+    flight->result = world->shards[fragment].base;
+    flight->at_ns = world->links ? INT64_MAX : now_ns + to_ns (world->plan.delay_ms);
+    if (world->links)
+        world->links->answer (self, fragment);
 }
 
 static void close_round (world_t *world, size_t fragment, int64_t now_ns)
@@ -191,7 +210,7 @@ static void close_round (world_t *world, size_t fragment, int64_t now_ns)
     for (size_t i = 0; i < world->count; i++)
         if (world->processes[i]->flights[fragment].phase == FLIGHT_IN_ROUND &&
             world->processes[i]->timeline == world->timeline)
-            answer (world, &world->processes[i]->flights[fragment], shard, now_ns);
+            answer (world->processes[i], fragment, now_ns);
 }
 
 static void check_round (world_t *world, size_t fragment, int64_t now_ns)
@@ -219,7 +238,7 @@ static void take_push (process_t *self, size_t fragment, int64_t now_ns)
         shard->weight += flight->weight;
     }
     if (flight->is_late || flight->is_rejected) {
-        answer (world, flight, shard, now_ns);
+        answer (self, fragment, now_ns);
         return;
     }
     if (!shard->open) {
@@ -326,7 +345,10 @@ static bool join_timeline (process_t *self, int64_t now_ns)
 {
     world_t *world = self->world;
     participant_t *participant = participant_of (self);
-    if (self->founding)
+    if (self->founding && world->links && self->founding == world->timeline &&
+        !world->links->move_model (self, self->founding, true))
+        return false;
+    if (self->founding && (!world->links || self->founding == world->timeline))
         participant_publish_timeline (participant, NULL);
     self->founding = 0;
     const participant_status_t status = read_status (self);
@@ -342,11 +364,15 @@ static bool join_timeline (process_t *self, int64_t now_ns)
         found_timeline (self, now_ns);
     if (!status.timeline || status.timeline != world->timeline)
         return false;
-    for (size_t i = 0; i < FRAGMENTS_MAX; i++)
+    if (world->links && !world->links->move_model (self, status.timeline, false))
+        return false;
+    for (size_t i = 0; !world->links && i < FRAGMENTS_MAX; i++)
         self->bases[i] = world->shards[i].base;
     memset (self->unsent, 0, sizeof (self->unsent));
     self->timeline = status.timeline;
     participant_train (participant, status.timeline, now_ns);
+    if (world->links && status.cycle > participant->stint.base_round / world->plan.fragments + 2)
+        participant_request_cycle (participant, now_ns); /* as Learner.catch_up does */
     participant_propose (participant, &(merge_pace_t){world->plan.every, world->plan.waits, 1, 0});
     return true;
 }
@@ -375,6 +401,10 @@ static void start_flight (process_t *self, context_t *ctx, const participant_rou
     flight->weight = participant_send (participant_of (self), round->number, context_now (ctx));
     flight->batches = self->unsent[round->fragment];
     self->unsent[round->fragment] = (batches_t){0};
+    if (self->world->links) {
+        self->world->links->push (self, round->fragment);
+        return;
+    }
     self->link_ns =
         (self->link_ns > now_ns ? self->link_ns : now_ns) + to_ns (plan->link_ms[self->rank]);
     clog_link (self);
@@ -661,7 +691,8 @@ static void place (world_t *world, size_t rank)
     self->rank = rank;
     self->attempt = world->attempts[rank]++;
     self->is_alive = true;
-    self->key.bytes[0] = (uint8_t)(100 + world->count++);
+    self->index = world->count++;
+    self->key.bytes[0] = (uint8_t)(100 + self->index);
     self->counters.base_bytes = (uint64_t)(world->plan.link_ms[rank] * 2500); /* 20 Mbit/s */
     self->shared = participant_shared_new (
         &(contributor_args_t){.rank = rank, .world = RANKS, .shared = &self->counters});
@@ -677,7 +708,7 @@ static void place (world_t *world, size_t rank)
 }
 
 /*  Replaces a coordinator by an empty one. The other one is in use until make_ready. */
-static void replace_coordinator (world_t *world, unsigned worker)
+static inline void replace_coordinator (world_t *world, unsigned worker)
 {
     simulator_crash (world->sim, worker);
     world->generations[worker]++;
@@ -686,13 +717,13 @@ static void replace_coordinator (world_t *world, unsigned worker)
     publish (world);
 }
 
-static void make_ready (world_t *world)
+static inline void make_ready (world_t *world)
 {
     world->is_ready[0] = world->is_ready[1] = true;
     publish (world);
 }
 
-static void freeze (world_t *world, size_t rank, bool is_frozen)
+static inline void freeze (world_t *world, size_t rank, bool is_frozen)
 {
     process_t *process = world->current[rank];
     if (!process || process->is_frozen == is_frozen)
@@ -703,7 +734,7 @@ static void freeze (world_t *world, size_t rank, bool is_frozen)
 }
 
 /*  Loses the parameters, and the ranks that could give them back. A frozen rank returns too late. */
-static void lose_parameters (world_t *world)
+static inline void lose_parameters (world_t *world)
 {
     world->timeline = 0;
     for (size_t rank = 0; rank < RANKS; rank++)
@@ -741,6 +772,17 @@ static void free_world (world_t *world)
     free (world);
 }
 
+/*  The contributor of a rank does so, whatever its program does. */
+static void count_open_calls (process_t *self)
+{
+    const world_t *world = self->world;
+    uint64_t calls = self->counters.transfer_total > 0;
+    for (const flight_t *flight = self->flights; flight < self->flights + FRAGMENTS_MAX; flight++)
+        calls += flight->phase != FLIGHT_NONE &&
+                 (flight->phase != FLIGHT_ANSWERED || flight->at_ns > simulator_now (world->sim));
+    self->counters.open_calls = calls;
+}
+
 /*  Runs for this time, or until rank 0 has finished or an invariant is broken. */
 static void run_for (world_t *world, int64_t duration_ns)
 {
@@ -749,8 +791,12 @@ static void run_for (world_t *world, int64_t duration_ns)
         send_views (world);
         if (simulator_run (world->sim, slice_ns, 0, NULL, NULL) == SIMULATOR_FAILED)
             snprintf (world->fault, sizeof (world->fault), "%s", simulator_error (world->sim));
+        if (world->links)
+            world->links->advance (world, slice_ns);
         for (size_t rank = 0; rank < RANKS; rank++) {
-            const process_t *process = world->current[rank];
+            process_t *process = world->current[rank];
+            if (process)
+                count_open_calls (process);
             if (process && !process->is_frozen)
                 world->capacity += (double)slice_ns / 1e6 / world->plan.step_ms[rank];
             if (process && process->has_finished) {

@@ -372,7 +372,8 @@ static void report_points (uint64_t first, size_t count, const char *name)
     metric_point_t *points = calloc (count + 1, sizeof (*points));
     for (size_t i = 0; i < count; i++)
         points[i] = (metric_point_t){name, first + i, 0.5, 77};
-    task_metrics_t metrics = {.points = {points, count}, .bytes_pushed = 10, .bytes_pulled = 20};
+    task_metrics_t metrics = {
+        .points = {points, count}, .bytes_pushed = 10, .bytes_pulled = 20, .transfer = {20, 50}};
     uint64_t asked = from_task (40, &task_metrics_record, &metrics);
     assert_non_null (harness_expect_reply (harness, asked, done));
     free (points);
@@ -476,7 +477,9 @@ static void test_metric_values_go_to_the_leader (void **state)
     assert_string_equal (metrics->points.items[2].point.name, "loss");
     assert_int_equal (metrics->points.items[2].point.step, 3);
     harness_advance (harness, 1000);
-    assert_int_equal (expect_report ()->tasks.items[0].bytes_pushed, 10);
+    const task_state_t *task = &expect_report ()->tasks.items[0];
+    assert_int_equal (task->bytes_pushed, 10);
+    assert_int_equal (task->transfer.bytes_total, 50);
 
     /*  The agent sends one request at a time. If values could not be stored, it sends them again
         later. */

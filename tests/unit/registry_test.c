@@ -827,7 +827,8 @@ static void test_the_gateway_sees_load_and_traffic (void **state)
     add_worker (1);
     assert_null (view_of (1, ""));
     task_state_t tasks[] = {
-        {.job_id = "a-1", .rank = 2, .attempt = 1, .bytes_pushed = 10, .bytes_pulled = 20},
+        {.job_id = "a-1", .rank = 2, .attempt = 1, .bytes_pushed = 10, .bytes_pulled = 20,
+         .transfer = {20, 50, 3000}},
         {.job_id = "b-2", .rank = 0, .bytes_pushed = 5}};
     worker_report_t report = {.session = 1, .interval_ms = 500, .load = 0.25, .tasks = {tasks, 2}};
     send_report (1, ROLE_WORKER, &report);
@@ -842,6 +843,7 @@ static void test_the_gateway_sees_load_and_traffic (void **state)
     assert_int_equal (all->traffic.count, 1);
     assert_int_equal (all->traffic.items[0].rank, 2);
     assert_int_equal (all->traffic.items[0].bytes_pulled, 20);
+    assert_int_equal (all->traffic.items[0].transfer.left_ms, 3000);
     harness_advance (harness, 5000);
     assert_false (view_of (1, "")->alive);
 }

@@ -88,17 +88,21 @@ bool rank_metrics_delivered (const rank_metrics_t *self)
 
 void rank_metrics_flush (rank_metrics_t *self, context_t *ctx)
 {
-    if (self->metrics_request || rank_metrics_delivered (self))
+    const model_transfer_t transfer = transfer_watch_report (&self->transfer, ctx);
+    const bool tells_transfer = transfer.bytes_total || self->transfer_told;
+    if (self->metrics_request || (rank_metrics_delivered (self) && !tells_transfer))
         return;
     metric_point_t points[POINTS_MAX];
     task_metrics_t metrics = {.points = {points, self->point_count},
                               .bytes_pushed = atomic_load (&self->exchange->args->shared->pushed),
-                              .bytes_pulled = atomic_load (&self->exchange->args->shared->pulled)};
+                              .bytes_pulled = atomic_load (&self->exchange->args->shared->pulled),
+                              .transfer = transfer};
     for (size_t i = 0; i < self->point_count; i++)
         points[i] = (metric_point_t){self->points[i].name, self->points[i].step,
                                      self->points[i].value, self->points[i].time_ms};
     self->points_sent = self->point_count;
     self->traffic_told = metrics.bytes_pushed + metrics.bytes_pulled;
+    self->transfer_told = transfer.bytes_total;
     self->metrics_at = context_now (ctx);
     self->metrics_request =
         context_request (ctx, &self->exchange->agent, &task_metrics_record, &metrics, 2000);

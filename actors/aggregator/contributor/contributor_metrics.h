@@ -31,6 +31,7 @@ typedef struct {
     uint64_t metrics_request; /* 0: none */
     int64_t metrics_at;
     uint64_t traffic_told;
+    bool transfer_told; /* the agent may show one */
     uint64_t profile_told; /* the last measurement that the agent has */
     bool stall_told;
     int64_t profile_at;

@@ -216,6 +216,42 @@ static bool begin_pass (machine_t *self)
     return true;
 }
 
+/*  Says what the group waits for, and how far the model of that rank is. */
+static void explain (machine_t *self, int rank, const char *task)
+{
+    const model_transfer_t *transfer = &self->peers.items[rank].state.transfer;
+    snprintf (self->waits_for, sizeof (self->waits_for), "rank %d %s%s%s", rank, task,
+              transfer->bytes_total ? ": " : "",
+              transfer->bytes_total ? model_transfer_describe (transfer).text : "");
+}
+
+/*  Returns whether all batches are trained, and the ranks wait for merges. */
+static bool awaits_merges (const machine_t *self)
+{
+    return position_has_leases (&self->position) ? !self->grants.untrained.count : !self->is_closed;
+}
+
+/*  Returns a rank that will train when it has the model, or PEER_NONE. */
+static int find_reader (const peers_t *peers)
+{
+    for (size_t rank = 0; rank < peers->count; rank++)
+        if (!peers->items[rank].trains && peers->items[rank].state.transfer.bytes_total)
+            return (int)rank;
+    return PEER_NONE;
+}
+
+static void explain_shortage (machine_t *self)
+{
+    const int reader = find_reader (&self->peers);
+    char *text = self->waits_for;
+    const size_t room = sizeof (self->waits_for);
+    snprintf (text, room, "%zu of the job's ranks can train, and gang.min is %zu",
+              self->peers.training, self->min_ranks);
+    if (reader != PEER_NONE)
+        snprintf (text + strlen (text), room - strlen (text), "; rank %d reads the model: %s", reader,
+                  model_transfer_describe (&self->peers.items[reader].state.transfer).text);
+}
+
 static void decide (machine_t *self, int64_t now_ns)
 {
     const int unheard = find_unheard (self, now_ns);
@@ -227,7 +263,7 @@ static void decide (machine_t *self, int64_t now_ns)
     timelines_choose (&self->timelines, &self->peers, &self->position, self->is_first_start,
                       now_ns);
     if (self->timelines.founder != PEER_NONE) {
-        snprintf (text, room, "rank %d sets the parameters", self->timelines.founder);
+        explain (self, self->timelines.founder, "sets the parameters");
     } else if (self->timelines.awaited != PEER_NONE || unheard != PEER_NONE) {
         snprintf (text, room, "rank %d has not reported to the coordinator yet",
                   self->timelines.awaited != PEER_NONE ? self->timelines.awaited : unheard);
@@ -238,9 +274,10 @@ static void decide (machine_t *self, int64_t now_ns)
         if (begin_pass (self) || has_ended)
             count (self, now_ns);
         self->is_closed = rounds_close (&self->rounds, &self->peers, &self->position);
+        if (self->rounds.last != PEER_NONE && awaits_merges (self))
+            explain (self, self->rounds.last, "still sends or gets changes of the model");
         if (self->peers.training + self->peers.left < self->min_ranks)
-            snprintf (text, room, "%zu of the job's ranks can train, and gang.min is %zu",
-                      self->peers.training, self->min_ranks);
+            explain_shortage (self);
         else if (position_has_leases (&self->position))
             grants_make (&self->grants, &self->peers, &self->position, now_ns);
     }

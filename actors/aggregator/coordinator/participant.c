@@ -1,5 +1,6 @@
 #include "actors/aggregator/coordinator/participant.h"
 
+#include "actors/aggregator/coordinator/rounds.h"
 #include "actors/aggregator/coordinator/timelines.h"
 #include "runtime/planted.h"
 
@@ -191,6 +192,7 @@ void participant_train (participant_t *self, uint64_t timeline, int64_t now_ns)
     stint->credit = stint->wants_round = stint->lates = 0;
     stint->holdings.queued.count = stint->holdings.issued.count = 0;
     stint->holdings.unmerged.count = 0;
+    stint->lap = (lap_t){0};
     if (trains) {
         self->timing.active_ns = now_ns;
         timing_begin_step (&self->timing, now_ns);
@@ -247,12 +249,17 @@ static bool is_idle (const holdings_t *holdings)
     return !holdings->queued.count && !holdings->issued.count;
 }
 
+/*  Returns how many rounds have opened since the oldest one that the base has. */
+static uint64_t count_behind (const participant_t *self)
+{
+    const uint64_t opened = self->position.counters.opened;
+    return opened - least_of (opened, sends_lowest_ended (&self->stint.sends).round);
+}
+
 /*  Returns whether the shards would reject what the rank trains now. */
 static bool is_stale (const participant_t *self)
 {
-    return sends_lowest_ended (&self->stint.sends).round + MERGE_AGE_MAX * self->fragments <
-               self->position.counters.opened &&
-           !PLANTED (TRAIN_ON_STALE_BASE);
+    return count_behind (self) > MERGE_AGE_MAX * self->fragments && !PLANTED (TRAIN_ON_STALE_BASE);
 }
 
 static bool wants_lease (const participant_t *self)
@@ -406,6 +413,45 @@ static bool awaits_closing (const participant_t *self)
                                      self->stint.closed < self->position.counters.closing);
 }
 
+static bool contributes (const participant_t *self)
+{
+    return self->stint.is_working || has_unmerged (self) || is_late_at_end (self);
+}
+
+/*  Any other rank limits the rounds by the age of its base, so that its work counts. */
+static bool needs_lap (const participant_t *self)
+{
+    return is_stale (self) || !contributes (self);
+}
+
+bool participant_catches_up (const participant_t *self)
+{
+    return self->stint.trains && self->stint.lap.rounds && needs_lap (self);
+}
+
+/*  Call it before a send. */
+static void begin_lap (participant_t *self, int64_t now_ns)
+{
+    stint_t *stint = &self->stint;
+    const uint64_t behind = count_behind (self);
+    if (!needs_lap (self))
+        stint->lap = (lap_t){0};
+    else if (!stint->lap.rounds && behind > ROUNDS_LAG_CYCLES * self->fragments)
+        lap_begin (&stint->lap, &self->position.counters, behind, stint->sends.serial, now_ns);
+}
+
+/*  Call it after the end of a send. */
+static void advance_lap (participant_t *self, int64_t now_ns)
+{
+    stint_t *stint = &self->stint;
+    const duties_t duties = find_duties (self);
+    if (!stint->lap.rounds)
+        return;
+    lap_advance (&stint->lap, lap_count_merged (&stint->lap, &stint->sends), now_ns);
+    if (stint->lap.share >= 1 || !(stint->sends.flying || sends_owes (&stint->sends, &duties)))
+        stint->lap = (lap_t){0};
+}
+
 static void want_cycle (participant_t *self)
 {
     self->stint.wants_round =
@@ -500,9 +546,9 @@ uint64_t participant_send (participant_t *self, uint64_t round, int64_t now_ns)
     fragment_sends_t *fragment = sends_of_round (&stint->sends, round);
     if (sends_is_flying (fragment) || round <= fragment->begun.round)
         return 0;
+    begin_lap (self, now_ns);
     fragment->begun = (send_t){round, ++stint->sends.serial, self->batches};
     fragment->begun_ns = now_ns;
-    fragment->grace_ns = stint->grace_ns[is_closing (self, round)];
     fragment->waits = pace.waits;
     stint->sends.flying++;
     stint->credit -= least_of (stint->credit, cycle_batches (self));
@@ -536,6 +582,7 @@ void participant_sent (participant_t *self, uint64_t round, bool is_accepted, bo
                     PLANTED (ONE_FRAGMENT_MERGES) ? fragment->ended.serial
                                                   : sends_lowest_ended (&stint->sends).serial,
                     &self->position.done);
+    advance_lap (self, now_ns);
     self->is_due = true;
 }
 
@@ -551,6 +598,14 @@ static uint64_t estimate_progress (const participant_t *self)
                : progress;
 }
 
+static const char *explain_wait (const participant_t *self)
+{
+    if (!self->answered_sequence || self->is_unanswered)
+        return "the coordinator, beside the first aggregator, does not answer";
+    return participant_catches_up (self) ? "this rank gets the changes that it has missed"
+                                         : self->waits_for;
+}
+
 participant_status_t participant_status (participant_t *self)
 {
     stint_t *stint = &self->stint;
@@ -563,9 +618,7 @@ participant_status_t participant_status (participant_t *self)
         .is_founder = self->is_founder,
         .is_merged = !has_unmerged (self) && !stint->sends.flying && !awaits_closing (self) &&
                      !sends_owes (&stint->sends, &duties) && stint->wants_round <= counters->opened,
-        .waits_for = self->answered_sequence && !self->is_unanswered
-                         ? self->waits_for
-                         : "the coordinator, beside the first aggregator, does not answer"};
+        .waits_for = explain_wait (self)};
     if (!status.timeline)
         return status;
     stint->progress = most_of (stint->progress, estimate_progress (self));
@@ -591,6 +644,36 @@ int64_t participant_period_ns (const participant_t *self)
     return (int64_t)most_of (PERIOD_NS_MIN, MS_NS (self->running));
 }
 
+void participant_set_transfer (participant_t *self, const model_transfer_t *transfer,
+                               bool has_open_call, int64_t now_ns)
+{
+    stint_t *stint = &self->stint;
+    const uint64_t total = transfer->bytes_total;
+    self->transfer = *transfer;
+    if (has_open_call) /* a program that waits for bytes is not stalled */
+        participant_touch (self, now_ns);
+    if (stint->trains)
+        return;
+    if (!total || !position_timeline (&self->position)) {
+        stint->lap = (lap_t){0};
+        return;
+    }
+    if (!stint->lap.rounds)
+        lap_begin (&stint->lap, &self->position.counters, UINT64_MAX, 0, now_ns);
+    lap_advance (&stint->lap, (double)least_of (transfer->bytes_done, total) / (double)total,
+                 now_ns);
+}
+
+static uint64_t find_round_limit (const participant_t *self, int64_t now_ns)
+{
+    const lap_t *lap = &self->stint.lap;
+    const bool limits =
+        self->stint.trains ? participant_catches_up (self) : !lap_is_stuck (lap, now_ns);
+    return limits && !self->failure.code && !PLANTED (GROUP_OUTRUNS_RANK)
+               ? lap_limit (lap, self->position.counters.fragments)
+               : 0;
+}
+
 static rank_state_t describe (const participant_t *self, int64_t now_ns)
 {
     const stint_t *stint = &self->stint;
@@ -598,12 +681,11 @@ static rank_state_t describe (const participant_t *self, int64_t now_ns)
         (stint->holdings.issued.count || (stint->is_working && !stint->pass.batches)) &&
         !(stint->sends.flying && current_pace (self).waits);
     const uint64_t overrun_ns = is_in_step ? timing_overrun_ns (&self->timing, now_ns) : 0;
-    const uint64_t patience_ns = timing_patience_ns (&self->timing, &stint->sends, now_ns);
-    const uint64_t silence_ns = (uint64_t)participant_period_ns (self) + PERIOD_NS_MIN +
-                                timing_silence_ns (&self->timing, &stint->sends);
+    const uint64_t patience_ns = timing_patience_ns (&self->timing, now_ns);
+    const uint64_t silence_ns =
+        (uint64_t)participant_period_ns (self) + PERIOD_NS_MIN + timing_silence_ns (&self->timing);
     return (rank_state_t){.trains = stint->trains && !self->failure.code,
-                          .contributes =
-                              stint->is_working || has_unmerged (self) || is_late_at_end (self),
+                          .contributes = contributes (self),
                           .has_left = self->has_left,
                           .wants_lease = wants_lease (self),
                           .founding = self->founding.counters.timeline,
@@ -620,7 +702,9 @@ static rank_state_t describe (const participant_t *self, int64_t now_ns)
                           .delivery_ns = self->timing.deliveries.mean_ns,
                           .trip_ns = self->timing.trips.mean_ns,
                           .proposal = self->proposal,
-                          .is_late = is_late_at_end (self)};
+                          .is_late = is_late_at_end (self),
+                          .round_limit = find_round_limit (self, now_ns),
+                          .transfer = self->transfer};
 }
 
 static record_ints_t encode_and_clear (intervals_t *places, arena_t *arena)
@@ -659,6 +743,8 @@ rank_report_t participant_report (participant_t *self, int64_t now_ns, arena_t *
     self->position_sequence = self->sends_position ? sequence : self->position_sequence;
     self->has_new_sets &= !with_sets;
     self->seems_stalled = !report.state.patience_ns;
+    if (self->seems_stalled) /* the group goes on, so the next send begins another lap */
+        stint->lap = (lap_t){0};
     self->is_unanswered =
         sequence - self->answered_sequence > UNANSWERED_NS + 3 * self->timing.trips.high_ns;
     self->is_due = self->sends_position = false;

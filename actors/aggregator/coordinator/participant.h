@@ -6,6 +6,7 @@
 
         holdings        its batches
         sends           its rounds
+        lap             how it catches up
         timing          its times
         restore_point   its position for checkpoints
 
@@ -14,6 +15,7 @@
 #pragma once
 
 #include "actors/aggregator/coordinator/holdings.h"
+#include "actors/aggregator/coordinator/lap.h"
 #include "actors/aggregator/coordinator/restore_point.h"
 #include "actors/aggregator/coordinator/timing.h"
 
@@ -30,6 +32,7 @@ typedef struct {
     uint64_t progress; /* the highest that the program has seen */
     holdings_t holdings;
     sends_t sends;
+    lap_t lap; /* of reading, or of merges if it trains */
     restore_point_t restore;
     /*  From the last directive. */
     bool is_leader;
@@ -54,6 +57,7 @@ typedef struct {
     stint_t stint;
     uint64_t changes; /* grows when a directive changes what the program can see */
     timing_t timing;
+    model_transfer_t transfer;
 
     /*  Reports and directives. */
     bool is_due; /* a report should leave now */
@@ -72,6 +76,11 @@ void participant_free (participant_t *self);
 
 /*  Returns the time between two reports if none is due. */
 int64_t participant_period_ns (const participant_t *self);
+/*  Takes the state of the calls that move tensors. Call it before each report. */
+void participant_set_transfer (participant_t *self, const model_transfer_t *transfer,
+                               bool has_open_call, int64_t now_ns);
+/*  Returns whether its merges only bring it up to date. */
+bool participant_catches_up (const participant_t *self);
 /*  Returns the next report. It borrows from the participant and from the arena. */
 rank_report_t participant_report (participant_t *self, int64_t now_ns, arena_t *arena);
 void participant_receive (participant_t *self, const rank_directive_t *directive, int64_t now_ns);

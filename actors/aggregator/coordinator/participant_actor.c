@@ -18,7 +18,6 @@ typedef struct {
     message_t *view;
     bool is_connected;              /* coordinators is of that view */
     address_t coordinators[COPIES]; /* the one in use first; a zero node: none */
-    uint64_t traffic;
     int64_t reported_ns;
     uint64_t timer;
     int64_t timer_ns; /* when it expires; 0: there is none */
@@ -118,12 +117,13 @@ static void send_report (participant_actor_t *self, context_t *ctx)
 {
     participant_t *participant = &self->shared->participant;
     contributor_shared_t *counters = self->shared->counters;
-    const uint64_t traffic = atomic_load (&counters->pushed) + atomic_load (&counters->pulled);
+    const model_transfer_t transfer = {.bytes_done = atomic_load (&counters->transfer_done),
+                                       .bytes_total = atomic_load (&counters->transfer_total),
+                                       .left_ms = atomic_load (&counters->transfer_left_ms)};
     arena_t arena;
-    /*  A program that waits for a slow link is not stalled. */
-    if (traffic != self->traffic && participant->stint.sends.flying)
-        participant_touch (participant, context_now (ctx));
-    self->traffic = traffic;
+    participant_set_transfer (participant, &transfer, atomic_load (&counters->open_calls) > 0,
+                              context_now (ctx));
+    atomic_store (&counters->catches_up, participant_catches_up (participant));
     participant->timing.fragment_bytes = atomic_load (&counters->base_bytes);
     atomic_store (&counters->batches, participant->batches);
     arena_init (&arena, 0, NULL, 0);

@@ -53,7 +53,9 @@ void peers_count (peers_t *self, const position_t *position, int64_t now_ns)
         peer_t *peer = &self->items[rank];
         const int64_t overdue_ns = now_ns - peer->heard_ns - (int64_t)peer->state.patience_ns;
         peer->trains = timeline && peer->timeline == timeline && peer->state.trains;
-        peer->is_healthy = peer->trains && (overdue_ns < 0 || PLANTED (SILENT_IS_HEALTHY));
+        peer->is_active = timeline && peer->timeline == timeline &&
+                          (overdue_ns < 0 || PLANTED (SILENT_IS_HEALTHY));
+        peer->is_healthy = peer->trains && peer->is_active;
         peer->is_in_pass =
             peer->is_healthy && position_is_open (position) && peer->state.begun == passes + 1;
         if (peer->is_healthy && peer->state.contributes)

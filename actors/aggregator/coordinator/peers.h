@@ -33,7 +33,8 @@ typedef struct {
 
     /*  Set by peers_count. */
     bool trains;                        /* in the current timeline */
-    bool is_healthy;                    /* it trains, and is neither stalled nor silent */
+    bool is_active;                     /* it has that timeline, and is neither stalled nor silent */
+    bool is_healthy;                    /* it trains, and is active */
     bool is_in_pass;                    /* it is healthy, and in the open pass */
     bool has_share;                     /* it is in the open pass, or will be soon */
     int64_t healthy_ns, contributed_ns; /* when it was healthy last, and also contributed */

@@ -4,13 +4,8 @@
 
 #include <math.h>
 
-enum {
-    /*  Cycles that a rank may be behind while ranks train during rounds. An old push has a high weight
-        then, so this is less than the shards permit. */
-    LAG_CYCLES = 2,
-    /*  A rank whose step is longer than so many cycles adds too little to be worth longer cycles. */
-    STEP_CYCLES_MAX = 16,
-};
+/*  A rank whose step is longer than so many cycles adds too little to be worth longer cycles. */
+enum { STEP_CYCLES_MAX = 16 };
 /*  A round waits for the ranks that train this share of the batches. A late push counts a cycle later, and
     if most do, the outer momentum makes the model oscillate. */
 #define MAIN_SHARE          0.7
@@ -117,12 +112,39 @@ static void expect (plan_for_round_t *plan, size_t rank, double grace_ns)
     plan->grace_ns = most_of (plan->grace_ns, (uint64_t)fmin (grace_ns, GRACE_NS_MAX));
 }
 
+/*  Decides which rounds may open. A lap does not delay a closing cycle, because all ranks would wait. */
+static void set_limits (rounds_t *self, const peers_t *peers, const group_counters_t *counters,
+                        const times_t *times)
+{
+    const uint64_t lag =
+        (counters->pace.waits ? MERGE_AGE_MAX : ROUNDS_LAG_CYCLES) * counters->fragments;
+    uint64_t completed = counters->opened;
+    self->limit = counters->opened + lag;
+    self->last = PEER_NONE;
+    for (size_t rank = 0; rank < peers->count && !PLANTED (NO_ROUND_LIMIT); rank++) {
+        const peer_t *peer = &peers->items[rank];
+        const rank_state_t *state = &peer->state;
+        if (!peer->is_active || (double)state->step_ns > STEP_CYCLES_MAX * times->cycle_ns)
+            continue;
+        if (state->round_limit)
+            self->limit = least_of (self->limit, state->round_limit);
+        else if (contributes (peer))
+            self->limit = least_of (self->limit, state->completed + lag);
+        if (contributes (peer) && state->completed < completed) {
+            completed = state->completed;
+            self->last = (int)rank;
+        }
+    }
+    self->may_open_cycle =
+        counters->opened <= completed + (MERGE_AGE_MAX - 1) * counters->fragments &&
+        counters->opened + counters->fragments <= COORDINATION_COUNT_MAX;
+}
+
 void rounds_plan (rounds_t *self, const peers_t *peers, const position_t *position)
 {
     const group_counters_t *counters = &position->counters;
     const bool waits = counters->pace.waits;
     const times_t times = measure (peers, counters->pace.every);
-    uint64_t completed = counters->opened;
     self->ordinary.expected.count = self->closing.expected.count = 0;
     self->ordinary.grace_ns = self->closing.grace_ns = (uint64_t)GRACE_NS_MIN;
     for (size_t rank = 0; rank < peers->count; rank++) {
@@ -130,8 +152,6 @@ void rounds_plan (rounds_t *self, const peers_t *peers, const position_t *positi
         const double step_ns = (double)state->step_ns, trip_ns = (double)state->trip_ns;
         if (!contributes (&peers->items[rank]))
             continue;
-        if (step_ns <= STEP_CYCLES_MAX * times.cycle_ns && !PLANTED (NO_ROUND_LIMIT))
-            completed = least_of (completed, state->completed);
         /*  Similar ranks that have waited for one result also end their steps together. */
         const double steps = waits && step_ns <= SIMILAR * times.shortest_step_ns ? 0.5 : 1.5;
         if (is_expected (state, &times, waits) || PLANTED (EXPECT_SLOW_RANKS))
@@ -142,10 +162,7 @@ void rounds_plan (rounds_t *self, const peers_t *peers, const position_t *positi
                 CLOSING_NS_MIN + 2 * step_ns + 2 * trip_ns + 3 * guess_delivery (state, &times));
     }
     self->link_rate = times.byte_ns > 0 ? (uint64_t)round (1e9 / times.byte_ns) : 0;
-    self->limit = completed + (waits ? MERGE_AGE_MAX : LAG_CYCLES) * counters->fragments;
-    self->may_open_cycle =
-        counters->opened <= completed + (MERGE_AGE_MAX - 1) * counters->fragments &&
-        counters->opened + counters->fragments <= COORDINATION_COUNT_MAX;
+    set_limits (self, peers, counters, &times);
 }
 
 void rounds_open_requested (const rounds_t *self, const peers_t *peers, position_t *position)

@@ -2,13 +2,18 @@
 
     The fastest rank opens the ordinary rounds itself, so their pace does not depend on the way to the
     coordinator. The coordinator sets a limit: no healthy rank may fall so far behind that the shards
-    reject it. A slow link therefore makes cycles longer, while all ranks train on.
+    reject it. A slow link therefore makes cycles longer, while all ranks train on. A rank that reads the
+    model or catches up sets a limit of its own (lap.h).
 
     Pure functions.
 */
 #pragma once
 
 #include "actors/aggregator/coordinator/peers.h"
+
+/*  Cycles that a rank may be behind while ranks train during rounds. An old push has a high weight then, so
+    this is less than the shards permit. */
+enum { ROUNDS_LAG_CYCLES = 2 };
 
 typedef struct {
     intervals_t expected; /* ranks */
@@ -18,6 +23,7 @@ typedef struct {
 typedef struct {
     uint64_t limit;      /* the last ordinary round that may open */
     bool may_open_cycle; /* one round of each fragment, at once */
+    int last;            /* the rank whose merges are furthest behind; or PEER_NONE */
     uint64_t link_rate;  /* the usual one, in bytes a second; 0: it is not slow */
     plan_for_round_t ordinary, closing;
 } rounds_t;

@@ -17,7 +17,6 @@ typedef struct {
 typedef struct {
     send_t begun, ended; /* they differ while it is on its way */
     int64_t begun_ns;
-    uint64_t grace_ns;
     bool waits;
     uint64_t closing_weight,
         passes; /* of its last push, if that was in time to close that many passes */

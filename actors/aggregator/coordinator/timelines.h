@@ -4,6 +4,9 @@
     a higher one. A restore loses work, so a founder is chosen only after all ranks that could know a
     timeline have reported, or have been silent for long.
 
+    A founder keeps its task while its reports arrive, however long its model travels. On some lanes they wait
+    behind that model. So each founder that replaces a silent one may be silent for twice as long.
+
     Pure functions.
 */
 #pragma once
@@ -15,6 +18,7 @@ typedef struct {
     int awaited;      /* a rank that delays the choice, or PEER_NONE */
     uint64_t founded; /* the highest timeline that a rank has begun */
     int64_t since_ns; /* when a rank first needed a timeline; 0: none does */
+    int replaced;     /* silent founders since then */
     bool has_chosen;  /* this coordinator has chosen a founder before */
 } timelines_t;
 

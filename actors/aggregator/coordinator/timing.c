@@ -84,30 +84,19 @@ uint64_t timing_request_ns (const timing_t *self)
     return 2 * self->trips.high_ns + self->deliveries.high_ns;
 }
 
-static uint64_t expect_delivery (const timing_t *self)
+uint64_t timing_silence_ns (const timing_t *self)
 {
-    return self->deliveries.count
-               ? self->deliveries.high_ns
-               : most_of (UNKNOWN_DELIVERY_NS, self->fragment_bytes * UNKNOWN_BYTE_NS);
+    const uint64_t guess_ns = most_of (UNKNOWN_DELIVERY_NS, self->fragment_bytes * UNKNOWN_BYTE_NS);
+    return 2 * self->trips.high_ns +
+           3 * (self->deliveries.count ? self->deliveries.high_ns : guess_ns);
 }
 
-uint64_t timing_silence_ns (const timing_t *self, const sends_t *sends)
+uint64_t timing_patience_ns (const timing_t *self, int64_t now_ns)
 {
-    return 2 * self->trips.high_ns + (sends->flying ? 0 : 3 * expect_delivery (self));
-}
-
-uint64_t timing_patience_ns (const timing_t *self, const sends_t *sends, int64_t now_ns)
-{
-    const uint64_t delivery_ns = sends->flying ? expect_delivery (self) : 0;
-    const uint64_t limit_ns = most_of (STALL_NS_MIN, 3 * (self->steps.high_ns + delivery_ns));
+    const uint64_t limit_ns = most_of (STALL_NS_MIN, 3 * self->steps.high_ns);
     const uint64_t quiet_ns =
         PLANTED (STALL_UNNOTICED) ? 0 : to_duration (now_ns - self->active_ns);
-    uint64_t grace_ns = 0;
-    for (uint64_t i = 0; i < sends->count; i++)
-        if (sends_is_flying (&sends->fragments[i]))
-            grace_ns = most_of (grace_ns, sends->fragments[i].grace_ns);
-    /*  The program may wait for the grace, but others must not wait so long if the process freezes. */
-    return quiet_ns < limit_ns + grace_ns ? least_of (limit_ns, limit_ns + grace_ns - quiet_ns) : 0;
+    return limit_ns - least_of (limit_ns, quiet_ns);
 }
 
 uint64_t timing_overrun_ns (const timing_t *self, int64_t now_ns)

@@ -19,7 +19,7 @@ typedef struct {
 typedef struct {
     samples_t steps; /* their units are batches */
     samples_t deliveries, trips;
-    int64_t active_ns; /* the last call of the program */
+    int64_t active_ns; /* the last call of the program, or when one was open last */
     int64_t step_ns;   /* when the current step began, plus its waits so far */
     int64_t wait_ns;   /* since when the program may be waiting; 0: it works */
     bool lacks_lease;  /* it has found none, and has no batch */
@@ -40,10 +40,10 @@ void timing_add_trip (timing_t *self, int64_t ns);
 
 /*  Returns how long a request for a lease may take. It can wait behind a merge on a slow link. */
 uint64_t timing_request_ns (const timing_t *self);
-/*  Returns by how much reports may be delayed, besides the patience. The next one may wait behind a merge
-    that has not begun yet. */
-uint64_t timing_silence_ns (const timing_t *self, const sends_t *sends);
+/*  Returns by how much reports may be delayed, besides the patience. On some lanes they wait behind
+    merges. */
+uint64_t timing_silence_ns (const timing_t *self);
 /*  Returns for how long the program may stay without a call; 0: it is stalled. */
-uint64_t timing_patience_ns (const timing_t *self, const sends_t *sends, int64_t now_ns);
+uint64_t timing_patience_ns (const timing_t *self, int64_t now_ns);
 /*  Returns the duration of the current step if that is far above the usual one; else 0. */
 uint64_t timing_overrun_ns (const timing_t *self, int64_t now_ns);

@@ -127,23 +127,21 @@ static uint64_t find_hash (chunk_state_t *state)
     return state->hash;
 }
 
-/*  Takes the payload over. More changes would be larger than the parameters. */
+/*  Takes the payload over. */
 static void keep_change (chunk_state_t *state, data_codec_t codec, payload_t *payload)
 {
-    size_t room = (state->parameters->size - 1) / payload->size;
-    room = room < MERGE_CHANGES_MAX && !PLANTED (CHANGES_PILE_UP) ? room : MERGE_CHANGES_MAX;
-    drop_changes (state, codec == state->change_codec && room ? room - 1 : 0);
+    drop_changes (state, kept_changes_retain (state->change_count, codec == state->change_codec,
+                                              state->parameters->size, payload->size));
     state->change_codec = codec;
     state->changes[state->change_count++] = (change_t){payload, find_hash (state)};
 }
 
 size_t merge_math_count_changes (chunk_state_t *state, const asker_t *asker)
 {
-    uint64_t behind = state->version - asker->version;
-    if (!behind && asker->hash && asker->hash == find_hash (state))
-        return 0;
-    if (asker->version >= state->version || behind > state->change_count ||
-        (state->change_codec == CODEC_INT2 && !asker->wants_int2))
+    const size_t behind = kept_changes_select (state->change_count, asker->version, state->version);
+    if (!behind)
+        return asker->hash && asker->hash == find_hash (state) ? 0 : SIZE_MAX;
+    if (behind == KEPT_CHANGES_LACKING || (state->change_codec == CODEC_INT2 && !asker->wants_int2))
         return SIZE_MAX;
     return state->changes[state->change_count - behind].hash == asker->hash ||
                    PLANTED (CHANGE_TO_ANY_BASE)
@@ -153,7 +151,7 @@ size_t merge_math_count_changes (chunk_state_t *state, const asker_t *asker)
 
 payload_t *merge_math_join_changes (part_t *part, const chunk_state_t *state, size_t count)
 {
-    payload_t *changes[MERGE_CHANGES_MAX] = {0};
+    payload_t *changes[KEPT_CHANGES_MAX] = {0};
     for (size_t i = 0; i < count; i++)
         changes[i] = state->changes[state->change_count - count + i].payload;
     return spilling_join (part, changes, count);

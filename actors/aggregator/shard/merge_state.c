@@ -31,7 +31,7 @@ static merge_state_t describe (const merged_chunk_t *chunk)
                            .has_residual = from->residual,
                            .late_weight = PLANTED (NEW_COPY_LACKS_LATE) ? 0 : from->late.weight,
                            .codec = (int)from->change_codec};
-    state.hashes.items = memory_new (MERGE_CHANGES_MAX * sizeof (int64_t));
+    state.hashes.items = memory_new (KEPT_CHANGES_MAX * sizeof (int64_t));
     for (size_t i = 0; i < from->change_count; i++)
         state.hashes.items[state.hashes.count++] = (int64_t)from->changes[i].hash;
     state.tallies.items = memory_new ((round->tallies.count + 1) * sizeof (merge_tally_t));
@@ -50,7 +50,7 @@ void merge_state_list (const merged_chunk_t *chunk, merge_state_t *ret_state,
     *ret_arrays++ = from->moments;
     *ret_arrays++ = from->residual;
     *ret_arrays++ = ret_state->late_weight > 0 ? from->late.data : NULL;
-    for (size_t i = 0; i < MERGE_CHANGES_MAX; i++)
+    for (size_t i = 0; i < KEPT_CHANGES_MAX; i++)
         ret_arrays[i] = i < from->change_count ? from->changes[i].payload : NULL;
 }
 
@@ -104,7 +104,7 @@ merged_chunk_t *merge_state_read (merge_store_t *store, const round_terms_t *ter
                                   const payload_t *payload)
 {
     size_t count = chunk_count (terms->count, store->part->store.args.chunk_bytes, number);
-    if (!count || !stamp || !payload || state->hashes.count > MERGE_CHANGES_MAX ||
+    if (!count || !stamp || !payload || state->hashes.count > KEPT_CHANGES_MAX ||
         (state->hashes.count && state->codec == CODEC_AUTO) ||
         payload->size != payload_size (state, count))
         return NULL;

@@ -4,7 +4,7 @@
 
 #include "actors/aggregator/shard/merge_store.h"
 
-enum { MERGE_STATE_ARRAYS = 4 + MERGE_CHANGES_MAX };
+enum { MERGE_STATE_ARRAYS = 4 + KEPT_CHANGES_MAX };
 
 /*  Sets the record, and the arrays that make up the payload. These are borrowed, and may be NULL or
     spilled. Free the lists of the record with merge_state_free. */

@@ -20,7 +20,7 @@ void proposal_free (proposal_t *self)
     *self = (proposal_t){0};
 }
 
-enum { SPILLED_MAX = 6 + MERGE_CHANGES_MAX };
+enum { SPILLED_MAX = 6 + KEPT_CHANGES_MAX };
 
 /*  Lists the arrays that may be spilled, and returns their number. */
 static size_t list_arrays (merged_chunk_t *chunk, payload_t **arrays[SPILLED_MAX])

@@ -11,8 +11,9 @@
 
 #include "actors/aggregator/shard/merge_round.h"
 #include "actors/aggregator/shard/part.h"
+#include "actors/protocol/rules/kept_changes.h"
 
-enum { MERGE_TENSORS_MAX = 1024, MERGE_CHANGES_MAX = 8 };
+enum { MERGE_TENSORS_MAX = 1024 };
 
 /*  The sum of weight * difference over some contributions. */
 typedef struct {
@@ -39,7 +40,7 @@ typedef struct {
     payload_t *residual; /* what encoded changes have lost; NULL: nothing */
     weighted_sum_t late; /* counts in the next round */
     /*  Those that have led to this version, the oldest first. They are smaller than the parameters. */
-    change_t changes[MERGE_CHANGES_MAX];
+    change_t changes[KEPT_CHANGES_MAX];
     size_t change_count;
     data_codec_t change_codec;
 } chunk_state_t;

@@ -53,6 +53,14 @@ function StopButton({ job }) {
 const findTops = (usage) =>
   new Map(usage?.series.filter(({ gpu }) => gpu < 0).map(({ rank, now, points }) => [rank, Math.max(now.memory, ...points.map(({ mean }) => mean.memory))]));
 
+// Returns how far the model of a running rank is, or "".
+function describeTransfer({ traffic }, task) {
+  const transfer = traffic?.find(({ rank, attempt }) => rank === task.rank && attempt === task.attempt)?.transfer;
+  if (!transfer?.bytes_total || task.phase !== "running" || task.lost || task.finishing) return "";
+  const left = transfer.left_ms ? `, ${duration(Math.max(transfer.left_ms, 1000))} left` : "";
+  return `the model travels: ${bytes(transfer.bytes_done)} of ${bytes(transfer.bytes_total)}${left}`;
+}
+
 function Ranks({ detail, path }) {
   const { tasks, workers } = detail;
   const tops = findTops(useHistory(path)); // the peak of a running rank is reported only in steps
@@ -74,7 +82,7 @@ function Ranks({ detail, path }) {
     {
       title: "What happened last",
       class: "grows",
-      show: (task) => html`<${Cut}>${task.reason || last(task)?.gpu_fault || last(task)?.ending || ""}<//>`,
+      show: (task) => html`<${Cut}>${describeTransfer(detail, task) || task.reason || last(task)?.gpu_fault || last(task)?.ending || ""}<//>`,
     },
   ];
   return html`

@@ -8,6 +8,7 @@
 #include "actors/protocol/messages/bundle.h"
 #include "actors/protocol/messages/job.h"
 #include "actors/protocol/messages/missing_path.h"
+#include "actors/protocol/messages/model_transfer.h"
 #include "runtime/message.h"
 
 /* clang-format off */
@@ -364,7 +365,8 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (BOOL, sends_files, _, .since = 3, .doc = "With running: its checkpoint or its outputs are on their way to the masters.") \
     F (RECORD, standstill, standstill, .since = 3, .doc = "With running: whether it waits, or does nothing.") \
     F (STRING, gpu_fault, _, .since = 4, .max = 200, .doc = "As of a task_run.") \
-    F (UINT, release, _, .since = 5, .def = "4", .doc = "With running: as in its task_join; 0: it has not joined.")
+    F (UINT, release, _, .since = 5, .def = "4", .doc = "With running: as in its task_join; 0: it has not joined.") \
+    F (RECORD, transfer, model_transfer, .since = 5, .doc = "With running: as in its last task_metrics.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
@@ -647,7 +649,8 @@ RECORD_DECLARE (worker_view, WORKER_VIEW)
     F (UINT, rank, _, .flags = RECORD_COLUMN, .doc = "Rank.") \
     F (UINT, attempt, _, .flags = RECORD_COLUMN, .doc = "Which run of it.") \
     F (UINT, bytes_pushed, _, .flags = RECORD_COLUMN, .unit = "bytes", .doc = "To the aggregators so far.") \
-    F (UINT, bytes_pulled, _, .flags = RECORD_COLUMN, .unit = "bytes", .doc = "From the aggregators so far.")
+    F (UINT, bytes_pulled, _, .flags = RECORD_COLUMN, .unit = "bytes", .doc = "From the aggregators so far.") \
+    F (RECORD, transfer, model_transfer, .since = 5, .doc = "How far it is while it gets the model, catches up with it, or gives it to the aggregators.")
 RECORD_DECLARE (task_traffic, TASK_TRAFFIC)
 #define CLUSTER_VIEW(F) \
     F (RECORDS, workers, worker_view, .max = 65536, .doc = "All workers that have sent a report.") \
@@ -716,7 +719,8 @@ RECORD_DECLARE (task_join, TASK_JOIN)
 #define TASK_METRICS(F) \
     F (RECORDS, points, metric_point, .max = 1024, .doc = "Values.") \
     F (UINT, bytes_pushed, _, .doc = "So far.") \
-    F (UINT, bytes_pulled, _, .doc = "So far.")
+    F (UINT, bytes_pulled, _, .doc = "So far.") \
+    F (RECORD, transfer, model_transfer, .since = 5, .doc = "Of its model, if that has travelled for a second.")
 RECORD_DECLARE (task_metrics, TASK_METRICS)
 /*  Tells a task that its job is being stopped. "agent" sends it. */
 #define TASK_STOP(F) F (UINT, grace_ms, _, .doc = "Until it is killed.")

@@ -11,6 +11,7 @@
 #pragma once
 
 #include "actors/protocol/messages/data.h"
+#include "actors/protocol/messages/model_transfer.h"
 
 /*  The names of the actors. */
 #define COORDINATION_COORDINATOR "coordinator"
@@ -95,7 +96,9 @@ RECORD_DECLARE (saved_position, SAVED_POSITION)
     F (UINT,   trip_ns,     _, .max = COORDINATION_COUNT_MAX, .unit = "ns", .doc = "From a report to its directive.") \
     F (RECORD, proposal,    merge_pace, .doc = "It counts if this rank leads.") \
     F (BOOL,   is_late,     _, .doc = "No pass is open, and a late push of it may still wait for a round.") \
-    F (UINT,   link_rate,   _, .since = 4, .max = COORDINATION_COUNT_MAX, .unit = "bytes", .doc = "What the slow connections of its worker carry each second; 0: none is slow.")
+    F (UINT,   link_rate,   _, .since = 4, .max = COORDINATION_COUNT_MAX, .unit = "bytes", .doc = "What the slow connections of its worker carry each second; 0: none is slow.") \
+    F (UINT,   round_limit, _, .since = 5, .max = COORDINATION_COUNT_MAX, .doc = "It reads the model or catches up, and the group may open rounds up to this one; 0: it sets no limit.") \
+    F (RECORD, transfer,    model_transfer, .since = 5, .doc = "Of its model.")
 RECORD_DECLARE (rank_state, RANK_STATE)
 
 #define RANK_REPORT(F) \
@@ -131,7 +134,7 @@ RECORD_DECLARE (round_plan, ROUND_PLAN)
     F (RECORD, plan,           round_plan, .doc = "For ordinary rounds.") \
     F (RECORD, closing_plan,   round_plan, .doc = "For the cycle that ends a pass.") \
     F (INTS,   leased,         _, .max = 2 * COORDINATION_RANK_RANGES_MAX, .doc = "Places that the rank must train. It gives up others that it has not handed out.") \
-    F (STRING, waits_for,      _, .max = 199, .doc = "Why there are no leases.") \
+    F (STRING, waits_for,      _, .max = 199, .doc = "Why there are no leases, or which rank delays the rounds.") \
     F (BOOL,   is_closed,      _, .doc = "The newest closing cycle has merged the work of all healthy ranks.") \
     F (UINT,   link_rate,      _, .since = 4, .unit = "bytes", .doc = "The usual one of the ranks.")
 RECORD_DECLARE (rank_directive, RANK_DIRECTIVE)

@@ -1248,6 +1248,18 @@ class WorkerRef(Record):
 
 
 @dataclass
+class ModelTransfer(Record):
+    """A rank gets the model, catches up with it, or gives it to the aggregators."""
+
+    bytes_done: int = 0
+    """So much of the model has arrived, counted without encoding. (bytes)"""
+    bytes_total: int = 0
+    """So much must arrive; 0: there is no transfer. (bytes)"""
+    left_ms: int = 0
+    """The time for the rest, at the rate so far; 0: not known yet. (ms)"""
+
+
+@dataclass
 class TaskTraffic(Record):
     """Bytes between a task and the aggregators."""
 
@@ -1259,6 +1271,10 @@ class TaskTraffic(Record):
     """To the aggregators so far. (bytes)"""
     bytes_pulled: int = 0
     """From the aggregators so far. (bytes)"""
+    transfer: ModelTransfer = field(default_factory=ModelTransfer)
+    """How far it is while it gets the model, catches up with it, or gives it to the aggregators."""
+
+    _converters = dict(transfer=ModelTransfer.from_json)
 
 
 @dataclass

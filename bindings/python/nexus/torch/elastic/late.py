@@ -121,13 +121,19 @@ class Late:
             self._group.base(fragment.base, name=fragment.name, timeline=self._timeline, create=create)
 
     def _await(self, lot: Fragments, names: list[str]) -> bool:
-        """Reads a lot that a rank which trains must create. Returns False if none does."""
+        """Reads a lot that a rank which trains must create. Returns False if none does. The limits begin anew
+        whenever the aggregators have more of it."""
         began = accompanied = time.monotonic()
+        most = 0  # bytes that a try has got
         alone_s = _ALONE_S if self._coordinator.status().progress else _FOUNDER_S
         while time.monotonic() < min(accompanied + alone_s, began + patience_s()):
+            pulled = self._group.traffic[1]
             with suppress(NotFound):  # after 5 s
                 self._transfer(lot, create=False)
                 return True
+            if (got := self._group.traffic[1] - pulled) > most:
+                most = got
+                began = accompanied = time.monotonic()
             accompanied = time.monotonic() if self._coordinator.status().ranks else accompanied
             log.info("rank %d waits until another one sends the frozen %s", self._group.rank, name_some(names))
         return False

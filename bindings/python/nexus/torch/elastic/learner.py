@@ -353,7 +353,7 @@ class Learner:
             self.train()
             self.coordinator.request_cycle()
         merger, timeline, before = self._merger, self.timeline, list(self._merger.sends)
-        wait = Waiting(self.coordinator, self._group.rank, "the rounds that merge the model are not complete")
+        wait = Waiting(self.coordinator, self._group.rank, "the last changes of the model are on their way")
         while not self.update().merged and self.timeline == timeline:
             is_between_passes = 0 <= self.status.note_pass < self.status.passes
             if not is_between_passes and all(now > then for now, then in zip(merger.sends, before)):

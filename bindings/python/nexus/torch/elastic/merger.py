@@ -53,6 +53,7 @@ class Merger:
         self._wishes, self._watch, self._steps = wishes, watch, 0
         self._sent_at = [deque([0], maxlen=RECENT_CYCLES + 1) for _ in fragments.trained]  # the steps at the last sends of each
         self.timeline, self._is_slow, self._best_rate = 0, False, 0
+        self._rate = 0  # of the link, when the last result has arrived
         self.sends = [0] * len(fragments.trained)
 
     @property
@@ -88,8 +89,10 @@ class Merger:
     def judge_link(self, step_seconds: float) -> float:
         """Chooses the codec. Returns the seconds of an exchange if the link is slow, and otherwise 0.
 
-        The estimate uses the best rate so far, because the rate falls while a rank joins. A slower link still delays each cycle."""
-        rate = self._group.link_rate if self._wishes.every is None else 0
+        The estimate uses the best rate so far, because the rate falls while a rank joins. A slower link still delays each cycle.
+        An idle link has no rate, as while the rounds wait for a rank that catches up. The codec stays then, because the
+        aggregators would drop the changes that they keep for that rank."""
+        rate = (self._group.link_rate or self._rate) if self._wishes.every is None else 0
         self._best_rate = max(self._best_rate, rate)
         elements = sum(len(lot.base) for lot in (self._fragments, *self._late.thawed))
         seconds = slow_link.estimate_slow_exchange(rate, elements, step_seconds)
@@ -136,6 +139,7 @@ class Merger:
                 push.check_result(flight.rule)
             began, ended = flight.pushes[0].span
             self._seconds.append(ended - began)
+            self._rate = self._group.link_rate
             self._watch.note_arrival(ended - began)
             self._flights.remove(flight)
             for push in flight.pushes:
