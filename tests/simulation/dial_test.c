@@ -370,6 +370,11 @@ static void a_stalled_connection_stays_until_another_one_works (void **state)
     world.answers[DETOUR] = WORKS;
     expect_connection (DETOUR, STALL_PATIENCE_MS);
     assert_true (world.dialer.has_small_segments);
+    assert_false (world.dialer.has_tiny_segments);
+
+    world.frozen = true; /* and a third one an even smaller one */
+    expect_connection (DETOUR, STALL_PATIENCE_MS);
+    assert_true (world.dialer.has_tiny_segments);
 }
 
 /*  ---- random faults -------------------------------------------------------------------- */

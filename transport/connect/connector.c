@@ -118,6 +118,7 @@ static void connector_receive (void *state, context_t *ctx, const message_t *mes
     attempt->outbound = (outbound_t){.server = server,
                                      .direct = open->direct,
                                      .small_segments = open->small_segments,
+                                     .tiny_segments = open->tiny_segments,
                                      .deadline_ns = choose_deadline (context_now (ctx), message),
                                      .cancel = &self->cancel_fd};
     attempt->upgrades = open->way == CONNECT_WEBSOCKET;

@@ -28,7 +28,8 @@ RECORD_ENUM (connect_way, CONNECT_WAYS)
     F (ENUM, way, connect_way, .doc = "How the bytes travel.") \
     F (BOOL, small_segments, _, .doc = "Send and receive no segment of more than 1,200 bytes.") \
     F (BOOL, direct, _, .doc = "Use no proxy, even if one applies (proxy.h).") \
-    F (BOOL, flow, _, .since = 2, .doc = "It is a further flow, which must leave room for first connections.")
+    F (BOOL, flow, _, .since = 2, .doc = "It is a further flow, which must leave room for first connections.") \
+    F (BOOL, tiny_segments, _, .since = 5, .doc = "With small_segments: none of more than 536 bytes.")
 RECORD_DECLARE (connect_open, CONNECT_OPEN)
 
 /* clang-format on */

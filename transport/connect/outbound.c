@@ -155,7 +155,8 @@ int outbound_resolve (const outbound_t *self, const host_port_t *server,
 /*  Returns a descriptor that is connecting, or -1 with errno. */
 static int start_connect (const outbound_t *self, const struct sockaddr_storage *address)
 {
-    const int yes = 1, segment = OUTBOUND_SMALL_SEGMENT;
+    const int yes = 1;
+    const int segment = self->tiny_segments ? OUTBOUND_TINY_SEGMENT : OUTBOUND_SMALL_SEGMENT;
     int fd = socket (address->ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     if (fd < 0)
         return -1;

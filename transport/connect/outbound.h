@@ -17,12 +17,15 @@
 
 /*  A segment of this size passes every link that can carry IPv6. */
 enum { OUTBOUND_SMALL_SEGMENT = 1200 };
+/*  ... and of this size, a packet of 576 bytes, which every host of IPv4 accepts. */
+enum { OUTBOUND_TINY_SEGMENT = 536 };
 enum { OUTBOUND_ADDRESSES_MAX = 8 };
 
 typedef struct {
     host_port_t server;
     bool direct;         /* ignores the proxy of the environment (proxy.h) */
     bool small_segments; /* for a path that drops large packets without saying so */
+    bool tiny_segments;  /* with small_segments: for one that also drops these */
     int64_t deadline_ns; /* by clock_now_ns */
     const int *cancel;   /* a descriptor that becomes readable to end the wait; or NULL */
 } outbound_t;

@@ -35,6 +35,7 @@ static void on_won (dialer_t *self, const way_name_t *way)
     self->won_ms = self->facts.now_ms;
     self->stall = (stall_t){0};
     self->has_small_segments = self->small_segments;
+    self->has_tiny_segments = self->tiny_segments;
 }
 
 static void plan_retry (dialer_t *self)
@@ -98,10 +99,13 @@ static void on_credentials (dialer_t *self)
 
 /*  ---- connections that stall or end ------------------------------------------ */
 
-/*  Decides whether the next connection needs small segments. */
+/*  Decides whether the next connection needs smaller segments. Tiny ones cost a tenth of the rate, but
+    with them a worker can at least tell the masters what is wrong. */
 static void learn_from_stall (dialer_t *self)
 {
-    if (!self->small_segments && stall_suggests_mtu (&self->stall, self->stalls)) {
+    const bool suggests_mtu = stall_suggests_mtu (&self->stall, self->stalls);
+    self->tiny_segments |= suggests_mtu && self->has_small_segments;
+    if (!self->small_segments && suggests_mtu) {
         self->small_segments = true;
         EMIT (self, DIAL_LOG_MTU);
     }
@@ -114,8 +118,9 @@ static void on_small_segments (dialer_t *self, const dialer_t *other)
 {
     bool shares_path = record_key_equal (&self->key, &other->key) ||
                        (self->facts.is_master && other->facts.is_master);
-    if (shares_path && !self->small_segments) {
+    if (shares_path && (!self->small_segments || (other->tiny_segments && !self->tiny_segments))) {
         self->small_segments = true;
+        self->tiny_segments = other->tiny_segments;
         rounds_start (self, 0);
     }
 }
@@ -147,6 +152,7 @@ static void on_sample (dialer_t *self, const stall_t *stall, bool lost_address)
         self->stalled = false;
         self->stalls = 0;
         self->small_segments = self->has_small_segments;
+        self->tiny_segments = self->has_tiny_segments;
         rounds_stop (self);
         note_success (self);
     }
@@ -201,6 +207,7 @@ static void on_start_beside (dialer_t *self, const dialer_t *other)
 {
     self->given = other->given;
     self->small_segments |= other->small_segments;
+    self->tiny_segments |= other->tiny_segments;
     if (!self->connected)
         self->way = other->way;
     connect_now (self);
@@ -271,6 +278,7 @@ void dialer_step (dialer_t *self, const dial_facts_t *facts, const dial_event_t 
     case DIAL_STOP:           stop (self, DIAL_CLOSE); return;
     }
     /* clang-format on */
+    self->tiny_segments &= self->small_segments;
     rounds_advance (self);
     check_invariants (self);
 }

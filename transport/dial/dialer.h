@@ -118,6 +118,7 @@ struct dialer {
     bool connected, stalled;
     bool has_left_direct; /* this detour follows a direct connection */
     bool small_segments, has_small_segments; /* the next connection, and this one */
+    bool tiny_segments, has_tiny_segments;   /* small ones were lost, too */
     int64_t won_ms;
     stall_t stall;
     unsigned stalls;   /* of the last connections, in a row */

@@ -92,6 +92,7 @@ attempt_t attempt_start (link_t *self, dial_t *dial, way_t *way)
                            .port = strtoul (port, NULL, 10),
                            .way = name->kind == WAY_WEBSOCKET ? CONNECT_WEBSOCKET : CONNECT_TCP,
                            .small_segments = dial->dialer.small_segments,
+                           .tiny_segments = dial->dialer.tiny_segments,
                            .direct = name->kind == WAY_DIRECT};
     return ask (self, way, start_child (self, &self->bridge, &link_bridge_behaviour, "bridge"),
                 &connect_open_record, &open, name->kind == WAY_DIRECT ? CONNECT_MS : HANDSHAKE_MS);
