@@ -5,6 +5,7 @@
 
 enum {
     ANSWER_MS = 30000,
+    ANSWER_MS_MAX = 240000,
     MASTER_CONNECT_MS = 60000,
     PATIENCE_MS = 600000 /* of a worker: what it has fetched is lost if another one takes over */
 };
@@ -24,6 +25,13 @@ void fetcher_free (fetcher_t *self)
 
 /*  ---- requests ------------------------------------------------------------------------------ */
 
+/*  On a slow link, a chunk that is asked for again only waits behind its first copy. */
+static int64_t find_timeout_ms (const fetcher_t *self)
+{
+    const int64_t ms = 4 * self->answer_ms;
+    return ms < ANSWER_MS ? ANSWER_MS : ms < ANSWER_MS_MAX ? ms : ANSWER_MS_MAX;
+}
+
 static void ask (fetcher_t *self, context_t *ctx, fetch_t *fetch)
 {
     fetch->from = self->masters.items[self->next_master++ % self->masters.count];
@@ -32,7 +40,8 @@ static void ask (fetcher_t *self, context_t *ctx, fetch_t *fetch)
     address_t to = address_remote (&fetch->from, self->actor, 0);
     file_chunk_get_t get = {
         .name = fetch->name, .local = self->local, .unchecked = !fetch->damaged};
-    fetch->correlation = context_request (ctx, &to, &file_chunk_get_record, &get, ANSWER_MS);
+    fetch->correlation =
+        context_request (ctx, &to, &file_chunk_get_record, &get, find_timeout_ms (self));
     self->open++;
 }
 
@@ -152,8 +161,10 @@ bool fetcher_take_reply (fetcher_t *self, context_t *ctx, const message_t *reply
     self->open--;
     fetch->correlation = 0;
     fetch->unreachable |= !chunk && !(failure && failure->code == NEXUS_NOT_FOUND);
-    if (chunk || (failure && failure->code == NEXUS_DEADLINE))
+    if (chunk || (failure && failure->code == NEXUS_DEADLINE)) {
         window_note (&self->window, context_now (ctx) - fetch->asked_ns);
+        self->answer_ms = NS_TO_MS (context_now (ctx) - fetch->asked_ns);
+    }
     bool stored = chunk && take_chunk (self, fetch, chunk, ret_end);
     self->progress_ns = stored ? context_now (ctx) : self->progress_ns;
     if (stored || (fetch->asked >= self->masters.count && !try_again (self, ctx, fetch))) {

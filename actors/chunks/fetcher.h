@@ -42,6 +42,7 @@ typedef struct {
     window_t window;
     size_t open;         /* requests */
     int64_t progress_ns; /* when the last chunk came, or the first one was wanted */
+    int64_t answer_ms;   /* how long the last chunk took, or was awaited */
     metric_t *bytes;
 } fetcher_t;
 
