@@ -71,6 +71,7 @@ typedef struct {
     size_t submitted, arrived, plain;
     uint64_t sent, acknowledged, received, credited;
     uint64_t bytes; /* of its frames */
+    uint64_t used;  /* a bit for each slot that has sent a piece */
 } end_t;
 
 typedef struct {
@@ -80,6 +81,7 @@ typedef struct {
     double flow_rate, link_rate; /* of each flow; of all together */
     size_t flows_max, remembered;
     int64_t queue_us; /* more delay, after the first second */
+    int64_t back_us;  /* the same, only from the acceptor */
     bool uneven;      /* rates and delays differ, and sockets sometimes refuse a piece */
 } network_t;
 
@@ -134,6 +136,7 @@ static packet_t *transmit (const end_t *from, wire_t *wire, packet_kind_t kind, 
                     (int64_t)((double)size * SECOND / rate);
     *packet = (packet_t){.kind = kind, .due_us = pipe->free_us + wire->delay_us};
     packet->due_us += world.now_us > 2 * (int64_t)SECOND ? world.network.queue_us : 0;
+    packet->due_us += from->index == ACCEPTOR ? world.network.back_us : 0;
     *(pipe->first ? &pipe->last->next : &pipe->first) = packet;
     pipe->last = packet;
     return packet;
@@ -161,6 +164,7 @@ static bool send_piece (void *owner, size_t slot, piece_t *piece)
     EXPECT (end->open[slot]);
     if (world.network.uneven && below (200) == 0)
         return false;
+    end->used |= (uint64_t)1 << slot;
     packet_t *packet =
         transmit (end, end->wires[slot], PACKET_PIECE, piece->head.size + piece->payload.size);
     piece_write (&packet->first, piece);
@@ -556,6 +560,48 @@ static void short_bursts_on_a_full_link_travel_once (void **state)
     finish ();
 }
 
+static void a_link_that_has_become_slow_and_full_uses_few_of_its_flows (void **state)
+{
+    (void)state;
+    network_t network = long_path (1e6);
+    end_t *end = &world.ends[DIALLER];
+    begin (&network, 1);
+    burst (DIALLER, 32 * (size_t)MIB);
+    assert_true (open_flows () >= 16);
+    world.network.flow_rate = 15e3;
+    for (size_t i = 0; i < world.wires.count; i++)
+        world.wires.items[i]->rate = world.network.flow_rate;
+    world.network.queue_us = 50 * (int64_t)MS;
+    for (int round = 0; round < 16; round++) {
+        end->used = round == 12 ? 0 : end->used;
+        burst (DIALLER, 256 * (size_t)KIB);
+    }
+    assert_in_range (__builtin_popcountll (end->used), 1, 2);
+
+    world.network.queue_us = 0; /* the flows are slow, but the link is not full */
+    burst (DIALLER, 4 * (size_t)MIB);
+    assert_true (__builtin_popcountll (end->used) >= 8);
+    finish ();
+}
+
+static void each_end_knows_whose_queue_it_is (void **state)
+{
+    (void)state;
+    network_t network = long_path (1e6);
+    int64_t queue_us[2];
+    begin (&network, 1);
+    for (int round = 0; round < 3; round++) {
+        world.network.back_us = round == 2 ? 300 * (int64_t)MS : 0;
+        burst (DIALLER, MIB);
+        burst (ACCEPTOR, MIB);
+    }
+    for (int i = 0; i < 2; i++)
+        assert_true (flows_take_queue (world.ends[i].flows, &queue_us[i]));
+    assert_in_range (queue_us[DIALLER], 0, 2 * TICK_US);
+    assert_in_range (queue_us[ACCEPTOR], 290 * MS, 310 * MS);
+    finish ();
+}
+
 static void a_path_with_a_long_queue_gets_no_more_flows (void **state)
 {
     (void)state;
@@ -679,6 +725,8 @@ static int run_all (void)
         cmocka_unit_test (a_receiver_holds_no_more_than_the_window),
         cmocka_unit_test (a_slow_link_keeps_few_flows_and_repeats_little),
         cmocka_unit_test (short_bursts_on_a_full_link_travel_once),
+        cmocka_unit_test (a_link_that_has_become_slow_and_full_uses_few_of_its_flows),
+        cmocka_unit_test (each_end_knows_whose_queue_it_is),
         cmocka_unit_test (a_path_with_a_long_queue_gets_no_more_flows),
         cmocka_unit_test (the_number_that_gained_last_time_opens_at_once),
         cmocka_unit_test (a_slow_flow_does_not_hold_up_a_burst),

@@ -4,7 +4,7 @@
         wan_link serve CONTROL LANE                    endpoints to bind
         wan_link load CONTROL LANE SECONDS LANES KIB   endpoints to dial
 
-    load connects, asks on the control link for SECONDS while nothing else happens, then for SECONDS
+    load connects, asks on the control link for 3 s while nothing else happens, then for SECONDS
     while LANES data connections carry payloads of KIB each, as many at a time as the link takes. It
     prints a line of NAME=VALUE. serve prints every second how many bytes have arrived. */
 #include "tests/unit/link_node.h"
@@ -141,7 +141,7 @@ static int load (const char *control, const char *lane, int64_t seconds, size_t 
     if (!reply)
         return 1;
     message_release (&reply);
-    ask_for (&nodes[0], &server, "idle", seconds);
+    ask_for (&nodes[0], &server, "idle", 3);
 
     static load_t load;
     load.count = lanes;

@@ -45,7 +45,8 @@ RECORD_DECLARE (flow_progress, FLOW_PROGRESS)
     F (RECORDS, flows, flow_progress, .max = 64, .doc = "The flows on which more has arrived.") \
     F (UINT, wanted, _, .max = 64, .doc = "How many flows the sender wants, with the first one.") \
     F (UINT, probe, _, .doc = "The receiver must return this number at once, as echo; 0: none.") \
-    F (UINT, echo, _, .doc = "The last probe; 0: none.")
+    F (UINT, echo, _, .doc = "The last probe; 0: none.") \
+    F (UINT, clock_us, _, .since = 5, .max = 1e15, .unit = "us", .doc = "With an echo: the sender's clock, from any origin; 0: not said.")
 RECORD_DECLARE (flow_ack, FLOW_ACK)
 
 /* clang-format on */

@@ -14,6 +14,11 @@ enum {
     REPEAT_PART = 20, /* of new bytes becomes allowance */
     ALLOWANCE_MAX = 1 << 20,
     FULL_FACTOR = 4,
+    QUEUE_SLACK_US = 5000,
+    FULL_FROM = 3, /* probes that have met a queue, minus later ones without */
+    FULLNESS_MAX = 10,
+    RATE_US = 500000,       /* over which the rate is smoothed */
+    SHARE_BYTES = 8 << 10,  /* in a round trip: one TCP connection carries that despite 5 % of loss */
     LATE_US_MIN = 1000000,
     PATIENCE_US_MAX = 5000000,
     PATIENCE_FADES_US = 30000000,
@@ -91,6 +96,14 @@ int flow_sender_acknowledge (flow_sender_t *self, size_t slot, uint64_t pieces, 
     return 0;
 }
 
+void flow_sender_note_queue (flow_sender_t *self, int64_t us)
+{
+    if (us > self->base_us / 4 + QUEUE_SLACK_US)
+        self->fullness += self->fullness < FULLNESS_MAX;
+    else
+        self->fullness -= self->fullness > 0;
+}
+
 static bool is_late (const flow_sender_t *self, const flow_load_t *flow, int64_t now_us)
 {
     int64_t silence_us = flow_load_silence_us (flow, now_us);
@@ -98,9 +111,19 @@ static bool is_late (const flow_sender_t *self, const flow_load_t *flow, int64_t
            silence_us > 2 * horizon_us (self) + 2 * flow->expected_us;
 }
 
+/*  Neither a pause nor a small message says anything about the rate. */
+static void measure_rate (flow_sender_t *self, int64_t elapsed_us)
+{
+    const double bytes = (double)(self->backlog.arrived - self->measured);
+    self->measured = self->backlog.arrived;
+    if (self->backlog.bytes >= FLOW_UNIT)
+        self->rate = (self->rate * RATE_US + bytes * 1e6) / (double)(RATE_US + elapsed_us);
+}
+
 /*  The first flow is never late: it is the last resort, and the link replaces it if it stalls. */
 void flow_sender_step (flow_sender_t *self, int64_t now_us, int64_t elapsed_us)
 {
+    measure_rate (self, elapsed_us);
     self->patience_us = self->patience_us * PATIENCE_FADES_US / (PATIENCE_FADES_US + elapsed_us);
     for (size_t slot = 0; slot < FLOWS_MAX; slot++) {
         flow_load_t *flow = &self->flows[slot];
@@ -143,18 +166,43 @@ static size_t piece_size (const flow_sender_t *self, const flow_load_t *flow)
     return size < FLOW_UNIT ? FLOW_UNIT : size < PIECE_MAX ? (size_t)size : PIECE_MAX;
 }
 
+/*  A flow that has ended unnoticed takes nothing, so it never becomes late. */
+static bool works (const flow_load_t *flow)
+{
+    return flow->open && !flow->late && (!flow->blocked || flow->flights.count);
+}
+
+/*  On a slow link that is full, more flows gain nothing. Each one begins a burst with ten packets, so
+    together they overflow the queue, and each has too few packets to repair a loss quickly. */
+static size_t count_useful_flows (const flow_sender_t *self)
+{
+    const double shares = self->rate * (double)self->base_us / 1e6 / SHARE_BYTES;
+    return self->fullness >= FULL_FROM && shares < FLOWS_MAX ? 1 + (size_t)shares : FLOWS_MAX;
+}
+
+/*  Returns the slot of the last further flow that is useful, or NO_SLOT if all flows are. */
+static size_t find_last_flow (const flow_sender_t *self)
+{
+    size_t left = count_useful_flows (self);
+    for (size_t slot = 1; slot + left <= FLOWS_MAX; slot++)
+        if (works (&self->flows[slot]) && --left == 0)
+            return slot;
+    return NO_SLOT;
+}
+
 /*  Returns the slot of the flow that is least full, or NO_SLOT if none may take more. */
 static size_t choose_flow (const flow_sender_t *self)
 {
     size_t best = NO_SLOT, working = 0;
     double best_fill = 0;
     bool spares_first = false;
+    const size_t last = find_last_flow (self);
     for (size_t slot = FLOWS_MAX; slot-- > 0 && self->in_flight < self->window;) {
         const flow_load_t *flow = &self->flows[slot];
-        if (!flow->open || flow->late || (slot == 0 && spares_first))
+        if (!flow->open || flow->late || (slot == 0 && spares_first) ||
+            (last != NO_SLOT && (slot == 0 || slot > last)))
             continue;
-        /*  A flow that has ended unnoticed takes nothing, so it never becomes late. */
-        working += !flow->blocked || flow->flights.count;
+        working += works (flow);
         spares_first |= flow->preferred || (self->far && working >= ENOUGH_FLOWS);
         uint64_t window = window_of (self, flow);
         double fill = (double)(flow->bytes + FLOW_UNIT) / (double)window;
@@ -199,7 +247,8 @@ static uint64_t find_slow_piece (const flow_sender_t *self, const flow_load_t *f
 static bool may_repeat (const flow_sender_t *self)
 {
     size_t busy = 0;
-    if (!self->far || (self->base_us && self->round_trip_us > FULL_FACTOR * self->base_us))
+    if (!self->far || (self->base_us && self->round_trip_us > FULL_FACTOR * self->base_us) ||
+        count_useful_flows (self) == 1)
         return false;
     if (self->backlog.uncut)
         return self->reviews && self->allowance > ALLOWANCE_MAX / 8;

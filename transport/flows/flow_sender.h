@@ -2,7 +2,7 @@
 
     The flow that is least full takes the next piece: first those whose flow is lost or late, then
     the oldest one that it would deliver much sooner than the flow that has it, then a new one. So
-    idle flows shorten the end of a burst. Flows are named by their slots here. Pure.
+    idle flows shorten the end of a burst. A slow link that is full uses few flows. Flows are named by their slots here. Pure.
 */
 #pragma once
 
@@ -30,6 +30,9 @@ typedef struct {
     uint64_t allowance;  /* bytes that may be repeated only to save time */
     uint64_t repeated;   /* bytes, for any reason, since the start */
     int64_t patience_us; /* the longest silence from which a flow has recovered lately */
+    unsigned fullness;   /* probes that have met a queue, minus later ones without */
+    double rate;         /* bytes a second, of all flows */
+    uint64_t measured;   /* bytes that had arrived at the last step */
 } flow_sender_t;
 
 void flow_sender_open (flow_sender_t *self, size_t slot, int64_t now_us);
@@ -37,6 +40,8 @@ void flow_sender_open (flow_sender_t *self, size_t slot, int64_t now_us);
 void flow_sender_close (flow_sender_t *self, size_t slot);
 /*  Notes how many pieces have arrived on a flow. Returns -1 if it has not sent that many. */
 int flow_sender_acknowledge (flow_sender_t *self, size_t slot, uint64_t pieces, int64_t now_us);
+/*  Takes the time for which a probe has waited in the network. */
+void flow_sender_note_queue (flow_sender_t *self, int64_t us);
 /*  Finds flows that are late. */
 void flow_sender_step (flow_sender_t *self, int64_t now_us, int64_t elapsed_us);
 /*  Sends as much as the flows may hold. */

@@ -2,6 +2,7 @@
 
 #include "runtime/planted.h"
 #include "transport/flows/flow_count.h"
+#include "transport/flows/one_way.h"
 
 #include <assert.h>
 
@@ -24,7 +25,9 @@ struct flows {
     flow_sender_t sender;
     reassembly_t reassembly;
     slot_t slots[FLOWS_MAX];
-    int64_t stepped_us;
+    int64_t began_us, stepped_us;
+    one_way_t one_way;
+    bool has_new_queue; /* for flows_take_queue */
 
     flow_count_t count;
     uint64_t counted; /* bytes that had arrived at the last step */
@@ -67,7 +70,7 @@ flows_t *flows_new (const flows_config_t *config, int64_t now_us)
     self->reassembly.limits = config->limits;
     self->count = flow_count_make (config->remembered);
     self->wanted = self->told = self->peer_wants = 1;
-    self->stepped_us = now_us;
+    self->began_us = self->stepped_us = now_us;
     self->probe.sent_us = now_us - PROBE_US;
     flow_sender_open (&self->sender, 0, now_us);
     return self;
@@ -106,6 +109,11 @@ void flows_close (flows_t *self, size_t slot)
 {
     assert (slot);
     flow_sender_close (&self->sender, slot);
+}
+
+bool flows_is_late (const flows_t *self, size_t slot)
+{
+    return self->sender.flows[slot].late;
 }
 
 bool flows_is_dead (const flows_t *self, size_t slot, int64_t now_us)
@@ -177,7 +185,8 @@ static void acknowledge (flows_t *self, int64_t now_us)
     flow_ack_t ack = {.flows = {progress, 0},
                       .wanted = self->wanted,
                       .probe = probes ? self->probe.number + 1 : 0,
-                      .echo = self->echo};
+                      .echo = self->echo,
+                      .clock_us = self->echo ? (uint64_t)(now_us - self->began_us) + 1 : 0};
     for (const slot_t *slot = self->slots; slot < self->slots + FLOWS_MAX; slot++)
         if (slot->received != slot->reported)
             progress[ack.flows.count++] = (flow_progress_t){slot->flow, slot->received};
@@ -254,7 +263,7 @@ int flows_receive (flows_t *self, size_t slot, const piece_t *piece, uint64_t ne
 
 /*  If the queue of the first flow counted, a longer round trip would allow a longer queue, without
     an end. */
-static void take_echo (flows_t *self, int64_t now_us)
+static void take_echo (flows_t *self, uint64_t clock_us, int64_t now_us)
 {
     int64_t *estimate_us = &self->sender.round_trip_us;
     int64_t us = now_us - self->probe.sent_us;
@@ -269,6 +278,21 @@ static void take_echo (flows_t *self, int64_t now_us)
         *estimate_us += (us - *estimate_us) / 4;
     if (!self->sender.base_us || us < self->sender.base_us)
         self->sender.base_us = us;
+    const int64_t queues_us = us - self->sender.base_us;
+    if (clock_us)
+        one_way_note (&self->one_way, (int64_t)clock_us - self->probe.sent_us, queues_us);
+    if (!self->probe.queued)
+        flow_sender_note_queue (&self->sender, clock_us ? self->one_way.queue_us : queues_us);
+    self->has_new_queue = clock_us != 0;
+}
+
+bool flows_take_queue (flows_t *self, int64_t *ret_us)
+{
+    if (!self->has_new_queue)
+        return false;
+    self->has_new_queue = false;
+    *ret_us = self->one_way.queue_us;
+    return true;
 }
 
 int flows_receive_ack (flows_t *self, const flow_ack_t *ack, int64_t now_us)
@@ -276,7 +300,7 @@ int flows_receive_ack (flows_t *self, const flow_ack_t *ack, int64_t now_us)
     self->peer_wants = (size_t)ack->wanted;
     self->echo = ack->probe ? ack->probe : self->echo;
     if (self->probe.open && ack->echo == self->probe.number)
-        take_echo (self, now_us);
+        take_echo (self, ack->clock_us, now_us);
     for (size_t i = 0; i < ack->flows.count; i++) {
         const flow_progress_t *progress = &ack->flows.items[i];
         size_t slot = flow_slot (progress->flow);

@@ -67,6 +67,8 @@ void flows_open (flows_t *self, uint64_t flow, int64_t now_us);
 void flows_prefer (flows_t *self, size_t slot);
 /*  Removes a further flow. Others send again what it held. */
 void flows_close (flows_t *self, size_t slot);
+/*  Returns whether others send the pieces of a flow, because none has arrived for long. */
+bool flows_is_late (const flows_t *self, size_t slot);
 /*  Returns whether the owner should close a flow, because it carries nothing. */
 bool flows_is_dead (const flows_t *self, size_t slot, int64_t now_us);
 /*  Returns how many flows either end wants over a distance, with the first one. */
@@ -74,6 +76,9 @@ size_t flows_wanted (const flows_t *self);
 /*  Returns how many this end wants when it has much to send; 0 before it has measured that. */
 size_t flows_learned (const flows_t *self);
 flows_status_t flows_status (const flows_t *self);
+/*  Tells how long the last probe has waited on its way to a far peer. Returns false if no probe has
+    returned since the last call. */
+bool flows_take_queue (flows_t *self, int64_t *ret_us);
 
 /*  Returns whether the next frame, of that size, must go to flows_send. */
 bool flows_takes (const flows_t *self, size_t size);

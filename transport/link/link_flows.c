@@ -6,11 +6,12 @@
 #include "transport/link/link_dial.h"
 #include "transport/origin.h"
 #include "transport/pace/pace_socket.h"
+#include "transport/tcp_state.h"
 
 #include <sys/socket.h>
 
 enum { GUESSED_ROUND_TRIP_US = 100000 }; /* until the first probe returns */
-enum { PROGRESS_US = 1000000 };
+enum { PROGRESS_US = 1000000, UNMOVED_US = 9000000 };
 enum { TLS_RETRY_MS = 2000, TLS_RETRY_DOUBLINGS = 8 };
 
 /*  ---- sending ---------------------------------------------------------------- */
@@ -307,18 +308,33 @@ void bundles_end_turn (link_t *self)
     self->due_bundles.count = 0;
 }
 
+/*  A piece that was cut for a faster path may take long. Only the kernel knows whether it advances. */
+static bool is_dead (bundle_t *bundle, size_t slot, int64_t now_us)
+{
+    link_flow_t *flow = &bundle->slots[slot];
+    tcp_state_t state;
+    if (!flows_is_late (bundle->flows, slot))
+        return false;
+    if (tcp_state_read (flow->way ? flow->way->socket.fd : flow->fd, &state) &&
+        state.acknowledged != flow->acknowledged) {
+        flow->acknowledged = state.acknowledged;
+        flow->moved_us = now_us;
+    }
+    return flows_is_dead (bundle->flows, slot, now_us) && now_us - flow->moved_us > UNMOVED_US;
+}
+
 static void report_progress (link_t *self, bundle_t *bundle, int64_t now_us)
 {
     const uint64_t arrived = flows_status (bundle->flows).arrived;
-    const peer_progress_t progress = {bundle->peer->key, bundle->received,
-                                      arrived - bundle->delivered};
+    const peer_progress_t progress = {.node = bundle->peer->key,
+                                      .received = bundle->received - bundle->reported.received,
+                                      .delivered = arrived - bundle->reported.delivered};
     if (!bundle->connection->flows.far || now_us - bundle->reported_us < PROGRESS_US)
         return;
     if (progress.received >= FLOW_UNIT || progress.delivered >= FLOW_UNIT)
         subscribers_send (&self->subscribers, self->ctx, TOPIC_PROGRESS, &peer_progress_record,
                           &progress);
-    bundle->received = 0;
-    bundle->delivered = arrived;
+    bundle->reported = (peer_progress_t){.received = bundle->received, .delivered = arrived};
     bundle->reported_us = now_us;
 }
 
@@ -326,10 +342,13 @@ static void step (link_t *self, bundle_t *bundle)
 {
     int64_t now_us = link_now_us ();
     for (size_t slot = 1; bundle->used && slot < FLOWS_MAX; slot++)
-        if (bundle->slots[slot].open && flows_is_dead (bundle->flows, slot, now_us))
+        if (bundle->slots[slot].open && is_dead (bundle, slot, now_us))
             bundle_close_flow (bundle, slot);
     flows_step (bundle->flows, now_us);
     report_progress (self, bundle, now_us);
+    int64_t queue_us;
+    if (flows_take_queue (bundle->flows, &queue_us))
+        pacer_note_queue (self->ctx, &bundle->peer->key, queue_us);
     uint64_t repeated = flows_status (bundle->flows).repeated;
     metric_add (self->metrics.repeated, (double)(repeated - bundle->repeated));
     bundle->repeated = repeated;

@@ -26,6 +26,8 @@ typedef struct {
     record_key_t tls_key; /* of its flow_open */
     tls_flow_t *tls;      /* or NULL; it replaces way and route, and has fd */
     uint64_t expected;    /* memory for its pieces that are on their way */
+    uint64_t acknowledged; /* bytes, by the peer's kernel; only read while the flow is late */
+    int64_t moved_us;      /* when that last grew */
 } link_flow_t;
 
 struct link_bundle {
@@ -38,8 +40,8 @@ struct link_bundle {
     bool due;                     /* it is in the link's list of bundles to flush */
     uint64_t bytes;               /* of pieces on further flows, in both directions */
     uint64_t repeated;            /* bytes, as far as the metric has them */
-    uint64_t received;            /* bytes of pieces, since the last peer_progress */
-    uint64_t delivered;           /* bytes that had arrived at the peer then */
+    uint64_t received;            /* bytes of pieces from the peer */
+    peer_progress_t reported;     /* the totals at the last report */
     int64_t reported_us;          /* when that was */
     int64_t tls_retry_ms;         /* no TLS flow is dialled before that */
     unsigned tls_failures;        /* lately */

@@ -73,8 +73,9 @@ static int64_t expiry_of (const link_t *self, const message_t *message)
 
 static void expire_queue (link_t *self, peer_t *peer, link_queue_t *queue)
 {
-    /*  Data may wait long for a slow path. Dropping it would only make its sender repeat it. */
-    if (self->config->data && peer->route &&
+    /*  Data and files may wait long for a slow path. If they were dropped, their sender would
+        only repeat them. */
+    if ((self->config->data || peer->channel) && peer->route &&
         !stall_is_stalled (&peer->route->watch.stall, STALL_PATIENCE_MS))
         for (size_t i = 0; i < queue->count; i++) {
             link_item_t *item = link_queue_at (queue, i);

@@ -46,8 +46,10 @@ static int take_sample (connection_t *connection, const dial_t *dial)
     }
     /*  A proxy or the host of a tunnel acknowledges bytes that may never arrive. */
     bool direct = !dial || dial->dialer.way.kind == WAY_DIRECT;
+    /*  On a full link, the first flow may wait long for a retransmission while the others advance. If it
+        is dead, they soon stop, because it carries their acknowledgements. */
     stall_sample_t sample = {
-        .received = own.received,
+        .received = own.received + (connection->bundle ? connection->bundle->received : 0),
         .delivered = connection->acknowledged + (direct ? wire.acknowledged : watch->arrived),
         .segments = wire.segments,
         .waiting =

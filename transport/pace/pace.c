@@ -9,6 +9,9 @@ enum {
     PATH_MS = 600000,     /* a path without sockets is remembered for so long */
     PEAK_MS = 30000,      /* for so long, the rate of a path shows what the uplink can carry */
     WAIT_MS = 200,        /* tensors still count as waiting */
+    BURSTS_MS = 10000,    /* after a burst has ended, more are expected ... */
+    GAP_MS = 2000,        /* ... unless no tensors have waited for so long */
+    BURSTS_RATE = 6250000, /* on a faster link, a burst causes no long queue */
     WITNESS_STEPS = 3,    /* with data in the last second, before a path tells of a queue ... */
     WITNESS_RATE = 64000, /* ... and its rate, unless the uplink carries little more */
     FLOWS_MIN = 4,        /* that share the lowest limit */
@@ -38,6 +41,7 @@ typedef struct {
     pace_step_t step;
     pace_limit_t limit;
     bool tensors;    /* they wait */
+    int64_t ended_ms; /* when they last ceased to wait; 0: never */
     double peak;     /* the highest rate ... */
     int64_t peak_ms; /* ... at this time */
     pace_speed_t speed;
@@ -187,6 +191,7 @@ static void observe (paced_path_t *path, int64_t now_ms)
     *step = (pace_step_t){.queue = recent_queue (path),
                           .clear = path->queues_us[0] >= 0 && path->queues_us[0] <= PACE_QUEUE_US};
     double tensor_bytes = 0; /* on their way; each of many flows has only few */
+    const bool had_tensors = path->tensors;
     path->tensors = false;
     for (size_t i = 0; i < path->sockets.count; i++) {
         paced_socket_t *socket = &path->sockets.items[i];
@@ -206,6 +211,7 @@ static void observe (paced_path_t *path, int64_t now_ms)
         path->tensors |= sample->busy && !is_bulk (socket);
     }
     path->tensors |= tensor_bytes >= PACE_BUSY_BYTES;
+    path->ended_ms = had_tensors && !path->tensors ? now_ms : path->ended_ms;
     step->busy |= path->tensors;
     path->far |= step->busy && step->queue.known && step->queue.now_us > 2 * PACE_QUEUE_US;
     double rate = pace_limit_rate (&path->limit);
@@ -261,6 +267,19 @@ static pace_step_t observe_uplink (const pace_t *self, int64_t now_ms)
     if (!uplink.queue.known || idle_peak > 3 * fmax (pace_limit_rate (&self->uplink), uplink.rate))
         uplink.queue.now_us = uplink.queue.lowest_us = 0;
     return uplink;
+}
+
+/*  An exchange among several workers consists of bursts to each peer, which wait for one another. */
+static bool has_bursts (const pace_t *self, int64_t now_ms)
+{
+    if (now_ms - self->tensors_ms > GAP_MS || pace_limit_rate (&self->uplink) > BURSTS_RATE)
+        return false;
+    for (size_t i = 0; i < self->paths.count; i++) {
+        const paced_path_t *path = self->paths.items[i].value;
+        if (path->far && path->ended_ms && now_ms - path->ended_ms <= BURSTS_MS)
+            return true;
+    }
+    return false;
 }
 
 /*  Leaves the part of a path's queue that the uplink does not explain. Sockets notice a change at
@@ -403,12 +422,14 @@ void pace_decide (pace_t *self, int64_t now_ms)
     for (size_t i = 0; i < self->paths.count; i++)
         observe (self->paths.items[i].value, now_ms);
     pace_step_t uplink = observe_uplink (self, now_ms);
+    uplink.queue.of_bursts = has_bursts (self, now_ms);
     pace_limit_step (&self->uplink, &uplink, now_ms);
     for (size_t i = 0; i < self->paths.count; i++) {
         paced_path_t *path = self->paths.items[i].value;
         if (!path->far)
             continue;
         subtract (&path->step.queue, &uplink.queue);
+        path->step.queue.of_bursts = uplink.queue.of_bursts;
         pace_limit_step (&path->limit, &path->step, now_ms);
         divide_path (path, &tensors, &bulk);
         if (path->tensors)

@@ -57,6 +57,8 @@ static bool is_steady (const pace_limit_t *self)
 
 static int64_t tolerated_us (const pace_queue_t *queue)
 {
+    if (queue->of_bursts)
+        return PACE_QUEUE_US_MAX;
     return (int64_t)fmin (fmax (2 * (double)queue->base_us, PACE_QUEUE_US), PACE_QUEUE_US_MAX);
 }
 
@@ -127,6 +129,12 @@ static void rise_if_sparse (pace_limit_t *self, const pace_step_t *step)
         self->limit *= 1.5;
 }
 
+static void lift (pace_limit_t *self, const pace_step_t *step)
+{
+    if (step->pressing)
+        self->limit = 0;
+}
+
 /*  The best rate is a maximum of measurements, so it lies a little above the true one. */
 static void ease (pace_limit_t *self)
 {
@@ -151,8 +159,10 @@ void pace_limit_step (pace_limit_t *self, const pace_step_t *step, int64_t now_m
 
     if (self->drain_until_ms)
         drain (self, queue, now_ms);
-    else if (!queue->known)
+    else if (!queue->known && !queue->of_bursts)
         rise_if_sparse (self, step);
+    else if (!queue->known)
+        lift (self, step);
     else if (is_long (self, queue, queue->lowest_us) && is_steady (self)) {
         self->capacity = pace_limit_rate (self);
         self->best = fmax (self->capacity, 0.8 * self->best);
@@ -161,7 +171,9 @@ void pace_limit_step (pace_limit_t *self, const pace_step_t *step, int64_t now_m
         /*  This may be only a delay in a busy machine, so the limit stays at what arrives. */
         self->limit = fmin (self->limit, fmax (self->capacity, pace_limit_rate (self)));
         self->rises = 0;
-    } else if (self->eased >= EASE_FROM && self->eased < EASE_UNTIL)
+    } else if (queue->of_bursts)
+        lift (self, step);
+    else if (self->eased >= EASE_FROM && self->eased < EASE_UNTIL)
         ease (self);
     else if (step->pressing)
         rise (self, queue);

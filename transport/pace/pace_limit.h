@@ -10,6 +10,9 @@
     long path, a queue is long only after two round trips. But a shorter one still slows down the other
     direction, whose acknowledgements wait in it. So the limit then eases a little below the best rate.
 
+    Bursts need a queue to fill a slow link: while they begin and end, a part of each divided limit is
+    unused. So only a queue of more than PACE_QUEUE_US_MAX is drained then, and the limit ends with it.
+
     A queue that stays although we send less belongs to other senders, or is on the way back. It
     does not count for the next half minute.
 
@@ -34,6 +37,7 @@ typedef struct {
     int64_t now_us;
     int64_t lowest_us; /* in the last second */
     int64_t base_us;   /* that minimum */
+    bool of_bursts;
 } pace_queue_t;
 
 /*  What happened at the bottleneck in one step. */

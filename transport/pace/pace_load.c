@@ -92,17 +92,30 @@ static double take_rate (pace_span_t *span)
     return rate;
 }
 
-/*  TCP is slower than the network when it begins to send, and so is the end of a burst. So the highest
-    recent estimate counts. */
+/*  TCP is slower than the network when it begins to send, and so is the end of a burst. So the high recent
+    estimates count. The highest one alone may come from acknowledgements that a queue has bunched. */
 static void add_estimate (pace_load_t *self, double rate)
 {
     if (self->age_steps > OUTDATED_STEPS)
         memset (self->estimates, 0, sizeof self->estimates);
     memmove (self->estimates + 1, self->estimates, sizeof self->estimates - sizeof (double));
-    self->estimates[0] = self->carries = rate;
+    self->estimates[0] = rate;
     self->age_steps = 0;
-    for (int i = 1; i < PACE_ESTIMATES; i++)
-        self->carries = fmax (self->carries, self->estimates[i]);
+    double highest = 0, second = 0;
+    for (int i = 0; i < PACE_ESTIMATES; i++) {
+        second = fmax (second, fmin (highest, self->estimates[i]));
+        highest = fmax (highest, self->estimates[i]);
+    }
+    self->carries = self->estimates[PACE_ESTIMATES / 2] > 0 ? (highest + second) / 2 : highest;
+}
+
+/*  What has passed without waiting shows only that the link is at least so fast. */
+static void raise_to (pace_load_t *self, double rate)
+{
+    if (rate <= self->carries)
+        return;
+    add_estimate (self, rate);
+    self->carries = fmax (self->carries, rate);
 }
 
 double pace_load_step (pace_load_t *self)
@@ -116,7 +129,7 @@ double pace_load_step (pace_load_t *self)
     if (self->waiting.seconds >= WAITING_SECONDS)
         add_estimate (self, take_rate (&self->waiting));
     if (self->passing.steps == PACE_STEPS)
-        add_estimate (self, fmax (take_rate (&self->passing), self->carries));
+        raise_to (self, take_rate (&self->passing));
     self->age_steps += self->age_steps <= OUTDATED_STEPS;
     self->step = (pace_span_t){0};
     self->limited = false;

@@ -7,7 +7,7 @@
     without a pause for some steps.
 
     The rate of slow connections is what has arrived, divided by the time for which it was on its
-    way, over at least half a second of waiting. The highest of the last such estimates counts, so
+    way, over at least half a second of waiting. The two highest of the last estimates count, so
     the rate follows a link that has become slower after three seconds of waiting. It also rises if
     large amounts pass more quickly, many times and without waiting.
 

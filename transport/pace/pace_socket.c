@@ -2,6 +2,7 @@
 #include "transport/pace/pace_socket.h"
 
 #include "transport/origin.h"
+#include "transport/pace/pace_limit.h"
 
 #include <linux/tcp.h> /* the C library's struct tcp_info lacks the minimum of round trips */
 #include <netinet/in.h>
@@ -10,6 +11,7 @@
 
 enum {
     BREAK_MS = 1000, /* no measurement counts for so long after a break */
+    QUEUE_MS = 1000, /* a probe tells of the queue for so long */
     TURN_MS = 3000   /* the host of a tunnel reads again within this time */
 };
 
@@ -89,6 +91,28 @@ static uint64_t count_sending (pace_socket_t *self, const struct tcp_info *info,
     return percent < 100 ? percent : 100;
 }
 
+void pace_socket_note_queue (pace_socket_t *self, int64_t queue_us, int64_t now_ms)
+{
+    self->queue_us = (uint64_t)queue_us;
+    self->queue_until_ms = now_ms + QUEUE_MS;
+}
+
+/*  To send more slowly does not shorten a queue on the way back. */
+static uint64_t find_round_trip (const pace_socket_t *self, const struct tcp_info *info,
+                                 int64_t now_ms)
+{
+    const uint64_t own_us = info->tcpi_min_rtt + self->queue_us;
+    return now_ms < self->queue_until_ms && own_us < info->tcpi_rtt ? own_us : info->tcpi_rtt;
+}
+
+/*  A router with a deep queue takes all that a flow may have on its way. Then nothing waits in the
+    socket. */
+static bool waits_for_network (const struct tcp_info *info, const pace_sample_t *sample)
+{
+    const bool has_queue = sample->round_trip_us > 2 * sample->base_us + PACE_QUEUE_US_MAX / 2;
+    return (sample->full && !info->tcpi_delivery_rate_app_limited) || (sample->busy && has_queue);
+}
+
 bool pace_socket_measure (pace_socket_t *self, int64_t now_ms)
 {
     pace_sample_t *sample = &self->sample;
@@ -118,7 +142,7 @@ bool pace_socket_measure (pace_socket_t *self, int64_t now_ms)
         self->broken_ms = now_ms;
     if (now_ms - self->broken_ms < BREAK_MS)
         return true;
-    sample->round_trip_us = sample->bytes_per_s ? info.tcpi_rtt : 0;
+    sample->round_trip_us = sample->bytes_per_s ? find_round_trip (self, &info, now_ms) : 0;
     /*  A receiver that reads nothing leaves data in the socket, but needs no bandwidth. */
     sample->full = info.tcpi_notsent_bytes && (info.tcpi_unacked || sample->bytes_per_s);
     sample->busy =
@@ -128,7 +152,7 @@ bool pace_socket_measure (pace_socket_t *self, int64_t now_ms)
     bool behind_host = held && sample->kind == PACE_TUNNEL;
     sample->delivery_rate = behind_host ? sample->bytes_per_s : info.tcpi_delivery_rate;
     sample->limited = behind_host ? info.tcpi_notsent_bytes && now_ms - self->moved_ms < TURN_MS
-                                  : sample->full && !held && !info.tcpi_delivery_rate_app_limited;
+                                  : !held && waits_for_network (&info, sample);
     return true;
 }
 

@@ -17,6 +17,8 @@ typedef struct {
     int64_t measured_ms;
     int64_t moved_ms;  /* when data last arrived */
     int64_t broken_ms; /* when TCP last waited for a timeout */
+    uint64_t queue_us;      /* on the way to the peer ... */
+    int64_t queue_until_ms; /* ... as far as it is known until then */
 } pace_socket_t;
 
 /*  Returns the kernel's number of a socket, which is never used again; 0: fd is no socket. */
@@ -29,5 +31,7 @@ bool pace_socket_use_bbr (int fd);
 pace_socket_t pace_socket_make (const pace_watch_t *watch, int64_t now_ms);
 /*  Fills self->sample. Returns false if the descriptor is closed, or belongs to another socket. */
 bool pace_socket_measure (pace_socket_t *self, int64_t now_ms);
+/*  Takes the queue on the way to the peer. Later samples leave out the rest of their round trip. */
+void pace_socket_note_queue (pace_socket_t *self, int64_t queue_us, int64_t now_ms);
 /*  Sets the limit in bytes a second; 0: none. */
 void pace_socket_limit (pace_socket_t *self, uint64_t limit);

@@ -26,6 +26,16 @@ RECORD_DEFINE (pace_rates, 302, 0, "How fast the sockets of a rank may send.", P
 RECORD_DEFINE (pace_traffic, 303, 0, "What a worker sends besides tensors.", PACE_TRAFFIC)
 #undef RECORD_SELF
 
+/* clang-format off */
+#define PACE_ONE_WAY(F) \
+    F (KEY, peer, _, .doc = "The node at the far end.") \
+    F (INT, queue_us, _, .unit = "us", .doc = "How long a packet has waited on its way there.")
+RECORD_DECLARE (pace_one_way, PACE_ONE_WAY)
+/* clang-format on */
+#define RECORD_SELF pace_one_way_t
+RECORD_DEFINE (pace_one_way, 0, 0, "What pacer_note_queue sends.", PACE_ONE_WAY)
+#undef RECORD_SELF
+
 enum {
     LOAD_STEPS = 2 * PACE_STEPS,
     ANSWER_MS = 5000,    /* a rank decides by itself if its worker is silent for longer */
@@ -72,6 +82,12 @@ void pacer_watch_hosted (context_t *ctx, int fd, const record_key_t *peer, const
     send_watch (ctx, fd, (pace_watch_t){.peer = *peer, .kind = PACE_TUNNEL, .hosted_job = job_id});
 }
 
+void pacer_note_queue (context_t *ctx, const record_key_t *peer, int64_t queue_us)
+{
+    address_t pacer = address_local ("pacer", 0);
+    context_send (ctx, &pacer, &pace_one_way_record, &(pace_one_way_t){*peer, queue_us});
+}
+
 static void send_tally (context_t *ctx, const char *actor, tally_t *tally)
 {
     address_t to = address_local (actor, 0);
@@ -104,6 +120,13 @@ static void take_watch (pacer_t *self, const pace_watch_t *watch, int64_t now_ms
         *array_add (&self->sockets) = pace_socket_make (watch, now_ms);
     else if (socket && watch->kind == PACE_TUNNEL)
         socket->sample.kind = PACE_TUNNEL;
+}
+
+static void take_one_way (pacer_t *self, const pace_one_way_t *news, int64_t now_ms)
+{
+    for (size_t i = 0; i < self->sockets.count; i++)
+        if (record_key_equal (&self->sockets.items[i].sample.peer, &news->peer))
+            pace_socket_note_queue (&self->sockets.items[i], news->queue_us, now_ms);
 }
 
 /*  What a rank sends to its own worker stays on the machine. */
@@ -295,6 +318,8 @@ static void pacer_receive (void *state, context_t *ctx, const message_t *message
         take_watch (self, message->body, now_ms);
     else if (message->role == ROLE_LOCAL && message_body (message, tally_rows))
         take_rows (self, message->body);
+    else if (message->role == ROLE_LOCAL && message_body (message, pace_one_way))
+        take_one_way (self, message->body, now_ms);
     else if (message->role == ROLE_LOCAL && message_body (message, link_measure))
         tell_measurement (self, ctx, now_ms);
     else if (message->role == ROLE_TASK && message_body (message, pace_report))

@@ -48,6 +48,9 @@ RECORD_ENUM (pace_kind, PACE_KINDS)
 void pacer_watch (context_t *ctx, int fd, const record_key_t *peer, pace_kind_t kind);
 /*  Does the same for an end of a tunnel that this worker hosts for a job. */
 void pacer_watch_hosted (context_t *ctx, int fd, const record_key_t *peer, const char *job_id);
+/*  Says how long a packet has just waited on its way to the peer. For a second, the pacer takes the
+    rest of a longer round trip for a queue on the way back. */
+void pacer_note_queue (context_t *ctx, const record_key_t *peer, int64_t queue_us);
 /*  Sends the rows of a link's tally to the pacer, and clears it. */
 void pacer_take_tally (context_t *ctx, tally_t *tally);
 

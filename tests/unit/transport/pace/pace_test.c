@@ -492,6 +492,33 @@ static void a_burst_is_not_the_rate_of_the_link (void **state)
     tell (bursts, 20, 20);
 }
 
+/*  Each peer gets short bursts, and the acknowledgements wait in the queues of the peers. */
+static double send_bursts (network_t *self, int64_t seconds)
+{
+    double sum = 0;
+    for (int64_t i = 0; i < seconds; i++) {
+        self->back_ms = 150 * draw (self);
+        sum += run (self, 1);
+    }
+    return sum / (double)seconds;
+}
+
+static void exchange_of_bursts (network_t *self)
+{
+    for (uint8_t i = 0; i < 6; i++) {
+        sender_t *sender = add_rounds (self, i % PEERS, self->uplink.rate * (0.1 + 0.02 * i));
+        sender->pause_ms = 200 + 100 * i;
+    }
+    send_bursts (self, 10);
+    assert_between (100 * send_bursts (self, 30) / self->uplink.rate, 80, 105);
+}
+
+static void bursts_to_several_peers_fill_a_slow_link (void **state)
+{
+    (void)state;
+    tell (exchange_of_bursts, 4, 30);
+}
+
 /*  The first connection carries little once further flows are open. */
 static void add_flows (network_t *self, size_t count)
 {
@@ -591,6 +618,7 @@ int main (void)
         cmocka_unit_test (only_slow_links_have_a_limit_and_keep_it),
         cmocka_unit_test (a_low_limit_rises_although_segments_are_rare),
         cmocka_unit_test (a_burst_is_not_the_rate_of_the_link),
+        cmocka_unit_test (bursts_to_several_peers_fill_a_slow_link),
         cmocka_unit_test (many_flows_count_as_one_connection),
         cmocka_unit_test (the_rate_counts_only_the_time_of_sending),
     };
