@@ -29,6 +29,7 @@
 #include "actors/node/restarter.h"
 #include "actors/owner/owner.h"
 #include "actors/paths/paths.h"
+#include "actors/protocol/overtaking.h"
 #include "actors/protocol/messages/adopted.h"
 #include "actors/protocol/rules/aggregator_memory.h"
 #include "actors/protocol/catalog.h"
@@ -203,6 +204,7 @@ static void compose_links (worker_node_t *self)
         .keyring = self->keyring,
         .catalog = &protocol_catalog,
         .data = true,
+        .overtakes = message_may_overtake,
         .targets = {forwarder_allocate, self->memory},
         .directory = address_local ("paths", 0)};
     self->forwarder = (forwarder_args_t){.memory = self->memory, .adoption = self->adoption};
