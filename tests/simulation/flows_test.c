@@ -663,6 +663,25 @@ static void a_stalled_flow_is_bypassed_and_then_replaced (void **state)
     finish ();
 }
 
+static void a_flow_whose_bytes_advance_stays (void **state)
+{
+    (void)state;
+    wire_t *wire = begin_with_eight_flows ();
+    flows_t *flows = world.ends[DIALLER].flows;
+    wire->stalled_until_us = INT64_MAX;
+    for (int i = 0; i < 16; i++)
+        add_frame (&world.ends[DIALLER], 80, true, 256 * (size_t)KIB);
+    for (int i = 0; i < 300; i++) {
+        pause_for (100 * (int64_t)MS);
+        if (flows_is_quiet (flows, 3, world.now_us))
+            flows_note_advance (flows, 3, world.now_us);
+    }
+    assert_ptr_equal (world.ends[DIALLER].wires[3], wire);
+    pause_for (12 * (int64_t)SECOND);
+    assert_ptr_not_equal (world.ends[DIALLER].wires[3], wire);
+    finish ();
+}
+
 static void an_idle_connection_sends_small_frames_plainly_and_closes_its_flows (void **state)
 {
     (void)state;
@@ -731,6 +750,7 @@ static int run_all (void)
         cmocka_unit_test (the_number_that_gained_last_time_opens_at_once),
         cmocka_unit_test (a_slow_flow_does_not_hold_up_a_burst),
         cmocka_unit_test (a_stalled_flow_is_bypassed_and_then_replaced),
+        cmocka_unit_test (a_flow_whose_bytes_advance_stays),
         cmocka_unit_test (an_idle_connection_sends_small_frames_plainly_and_closes_its_flows),
         cmocka_unit_test (the_first_flow_takes_the_rest_before_it_closes),
         cmocka_unit_test (flows_double_until_the_link_is_full),

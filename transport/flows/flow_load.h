@@ -28,7 +28,7 @@ typedef struct {
     uint64_t acknowledged;    /* pieces, since it opened */
     double carried, busy_us;  /* bytes and their time; the past fades */
     int64_t measured_us;
-    int64_t moved_us;    /* when a piece arrived last, or the flow began to wait for one */
+    int64_t moved_us;    /* when bytes arrived last, or the flow began to wait for them */
     int64_t expected_us; /* how long the next piece should take from then */
 } flow_load_t;
 

@@ -11,6 +11,7 @@ enum {
     IDLE_US = 600000000,    /* they are closed this long after the last one */
     ACKS_IN_ROUND_TRIP = 8,
     PROBE_US = 100000,
+    QUIET_US = 500000,
     ROUND_TRIP_US_MAX = 10000000
 };
 
@@ -111,9 +112,14 @@ void flows_close (flows_t *self, size_t slot)
     flow_sender_close (&self->sender, slot);
 }
 
-bool flows_is_late (const flows_t *self, size_t slot)
+bool flows_is_quiet (const flows_t *self, size_t slot, int64_t now_us)
 {
-    return self->sender.flows[slot].late;
+    return self->config.far && flow_load_silence_us (&self->sender.flows[slot], now_us) > QUIET_US;
+}
+
+void flows_note_advance (flows_t *self, size_t slot, int64_t now_us)
+{
+    self->sender.flows[slot].moved_us = now_us;
 }
 
 bool flows_is_dead (const flows_t *self, size_t slot, int64_t now_us)

@@ -67,8 +67,10 @@ void flows_open (flows_t *self, uint64_t flow, int64_t now_us);
 void flows_prefer (flows_t *self, size_t slot);
 /*  Removes a further flow. Others send again what it held. */
 void flows_close (flows_t *self, size_t slot);
-/*  Returns whether others send the pieces of a flow, because none has arrived for long. */
-bool flows_is_late (const flows_t *self, size_t slot);
+/*  Returns whether a flow has waited for a piece for so long that the owner should look at its socket. */
+bool flows_is_quiet (const flows_t *self, size_t slot, int64_t now_us);
+/*  Says that bytes of a flow have arrived, although no whole piece. It is not silent then. */
+void flows_note_advance (flows_t *self, size_t slot, int64_t now_us);
 /*  Returns whether the owner should close a flow, because it carries nothing. */
 bool flows_is_dead (const flows_t *self, size_t slot, int64_t now_us);
 /*  Returns how many flows either end wants over a distance, with the first one. */

@@ -11,7 +11,7 @@
 #include <sys/socket.h>
 
 enum { GUESSED_ROUND_TRIP_US = 100000 }; /* until the first probe returns */
-enum { PROGRESS_US = 1000000, UNMOVED_US = 9000000 };
+enum { PROGRESS_US = 1000000 };
 enum { TLS_RETRY_MS = 2000, TLS_RETRY_DOUBLINGS = 8 };
 
 /*  ---- sending ---------------------------------------------------------------- */
@@ -308,19 +308,17 @@ void bundles_end_turn (link_t *self)
     self->due_bundles.count = 0;
 }
 
-/*  A piece that was cut for a faster path may take long. Only the kernel knows whether it advances. */
-static bool is_dead (bundle_t *bundle, size_t slot, int64_t now_us)
+/*  On a slow link a piece may take seconds. Only the kernel knows whether it advances. */
+static void check_advance (bundle_t *bundle, size_t slot, int64_t now_us)
 {
     link_flow_t *flow = &bundle->slots[slot];
     tcp_state_t state;
-    if (!flows_is_late (bundle->flows, slot))
-        return false;
-    if (tcp_state_read (flow->way ? flow->way->socket.fd : flow->fd, &state) &&
-        state.acknowledged != flow->acknowledged) {
-        flow->acknowledged = state.acknowledged;
-        flow->moved_us = now_us;
-    }
-    return flows_is_dead (bundle->flows, slot, now_us) && now_us - flow->moved_us > UNMOVED_US;
+    if (!flows_is_quiet (bundle->flows, slot, now_us) ||
+        !tcp_state_read (flow->way ? flow->way->socket.fd : flow->fd, &state) ||
+        state.acknowledged == flow->acknowledged)
+        return;
+    flow->acknowledged = state.acknowledged;
+    flows_note_advance (bundle->flows, slot, now_us);
 }
 
 static void report_progress (link_t *self, bundle_t *bundle, int64_t now_us)
@@ -341,9 +339,13 @@ static void report_progress (link_t *self, bundle_t *bundle, int64_t now_us)
 static void step (link_t *self, bundle_t *bundle)
 {
     int64_t now_us = link_now_us ();
-    for (size_t slot = 1; bundle->used && slot < FLOWS_MAX; slot++)
-        if (bundle->slots[slot].open && is_dead (bundle, slot, now_us))
+    for (size_t slot = 1; bundle->used && slot < FLOWS_MAX; slot++) {
+        if (!bundle->slots[slot].open)
+            continue;
+        check_advance (bundle, slot, now_us);
+        if (flows_is_dead (bundle->flows, slot, now_us))
             bundle_close_flow (bundle, slot);
+    }
     flows_step (bundle->flows, now_us);
     report_progress (self, bundle, now_us);
     int64_t queue_us;

@@ -26,8 +26,7 @@ typedef struct {
     record_key_t tls_key; /* of its flow_open */
     tls_flow_t *tls;      /* or NULL; it replaces way and route, and has fd */
     uint64_t expected;    /* memory for its pieces that are on their way */
-    uint64_t acknowledged; /* bytes, by the peer's kernel; only read while the flow is late */
-    int64_t moved_us;      /* when that last grew */
+    uint64_t acknowledged; /* bytes, by the peer's kernel; only read while the flow is quiet */
 } link_flow_t;
 
 struct link_bundle {
