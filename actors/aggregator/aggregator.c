@@ -5,6 +5,7 @@
 #include "actors/aggregator/level.h"
 #include "actors/protocol/messages/adopted.h"
 #include "actors/protocol/messages/coordination.h"
+#include "actors/protocol/messages/part_save.h"
 #include "actors/protocol/rules/reach.h"
 #include "actors/protocol/messages/restart.h"
 #include "runtime/array.h"
@@ -340,6 +341,21 @@ static void tell_forwarder (const aggregator_t *self, context_t *ctx)
     context_flush (ctx);
 }
 
+static void tell_holders (const aggregator_t *self, context_t *ctx, const message_t *message)
+{
+    const part_holders_get_t *get = message->body;
+    const group_view_t *view = find_view (self, get->job_id);
+    const size_t parts = view ? view->aggregation.shards : 0;
+    part_holders_t holders = {.job_id = get->job_id,
+                              .chunk_bytes = view ? view->aggregation.chunk_bytes : 0,
+                              .shards.items = memory_new ((parts + 1) * sizeof (group_shard_t))};
+    for (size_t part = 0; part < parts && parts <= view->shards.count; part++)
+        holders.shards.items[holders.shards.count++] =
+            view->shards.items[level_copy_in_use (view, part)];
+    context_send (ctx, &message->from, &part_holders_record, &holders);
+    free (holders.shards.items);
+}
+
 /*  ---- the behaviour -------------------------------------------------------------------------- */
 
 static hosted_t *find_hosted (aggregator_t *self, const char *actor, uint64_t instance)
@@ -393,6 +409,8 @@ static void aggregator_receive (void *state, context_t *ctx, const message_t *me
     } else if (message_body (message, shard_orders)) {
         take_orders (self, ctx, message_retain ((message_t *)message));
         report (self, ctx);
+    } else if (message_body (message, part_holders_get)) {
+        tell_holders (self, ctx, message);
     }
 }
 

@@ -12,7 +12,8 @@
 
     Up to threads_max shards run in threads of their own; the others share the aggregator's.
 
-    Takes: shard_orders from the local "agent", shard_ready_note from "shard".
+    Takes: shard_orders from the local "agent", shard_ready_note from "shard", part_holders_get from
+           "task_files".
     Sends: shard_states to "agent", group_view to "shard" and "coordinator", shard_orders to the forwarder.
 */
 #pragma once

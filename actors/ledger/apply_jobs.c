@@ -358,14 +358,13 @@ static void renew_shards (application_t *self, job_state_t *state)
     }
 }
 
-/*  Any worker that answers may get a rank later. So ranks that exchange tensors begin with what all
+/*  Any worker that answers may get a rank later. So the ranks of a training begin with what all
     of these workers know. */
 static void note_oldest_release (application_t *self, job_t *job)
 {
     worker_t *workers;
     size_t count;
-    if ((job->spec.gang.min < 2 && job->spec.gang.max < 2) || !job->spec.aggregation.shards ||
-        !application_has_version (self, CLUSTER_VERSION_0_5))
+    if (!job->spec.aggregation.shards || !application_has_version (self, CLUSTER_VERSION_0_5))
         return;
     if (ledger_list_workers (self->txn, &self->scratch, &workers, &count, self->error)) {
         self->fatal = true;

@@ -18,6 +18,7 @@
 #include "actors/protocol/messages/kept.h"
 #include "actors/protocol/messages/link_test.h"
 #include "actors/protocol/messages/parcel.h"
+#include "actors/protocol/messages/part_save.h"
 #include "actors/protocol/messages/plugin.h"
 #include "actors/protocol/messages/profile.h"
 #include "actors/protocol/tables/purge.h"
@@ -190,6 +191,8 @@ static const catalog_entry_t entries[] = {
     {&worker_terms_record, WORKER},
     {&users_check_record, WORKER},
     {&unknown_users_record, MASTER},
+    {&part_save_record, WORKER},
+    {&part_saved_record, WORKER},
 };
 
 const catalog_t protocol_catalog = {entries, sizeof (entries) / sizeof (entries[0])};

@@ -491,6 +491,11 @@ int nexus_require_release (nexus_group_t *group, int release)
     return !contributor_has_older_rank (&group->shared);
 }
 
+int nexus_oldest_release (const nexus_group_t *group)
+{
+    return atomic_load (&group->shared.oldest_release);
+}
+
 int nexus_has_old_worker (const nexus_group_t *group)
 {
     (void)group;

@@ -140,8 +140,10 @@ NEXUS_EXPORT int nexus_quorum (const nexus_group_t *group);
 NEXUS_EXPORT int nexus_min_ranks (const nexus_group_t *group);
 /*  Says that the program needs this release on all ranks: 5 for 0.5.0, or 0 for any. Returns 0 if the job
     may have an older rank, and otherwise 1. Once it may have one, open and new calls to the aggregators fail
-    with NEXUS_UNAVAILABLE. Only a job with several ranks and aggregators can meet a release above 4. */
+    with NEXUS_UNAVAILABLE. Only a job with aggregators can meet a release above 4. */
 NEXUS_EXPORT int nexus_require_release (nexus_group_t *group, int release);
+/*  Returns the oldest release that a rank of the job may have now, and requires nothing. */
+NEXUS_EXPORT int nexus_oldest_release (const nexus_group_t *group);
 /*  Returns 0. It returned 1 beside a worker of release 0.1.0, which no cluster accepts now. */
 NEXUS_EXPORT int nexus_has_old_worker (const nexus_group_t *group);
 /*  Returns the bytes a second that this worker can send to others, or 0 if tensors have not waited for the

@@ -21,6 +21,13 @@ int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size)
             if (index.tensors[i].offset + index.tensors[i].count * index.tensors[i].stored->bytes >
                 4096)
                 abort ();
+    /*  A larger file has room for parts, which must lie before the index too. */
+    if (!model_index_parse (data, size, 1 << 20, &arena, &index, NULL))
+        for (size_t i = 0; i < index.base.count; i++) {
+            uint64_t left = UINT64_MAX;
+            if (model_base_locate (&index.base, index.base.parts[i].offset, &left) + left > 1 << 20)
+                abort ();
+        }
     arena_reset (&arena);
     return 0;
 }

@@ -232,6 +232,8 @@ def _bytes(array: Any) -> memoryview:
 class GroupCheckpoint:
     """Is due at every fourth question."""
 
+    has_newer_base = False
+
     def __init__(self, group: Rank):
         self._path, self._questions = group.job.folder / "checkpoint", 0
 
@@ -245,6 +247,9 @@ class GroupCheckpoint:
 
     def start(self, progress: int, state: dict[str, Any], *_: Any) -> None:
         self.write(progress, state)
+
+    def note_exchange(self, *_: Any) -> None:
+        """No worker reads it."""
 
     def write_final(self, progress: int, state: dict[str, Any]) -> None:
         _local.rank.wait()

@@ -56,7 +56,7 @@ class Late(list):
 @pytest.fixture(autouse=True)
 def fakes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fragments, "FRAGMENT_ELEMENTS", 3)
-    monkeypatch.setattr(streaming.checkpoints, "open_checkpoint", lambda group, _: fake_job.GroupCheckpoint(group))
+    monkeypatch.setattr(streaming.checkpoints, "open_checkpoint", lambda group, *_: fake_job.GroupCheckpoint(group))
     monkeypatch.setattr(streaming, "job_ends", lambda: False)
     monkeypatch.setattr(handover, "Communicator", fake_job.Communicator)
     monkeypatch.setattr(store, "Background", Late)

@@ -14,7 +14,6 @@ from conftest import NEXUS
 from torch import nn
 
 import nexus.torch
-from nexus.torch.core.state import GroupCheckpoint
 
 pytestmark = pytest.mark.nightly
 load_file = pytest.importorskip("safetensors.torch").load_file
@@ -78,17 +77,9 @@ class Sum(nn.Module):
         return self.a.sum() + self.b.sum() + self.c.sum()
 
 
-def count(is_synchronous, folder):
+def count(is_synchronous):
     """Each step adds 1 to all weights, and each exchange is a plain mean. So a whole model has one value."""
-    model, start = Sum(), GroupCheckpoint.start
-
-    def tell(self, progress, state, *rest):
-        if "base" in state:
-            with Path(folder, f"{os.getpid()}.common").open("a") as file:
-                print(state["base"].unique().tolist(), file=file)
-        start(self, progress, state, *rest)
-
-    GroupCheckpoint.start = tell
+    model = Sum()
     optimizer, loader = torch.optim.SGD(model.parameters(), 1, maximize=True), torch.utils.data.DataLoader(range(6000))
     if is_synchronous:
         model = nexus.torch.DistributedDataParallel(model, optimizer, loader)
@@ -100,6 +91,15 @@ def count(is_synchronous, folder):
         optimizer.step()
         print("step", number)
         time.sleep(0.1)
+
+
+def list_values(tensors, kind):
+    """An elastic job merges each chunk by itself, and its model may come from three cycles. Each tensor is a fragment."""
+    for one in tensors.values() if kind == "elastic" else ():
+        assert len(one.unique()) <= 3 and bool((one.view(-1, 1 << 16).diff() == 0).all()), one.unique()
+    values = torch.cat(list(tensors.values())).unique().tolist()
+    assert kind == "elastic" or len(values) == 1, values
+    return values
 
 
 def kill_node(cluster, name):
@@ -115,7 +115,7 @@ def kill_node(cluster, name):
 @pytest.mark.parametrize("kind", ["fixed", "synchronous", "elastic"])
 def test_a_model_that_is_taken_during_failures_is_whole(cluster, tmp_path, kind):
     gang = {"min": 1, "max": 2, "elastic": True} if kind == "elastic" else {"min": 2}
-    job, dice = cluster.submit(count, kind == "synchronous", str(tmp_path), gang=gang, restart={"attempts": 20, "delay": "100ms"}), random.Random(kind)
+    job, dice = cluster.submit(count, kind == "synchronous", gang=gang, restart={"attempts": 20, "delay": "100ms"}), random.Random(kind)
     cluster.wait_for(job, 0, "step 9")
     values = []
     for victim in dice.sample([0, 1, "w1", "w2", "leader"], 5):
@@ -127,12 +127,9 @@ def test_a_model_that_is_taken_during_failures_is_whole(cluster, tmp_path, kind)
         assert taking.wait(240) == 0, cluster.logs(job, 0)
         tensors = load_file(tmp_path / "model")
         assert list(tensors) == ["a", "b", "c"]
-        values.append(torch.cat(list(tensors.values())).unique().tolist())
+        values.append(list_values(tensors, kind))
     cluster.nexus("job", "stop", job)
     assert cluster.wait(job) == "cancelled"
-    values.append(torch.cat(list(take(cluster, job, tmp_path / "model").values())).unique().tolist())
+    values.append(list_values(take(cluster, job, tmp_path / "model"), kind))
     print(kind, values)
-    # An elastic job merges its fragments in turns, so its common model has several values. Its ranks have told them.
-    told = "".join(path.read_text() for path in tmp_path.glob("*.common"))
-    assert all(f"{one}\n" in told if kind == "elastic" else len(one) == 1 for one in values), values
     assert 0 < max(values[0]) < min(values[-1])

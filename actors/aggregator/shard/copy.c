@@ -6,6 +6,7 @@
 #include "actors/aggregator/shard/primary.h"
 #include "actors/aggregator/shard/replication.h"
 #include "actors/aggregator/shard/role.h"
+#include "actors/aggregator/shard/saved.h"
 #include "actors/aggregator/shard/standby.h"
 #include "runtime/planted.h"
 
@@ -240,7 +241,8 @@ static void copy_receive (void *state, context_t *ctx, const message_t *message)
         receive_merged (self, ctx, message, about);
     else if (replication_read (message, &body))
         receive_replica (self, ctx, message, &body);
-    else if (!push || receive_first (self, ctx, message, push) ||
+    else if (saved_take_request (&self->merges.store, ctx, message) || !push ||
+             receive_first (self, ctx, message, push) ||
              refuse_for_copy (self, ctx, message, push))
         return;
     else if (push->terms.timeline)

@@ -2,7 +2,10 @@
 #include "actors/aggregator/shard/saved.h"
 
 #include "actors/aggregator/shard/merge_state.h"
+#include "actors/aggregator/shard/spilling.h"
 #include "actors/aggregator/shard/standby.h"
+#include "actors/protocol/messages/part_save.h"
+#include "storage/chunk_name.h"
 
 /* clang-format off */
 
@@ -179,4 +182,56 @@ uint64_t saved_progress (const merge_store_t *merged)
             sum += newest.round ? newest.step->terms.step + 1 : 0;
         }
     return sum;
+}
+
+/*  ---- checkpoints ---------------------------------------------------------------------------- */
+
+/*  Returns the parameters of a chunk, which may be spilled; or NULL. */
+static payload_t *find_parameters (merge_store_t *merged, const part_chunk_get_t *get,
+                                   uint64_t *ret_round)
+{
+    const store_t *store = &merged->part->store;
+    const round_terms_t terms = {.operation = OPERATION_UPDATE, .tensor = get->tensor.name};
+    if (get->chunk % store->args.parts != store->args.part ||
+        store->args.chunk_bytes != CHUNK_BYTES_MAX ||
+        !chunk_count (get->tensor.count, CHUNK_BYTES_MAX, get->chunk))
+        return NULL;
+    if (get->timeline) {
+        const merged_tensor_t *tensor = merge_store_find (merged, &terms);
+        if (!tensor || tensor->terms.timeline != get->timeline ||
+            tensor->terms.count != get->tensor.count)
+            return NULL;
+        const merged_chunk_t *chunk = merge_store_find_chunk (merged, tensor, get->chunk);
+        *ret_round = chunk ? chunk->state.round : 0;
+        return chunk ? chunk->state.parameters : NULL;
+    }
+    series_t *series = store_find_series (store, &terms);
+    const place_t place =
+        series ? series_place (series, get->step, get->chunk / store->args.parts) : (place_t){0};
+    return place.round && place.round->state == ROUND_DONE &&
+                   place.step->terms.count == get->tensor.count
+               ? place.round->result
+               : NULL;
+}
+
+bool saved_take_request (merge_store_t *merged, context_t *ctx, const message_t *message)
+{
+    const part_chunk_get_t *get = message_body (message, part_chunk_get);
+    part_t *part = merged->part;
+    if (!get || message->role != ROLE_LOCAL)
+        return false;
+    uint64_t round = 0;
+    payload_t *found =
+        part_find_host (part, &get->node) ? find_parameters (merged, get, &round) : NULL;
+    payload_t *loaded = spilling_load (part, found);
+    if (loaded && !part->fault.code &&
+        loaded->size == chunk_count (get->tensor.count, CHUNK_BYTES_MAX, get->chunk) * sizeof (float))
+        context_reply (ctx, message, &part_chunk_record,
+                       &(part_chunk_t){{loaded->data, loaded->size}, round});
+    else
+        context_reply_failure (ctx, message, NEXUS_NOT_FOUND,
+                               "the aggregator does not have this version of \"%s\"",
+                               get->tensor.name);
+    payload_release (&loaded);
+    return true;
 }

@@ -15,3 +15,6 @@ int saved_read (merge_store_t *merged, context_t *ctx, state_t *state, nexus_err
 void saved_drop (merge_store_t *merged);
 /*  Returns how far the parameters are: the sum over all chunks of their version + 1. */
 uint64_t saved_progress (const merge_store_t *merged);
+/*  Answers a part_chunk_get, with which the worker copies the parameters for a checkpoint. Returns false
+    for any other message. */
+bool saved_take_request (merge_store_t *merged, context_t *ctx, const message_t *message);

@@ -264,9 +264,11 @@ void group_fetch_listen (group_fetcher_t *self, context_t *ctx)
     address_t executor = address_local ("executor", 0);
     for (size_t i = 0; i < self->fetches.count; i++) {
         const group_fetch_t *fetch = self->fetches.items[i];
-        if (group_files_take_request (fetch->dir))
-            context_send (ctx, &executor, &copy_awaited_record,
-                          &(copy_awaited_t){.job_id = fetch->job_id, .rank = fetch->rank});
+        if (!group_files_take_request (fetch->dir))
+            continue;
+        context_send (ctx, &executor, &copy_awaited_record,
+                      &(copy_awaited_t){.job_id = fetch->job_id, .rank = fetch->rank});
+        upload_queue_make_way (self->uploads, ctx, fetch->job_id, fetch->rank);
     }
     self->listen_timer =
         self->fetches.count ? context_after (ctx, MS_TO_NS (LISTEN_MS), TIMER_LISTEN) : 0;

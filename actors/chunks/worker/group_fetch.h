@@ -15,7 +15,7 @@ typedef struct group_fetch group_fetch_t;
 
 typedef struct {
     workspace_t *space;
-    const upload_queue_t *uploads;
+    upload_queue_t *uploads;
     ARRAY (group_fetch_t *) fetches; /* one for each rank that runs */
     uint64_t timer, listen_timer;    /* 0: none */
 } group_fetcher_t;

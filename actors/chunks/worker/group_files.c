@@ -1,9 +1,8 @@
 /*  group_files - the checkpoints of a whole training, which nexus.torch writes */
 #include "actors/chunks/worker/group_files.h"
 
+#include "actors/chunks/worker/group_plan.h"
 #include "actors/chunks/worker/listing.h"
-#include "actors/chunks/worker/saves.h"
-#include "actors/protocol/messages/model_index.h"
 #include "storage/beneath.h"
 
 #include <fcntl.h>
@@ -12,7 +11,6 @@
 #include <unistd.h>
 
 enum {
-    PAUSE_MS = 600000,    /* longer only if the copies would take over a tenth of the time */
     REFUSED_MS = 60000,   /* the shortest pause after the masters were full */
     LAST_COPY_MS = 10000  /* a rank that restarts does not wait for a file that takes longer */
 };
@@ -92,13 +90,11 @@ static const bundle_file_t *find_newest (const bundle_file_t *entries, size_t co
     return newest;
 }
 
-/*  One slow copy may have met a busy master. Only two show a slow uplink. */
 static int64_t choose_pause_ms (const task_memory_t *memory)
 {
     int64_t busy_ms = memory->group_busy_ms;
     int64_t usual_ms = busy_ms < memory->group_before_ms ? busy_ms : memory->group_before_ms;
-    int64_t pause_ms = 50 * usual_ms < PAUSE_MS ? 50 * usual_ms : PAUSE_MS;
-    pause_ms = pause_ms > 10 * busy_ms ? pause_ms : 10 * busy_ms;
+    int64_t pause_ms = group_plan_pause_ms (busy_ms, usual_ms);
     return memory->group_refused && pause_ms < REFUSED_MS ? REFUSED_MS : pause_ms;
 }
 
@@ -113,6 +109,42 @@ static bool is_due (const save_look_t *look)
     return llabs (look->now_ms - memory->group_sent_ms) >= choose_pause_ms (memory);
 }
 
+/*  Returns whether a slow uplink should wait for the next file, which the aggregators can send. */
+static bool is_postponed (const save_look_t *look, const group_plan_t *plan)
+{
+    const task_memory_t *memory = look->memory;
+    return plan->is_behind && !look->awaited &&
+           group_plan_estimate_ms (look, plan->base_bytes) > GROUP_QUICK_MS &&
+           llabs (look->now_ms - memory->group_sent_ms) < 2 * choose_pause_ms (memory);
+}
+
+/*  copied: the entry of the last copy with the same path, which may lack the optional region; or NULL. */
+static bool travels (const save_look_t *look, const bundle_file_t *file, const bundle_file_t *copied)
+{
+    const bool is_copied = copied && copied->mtime_ms == file->mtime_ms && copied->size <= file->size;
+    if (is_copied && !look->is_last)
+        return false;
+    const int fd = listing_open (look->dir, file->path);
+    if (fd < 0)
+        return false; /* the rank has replaced it */
+    const group_plan_t plan = group_plan_make (look, file, fd);
+    close (fd);
+    return is_copied ? copied->size < file->size || plan.source == BASE_NEWER
+                     : !is_postponed (look, &plan);
+}
+
+/*  Returns the file of the last copy that stays beside a new one. A restart prefers one with optimizers. */
+static const bundle_file_t *find_older (const save_look_t *look, const char *new)
+{
+    const task_memory_t *memory = look->memory;
+    const char *path = memory->group_whole ? memory->group_whole : "";
+    const bundle_file_t *whole =
+        bundle_find (memory->copy.items, memory->copy.count, path, strlen (path));
+    return whole && strcmp (path, new) != 0
+               ? whole
+               : find_newest (memory->copy.items, memory->copy.count, look->rank, new);
+}
+
 int group_files_choose (const save_look_t *look, bundle_entries_t *copy, nexus_error_t *error)
 {
     const task_memory_t *memory = look->memory;
@@ -123,8 +155,8 @@ int group_files_choose (const save_look_t *look, bundle_entries_t *copy, nexus_e
     const bundle_file_t *new = rc ? NULL : find_newest (found.items, found.count, look->rank, "");
     const bundle_file_t *copied =
         new ? bundle_find (before, count, new->path, strlen (new->path)) : NULL;
-    if (new && !(copied && save_is_same (copied, new))) {
-        const bundle_file_t *older = find_newest (before, count, look->rank, new->path);
+    if (new && travels (look, new, copied)) {
+        const bundle_file_t *older = find_older (look, new->path);
         *array_add (copy) = *new;
         if (older && !memory->frugal)
             *array_add (copy) = *older;
@@ -141,54 +173,6 @@ int group_files_choose (const save_look_t *look, bundle_entries_t *copy, nexus_e
     }
     array_free (&found);
     return rc;
-}
-
-static bool read_at (int fd, void *data, size_t size, uint64_t offset)
-{
-    return data && pread (fd, data, size, (off_t)offset) == (ssize_t)size;
-}
-
-static bool read_index (int fd, uint64_t file_size, arena_t *arena, model_index_t *ret_index)
-{
-    uint8_t end[MODEL_INDEX_END_BYTES];
-    nexus_error_t ignored;
-    uint64_t offset;
-    size_t size;
-    if (file_size < sizeof (end) || !read_at (fd, end, sizeof (end), file_size - sizeof (end)) ||
-        model_index_locate (end, file_size, &offset, &size, &ignored))
-        return false;
-    void *json = arena_alloc (arena, size);
-    return read_at (fd, json, size, offset) &&
-           !model_index_parse (json, size, offset, arena, ret_index, &ignored);
-}
-
-saved_model_t group_file_describe (const char *dir, const bundle_file_t *file)
-{
-    static const char *const kinds[] = {
-        [MODEL_FIXED] = "fixed", [MODEL_ELASTIC] = "elastic", [MODEL_SYNCHRONOUS] = "synchronous"};
-    saved_model_t model = {.stored_bytes = file->size};
-    model_index_t index;
-    arena_t arena;
-    int fd = strlen (file->path) <= 63 ? listing_open (dir, file->path) : -1;
-    if (fd < 0)
-        return model;
-    arena_init (&arena, (size_t)4 * MODEL_INDEX_BYTES_MAX, NULL, 0);
-    if (read_index (fd, file->size, &arena, &index)) {
-        model = (saved_model_t){.progress = index.progress,
-                                .saved_ms = index.saved_ms,
-                                .has_loss = index.has_loss,
-                                .loss = index.has_loss ? index.loss : 0,
-                                .final = index.final,
-                                .kind = kinds[index.kind],
-                                .ranks = index.ranks,
-                                .stored_bytes = file->size};
-        for (size_t i = 0; i < index.tensor_count; i++)
-            model.bytes += index.tensors[i].count * index.tensors[i].dtype->bytes;
-    }
-    model.path = file->path;
-    arena_reset (&arena);
-    close (fd);
-    return model;
 }
 
 void group_files_note (task_memory_t *memory, int64_t now_ms, int64_t busy_ms, bool refused)

@@ -5,11 +5,13 @@
 
     - The copy has the rank's newest file and the one before, also after the rank has deleted them or
       has moved.
+    - The model goes first, and the aggregators send it (group_plan.h). Then the one before is the last
+      file that was copied with its optimizers.
     - Files are skipped, so that they take a small share of the uplink's time.
     - A rank that starts gets none of them. Usually the group still has its state, and they are large.
       A rank that needs one asks for it (group_fetch.h).
     - A rank can wait until the masters have its newest file. It creates GROUP_FOLDER/send. The worker
-      renames that to "sending", copies at once, and skips nothing. It deletes the request when the
+      renames that to "sending", gives up an older file, and copies at once. It deletes the request when the
       copy is recorded, or renames it to "unsent" if the masters refuse.
     - With each new file, the ledger learns which model it has (actors/protocol/tables/job_models.h). The last
       file of a rank that will not start again is never skipped.
@@ -38,8 +40,5 @@ void group_files_answer (const char *dir, bool is_copied);
 
 /*  Appends the entries of the next copy. A file that the last copy had has its chunks. */
 int group_files_choose (const save_look_t *look, bundle_entries_t *copy, nexus_error_t *error);
-/*  Reads the index of such a checkpoint. The result has no kind if that is missing or damaged, and no path if
-    the file is gone. It borrows the path. */
-saved_model_t group_file_describe (const char *dir, const bundle_file_t *file);
 /*  Notes that the masters have taken a new file, or refused it, after it was sent for busy_ms. */
 void group_files_note (task_memory_t *memory, int64_t now_ms, int64_t busy_ms, bool refused);

@@ -47,7 +47,7 @@ int outgoing_open (outgoing_t *self, bundle_entries_t *entries, nexus_error_t *e
         source_t *source = &self->files.items[i];
         for (size_t k = 0; source->reused && k < bundle_file_chunks (source->entry); k++)
             add_piece (self, source, k);
-        if (!self->live || source->reused || !source->entry->size || fds++ >= FDS_MAX)
+        if (source->entry == self->view.entry || !self->live || source->reused || !source->entry->size || fds++ >= FDS_MAX)
             continue;
         source->fd = listing_open (self->dir, source->entry->path);
         if (source->fd < 0)
@@ -63,14 +63,15 @@ void outgoing_close (outgoing_t *self)
             close (self->files.items[i].fd);
     array_free (&self->files);
     array_free (&self->pieces);
+    self->current = self->offset = self->read_bytes = 0;
 }
 
 /*  ---- reading ------------------------------------------------------------------------------- */
 
-static bool is_as_listed (int fd, const bundle_file_t *listed)
+static bool is_as_listed (int fd, const bundle_file_t *listed, uint64_t gap_bytes)
 {
     struct stat status;
-    return !fstat (fd, &status) && (uint64_t)status.st_size == listed->size &&
+    return !fstat (fd, &status) && (uint64_t)status.st_size == listed->size + gap_bytes &&
            status.st_mtim.tv_sec * INT64_C (1000) + status.st_mtim.tv_nsec / 1000000 ==
                listed->mtime_ms;
 }
@@ -80,7 +81,10 @@ static bool is_as_listed (int fd, const bundle_file_t *listed)
 static ssize_t read_part (const outgoing_t *self, const source_t *source, uint64_t offset,
                           size_t size, uint8_t *room, bool *ret_same)
 {
-    int fd = source->fd >= 0 ? source->fd : listing_open (self->dir, source->entry->path);
+    const file_view_t view =
+        source->entry == self->view.entry ? self->view : (file_view_t){.fd = source->fd};
+    int fd = view.fd >= 0 ? view.fd : listing_open (self->dir, source->entry->path);
+    offset += offset >= view.gap_offset ? view.gap_bytes : 0;
     size_t filled = 0;
     ssize_t got = fd < 0 ? -1 : 1;
     while (got > 0 && filled < size) {
@@ -88,11 +92,20 @@ static ssize_t read_part (const outgoing_t *self, const source_t *source, uint64
         filled += got > 0 ? (size_t)got : 0;
     }
     int code = errno;
-    *ret_same = got >= 0 && is_as_listed (fd, source->entry);
-    if (fd >= 0 && source->fd < 0)
+    *ret_same = got >= 0 && is_as_listed (fd, source->entry, view.gap_bytes);
+    if (!offset && view.mark_offset && view.mark_offset < filled)
+        room[view.mark_offset] = 1;
+    if (fd >= 0 && view.fd < 0)
         close (fd);
     errno = code;
     return got < 0 ? -1 : (ssize_t)filled;
+}
+
+static void name_chunk (outgoing_t *self, source_t *source, size_t index, const record_key_t *name)
+{
+    ((record_key_t *)(uintptr_t)source->entry->chunks.data)[index] = *name;
+    source->entry->chunks.size += sizeof (record_key_t);
+    add_piece (self, source, index);
 }
 
 /*  Names the next chunk of a file. */
@@ -107,6 +120,14 @@ static int read_chunk (outgoing_t *self, source_t *source, uint8_t *room, nexus_
             arena_alloc (self->arena, (file->size / CHUNK_BYTES_MAX + 1) * sizeof (record_key_t));
     if (!file->chunks.data)
         return nexus_error_set (error, NEXUS_EXHAUSTED, "no memory for the list of files");
+    if (file == self->view.entry && index < self->view.name_count &&
+        !record_key_is_zero (&self->view.names[index])) {
+        self->offset += size;
+        self->read_bytes += size;
+        name_chunk (self, source, index, &self->view.names[index]);
+        self->pieces.items[self->pieces.count - 1].given = true;
+        return 0;
+    }
     ssize_t got = read_part (self, source, self->offset, size, room, &same);
     if (got < 0)
         return fail_read (source, error);
@@ -119,9 +140,8 @@ static int read_chunk (outgoing_t *self, source_t *source, uint8_t *room, nexus_
         file->size = self->offset;
     if (!got)
         return 0;
-    ((record_key_t *)(uintptr_t)file->chunks.data)[index] = chunk_name (room, (size_t)got);
-    file->chunks.size += sizeof (record_key_t);
-    add_piece (self, source, index);
+    const record_key_t name = chunk_name (room, (size_t)got);
+    name_chunk (self, source, index, &name);
     return 0;
 }
 
@@ -170,12 +190,13 @@ int outgoing_load (const outgoing_t *self, const piece_t *piece, uint8_t *room,
     ssize_t got = read_part (self, source, piece->offset, piece->size, room, &same);
     /*  A change that leaves size and time as they are cannot do harm: a master names each chunk
         itself, and would lack the one of the list. */
-    bool trusted = same && !self->careful && !source->reused && piece->size == CHUNK_BYTES_MAX;
+    const bool was_sent = source->reused || piece->given;
+    bool trusted = same && !self->careful && !was_sent && piece->size == CHUNK_BYTES_MAX;
     if (got == (ssize_t)piece->size &&
         (trusted || chunk_name_matches (&piece->name, room, piece->size)))
         return 0;
     return nexus_error_set (
-        error, source->reused ? NEXUS_NOT_FOUND : NEXUS_CONFLICT,
+        error, was_sent ? NEXUS_NOT_FOUND : NEXUS_CONFLICT,
         "%.300s has changed while it was sent%s", source->entry->path,
         self->live ? ": write a new file each time, and rename it when it is complete" : "");
 }

@@ -7,6 +7,17 @@
 
 #include "actors/protocol/messages/bundle.h"
 
+/*  An open file that travels in another form than it has on disk. */
+typedef struct {
+    const bundle_file_t *entry;     /* has the size without the gap; NULL: there is no such file */
+    int fd;                         /* borrowed */
+    uint64_t gap_offset, gap_bytes; /* whole chunks that are left out */
+    uint64_t mark_offset;           /* this byte of the first chunk travels as 1; 0: none */
+    /*  Of the first chunks. The masters should have those that are not zero, so they are not read. */
+    const record_key_t *names;
+    size_t name_count;
+} file_view_t;
+
 /*  A regular file. */
 typedef struct {
     bundle_file_t *entry; /* gets its chunks when it has been read */
@@ -26,6 +37,7 @@ typedef struct {
     };
     uint32_t size;
     bool stored;
+    bool given; /* its name is from the view, so the file may have other bytes */
 } piece_t;
 
 typedef struct {
@@ -33,6 +45,7 @@ typedef struct {
     arena_t *arena;
     bool live;              /* the rank may be writing; only logs may change while they are read */
     bool careful;           /* hash each chunk again before it is sent */
+    file_view_t view;
     ARRAY (source_t) files; /* the smallest first */
     ARRAY (piece_t) pieces; /* as far as they are named; those in memory come last */
     size_t current;         /* the first file that is not read completely */
@@ -40,8 +53,8 @@ typedef struct {
     uint64_t read_bytes;    /* of all files */
 } outgoing_t;
 
-/*  Takes the regular files among the entries, which must not move any more. Set dir, arena and
-    live first. The largest live files are opened now, because the rank may delete them before they
+/*  Takes the regular files among the entries, which must not move any more. Set dir, arena,
+    live and view first. The largest live files are opened now, because the rank may delete them before they
     are sent. */
 int outgoing_open (outgoing_t *self, bundle_entries_t *entries, nexus_error_t *error);
 void outgoing_close (outgoing_t *self);

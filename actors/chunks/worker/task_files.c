@@ -3,13 +3,14 @@
     A file of this folder uses only those of later lines:
 
         task_files                         the behaviour
-        outputs checkpoints                the two policies of uploads
+        outputs checkpoints part_sender    the three policies of uploads
         expire group_tidy group_fetch      delete directories, and states; fetch for a rank
         upload_queue unpack                take the requests in turn
         upload restore                     send a bundle; bring checkpoints up to date
         outgoing merge_saves tree_writer   cut files into chunks; join copies; write files
         choose_saves stage                 choose the next copy; collect the content of files
         group_files origins                the checkpoints of a training; the ages of files
+        group_plan part_orders             what travels of one; ask the aggregators to send it
         saves sources kept_files           group files; find them here; serve outputs
         listing file_formats task_memory   read a directory, and remember it
         workspace progress                 what all parts share
@@ -19,6 +20,8 @@
 #include "actors/chunks/worker/group_fetch.h"
 #include "actors/chunks/worker/group_tidy.h"
 #include "actors/chunks/worker/outputs.h"
+#include "actors/chunks/worker/part_sender.h"
+#include "actors/protocol/messages/part_save.h"
 #include "storage/file_error.h"
 #include "transport/link.h"
 
@@ -36,6 +39,7 @@ typedef struct {
     unpacker_t unpacker;
     upload_queue_t uploads;
     group_fetcher_t group;
+    part_sender_t parts;
     group_tidy_t tidy;
     expire_t expire;
 } task_files_t;
@@ -84,6 +88,7 @@ static int task_files_start (void *state, context_t *ctx, const void *args, nexu
     self->space.args = args;
     self->unpacker.space = &self->space;
     self->group = (group_fetcher_t){.space = &self->space, .uploads = &self->uploads};
+    self->parts = (part_sender_t){.space = &self->space, .uploads = &self->uploads};
     self->tidy.space = &self->space;
     self->expire =
         (expire_t){.space = &self->space, .kept = &self->kept, .unpacker = &self->unpacker};
@@ -106,6 +111,7 @@ static void task_files_stop (void *state, context_t *ctx)
     array_free (&self->expire.unused);
     array_free (&self->tidy.dirs);
     upload_queue_stop (&self->uploads, ctx);
+    part_sender_stop (&self->parts, ctx);
     group_fetch_stop (&self->group);
     kept_files_close (&self->kept);
     fetcher_free (&self->space.fetcher);
@@ -153,6 +159,7 @@ static void take_reply (task_files_t *self, context_t *ctx, const message_t *rep
             take_end (self, ctx, &end);
     } else if (!expire_take_reply (&self->expire, ctx, reply) &&
                !unpack_take_reply (&self->unpacker, ctx, reply) &&
+               !part_sender_take_reply (&self->parts, ctx, reply) &&
                !group_tidy_take_reply (&self->tidy, ctx, reply) &&
                !group_fetch_take_reply (&self->group, ctx, reply))
         upload_queue_take_reply (&self->uploads, ctx, reply);
@@ -177,8 +184,13 @@ static void task_files_receive (void *state, context_t *ctx, const message_t *me
     task_files_t *self = state;
     const peer_event_t *event = message_body (message, peer_event);
     const bundle_unpack_t *unpack = message_body (message, bundle_unpack);
+    const bool is_worker = message->role == ROLE_WORKER || message->role == ROLE_LOCAL;
     if (message->flags & MESSAGE_REPLY)
         take_reply (self, ctx, message);
+    else if (is_worker && message_body (message, part_save))
+        part_sender_take_order (&self->parts, ctx, message);
+    else if (is_worker && (message_body (message, part_saved) || message_body (message, part_holders)))
+        upload_queue_take (&self->uploads, ctx, message);
     else if (message->role == ROLE_MASTER && message_body (message, kept_chunk_get))
         serve_kept (self, ctx, message);
     else if (message->role != ROLE_LOCAL)
@@ -217,6 +229,7 @@ static void task_files_timer (void *state, context_t *ctx, uint64_t id, uint64_t
         unpack_poll (&self->unpacker, ctx);
         upload_queue_poll (&self->uploads, ctx);
         group_fetch_poll (&self->group, ctx);
+        part_sender_poll (&self->parts, ctx);
         group_tidy_poll (&self->tidy, ctx);
         context_after (ctx, MS_TO_NS (POLL_MS), TIMER_POLL);
     }

@@ -20,7 +20,9 @@
     F (INT, group_busy_ms, _, .min = 0, .max = 1000000000000, .doc = "For how long it was on its way.") \
     F (BOOL, group_refused, _, .doc = "The masters had no room for it.") \
     F (INT, group_before_ms, _, .min = 0, .max = 1000000000000, .doc = "group_busy_ms of the file before it.") \
-    F (UINT, unused_age, _, .doc = "As of run_files, when this run began.")
+    F (UINT, unused_age, _, .doc = "As of run_files, when this run began.") \
+    F (STRING, group_whole, _, .max = 1024, .doc = "The last file of group_files.h that was copied with its optional region.") \
+    F (INT, group_whole_ms, _, .doc = "When that was; before the first one, when the first file was copied.")
 RECORD_DECLARE (task_memory, TASK_MEMORY)
 /* clang-format on */
 

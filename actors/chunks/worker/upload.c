@@ -11,6 +11,8 @@ enum {
     PAUSE_MS_MAX = 30000,
     PACE_MS = 20,     /* what a late timer may make up for */
     READ_AHEAD = 256, /* chunks that are named and not sent yet: the page cache should have them */
+    HELD_MS = 50,
+    RATE_BYTES = 64 << 20, /* over which the rate of the uplink is measured */
     REPORTED_BYTES = 16 << 20
 };
 
@@ -35,6 +37,8 @@ void *upload_new (size_t size, const upload_policy_t *policy, workspace_t *space
 void upload_destroy (upload_t **self_p, context_t *ctx)
 {
     upload_t *self = *self_p;
+    if (self->policy->release)
+        self->policy->release (self, ctx);
     context_cancel (ctx, self->timer);
     message_release (&self->request);
     outgoing_close (&self->outgoing);
@@ -63,6 +67,14 @@ void upload_end (upload_t *self, context_t *ctx, const nexus_error_t *error)
 {
     nexus_error_t told = error ? *error : (nexus_error_t){.code = NEXUS_OK};
     self->policy->end (self, context_wall_ms (ctx), error ? &told : NULL);
+    if (self->begins_again) {
+        outgoing_close (&self->outgoing);
+        self->begins_again = self->listed = false;
+        self->result = (bundle_packed_t){0};
+        self->found_ns = 0;
+        enter (self, ctx, UPLOAD_NEW);
+        return;
+    }
     if (error)
         context_reply_failure (ctx, self->request, told.code, "%s", told.text);
     else
@@ -147,6 +159,10 @@ static void find_more (upload_t *self, context_t *ctx)
 static void record_run (upload_t *self, context_t *ctx)
 {
     run_files_t *run = &self->run;
+    if (self->policy->only_chunks) {
+        upload_end (self, ctx, NULL);
+        return;
+    }
     run->job_id = self->order->job_id;
     run->rank = self->order->rank;
     run->attempt = self->order->attempt;
@@ -270,6 +286,12 @@ static void resume (upload_t *self, context_t *ctx)
     static const nexus_error_t unconnected = {NEXUS_UNAVAILABLE, "no master is connected"};
     const record_key_t *masters = self->space->fetcher.masters.items;
     size_t count = self->space->fetcher.masters.count;
+    self->is_held = self->policy->is_ready && !self->policy->is_ready (self, ctx);
+    if (self->is_held) {
+        enter (self, ctx, UPLOAD_PAUSED);
+        wake_after (self, ctx, MS_TO_NS (HELD_MS));
+        return;
+    }
     if (!count) {
         retry (self, ctx, &unconnected);
         return;
@@ -377,18 +399,31 @@ static void take_missing (upload_t *self, context_t *ctx, const upload_question_
     go_on (self, ctx, false);
 }
 
+static void note_rate (workspace_t *space, int64_t sent_ns)
+{
+    if (space->sent_bytes > RATE_BYTES) {
+        space->sent_bytes /= 2;
+        space->sent_ns /= 2;
+    }
+    space->sent_bytes += CHUNK_BYTES_MAX;
+    space->sent_ns += sent_ns;
+}
+
 static void take_stored (upload_t *self, context_t *ctx, const upload_question_t *question)
 {
     piece_t *pieces = self->outgoing.pieces.items, *piece = &pieces[question->first];
     int64_t now_ns = context_now (ctx);
     for (size_t i = question->first; i < question->end; i++)
         pieces[i].stored = true;
-    if (piece->size == CHUNK_BYTES_MAX)
-        window_note (&self->window, now_ns - question->asked_ns);
     /*  Chunks travel side by side, and no time counts twice. */
+    const int64_t sent_ns =
+        now_ns - (question->asked_ns > self->stored_ns ? question->asked_ns : self->stored_ns);
+    if (piece->size == CHUNK_BYTES_MAX) {
+        window_note (&self->window, now_ns - question->asked_ns);
+        note_rate (self->space, sent_ns);
+    }
     if (piece->source)
-        piece->source->sent_ns +=
-            now_ns - (question->asked_ns > self->stored_ns ? question->asked_ns : self->stored_ns);
+        piece->source->sent_ns += sent_ns;
     self->stored_ns = now_ns;
     self->failures = self->refusals = 0;
     go_on (self, ctx, false);
@@ -441,7 +476,7 @@ void upload_timer (upload_t *self, context_t *ctx)
     self->timer = 0;
     if (self->state == UPLOAD_SENDING)
         go_on (self, ctx, true);
-    else if (self->yields)
+    else if (self->yields || self->is_held)
         enter (self, ctx, UPLOAD_WAITING);
     else
         resume (self, ctx);
@@ -451,8 +486,8 @@ void upload_poll (upload_t *self, context_t *ctx)
 {
     const outgoing_t *outgoing = &self->outgoing;
     uint64_t all = 0, travel = outgoing_count_travelling (outgoing);
-    uint64_t stored = outgoing_count_stored (outgoing);
-    if (self->state == UPLOAD_NEW)
+    uint64_t stored = self->is_held ? self->helped_bytes : outgoing_count_stored (outgoing);
+    if (self->state == UPLOAD_NEW || self->policy->only_chunks)
         return;
     if (self->policy->poll)
         self->policy->poll (self, context_now (ctx));

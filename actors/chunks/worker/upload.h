@@ -26,7 +26,7 @@ typedef enum {
     UPLOAD_MEASURING, /* it asks the masters how much room they have */
     UPLOAD_SENDING,
     UPLOAD_RECORDING,
-    UPLOAD_PAUSED, /* after a failure */
+    UPLOAD_PAUSED, /* after a failure, or until its policy is ready */
     UPLOAD_DONE    /* its request has the reply */
 } upload_state_t;
 
@@ -42,11 +42,13 @@ typedef struct {
     const char *reading, *sending; /* for reports of the progress */
     /*  At this interval the upload asks for all chunks again, so that the masters keep them. 0: never. */
     int64_t refresh_ms;
+    bool only_chunks; /* no bundle is recorded, and no progress is reported */
     /*  Fills entries. Returns 1, 0 if there is nothing to record, or -1. */
     int (*choose) (upload_t *self, int64_t now_ms, nexus_error_t *error);
     /*  Adds the list to the chunks when all files are read, and completes result. Returns as choose. */
     int (*list) (upload_t *self, int64_t now_ms, nexus_error_t *error);
-    /*  Is called when the upload ends. error is NULL after a success; the function may change it. */
+    /*  Is called when the upload ends. error is NULL after a success; the function may change it.
+        If it sets begins_again, the request gets no reply yet, and choose follows in another turn. */
     void (*end) (upload_t *self, int64_t now_ms, nexus_error_t *error);
 
     /*  The others may be NULL. */
@@ -58,6 +60,12 @@ typedef struct {
                                const nexus_error_t *error);
     /*  Is called every second after choose. */
     void (*poll) (upload_t *self, int64_t now_ns);
+    /*  Returns false while other nodes send for this upload. It then pauses, and gives up its turn. */
+    bool (*is_ready) (upload_t *self, context_t *ctx);
+    /*  Gets the messages of these nodes. */
+    void (*take) (upload_t *self, context_t *ctx, const message_t *message);
+    /*  Is called before the upload is freed, also if it has not ended. */
+    void (*release) (upload_t *self, context_t *ctx);
 } upload_policy_t;
 
 /*  A request to a master. */
@@ -80,7 +88,10 @@ struct upload {
     /*  The policy sets these. */
     bool urgent;              /* a rank waits for it */
     bool keeps_turn;          /* it never yields, because that rank has a time limit */
+    bool gives_way;           /* it is dropped when its rank waits for newer files */
+    bool begins_again;
     int64_t bytes_per_second; /* 0: no limit */
+    uint64_t helped_bytes;    /* that other nodes have sent while it is not ready */
     bundle_entries_t entries;
     outgoing_t outgoing;
     bundle_packed_t result;
@@ -94,6 +105,7 @@ struct upload {
     int64_t overtaken_ns; /* when it was first overtaken after its last whole turn; 0: never */
 
     upload_state_t state;
+    bool is_held;           /* the policy is not ready */
     uint64_t total;         /* size of the files that were chosen */
     ARRAY (uint64_t) rooms; /* the free bytes of each master that has answered, largest first */
     size_t rooms_asked;

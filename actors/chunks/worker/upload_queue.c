@@ -46,7 +46,7 @@ static void settle (upload_queue_t *self, context_t *ctx)
             first->yields = false;
             first->promised = count_promised (self);
             upload_begin (first, ctx);
-        } else if (first->state == UPLOAD_WAITING) {
+        } else if (first->state <= UPLOAD_WAITING) {
             if (is_turn_over (self, ctx))
                 first->overtaken_ns = 0;
             array_remove (&self->uploads, 0);
@@ -104,6 +104,27 @@ void upload_queue_cancel (upload_queue_t *self, context_t *ctx, const upload_pol
     settle (self, ctx);
 }
 
+void upload_queue_make_way (upload_queue_t *self, context_t *ctx, const char *job_id, uint64_t rank)
+{
+    for (size_t i = self->uploads.count; i-- > 0;) {
+        const upload_t *upload = self->uploads.items[i];
+        if (!upload->gives_way || !is_about (upload, job_id, rank))
+            continue;
+        context_reply_failure (ctx, upload->request, NEXUS_UNAVAILABLE,
+                               "the rank waits for newer files");
+        drop (self, ctx, i);
+    }
+    settle (self, ctx);
+}
+
+void upload_queue_remove (upload_queue_t *self, context_t *ctx, const upload_t *upload)
+{
+    for (size_t i = self->uploads.count; i-- > 0;)
+        if (self->uploads.items[i] == upload)
+            drop (self, ctx, i);
+    settle (self, ctx);
+}
+
 bool upload_queue_has (const upload_queue_t *self, const char *job_id, uint64_t rank)
 {
     for (size_t i = 0; i < self->uploads.count; i++)
@@ -127,6 +148,13 @@ void upload_queue_take_reply (upload_queue_t *self, context_t *ctx, const messag
     if (self->uploads.count)
         upload_take_reply (prepare_first (self, ctx), ctx, reply);
     settle (self, ctx);
+}
+
+void upload_queue_take (upload_queue_t *self, context_t *ctx, const message_t *message)
+{
+    for (size_t i = 0; i < self->uploads.count; i++)
+        if (self->uploads.items[i]->policy->take)
+            self->uploads.items[i]->policy->take (self->uploads.items[i], ctx, message);
 }
 
 void upload_queue_take_peer (upload_queue_t *self, context_t *ctx, const record_key_t *master,

@@ -9,6 +9,7 @@ typedef struct {
     const char *tasks, *unpack, *memory, *origins; /* paths */
     chunk_store_t *store;
     fetcher_t fetcher, checkpoints;     /* of files of jobs, and of checkpoints */
+    int64_t sent_bytes, sent_ns;        /* of the last whole chunks: the rate of the uplink */
     uint8_t data[CHUNK_BYTES_MAX];
 } workspace_t;
 

@@ -23,6 +23,7 @@ typedef struct {
 struct model_file {
     buffer_t header;
     ARRAY (extent_t) extents;
+    model_base_t base; /* without the names of its parts */
 };
 
 /*  ---- the layout ------------------------------------------------------------------------------ */
@@ -89,6 +90,11 @@ model_file_t *model_file_new (const model_index_t *index, const char *job_id, co
     size_t bytes = index->tensor_count * sizeof (model_tensor_t);
     model_tensor_t *tensors = memory_try (NULL, bytes);
     header->failed = !tensors;
+    self->base.parts = memory_new ((index->base.count + 1) * sizeof (model_part_t));
+    for (; self->base.count < index->base.count; self->base.count++) {
+        self->base.parts[self->base.count] = index->base.parts[self->base.count];
+        self->base.parts[self->base.count].name = NULL;
+    }
     if (tensors)
         qsort (memcpy (tensors, index->tensors, bytes), index->tensor_count, sizeof (*tensors),
                compare_places);
@@ -114,6 +120,7 @@ void model_file_destroy (model_file_t **self_p)
         return;
     buffer_free (&self->header);
     array_free (&self->extents);
+    free (self->base.parts);
     free (self);
     *self_p = NULL;
 }
@@ -157,10 +164,14 @@ static place_t find_place (const model_file_t *self, uint64_t offset)
     uint64_t within = offset - (low ? extents[low - 1].end : 0);
     uint64_t source =
         extent->source + (extent->narrows ? within / HALF_BYTES * sizeof (float) : within);
+    uint64_t stored_left = UINT64_MAX;
+    source = model_base_locate (&self->base, source, &stored_left);
     place_t place = {extent, (size_t)(source / CHUNK_BYTES_MAX), source % CHUNK_BYTES_MAX,
                      extent->narrows && within % HALF_BYTES, extent->end - offset};
     /*  Elements are aligned, so none is in two chunks. */
-    size_t in_chunk = (CHUNK_BYTES_MAX - place.at) / (extent->narrows ? 2 : 1) - place.odd;
+    size_t in_chunk = CHUNK_BYTES_MAX - place.at;
+    in_chunk = stored_left < in_chunk ? (size_t)stored_left : in_chunk;
+    in_chunk = in_chunk / (extent->narrows ? 2 : 1) - place.odd;
     place.left = in_chunk < place.left ? in_chunk : place.left;
     return place;
 }

@@ -334,6 +334,9 @@ static int take_index (call_t *call)
     if (!json || model_index_parse (json, reading->index_size, reading->index_offset, &call->arena,
                                     &index, &call->error))
         return -1;
+    /*  The aggregators may have given the copy a newer base than its rank has described. */
+    index.progress = reading->model.progress;
+    index.saved_ms = reading->model.saved_ms;
     const open_model_t *open = find_open (call); /* another call may have been quicker */
     open = open ? open : add_open (call, &index);
     return open ? read_piece (call, open) : fail_memory (call);

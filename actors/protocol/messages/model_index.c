@@ -6,11 +6,13 @@
 #include "actors/protocol/messages/model_index.h"
 
 #include "runtime/array.h"
+#include "storage/chunk_name.h"
 #include "storage/little_endian.h"
 
 #include <inttypes.h>
 
 enum { VALUE_BYTES_MAX = 65536, KEYS_MAX = 256, NAME_BYTES_MAX = 1024, DIMENSIONS_MAX = 64 };
+enum { PART_NAME_BYTES_MAX = 100 };
 /*  Of all tensors together. Tied ones count each time, so the size of the file is no limit. */
 #define MODEL_BYTES_MAX ((uint64_t)1 << 42)
 
@@ -184,6 +186,79 @@ static int keep_tensors (parser_t *self, model_index_t *index)
     return 0;
 }
 
+/*  ---- parts ----------------------------------------------------------------------------------- */
+
+static uint64_t read_count (const parser_t *self, const char *key)
+{
+    const json_t *value = json_object_get (self->facts, key);
+    return is_count (value) ? (uint64_t)json_integer_value (value) : 0;
+}
+
+static uint64_t find_end (const model_part_t *part)
+{
+    const uint64_t bytes = part->count * sizeof (float);
+    return part->stored + (bytes + CHUNK_BYTES_MAX - 1) / CHUNK_BYTES_MAX * CHUNK_BYTES_MAX;
+}
+
+static int read_part (parser_t *self, const json_t *json, const model_part_t *before,
+                      model_part_t *part)
+{
+    const char *name = text_of (json_object_get (json, "name"));
+    const json_t *count = json_object_get (json, "count"), *offset = json_object_get (json, "offset");
+    if (!*name || strlen (name) > PART_NAME_BYTES_MAX || !record_text_valid (name, strlen (name)) ||
+        !is_count (count) || !is_count (offset))
+        return fail (self, "parts with a name of 1 to 100 bytes, a count and an offset");
+    *part = (model_part_t){arena_strdup (self->arena, name), (uint64_t)json_integer_value (count),
+                           (uint64_t)json_integer_value (offset)};
+    part->stored = before ? find_end (before) : part->offset;
+    if (!part->count || part->count > self->data_bytes / sizeof (float) ||
+        part->offset % sizeof (float) || part->stored % CHUNK_BYTES_MAX ||
+        part->offset > part->stored || find_end (part) > self->data_bytes ||
+        (before && part->offset < before->offset + before->count * sizeof (float)))
+        return fail (self, "aligned parts that follow each other before the index");
+    return 0;
+}
+
+static int read_regions (parser_t *self, model_index_t *index)
+{
+    const json_t *parts = json_object_get (self->facts, "parts");
+    const size_t count = json_array_size (parts);
+    model_base_t *base = &index->base;
+    if (count > MODEL_PARTS_MAX)
+        return fail (self, "at most 1024 parts");
+    *base = (model_base_t){arena_alloc (self->arena, (count + 1) * sizeof (model_part_t)), count,
+                           read_count (self, "timeline"), read_count (self, "step"),
+                           read_count (self, "series")};
+    if (!base->parts)
+        return nexus_error_set (self->error, NEXUS_EXHAUSTED, "no memory for %zu parts", count);
+    for (size_t i = 0; i < count; i++)
+        if (read_part (self, json_array_get (parts, i), i ? &base->parts[i - 1] : NULL,
+                       &base->parts[i]))
+            return -1;
+    const uint64_t optional = read_count (self, "optional");
+    if (!optional)
+        return 0;
+    if (optional % CHUNK_BYTES_MAX || self->data_bytes % CHUNK_BYTES_MAX ||
+        optional > self->data_bytes || (count && optional < find_end (&base->parts[count - 1])))
+        return fail (self, "an optional region of whole chunks between the parts and the index");
+    index->optional_offset = optional;
+    index->optional_bytes = self->data_bytes - optional;
+    return 0;
+}
+
+uint64_t model_base_locate (const model_base_t *self, uint64_t offset, uint64_t *left)
+{
+    for (size_t i = 0; i < self->count && self->parts[i].offset <= offset; i++) {
+        const model_part_t *part = &self->parts[i];
+        const uint64_t end = part->offset + part->count * sizeof (float);
+        if (offset >= end)
+            continue;
+        *left = end - offset < *left ? end - offset : *left;
+        return part->stored + offset - part->offset;
+    }
+    return offset;
+}
+
 /*  ---- the whole ------------------------------------------------------------------------------- */
 
 static int take_member (parser_t *self)
@@ -196,7 +271,7 @@ static int take_member (parser_t *self)
         rc = take_tensors (self);
     else if (!(value = take_value (self)))
         rc = fail (self, "a value in JSON of at most 64 KiB");
-    else if (!json_is_array (value) && !json_is_object (value))
+    else if ((!json_is_array (value) && !json_is_object (value)) || !strcmp (text_of (key), "parts"))
         json_object_set (self->facts, text_of (key), value);
     json_decref (key);
     json_decref (value);
@@ -253,7 +328,8 @@ int model_index_parse (const void *json, size_t size, uint64_t offset, arena_t *
                      .arena = arena,
                      .error = error};
     model_index_t index = {0};
-    bool failed = take_object (&self) || read_facts (&self, &index) || keep_tensors (&self, &index);
+    bool failed = take_object (&self) || read_facts (&self, &index) ||
+                  read_regions (&self, &index) || keep_tensors (&self, &index);
     json_decref (self.facts);
     array_free (&self.tensors);
     if (failed)

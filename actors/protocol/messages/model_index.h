@@ -8,6 +8,16 @@
          "ranks": 2, "processes": 1, "tensors": [{"name": "0.weight", "dtype": "BF16",
          "stored": "F32", "shape": [8, 4], "offset": 4096}]}
 
+    A file with regions also has these keys:
+
+        "timeline": 0, "step": 7, "series": 1234, "optional": 1048576,
+        "parts": [{"name": "fragment 0", "count": 100, "offset": 262144}, ...]
+
+    A *part* is a range of float32 that the aggregators have under its name. The first one is stored at
+    its offset, and each further one begins with the next chunk of the file. Offsets of tensors and parts
+    do not count these gaps within an array: model_base_locate adds them. From "optional" up to the index
+    the file has what a copy may leave out.
+
     Unknown keys are ignored. The bytes come from a user's program, so nothing in them is trusted.
     The functions use no file.
 */
@@ -20,7 +30,8 @@
 enum {
     MODEL_INDEX_END_BYTES = 16, /* the length and the magic */
     MODEL_INDEX_BYTES_MAX = 64 << 20,
-    MODEL_TENSORS_MAX = 200000
+    MODEL_TENSORS_MAX = 200000,
+    MODEL_PARTS_MAX = 1024
 };
 
 typedef enum { MODEL_FIXED, MODEL_ELASTIC, MODEL_SYNCHRONOUS } model_training_t;
@@ -41,6 +52,21 @@ typedef struct {
 } model_tensor_t;
 
 typedef struct {
+    const char *name;
+    uint64_t count;  /* of elements; at least 1 */
+    uint64_t offset; /* as tensors count */
+    uint64_t stored; /* where it is in the file; a multiple of CHUNK_BYTES_MAX */
+} model_part_t;
+
+/*  The common parameters in a file. */
+typedef struct {
+    model_part_t *parts; /* ascending */
+    size_t count;
+    uint64_t timeline, step; /* as in a part_save */
+    uint64_t series;         /* equal in files that have the same parts */
+} model_base_t;
+
+typedef struct {
     uint64_t progress; /* as run.progress */
     int64_t saved_ms;
     double loss; /* finite */
@@ -50,6 +76,8 @@ typedef struct {
     uint64_t ranks, processes;
     model_tensor_t *tensors; /* in the order of their names */
     size_t tensor_count;
+    model_base_t base;
+    uint64_t optional_offset, optional_bytes; /* whole chunks, which follow the parts */
 } model_index_t;
 
 /*  Reads the last bytes of a file of file_size bytes; of a shorter file it reads none. The JSON is
@@ -63,3 +91,7 @@ int model_index_locate (const uint8_t end[MODEL_INDEX_END_BYTES], uint64_t file_
     NEXUS_CORRUPT, or with NEXUS_EXHAUSTED if the arena is full. */
 int model_index_parse (const void *json, size_t size, uint64_t offset, arena_t *arena,
                        model_index_t *ret_index, nexus_error_t *error);
+
+/*  Returns where the file has the byte at this offset of a tensor. Lowers *left to the bytes from there
+    that are in the same part. */
+uint64_t model_base_locate (const model_base_t *self, uint64_t offset, uint64_t *left);

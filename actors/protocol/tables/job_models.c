@@ -101,7 +101,8 @@ void job_models_add (job_models_t *self, const saved_model_t *model, int64_t clo
     size_t at = self->models.count;
     for (size_t i = 0; i < at; i++)
         if (self->models.items[i].progress == model->progress &&
-            self->models.items[i].saved_ms == model->saved_ms)
+            self->models.items[i].saved_ms == model->saved_ms &&
+            self->models.items[i].stored_bytes >= model->stored_bytes)
             return;
     saved_model_t *models = arena_alloc (arena, (at + 1) * sizeof (*models));
     if (!models)

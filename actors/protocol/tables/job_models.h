@@ -82,7 +82,8 @@ int job_models_get (tables_txn_t *txn, const char *job_id, arena_t *arena, job_m
 /*  Returns the model with this progress, with -1 the newest, or NULL. */
 const saved_model_t *job_models_find (const saved_model_t *models, size_t count, int64_t progress);
 
-/*  Adds a model, unless the list has it, and thins the list. The new list is in the arena. */
+/*  Adds a model, unless the list has it, and thins the list. A larger checkpoint of the same
+    model replaces the smaller one: it also has the optimizers. The new list is in the arena. */
 void job_models_add (job_models_t *self, const saved_model_t *model, int64_t clock_ms,
                      arena_t *arena);
 /*  Moves a model to those that were dropped. */

@@ -104,6 +104,7 @@ _PLAIN: tuple[tuple[Any, ...], ...] = (
     ("nexus_quorum", c.c_int, _group),
     ("nexus_min_ranks", c.c_int, _group),
     ("nexus_require_release", c.c_int, _group, c.c_int),
+    ("nexus_oldest_release", c.c_int, _group),
     ("nexus_has_old_worker", c.c_int, _group),
     ("nexus_link_rate", c.c_uint64, _group),
     ("nexus_stopping", c.c_int, _group),

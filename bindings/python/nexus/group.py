@@ -378,6 +378,11 @@ class Group:
         may have an older rank. Once it may have one, open and new calls raise :class:`Unavailable`."""
         return bool(_library.library.nexus_require_release(self._live(), release))
 
+    @property
+    def oldest_release(self) -> int:
+        """The oldest release that a rank of the job may have now: 5 for 0.5.0."""
+        return int(_library.library.nexus_oldest_release(self._live()))
+
     def release_base(self, name: str) -> None:
         """Ends the use of the base of this name, if there is one. Then the program may change the array."""
         if name in self._bases and self._handle is not None and os.getpid() == self._pid:

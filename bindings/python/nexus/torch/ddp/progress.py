@@ -20,7 +20,7 @@ from nexus.torch.core.data import Data, Owner, Passes, Position, Share, Stream, 
 from nexus.torch.core.model import ByName, Tensors, read_gradients, tensors_of
 from nexus.torch.core.rank import RESUMED, Feature, Hello, has_past, log
 from nexus.torch.core.state import (Held, Holders, ModelIndex, SavedRates, SavedScript, State, SynchronousSnapshot, generators, is_stateful,
-                                    loading, plain, read_model, schedules, tell_restored, write_gradients)
+                                    loading, plain, read_model, schedules, shorten, tell_restored, write_gradients)
 from nexus.torch.core.state.snapshots import Schedule
 from nexus.torch.ddp.diary import Diary
 from nexus.torch.ddp.frozen import Frozen
@@ -196,7 +196,8 @@ class Progress:
     def index_model(self, stored: State) -> ModelIndex:
         """Says where a result of ``read`` has the model."""
         saved, world = SynchronousSnapshot.from_dict(stored), self._group.world_size
-        index = ModelIndex(self._tensors, "synchronous", world, saved.steps * world, saved.schedule.loss if saved.schedule else None)
+        index = ModelIndex(self._tensors, "synchronous", world, saved.steps * world, saved.schedule.loss if saved.schedule else None,
+                           shorten(stored))
         changed = {one.data_ptr() for one in self.holders.untrained.read().values() if isinstance(one, torch.Tensor)}
         self._tensors.refresh([self._model], ())
         keys = {id(tensor): key for key, tensor in tensors_of(self._model).items()}

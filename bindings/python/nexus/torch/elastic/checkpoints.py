@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
 
 from nexus.elastic import Coordinator, Status
@@ -11,7 +11,7 @@ from nexus.group import Group
 from nexus.torch.core.exchange import Fragments, momentum
 from nexus.torch.core.model import ByName, Tensors
 from nexus.torch.core.rank import job_ends
-from nexus.torch.core.state import GroupCheckpoint, Held, ModelIndex, Record, State
+from nexus.torch.core.state import GroupCheckpoint, Held, ModelIndex, Parts, Record, State
 from nexus.torch.elastic.late import Late, SavedLots
 
 #: So many ranks write the final checkpoint, beside the leader: the script of any one may still test the model.
@@ -51,13 +51,34 @@ class Saver:
         self._group, self._coordinator, self._fragments, self._late = group, coordinator, fragments, late
         self._model, self._shapes, self._tensors, self._source = model, shapes, tensors, source
         self.saved = 0
+        self._noted: tuple[int, int, bool] | None = None  # timeline, cycle and ``merged`` at the last note
         self.checkpoint = GroupCheckpoint(group, self._index)
 
     def _is_unsaved(self, status: Status) -> bool:
         """Returns whether this rank writes the checkpoints, and the group has trained since the last one."""
         return status.is_leader and status.progress > self.saved
 
+    def _find_parts(self, timeline: int) -> Parts:
+        arrays = [(lot.base, lot.trained) for lot in (self._fragments, *self._late.thawed)]
+        arrays.append((self._fragments.buffers.base, [self._fragments.buffers]))
+        counted = [(array, {one.name: len(one.base) for one in ones}) for array, ones in arrays if len(array)]
+        return Parts(counted, timeline)
+
+    def _note_exchange(self, status: Status) -> None:
+        self._noted = status.timeline, status.cycle, status.merged
+        self.checkpoint.note_exchange(self._find_parts(status.timeline), status.progress, self._source.read_loss())
+
+    def _follow(self, status: Status) -> None:
+        """The leader notes each cycle for its worker."""
+        if status.is_leader and self._noted != (status.timeline, status.cycle, status.merged):
+            self._note_exchange(status)
+        elif not status.is_leader and self._noted:
+            self._noted = None
+            self.checkpoint.forget_exchange()
+
     def is_due(self, status: Status, is_last: bool = False) -> bool:
+        """Call it after each batch and each closing cycle."""
+        self._follow(status)
         return self._is_unsaved(status) and (self.checkpoint.is_due() or is_last) and bool(self._coordinator.state())
 
     def save(self, status: Status, waits: bool = False) -> None:
@@ -68,6 +89,7 @@ class Saver:
             steady = [fragments.base, fragments.buffers.base, *(lot.base for lot in self._late.thawed)]
             kept = momentum.read(self._group, fragments, lambda one: one.name, status.timeline) if job_ends() else None
             self.checkpoint.start(status.progress, self._describe(position, kept), steady if kept is None else [*steady, kept], fragments.background)
+            self._note_exchange(self._coordinator.status())
         if waits or job_ends():
             self.checkpoint.wait()
 
@@ -86,7 +108,9 @@ class Saver:
 
     def _index(self, stored: State) -> ModelIndex:
         found, status = Checkpoint.from_dict(stored), self._coordinator.status()
-        index = ModelIndex(self._tensors, "elastic", max(status.ranks, 1), status.progress, self._source.read_loss())
+        lean = replace(found, momentum=None, state=found.state and replace(found.state, optimizers=None))
+        index = ModelIndex(self._tensors, "elastic", max(status.ranks, 1), status.progress, self._source.read_loss(),
+                           lean.to_dict(), self._find_parts(status.timeline))
         for tensors, base in ((self._tensors.trained, found.base), (self._tensors.averaged, found.buffers), *self._late.list_bases()):
             index.add_base(tensors, base)
         index.add(found.own, found.state.untrained if found.state else {})

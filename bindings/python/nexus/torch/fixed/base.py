@@ -45,6 +45,10 @@ class Base:
     def _name(self, fragment: Fragment) -> str:
         return f"{fragment.name}.{self.generation:x}" if self.generation else fragment.name
 
+    def count_by_name(self, fragments: list[Fragment]) -> dict[str, int]:
+        """Returns the elements of these fragments, by their names on the aggregators."""
+        return {self._name(fragment): len(fragment.base) for fragment in fragments}
+
     def checksum(self) -> int:
         return sum(checksum(fragment.base) for fragment in self.travelling) % 2**32
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Callable
+from dataclasses import dataclass, replace
 from typing import Any
 
 from nexus.errors import IoError
@@ -10,7 +11,7 @@ from nexus.group import Group
 from nexus.torch.core.exchange import INTERVALS, Choice, Fragments, Wishes, count_elements
 from nexus.torch.core.model import ByName, Tensors
 from nexus.torch.core.rank import RESUMED, Refusal, log, replica
-from nexus.torch.core.state import GroupCheckpoint, ModelIndex, Snapshot, State, loading, read_model, reseed
+from nexus.torch.core.state import GroupCheckpoint, ModelIndex, Parts, Snapshot, State, loading, read_model, reseed, shorten
 from nexus.torch.core.state.joint_state import list_processes
 from nexus.torch.fixed.notes import Note, Notes, RecordWithNotes, repeat
 from nexus.torch.fixed.pace import continue_pace
@@ -34,14 +35,27 @@ class Checkpoint(RecordWithNotes):
         return [one for one in (self.result.base, self.result.buffers, self.momentum) if one is not None]
 
 
-def open_checkpoint(group: Group, tensors: Tensors) -> GroupCheckpoint:
+def count_progress(notes: Notes | None, world: int, batches: int = 0) -> int:
+    """Returns ``run.progress`` after an exchange. batches: of a rank, if the notes do not tell them."""
+    said = notes.training.values() if notes else ()
+    return max((note.batches for note in said), default=batches) * world * replica.size
+
+
+def _shorten(found: Checkpoint, tensors: Tensors) -> State:
+    """What the rank has learned since its exchange is as large as the model."""
+    state = shorten(found.state)
+    if found.result.size:
+        _drop_unmerged_of_all(state, tensors)
+    return replace(found, state=state, momentum=None).to_dict()
+
+
+def open_checkpoint(group: Group, tensors: Tensors, find_parts: Callable[[Result], Parts] = lambda _: Parts()) -> GroupCheckpoint:
     def describe(stored: State) -> ModelIndex:
         found = Checkpoint.from_dict(stored)
         snapshot = Snapshot.from_dict(found.state)
-        said = found.result.notes.training.values() if found.result.notes else ()
-        batches = max((note.batches for note in said), default=(snapshot.batches or 0) + snapshot.since)
-        index = ModelIndex(tensors, "fixed", group.world_size, batches * group.world_size * replica.size,
-                           snapshot.schedule.loss if snapshot.schedule else None)
+        progress = count_progress(found.result.notes, group.world_size, (snapshot.batches or 0) + snapshot.since)
+        index = ModelIndex(tensors, "fixed", group.world_size, progress, snapshot.schedule.loss if snapshot.schedule else None,
+                           _shorten(found, tensors), find_parts(found.result))
         index.add_base(tensors.trained, found.result.base)
         index.add_base(tensors.averaged, found.result.buffers)
         index.add(snapshot.own, snapshot.untrained)
@@ -116,6 +130,13 @@ def _drop_unmerged(snapshot: Snapshot, tensors: Tensors) -> None:
     snapshot.batches, snapshot.since, snapshot.has_unsent = (snapshot.batches or 0) + snapshot.since, 0, False
 
 
+def _drop_unmerged_of_all(state: State, tensors: Tensors) -> None:
+    """Changes the stored snapshot of each process."""
+    for one in list_processes(state):
+        _drop_unmerged(snapshot := Snapshot.from_dict(one), tensors)
+        one.update(snapshot.to_dict())
+
+
 def write_last(checkpoint: GroupCheckpoint, store: Store, tensors: Tensors, cycle: int = 0, result: Result | None = None) -> None:
     """The job ends. Writes the newest result, which is this one or that in the log, with the newest snapshot. That may be older."""
     checkpoint.wait()
@@ -127,9 +148,8 @@ def write_last(checkpoint: GroupCheckpoint, store: Store, tensors: Tensors, cycl
     if not result or cycle <= trail.last:
         cycle, result = trail.last, store.read_result(trail.last)
     state = dict(store.read_snapshot(trail.first))
-    for one in list_processes(state) if cycle > trail.first else ():
-        _drop_unmerged(snapshot := Snapshot.from_dict(one), tensors)
-        one.update(snapshot.to_dict())
+    if cycle > trail.first:
+        _drop_unmerged_of_all(state, tensors)
     if result.size == count_elements(tensors.trained):  # otherwise parameters are joining
         checkpoint.write(cycle, Checkpoint(state, result).to_dict())
 
@@ -154,6 +174,8 @@ def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None,
     cycle, found = _read_newest(checkpoint)
     if not found or trail and (trail.last >= cycle or found.at_exit):
         return trail, None
+    if checkpoint.has_newer_base:
+        _drop_unmerged_of_all(found.state, tensors)
     snapshot, rank = Snapshot.from_dict(found.state), group.rank
     if RESUMED and (model := read_model(checkpoint.path, tensors)) is None:
         if len((found.result.notes or Notes({})).ranks) != group.world_size * bool(fragments):

@@ -16,7 +16,7 @@ from nexus.group import Group
 from nexus.torch.core.exchange import Layout, LinkWatch, Situation, Wishes, slow_link
 from nexus.torch.core.model import Tensors
 from nexus.torch.core.rank import Refusal, job_ends, log, meet
-from nexus.torch.core.state import Snapshot, State, loading, write_state
+from nexus.torch.core.state import Parts, Snapshot, State, loading, write_state
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base, checksum
 from nexus.torch.fixed.exchange import Check, Clock, Cycle, Exchange, Signs
@@ -45,7 +45,7 @@ class Streaming(Exchange):
         self._fragments = self._base.fragments
         group.announce_model(len(self._fragments.base), merges=True)
         self._board = Board(group, meet(group))
-        self._checkpoint, self._tensors = checkpoints.open_checkpoint(group, tensors), tensors
+        self._checkpoint, self._tensors = checkpoints.open_checkpoint(group, tensors, self._find_parts), tensors
         self._pace, self._clock = Pace(wishes, group.world_size), Clock()
         self._situation: Situation | None = None  # of rank 0, when its last exchange began
         self._watch = LinkWatch(wishes, lambda: self._situation)
@@ -189,6 +189,9 @@ class Streaming(Exchange):
         self._ahead = None
         self._base.version = notes.first.version + bool(notes.training)
         self._has_momentum = notes.has_momentum
+        if not self._group.rank and notes.training:
+            progress = checkpoints.count_progress(notes, self._group.world_size)
+            self._checkpoint.note_exchange(self._find_parts(self._result()), progress, None)
         if notes.first.grows:
             self._wants_snapshot = True  # the log begins again there
         elif self._pace.is_fixed or self.every >= _LOGGED_STEPS_MIN:
@@ -196,6 +199,16 @@ class Streaming(Exchange):
 
     def _result(self) -> Result:
         return self._base.as_result(self._notes, self._cycle_seconds)
+
+    def _find_parts(self, result: Result) -> Parts:
+        """Returns nothing for a result of other fragments than the aggregators have now."""
+        notes, fragments = result.notes, self._fragments
+        if not (notes and notes.is_cycle and notes.first.generation == self._base.generation) or \
+                (result.size, len(result.buffers)) != (len(fragments.base), len(fragments.buffers.base)):
+            return Parts()
+        arrays = [(result.base, fragments.trained), (result.buffers, [fragments.buffers])]
+        return Parts([(array, self._base.count_by_name(ones)) for array, ones in arrays if len(array)],
+                     step=notes.first.version + bool(notes.training))
 
     # ---- the state of this rank --------------------------------------------------------------------------
 

@@ -4,8 +4,9 @@ from nexus.torch.core.state.background import SMALL_BYTES, Background, Budget, f
 from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
 from nexus.torch.core.state.holders import REMEDY, Holders, has_only_schedulers, last_step, tell_restored
 from nexus.torch.core.state.joint_state import JointState, select_own
+from nexus.torch.core.state.lean import shorten
 from nexus.torch.core.state.loading import write_gradients
-from nexus.torch.core.state.model_index import ModelIndex, read_model
+from nexus.torch.core.state.model_index import ModelIndex, Parts, read_model
 from nexus.torch.core.state.named_state import NamedState, count_bytes, flatten, is_stateful
 from nexus.torch.core.state.packing import pack, unpack
 from nexus.torch.core.state.snapshots import (AtStep, Held, Record, SavedData, SavedRates, SavedScript, SavedVariables, Snapshot, State,
@@ -13,7 +14,8 @@ from nexus.torch.core.state.snapshots import (AtStep, Held, Record, SavedData, S
 from nexus.torch.core.state.state_file import Draft, flush_files, plain, write_state
 from nexus.torch.core.state.untrained import Untrained
 
-__all__ = ["AtStep", "Background", "Budget", "Draft", "GroupCheckpoint", "Held", "Holders", "JointState", "ModelIndex", "NamedState", "REMEDY",
-           "Record", "SMALL_BYTES", "SavedData", "SavedRates", "SavedScript", "SavedVariables", "Snapshot", "State", "SynchronousSnapshot",
+__all__ = ["AtStep", "Background", "Budget", "Draft", "GroupCheckpoint", "Held", "Holders", "JointState", "ModelIndex", "NamedState", "Parts",
+           "REMEDY", "Record", "SMALL_BYTES", "SavedData", "SavedRates", "SavedScript", "SavedVariables", "Snapshot", "State", "SynchronousSnapshot",
            "Thawed", "Untrained", "count_bytes", "finished", "flatten", "flush_files", "has_only_schedulers", "is_power_of_two", "is_stateful",
-           "last_step", "pack", "plain", "read_model", "reseed", "select_own", "tell_restored", "unpack", "write_gradients", "write_state"]
+           "last_step", "pack", "plain", "read_model", "reseed", "select_own", "shorten", "tell_restored", "unpack",
+           "write_gradients", "write_state"]

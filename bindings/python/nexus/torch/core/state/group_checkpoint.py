@@ -10,6 +10,7 @@ import math
 import os
 import re
 import shutil
+import struct
 import threading
 import time
 from collections.abc import Sequence
@@ -22,12 +23,15 @@ import torch
 from nexus.errors import Cancelled, Corrupt
 from nexus.group import Group
 from nexus.torch.core.rank import OWN_FOLDER, has_past, log, own_folder, patience_s
+from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state.background import SMALL_BYTES, Background
-from nexus.torch.core.state.model_index import Describe
-from nexus.torch.core.state.state_file import Draft, read_state
+from nexus.torch.core.state.model_index import Describe, Parts
+from nexus.torch.core.state.regions import Regions
+from nexus.torch.core.state.state_file import Draft, Split, Stored, read_state
 
 _NAME = re.compile(r"(\d+)-(\d+)\.state")  # progress, rank
 _NO_LIMIT = 2**63 - 1
+_EXCHANGE = struct.Struct("<QQQd")  # series, progress, step and loss, as in actors/chunks/worker/group_plan.c
 
 _FIRST_S = 2.0
 _PAUSE_MIN_S = 5.0
@@ -54,9 +58,11 @@ class GroupCheckpoint:
     """Any rank may write one. The one with the highest progress counts.
 
     describe: says where a state has the model. written: the progress of the last one. path: of the last result of ``newest``.
+    has_newer_base: the aggregators have given that result the parameters of a later exchange.
     """
 
     path: Path
+    has_newer_base = False
 
     def __init__(self, group: Group, describe: Describe | None = None):
         self._group, self._describe, self.written = group, describe, 0
@@ -117,7 +123,7 @@ class GroupCheckpoint:
         try:
             self._wanted.unlink(missing_ok=True)
             self._delete_own(spare=self._list_own()[:1])
-            made = Draft(path, state, steady, lambda offsets: self._describe(state).encode(offsets, self._is_final) if self._describe else b"")
+            made = self._make_draft(path, state, steady)
         except OSError as error:
             return end(error)
         if made.size < SMALL_BYTES:
@@ -125,6 +131,30 @@ class GroupCheckpoint:
         self._background.submit(lambda: finish(made))
         if user:
             user.submit(copied.wait)
+
+    def _make_draft(self, path: Path, state: dict[str, Any], steady: Sequence[torch.Tensor]) -> Draft:
+        if not self._describe:
+            return Draft(path, state, steady)
+        index, split = self._describe(state), None
+        if not self._is_shared and self._group.oldest_release >= RELEASE_0_5:
+            bases = [(array, list(counts.values())) for array, counts in index.parts.arrays]
+            split = Split(index.lean, bases, suffices=self._is_final or index.kind == "elastic")
+        return Draft(path, state, steady, lambda offsets, regions: index.encode(offsets, regions, self._is_final), split)
+
+    def note_exchange(self, parts: Parts, progress: int, loss: float | None) -> None:
+        """Tells the worker what the aggregators have now. So it can get that for the last file, even if this rank is killed."""
+        note = _EXCHANGE.pack(parts.series, progress, parts.step, math.nan if loss is None else loss)
+        with suppress(OSError):
+            descriptor = os.open(own_folder() / "exchange", os.O_WRONLY | os.O_CREAT, 0o666)
+            try:
+                os.write(descriptor, note)
+            finally:
+                os.close(descriptor)
+
+    def forget_exchange(self) -> None:
+        """Another rank writes the checkpoints now."""
+        with suppress(OSError):
+            (own_folder() / "exchange").unlink()
 
     def wait(self) -> None:
         """Waits until the last file is finished."""
@@ -176,12 +206,27 @@ class GroupCheckpoint:
         self.wait()
         asks = not self._is_shared and not self._is_beginning
         self._is_beginning = False
+        if not (found := self._find_newest(asks, _NO_LIMIT)):
+            return None
+        regions, path = found[1].regions or Regions(), self.path
+        if regions.is_lean and not regions.suffices:  # parameters and optimizers should belong together
+            older = self._find_newest(asks, found[0])
+            if older and not (older[1].regions or Regions()).is_lean:
+                found, regions = older, older[1].regions or Regions()
+            else:
+                self.path = path
+                log.warning("the uplink had no room for the optimizers of this checkpoint, so their moments begin anew")
+        self.has_newer_base = regions.has_newer_base
+        return found
+
+    def _find_newest(self, asks: bool, limit: int) -> tuple[int, Stored] | None:
+        """Considers only a progress below the limit."""
         damaged: dict[Path, int] = {}
-        found, below = self._read_newest(damaged), _NO_LIMIT
+        found, below = self._read_newest(damaged, 0, limit), limit
         while asks and (lowest := found[0] + 1 if found else 0) < below:
             self._fetch(lowest, below)
             damaged.clear()
-            found = self._read_newest(damaged, lowest) or found
+            found = self._read_newest(damaged, lowest, limit) or found
             asks = bool(damaged) and max(damaged.values()) < below
             below = max(damaged.values(), default=0)
         return found
@@ -201,16 +246,18 @@ class GroupCheckpoint:
             if path not in spare:
                 path.unlink(missing_ok=True)
 
-    def _read_newest(self, damaged: dict[Path, int], lowest: int = 0) -> tuple[int, dict[str, Any]] | None:
+    def _read_newest(self, damaged: dict[Path, int], lowest: int, limit: int) -> tuple[int, Stored] | None:
         """Deletes damaged files, and notes their progress."""
         for progress, path in self._list():
             if progress < lowest:
                 break
+            if progress >= limit:
+                continue
             try:
                 state, self.path = read_state(path), path
                 return progress, state
             except FileNotFoundError:  # its rank has replaced it on a shared disk
-                return self._read_newest(damaged, lowest)
+                return self._read_newest(damaged, lowest, limit)
             except Corrupt as error:
                 log.warning("a checkpoint is skipped: %s", error)
                 damaged[path] = progress

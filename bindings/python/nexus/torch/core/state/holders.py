@@ -17,7 +17,7 @@ from nexus.torch.core.rank import log
 from nexus.torch.core.state import loading
 from nexus.torch.core.state.named_state import NamedState, flatten, is_stateful
 from nexus.torch.core.state.snapshots import Held, Thawed
-from nexus.torch.core.state.state_file import plain
+from nexus.torch.core.state.state_file import convert, plain
 from nexus.torch.core.state.untrained import Untrained
 
 #: What schedulers call their length. LinearLR and ConstantLR have total_iters, but mostly only warm up.
@@ -60,9 +60,20 @@ def _read_optimizer(optimizer: Any) -> Any:
     return (local or optimizer).state_dict()
 
 
+def _make_first_moments(optimizer: Any) -> Any:
+    """The present ones may come from replayed batches, which differ between ranks. Only Adagrad does not make missing ones."""
+    if not isinstance(getattr(optimizer, "optimizer", optimizer), torch.optim.Adagrad):
+        return {}
+    return convert(optimizer.state_dict()["state"], lambda _, tensor: tensor.zero_())
+
+
 def _write_optimizer(optimizer: Any, state: dict[str, Any]) -> None:
     local = _find_local(optimizer)
-    (local or optimizer).load_state_dict(loading.load_optimizer(local or optimizer, state))
+    target = local or optimizer
+    if state.get("state", {}) is None:  # see lean.py
+        target.load_state_dict({**loading.load(state), "state": _make_first_moments(target)})
+    else:
+        target.load_state_dict(loading.load_optimizer(target, state))
     if local:
         _copy_settings(local, optimizer)
 
@@ -203,7 +214,9 @@ class Holders:
 
 def tell_restored(rank: int, held: Held, has_generators: bool) -> None:
     """Logs what a restarted rank has got back, and what it has lost."""
-    parts = {"the optimizer": held.optimizers, "the objects of also": held.also, "what the model has beside its trained weights": held.untrained}
+    has_moments = not any(isinstance(one, dict) and one.get("state", {}) is None for one in held.optimizers or ())
+    parts = {"the optimizer" if has_moments else "the settings of the optimizer": held.optimizers,
+             "the objects of also": held.also, "what the model has beside its trained weights": held.untrained}
     names = ["the model", *filter(parts.get, parts), *(held.kinds or ()), *(f"state[{name!r}]" for name in held.named),
              *["the random generators"] * has_generators, "the position in the data"]
     log.info("rank %d has restored: %s", rank, ", ".join(names))

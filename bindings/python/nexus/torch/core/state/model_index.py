@@ -10,7 +10,8 @@ import math
 import mmap
 import struct
 import time
-from collections.abc import Callable, Mapping
+import zlib
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -19,6 +20,8 @@ import torch
 
 from nexus.torch.core.model import ByName, Tensors, count_floats, name_some
 from nexus.torch.core.rank import Refusal, replica
+from nexus.torch.core.state.regions import Regions
+from nexus.torch.core.state.state_file import map_tensors
 
 _END, _MAGIC = struct.Struct("<Q8s"), b"NXMODEL\n"
 #: The names of safetensors for those of torch.
@@ -32,14 +35,38 @@ def _name_type(dtype: torch.dtype) -> str | None:
 
 
 @dataclass
+class Parts:
+    """Where the aggregators have the common parameters.
+
+    arrays: each with the names and the elements of its fragments. timeline: of an elastic job. step: their version in a fixed one.
+    """
+
+    arrays: Sequence[tuple[torch.Tensor, dict[str, int]]] = ()
+    timeline: int = 0
+    step: int = 0
+
+    @property
+    def series(self) -> int:
+        """A number that is equal for all versions of these fragments."""
+        return zlib.crc32(repr([self.timeline, *(counts for _, counts in self.arrays)]).encode())
+
+    def encode(self, regions: Regions) -> dict[str, Any]:
+        named = [one for _, counts in self.arrays for one in counts.items()]
+        return {"timeline": self.timeline, "step": self.step, "series": self.series, "optional": regions.optional,
+                "parts": [{"name": name, "count": count, "offset": offset} for (name, count), (offset, _) in zip(named, regions.parts)]}
+
+
+@dataclass
 class ModelIndex:
-    """progress: as ``run.progress``. kind: fixed, elastic or synchronous."""
+    """progress: as ``run.progress``. kind: fixed, elastic or synchronous. lean: the state without what may follow the model."""
 
     tensors: Tensors
     kind: str
     ranks: int
     progress: int
     loss: float | None
+    lean: dict[str, Any]
+    parts: Parts = field(default_factory=Parts)
     _places: dict[str, tuple[Any, int, Any]] = field(default_factory=dict)  # a value of the state, the first float in it, its like
 
     def add_base(self, tensors: ByName, base: torch.Tensor) -> None:
@@ -56,7 +83,7 @@ class ModelIndex:
             found[name] = next((untrained[key] for key in keys if key in untrained), own.get(name))
         self._places = {**{name: (one, 0, one) for name, one in found.items() if hasattr(one, "dtype")}, **self._places}
 
-    def encode(self, offsets: Mapping[int, int], is_final: bool) -> bytes:
+    def encode(self, offsets: Mapping[int, int], regions: Regions | None, is_final: bool) -> bytes:
         """offsets: in the file, by the ``id`` of a value of the state."""
         entries = []
         for name, owner in self.tensors.public.items():
@@ -66,7 +93,8 @@ class ModelIndex:
                                 "shape": list(like.shape), "offset": offsets[id(source)] + 4 * first})
         loss = {"loss": self.loss} if self.loss is not None and math.isfinite(self.loss) else {}
         text = json.dumps({"progress": self.progress, "saved_ms": time.time_ns() // 10**6, **loss, "final": is_final, "kind": self.kind,
-                           "ranks": self.ranks, "processes": replica.size, "tensors": entries}, separators=(",", ":")).encode()
+                           "ranks": self.ranks, "processes": replica.size, **(self.parts.encode(regions) if regions else {}),
+                           "tensors": entries}, separators=(",", ":")).encode()
         return text + _END.pack(len(text), _MAGIC) if entries else b""
 
 
@@ -86,6 +114,7 @@ def read_model(path: Path, tensors: Tensors) -> ByName | None:
     if magic != _MAGIC:
         return None
     entries = json.loads(data[-_END.size - size:-_END.size])["tensors"]
+    data = map_tensors(path)
     present, found = {**tensors.extra, **tensors.frozen, **tensors.own, **tensors.exchanged}, dict[str, torch.Tensor]()
     for name, values in ((one["name"], _view(data, **one)) for one in entries):
         found[tensors.public.get(name, name)] = values

@@ -13,11 +13,11 @@ import struct
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path, PurePath
-from typing import Any
+from typing import IO, Any
 
 import torch
 
@@ -26,10 +26,14 @@ from nexus._system import find_c_function
 from nexus.errors import Corrupt, Invalid
 from nexus.torch.core.model import cut, shards
 from nexus.torch.core.rank import log, replica
+from nexus.torch.core.state.regions import Regions, round_up
 
 Keys = tuple[Any, ...]  # that lead to a value in a state
 _MAGIC = b"NXSTATE\n"
+#: Release 0.4.0 skips these as damaged: a base with gaps, and one that the worker has replaced by a newer one.
+_MAGIC_OF_GAPS, _MAGIC_OF_NEWER_BASE = b"NXSTATE\2", b"NXSTATE\1"
 _VERSION = 1
+_OPTIONAL_BYTES_MIN = 1 << 20  # less is not worth a second copy
 _HEADER = struct.Struct("<8sIIQQ")  # magic, version, CRC-32 of the rest, bytes of the description, bytes of the file
 _ALIGNMENT = 64
 _PIECE_BYTES = 1 << 20
@@ -53,8 +57,22 @@ class Scattered:
         return math.prod(self.shape) * torch.empty(0, dtype=self.dtype, device="cpu").element_size()
 
 
+@dataclass
+class Split:
+    """How a checkpoint is divided into the regions of regions.py.
+
+    lean: the state without what is optional. bases: arrays of float32 in it, each with the elements of its parts.
+    """
+
+    lean: dict[str, Any]
+    bases: Sequence[tuple[torch.Tensor, Sequence[int]]] = ()
+    suffices: bool = False  # as in Regions
+
+
 class Stored(dict[str, Any]):
     """A state from a file. A follower that gets it reads that file itself."""
+
+    regions: Regions | None = None
 
     def __init__(self, state: dict[str, Any], path: Path, read: Callable[[Path], dict[str, Any]]):
         super().__init__(state)
@@ -118,14 +136,38 @@ class _Describer(pickle.Pickler):
     """Encodes a state. Of a tensor it encodes only the type, the shape and the place.
 
     tensors: each with its offset. size: of them all. offsets: the same by the ``id`` of each in the state.
+    parts: of the base, as in Regions. Here all offsets count from the first tensor.
     """
 
-    def __init__(self, out: io.BytesIO):
-        super().__init__(out, protocol=4)
+    def __init__(self, split: Split | None = None):
+        self._out = io.BytesIO()
+        super().__init__(self._out, protocol=4)
         self.tensors: list[tuple[torch.Tensor | Scattered, int]] = []
         self.size = 0
         self.offsets: dict[int, int] = {}
+        self.parts: list[tuple[int, int]] = []
         self._offsets: dict[Any, int] = {}
+        self._things: list[Any] = []  # no other object may get their ``id``
+        for base, counts in split.bases if split else ():
+            self._place_base(base, counts)
+        self.base_size = self.size
+
+    def _place_base(self, base: torch.Tensor, counts: Sequence[int]) -> None:
+        self.offsets[id(base)], first = self.size, 0
+        for count in counts:
+            part = base[first:first + count]
+            vars(part)["is_mapped"] = is_mapped(base)
+            self.tensors.append((part, self.size))
+            self.parts.append((self.offsets[id(base)] + 4 * first, 4 * count))
+            self.size += round_up(4 * count)
+            first += count
+
+    def describe(self, state: dict[str, Any]) -> bytes:
+        """A tensor keeps the place that an earlier call has given it."""
+        start = self._out.tell()
+        self.clear_memo()
+        self.dump(plain(state))
+        return self._out.getvalue()[start:]
 
     def persistent_id(self, thing: Any) -> Any:
         if isinstance(thing, deque):
@@ -147,12 +189,32 @@ class _Describer(pickle.Pickler):
         return self._place(thing, values, key, values.numel() * values.element_size())
 
     def _place(self, thing: Any, tensor: torch.Tensor | Scattered, key: Any, size: int) -> Any:
-        if key not in self._offsets:
+        if id(thing) not in self.offsets and key not in self._offsets:
             self._offsets[key] = self.size
             self.tensors.append((tensor, self.size))
             self.size += size + _pad(size)
-        self.offsets[id(thing)] = self._offsets[key]
-        return "tensor", str(tensor.dtype).split(".")[1], tuple(tensor.shape), self._offsets[key]
+        self._things.append(thing)
+        if id(thing) not in self.offsets:
+            self.offsets[id(thing)] = self._offsets[key]
+        return "tensor", str(tensor.dtype).split(".")[1], tuple(tensor.shape), self.offsets[id(thing)]
+
+
+def _describe(state: dict[str, Any], split: Split | None) -> tuple[_Describer, bytes, Regions | None]:
+    """Returns the places of the tensors, the pickles, and the regions if they are of any use."""
+    if split:
+        describer = _Describer(split)
+        lean = describer.describe(split.lean)
+        optional = describer.size = round_up(describer.size)
+        whole = describer.describe(state)
+        has_optional = describer.size - optional >= _OPTIONAL_BYTES_MIN
+        if has_optional or describer.parts:
+            pickles, index = whole + lean * has_optional, round_up(describer.size)
+            start = round_up(_HEADER.size + len(pickles) + Regions.measure(len(describer.parts)))
+            parts = [(start + offset, size) for offset, size in describer.parts]
+            return describer, pickles, Regions(len(whole), start, start + describer.base_size,
+                                               start + (optional if has_optional else index), start + index, parts, split.suffices)
+    describer = _Describer()
+    return describer, describer.describe(state), None
 
 
 def write_parts(tensors: Sequence[torch.Tensor], path: Path, parts: Sequence[tuple[int, int, int, int]]) -> None:
@@ -189,17 +251,20 @@ class Draft:
     Another thread may do the rest. Each step raises OSError, and then deletes the file.
 
     steady: tensors that stay as they are until ``copy_steady``. make_end: gets the offsets in the file by the ``id`` of each
-    tensor, and returns bytes that follow them.
+    tensor that is not optional, and the regions. It returns bytes that follow the tensors. split: permits regions.
     """
 
     def __init__(self, path: Path, state: dict[str, Any], steady: Sequence[torch.Tensor] = (),
-                 make_end: Callable[[dict[int, int]], bytes] = lambda _: b""):
-        self._path, self._partial, out = path, path.with_name(path.name + ".partial"), io.BytesIO()
-        describer = _Describer(out)
-        describer.dump(plain(state))
-        self._described, start = out.tell(), _HEADER.size + out.tell() + _pad(_HEADER.size + out.tell())
-        end = make_end({key: start + offset for key, offset in describer.offsets.items()})
-        self.size, addresses = start + describer.size + len(end), {tensor.data_ptr() for tensor in steady}
+                 make_end: Callable[[dict[int, int], Regions | None], bytes] = lambda *_: b"", split: Split | None = None):
+        self._path, self._partial = path, path.with_name(path.name + ".partial")
+        describer, pickles, regions = _describe(state, split)
+        self._regions, self._described = regions, regions.base - _HEADER.size if regions else len(pickles)
+        start = _HEADER.size + self._described + _pad(_HEADER.size + self._described)
+        end = make_end({key: start + offset for key, offset in describer.offsets.items()
+                        if not regions or start + offset < regions.optional}, regions)
+        self.size = (regions.index if regions else start + describer.size) + len(end)
+        addresses = {tensor.data_ptr() for tensor in steady}
+        are_bases_steady = all(base.data_ptr() in addresses for base, _ in (split.bases if split else ()))
         self._tensors: list[torch.Tensor] = []
         self._steady: list[tuple[int, int, int, int]] = []
         parts: list[tuple[int, int, int, int]] = []
@@ -208,12 +273,13 @@ class Draft:
             parts += [(*part, start + offset) for part in tensor.parts] if isinstance(tensor, Scattered) else []
             if own:
                 is_steady = type(own.values) is torch.Tensor and own.values.data_ptr() in addresses
+                is_steady = are_bases_steady if offset < describer.base_size else is_steady
                 (self._steady if is_steady else parts).append((0, len(self._tensors), own.first, start + offset))
                 self._tensors.append(own.values)
         path.parent.mkdir(parents=True, exist_ok=True)
         with self._deleting():
             with self._partial.open("wb") as file:
-                file.write(bytes(_HEADER.size) + out.getvalue())
+                file.write(_HEADER.pack(_MAGIC, _VERSION, 0, self._described, self.size) + pickles)
                 file.truncate(self.size)
                 file.seek(self.size - len(end))
                 file.write(end)
@@ -250,8 +316,11 @@ class Draft:
         self.copy_steady()
         with self._deleting():
             with self._partial.open("r+b") as file:
+                if self._regions:
+                    self._regions.seal(file)
                 file.seek(_HEADER.size)
-                header = _HEADER.pack(_MAGIC, _VERSION, _checksum(file), self._described, self.size)
+                magic, checksum = (_MAGIC_OF_GAPS, 0) if self._regions and self._regions.has_gaps else (_MAGIC, _checksum(file))
+                header = _HEADER.pack(magic, _VERSION, checksum, self._described, self.size)
                 file.seek(0)
                 file.write(header)
             if flush:
@@ -272,11 +341,13 @@ def write_state(path: Path, state: dict[str, Any], flush: bool = True) -> None:
 class _Reader(pickle.Unpickler):
     """Decodes plain values only. So a file from another rank can't run code here."""
 
-    def __init__(self, data: mmap.mmap, described: int):
+    def __init__(self, data: mmap.mmap, closed: mmap.mmap, described: int, regions: Regions | None):
+        """closed: a result of ``_map_closed``."""
         end = _HEADER.size + described
-        super().__init__(io.BytesIO(data[_HEADER.size:end]))
-        self._data = data
-        self._start = end + _pad(end)
+        first = _HEADER.size + (regions.described if regions and regions.is_lean else 0)
+        super().__init__(io.BytesIO(data[first:end]))
+        self._data, self._closed = data, closed
+        self._start, self._closed_end = end + _pad(end), regions.optional if regions else 0
 
     def persistent_load(self, name: Any) -> Any:
         kind, *arguments = name
@@ -292,42 +363,65 @@ class _Reader(pickle.Unpickler):
             raise pickle.UnpicklingError(f"this PyTorch has no type {type_name}")
         if 0 in shape:
             return torch.empty(shape, dtype=dtype, device="cpu")
-        return torch.frombuffer(self._data, dtype=dtype, count=math.prod(shape),
-                                offset=self._start + offset).view(shape)
+        data = self._closed if self._start + offset < self._closed_end else self._data
+        return torch.frombuffer(data, dtype=dtype, count=math.prod(shape), offset=self._start + offset).view(shape)
 
     def find_class(self, module: str, name: str) -> Any:
         raise pickle.UnpicklingError(f"it contains {module}.{name}")
 
 
-def _verify(file: io.BufferedReader, path: Path) -> int:
-    """Reads the whole file once. Returns the size of its description."""
+def _verify(file: IO[bytes], path: Path) -> tuple[int, Regions | None]:
+    """Reads the whole file once. Returns the size of its description, and its regions."""
     header = file.read(_HEADER.size)
-    if len(header) < _HEADER.size or not header.startswith(_MAGIC):
+    if len(header) < _HEADER.size or not header.startswith((_MAGIC, _MAGIC_OF_GAPS, _MAGIC_OF_NEWER_BASE)):
         raise Corrupt(f"{path} is damaged: it does not begin like a state of Nexus")
-    _, version, expected, described, size = _HEADER.unpack(header)
+    magic, version, expected, described, size = _HEADER.unpack(header)
     if version != _VERSION:
         raise Invalid(f"{path} has format {version}, and this release of Nexus reads format {_VERSION}: upgrade the "
                       "Python package on this worker")
+    try:
+        if regions := Regions.read(file, _HEADER.size + described, size):
+            regions.has_newer_base = magic == _MAGIC_OF_NEWER_BASE
+            regions.verify(file)
+            return int(described), regions
+    except ValueError as error:
+        raise Corrupt(f"{path} is damaged: {error}") from None
+    file.seek(_HEADER.size)
     checksum = _checksum(file)
     if file.tell() != size:
         raise Corrupt(f"{path} is damaged: it has {file.tell()} bytes instead of {size}")
     if checksum != expected:
         raise Corrupt(f"{path} is damaged: its checksum is wrong")
-    return int(described)
+    return int(described), None
 
 
-def read_state(path: Path) -> dict[str, Any]:
+def _map_closed(file: IO[bytes], path: Path, regions: Regions | None) -> mmap.mmap:
+    with regions.closing_gaps(file, path.parent) if regions else nullcontext(file) as closed:
+        return mmap.mmap(closed.fileno(), 0, access=mmap.ACCESS_COPY)
+
+
+def map_tensors(path: Path) -> mmap.mmap:
+    """Returns a private mapping of an intact file, in which the offsets that ``make_end`` has got are valid."""
+    with path.open("rb") as file:
+        *_, described, size = _HEADER.unpack(file.read(_HEADER.size))
+        return _map_closed(file, path, Regions.read(file, _HEADER.size + described, size))
+
+
+def read_state(path: Path) -> Stored:
     """Reads a state. Its tensors are a private mapping of the file: the program may change them, and the file may be
     deleted. Copy what stays in use, because the file takes space on the disk as long as one of them exists.
 
     Raises :class:`Corrupt` for a damaged file, :class:`Invalid` for one of a later release, and OSError."""
     with path.open("rb") as file:
-        described = _verify(file, path)
+        described, regions = _verify(file, path)
         data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
+        closed = _map_closed(file, path, regions) if regions and regions.has_gaps else data
     try:
-        state = _Reader(data, described).load()
+        state = _Reader(data, closed, described, regions).load()
     except Exception as error:  # pickle raises all kinds of errors for wrong bytes
         raise Corrupt(f"{path} is damaged: {error}") from error
     if not isinstance(state, dict):
         raise Corrupt(f"{path} is damaged: it contains no state")
-    return Stored(state, path, read_state)
+    stored = Stored(state, path, read_state)
+    stored.regions = regions
+    return stored
