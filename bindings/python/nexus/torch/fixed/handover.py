@@ -30,11 +30,14 @@ def _number(value: int = 0) -> torch.Tensor:
     return torch.tensor([value], device="cpu")
 
 
-def send(path: Path | None, sender: int, receivers: Iterable[int], cycle: int) -> None:
-    """Sends a file. None: the receivers must ask again."""
+def send(path: Path | None, sender: int, receivers: Iterable[int], cycle: int, exchange_seconds: float = 0.0) -> None:
+    """Sends a file. None: the receivers must ask again.
+
+    exchange_seconds: of the last exchange. The results of a receiver with a slow link may be on their way for so long."""
+    timeout = _ANSWER_SECONDS + exchange_seconds
     for receiver in receivers:
         try:
-            with Communicator([sender, receiver], name=f"state after cycle {cycle}", timeout=_ANSWER_SECONDS) as pair:
+            with Communicator([sender, receiver], name=f"state after cycle {cycle}", timeout=timeout) as pair:
                 pair.receive(_number(), 1)
                 pair.set_timeout(None)
                 size = path.stat().st_size if path else 0

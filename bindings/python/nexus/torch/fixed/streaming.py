@@ -257,7 +257,8 @@ class Streaming(Exchange):
             if read:
                 state = read()
                 write_state(path, {**state, handover.SKIPPED: self._count_skipped(Snapshot.from_dict(state).since)}, flush=False)
-            handover.send(path if read else None, self._group.rank, self._notes.lost, self.version)
+            handover.send(path if read else None, self._group.rank, self._notes.lost, self.version,
+                          self._exchange_seconds)
         finally:
             path.unlink(missing_ok=True)
         self._live_cycle = self.version + 1
