@@ -113,9 +113,7 @@ class Timeline:
 
     def _compares(self) -> bool:
         """Returns whether the ranks compare their models. A founder of release 0.4.0 gives no checksums."""
-        has_release = self._group.require_release(RELEASE_0_5)
-        self._group.require_release(0)
-        return has_release and first_model.is_worth_comparing(self._fragments.trained)
+        return self._group.oldest_release >= RELEASE_0_5 and first_model.is_worth_comparing(self._fragments.trained)
 
     def _take_own_model(self) -> None:
         for fragment in self._fragments:
