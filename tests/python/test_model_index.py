@@ -28,11 +28,12 @@ def write(path, model, loss):
     untrained.begin()
     model[4].bias.add_(1)
     fragments, own, changed = Fragments(tensors.trained, tensors.averaged), tensors.own, untrained.read()
-    index = ModelIndex(tensors, "fixed", 2, 30, loss)
+    index = ModelIndex(tensors, "fixed", 2, 30, loss, lean={})
     index.add_base(tensors.trained, fragments.base)
     index.add_base(tensors.averaged, fragments.buffers.base)
     index.add(own, changed)
-    Draft(path, {"all": [own, changed, fragments.base, fragments.buffers.base]}, make_end=lambda offsets: index.encode(offsets, False)).finish()
+    state = {"all": [own, changed, fragments.base, fragments.buffers.base]}
+    Draft(path, state, make_end=lambda offsets, regions: index.encode(offsets, regions, False)).finish()
     data = path.read_bytes()
     size, magic = struct.unpack("<Q8s", data[-16:])
     assert magic == b"NXMODEL\n" and len(read_state(path)["all"]) == 4

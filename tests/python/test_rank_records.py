@@ -46,7 +46,7 @@ def test_rows_survive_the_mean_of_many_ranks():
 
 
 def test_ranks_use_what_all_know(tmp_path):
-    later = b'{"features": ["named fields", "new"], "more": 1, "release": 6}'.ljust(256, b"\0")
+    later = b'{"features": ["known blocks", "named fields", "new"], "more": 1, "release": 6}'.ljust(256, b"\0")
 
     def meet(rank):
         if rank.rank:
