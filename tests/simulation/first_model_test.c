@@ -261,7 +261,8 @@ static void check_bytes (const trial_t *trial)
     }
     assert_int_equal (given, MODEL_BYTES);
     assert_int_equal (trial->copied, MODEL_BYTES); /* within the site of the aggregators */
-    assert_in_range (trial->given[2], MODEL_BYTES / 8, MODEL_BYTES * 7 / 8);
+    /*  These links have no limit, so the shares depend on who begins first. givers_test has the rule. */
+    assert_true (trial->given[2] && trial->given[3]);
 }
 
 static void run_trial (scenario_t scenario, uint64_t seed)
