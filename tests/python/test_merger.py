@@ -11,7 +11,9 @@ from nexus.torch.elastic.merger import Merger
 def test_an_idle_link_stays_slow_until_a_merge_has_not_waited_for_it():
     group, coordinator = Mock(rank=0), Mock()
     coordinator.send.return_value = 1
-    merger = Merger(group, coordinator, Fragments({"weights": torch.ones(40_000)}, {}), Mock(thawed=[]), Wishes(), "auto", Mock())
+    merger = Merger(
+        group, coordinator, Fragments({"weights": torch.ones(40_000)}, {}), Mock(thawed=[]), Wishes(), "auto", Mock()
+    )
     for rate in (10_000, 0):
         coordinator.next_round.side_effect = [Mock(fragment=0, learning_rate=1.0, momentum=0.0), None]
         group.link_rate = rate

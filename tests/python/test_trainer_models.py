@@ -94,7 +94,8 @@ def count(is_synchronous):
 
 
 def list_values(tensors, kind):
-    """An elastic job merges each chunk by itself, and its model may come from three cycles. Each tensor is a fragment."""
+    """An elastic job merges each chunk by itself, and its model may come from three cycles.
+    Each tensor is a fragment."""
     for one in tensors.values() if kind == "elastic" else ():
         assert len(one.unique()) <= 3 and bool((one.view(-1, 1 << 16).diff() == 0).all()), one.unique()
     values = torch.cat(list(tensors.values())).unique().tolist()
@@ -115,7 +116,10 @@ def kill_node(cluster, name):
 @pytest.mark.parametrize("kind", ["fixed", "synchronous", "elastic"])
 def test_a_model_that_is_taken_during_failures_is_whole(cluster, tmp_path, kind):
     gang = {"min": 1, "max": 2, "elastic": True} if kind == "elastic" else {"min": 2}
-    job, dice = cluster.submit(count, kind == "synchronous", gang=gang, restart={"attempts": 20, "delay": "100ms"}), random.Random(kind)
+    job, dice = (
+        cluster.submit(count, kind == "synchronous", gang=gang, restart={"attempts": 20, "delay": "100ms"}),
+        random.Random(kind),
+    )
     cluster.wait_for(job, 0, "step 9")
     values = []
     for victim in dice.sample([0, 1, "w1", "w2", "leader"], 5):

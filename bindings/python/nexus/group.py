@@ -317,8 +317,10 @@ class Group:
         False: raises :class:`NotFound` unless a rank offers them within 5 s.
         version: reads this one of the last two versions, so that a rank that has restarted can repeat its last merge.
         Not in an elastic job.
-        known: a byte for each ``BASE_BLOCK`` elements, which is not 0 if the array has the first parameters there already.
-        These do not travel to this rank. With ``create``, the aggregators take them from the nearest rank that knows them.
+        known: a byte for each ``BASE_BLOCK`` elements, which is not 0 if the array has the first parameters there
+        already.
+        These do not travel to this rank.
+        With ``create``, the aggregators take them from the nearest rank that knows them.
         """
         tensor = self._base_tensor(base, name)
         blocks = -(-raw_memory(base)[1] // (4 * BASE_BLOCK))

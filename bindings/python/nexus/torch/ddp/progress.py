@@ -196,8 +196,14 @@ class Progress:
     def index_model(self, stored: State) -> ModelIndex:
         """Says where a result of ``read`` has the model."""
         saved, world = SynchronousSnapshot.from_dict(stored), self._group.world_size
-        index = ModelIndex(self._tensors, "synchronous", world, saved.steps * world, saved.schedule.loss if saved.schedule else None,
-                           shorten(stored))
+        index = ModelIndex(
+            self._tensors,
+            "synchronous",
+            world,
+            saved.steps * world,
+            saved.schedule.loss if saved.schedule else None,
+            shorten(stored),
+        )
         changed = {one.data_ptr() for one in self.holders.untrained.read().values() if isinstance(one, torch.Tensor)}
         self._tensors.refresh([self._model], ())
         keys = {id(tensor): key for key, tensor in tensors_of(self._model).items()}

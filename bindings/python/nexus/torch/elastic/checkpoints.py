@@ -88,13 +88,19 @@ class Saver:
             fragments, self.saved = self._fragments, status.progress
             steady = [fragments.base, fragments.buffers.base, *(lot.base for lot in self._late.thawed)]
             kept = momentum.read(self._group, fragments, lambda one: one.name, status.timeline) if job_ends() else None
-            self.checkpoint.start(status.progress, self._describe(position, kept), steady if kept is None else [*steady, kept], fragments.background)
+            self.checkpoint.start(
+                status.progress,
+                self._describe(position, kept),
+                steady if kept is None else [*steady, kept],
+                fragments.background,
+            )
             self._note_exchange(self._coordinator.status())
         if waits or job_ends():
             self.checkpoint.wait()
 
     def finish(self, status: Status) -> None:
-        """Leaves the rounds, and keeps the final model for the case that rank 0 and the aggregators are lost. No merge may
+        """Leaves the rounds, and keeps the final model for the case that rank 0 and the aggregators are lost.
+        No merge may
         be on its way. Rank 0 does not wait for the copy: if it gets to its end, nobody needs that."""
         rank = self._group.rank
         self._coordinator.train(False)
@@ -103,15 +109,29 @@ class Saver:
             self.checkpoint.write_final(status.progress + 1, self._describe(position), _FINAL_S if rank else 0)
 
     def _describe(self, position: bytes, kept: Any = None) -> dict[str, Any]:
-        return Checkpoint(self._model, self._shapes, position, self._fragments.base, self._fragments.buffers.base, self._late.describe(),
-                          time.time(), Held.from_dict(self._source.read_joint_state()), dict(self._tensors.own), kept).to_dict()
+        return Checkpoint(
+            self._model,
+            self._shapes,
+            position,
+            self._fragments.base,
+            self._fragments.buffers.base,
+            self._late.describe(),
+            time.time(),
+            Held.from_dict(self._source.read_joint_state()),
+            dict(self._tensors.own),
+            kept,
+        ).to_dict()
 
     def _index(self, stored: State) -> ModelIndex:
         found, status = Checkpoint.from_dict(stored), self._coordinator.status()
         lean = replace(found, momentum=None, state=found.state and replace(found.state, optimizers=None))
         index = ModelIndex(self._tensors, "elastic", max(status.ranks, 1), status.progress, self._source.read_loss(),
                            lean.to_dict(), self._find_parts(status.timeline))
-        for tensors, base in ((self._tensors.trained, found.base), (self._tensors.averaged, found.buffers), *self._late.list_bases()):
+        for tensors, base in (
+            (self._tensors.trained, found.base),
+            (self._tensors.averaged, found.buffers),
+            *self._late.list_bases(),
+        ):
             index.add_base(tensors, base)
         index.add(found.own, found.state.untrained if found.state else {})
         return index

@@ -89,7 +89,8 @@ class Merger:
     def judge_link(self, step_seconds: float) -> float:
         """Chooses the codec. Returns the seconds of an exchange if the link is slow, and otherwise 0.
 
-        The estimate uses the best rate so far, because the rate falls while a rank joins. A slower link still delays each cycle.
+        The estimate uses the best rate so far, because the rate falls while a rank joins.
+        A slower link still delays each cycle.
         An idle link has no rate, as while the rounds wait for a rank that catches up. The codec stays then, because the
         aggregators would drop the changes that they keep for that rank."""
         rate = (self._group.link_rate or self._rate) if self._wishes.every is None else 0

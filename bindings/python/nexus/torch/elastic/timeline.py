@@ -220,7 +220,11 @@ class Timeline:
             self._late.thaw(thawed)
         self._coordinator.publish_timeline()
         self._saver.saved = note.progress + done
-        log.info("the fixed training continues as an elastic one: its step %d counts as the progress %d", saved.steps, self._saver.saved)
+        log.info(
+            "the fixed training continues as an elastic one: its step %d counts as the progress %d",
+            saved.steps,
+            self._saver.saved,
+        )
         return number
 
     def read_newest(self) -> dict[str, Any]:

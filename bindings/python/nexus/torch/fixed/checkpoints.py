@@ -11,7 +11,17 @@ from nexus.group import Group
 from nexus.torch.core.exchange import INTERVALS, Choice, Fragments, Wishes, count_elements
 from nexus.torch.core.model import ByName, Tensors
 from nexus.torch.core.rank import RESUMED, Refusal, log, replica
-from nexus.torch.core.state import GroupCheckpoint, ModelIndex, Parts, Snapshot, State, loading, read_model, reseed, shorten
+from nexus.torch.core.state import (
+    GroupCheckpoint,
+    ModelIndex,
+    Parts,
+    Snapshot,
+    State,
+    loading,
+    read_model,
+    reseed,
+    shorten,
+)
 from nexus.torch.core.state.joint_state import list_processes
 from nexus.torch.fixed.notes import Note, Notes, RecordWithNotes, repeat
 from nexus.torch.fixed.pace import continue_pace
@@ -49,13 +59,22 @@ def _shorten(found: Checkpoint, tensors: Tensors) -> State:
     return replace(found, state=state, momentum=None).to_dict()
 
 
-def open_checkpoint(group: Group, tensors: Tensors, find_parts: Callable[[Result], Parts] = lambda _: Parts()) -> GroupCheckpoint:
+def open_checkpoint(
+    group: Group, tensors: Tensors, find_parts: Callable[[Result], Parts] = lambda _: Parts()
+) -> GroupCheckpoint:
     def describe(stored: State) -> ModelIndex:
         found = Checkpoint.from_dict(stored)
         snapshot = Snapshot.from_dict(found.state)
         progress = count_progress(found.result.notes, group.world_size, (snapshot.batches or 0) + snapshot.since)
-        index = ModelIndex(tensors, "fixed", group.world_size, progress, snapshot.schedule.loss if snapshot.schedule else None,
-                           _shorten(found, tensors), find_parts(found.result))
+        index = ModelIndex(
+            tensors,
+            "fixed",
+            group.world_size,
+            progress,
+            snapshot.schedule.loss if snapshot.schedule else None,
+            _shorten(found, tensors),
+            find_parts(found.result),
+        )
         index.add_base(tensors.trained, found.result.base)
         index.add_base(tensors.averaged, found.result.buffers)
         index.add(snapshot.own, snapshot.untrained)

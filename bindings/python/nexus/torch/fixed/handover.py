@@ -33,7 +33,8 @@ def _number(value: int = 0) -> torch.Tensor:
 def send(path: Path | None, sender: int, receivers: Iterable[int], cycle: int, exchange_seconds: float = 0.0) -> None:
     """Sends a file. None: the receivers must ask again.
 
-    exchange_seconds: of the last exchange. The results of a receiver with a slow link may be on their way for so long."""
+    exchange_seconds: of the last exchange.
+    The results of a receiver with a slow link may be on their way for so long."""
     timeout = _ANSWER_SECONDS + exchange_seconds
     for receiver in receivers:
         try:

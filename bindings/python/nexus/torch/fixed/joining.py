@@ -194,7 +194,9 @@ class Joining:
         self._base.set_level(best.level)
         result = self._store.read_result(best.cycle) if follows and donor == self._rank else None
         if self._offers_blocks:
-            versions = self._base.create(notes.ranks[0].generation, first_model.know_all(self._base.travelling, follows))
+            versions = self._base.create(
+                notes.ranks[0].generation, first_model.know_all(self._base.travelling, follows)
+            )
             self._base.version = 0
         else:
             versions = self._add_to_zeros(notes.ranks[0].generation, donor, result)

@@ -139,10 +139,13 @@ class GroupCheckpoint:
         if not self._is_shared and self._group.oldest_release >= RELEASE_0_5:
             bases = [(array, list(counts.values())) for array, counts in index.parts.arrays]
             split = Split(index.lean, bases, suffices=self._is_final or index.kind == "elastic")
-        return Draft(path, state, steady, lambda offsets, regions: index.encode(offsets, regions, self._is_final), split)
+        return Draft(
+            path, state, steady, lambda offsets, regions: index.encode(offsets, regions, self._is_final), split
+        )
 
     def note_exchange(self, parts: Parts, progress: int, loss: float | None) -> None:
-        """Tells the worker what the aggregators have now. So it can get that for the last file, even if this rank is killed."""
+        """Tells the worker what the aggregators have now.
+        So it can get that for the last file, even if this rank is killed."""
         note = _EXCHANGE.pack(parts.series, progress, parts.step, math.nan if loss is None else loss)
         with suppress(OSError):
             descriptor = os.open(own_folder() / "exchange", os.O_WRONLY | os.O_CREAT, 0o666)

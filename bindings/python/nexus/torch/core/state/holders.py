@@ -61,7 +61,8 @@ def _read_optimizer(optimizer: Any) -> Any:
 
 
 def _make_first_moments(optimizer: Any) -> Any:
-    """The present ones may come from replayed batches, which differ between ranks. Only Adagrad does not make missing ones."""
+    """The present ones may come from replayed batches, which differ between ranks.
+    Only Adagrad does not make missing ones."""
     if not isinstance(getattr(optimizer, "optimizer", optimizer), torch.optim.Adagrad):
         return {}
     return convert(optimizer.state_dict()["state"], lambda _, tensor: tensor.zero_())

@@ -38,7 +38,8 @@ def _name_type(dtype: torch.dtype) -> str | None:
 class Parts:
     """Where the aggregators have the common parameters.
 
-    arrays: each with the names and the elements of its fragments. timeline: of an elastic job. step: their version in a fixed one.
+    arrays: each with the names and the elements of its fragments. timeline: of an elastic job.
+    step: their version in a fixed one.
     """
 
     arrays: Sequence[tuple[torch.Tensor, dict[str, int]]] = ()
@@ -52,13 +53,22 @@ class Parts:
 
     def encode(self, regions: Regions) -> dict[str, Any]:
         named = [one for _, counts in self.arrays for one in counts.items()]
-        return {"timeline": self.timeline, "step": self.step, "series": self.series, "optional": regions.optional,
-                "parts": [{"name": name, "count": count, "offset": offset} for (name, count), (offset, _) in zip(named, regions.parts)]}
+        return {
+            "timeline": self.timeline,
+            "step": self.step,
+            "series": self.series,
+            "optional": regions.optional,
+            "parts": [
+                {"name": name, "count": count, "offset": offset}
+                for (name, count), (offset, _) in zip(named, regions.parts)
+            ],
+        }
 
 
 @dataclass
 class ModelIndex:
-    """progress: as ``run.progress``. kind: fixed, elastic or synchronous. lean: the state without what may follow the model."""
+    """progress: as ``run.progress``. kind: fixed, elastic or synchronous.
+    lean: the state without what may follow the model."""
 
     tensors: Tensors
     kind: str
@@ -92,9 +102,20 @@ class ModelIndex:
                 entries.append({"name": name, "dtype": dtype, "stored": dtype if like.dtype.is_complex else _name_type(source.dtype),
                                 "shape": list(like.shape), "offset": offsets[id(source)] + 4 * first})
         loss = {"loss": self.loss} if self.loss is not None and math.isfinite(self.loss) else {}
-        text = json.dumps({"progress": self.progress, "saved_ms": time.time_ns() // 10**6, **loss, "final": is_final, "kind": self.kind,
-                           "ranks": self.ranks, "processes": replica.size, **(self.parts.encode(regions) if regions else {}),
-                           "tensors": entries}, separators=(",", ":")).encode()
+        text = json.dumps(
+            {
+                "progress": self.progress,
+                "saved_ms": time.time_ns() // 10**6,
+                **loss,
+                "final": is_final,
+                "kind": self.kind,
+                "ranks": self.ranks,
+                "processes": replica.size,
+                **(self.parts.encode(regions) if regions else {}),
+                "tensors": entries,
+            },
+            separators=(",", ":"),
+        ).encode()
         return text + _END.pack(len(text), _MAGIC) if entries else b""
 
 

@@ -211,8 +211,19 @@ def _describe(state: dict[str, Any], split: Split | None) -> tuple[_Describer, b
             pickles, index = whole + lean * has_optional, round_up(describer.size)
             start = round_up(_HEADER.size + len(pickles) + Regions.measure(len(describer.parts)))
             parts = [(start + offset, size) for offset, size in describer.parts]
-            return describer, pickles, Regions(len(whole), start, start + describer.base_size,
-                                               start + (optional if has_optional else index), start + index, parts, split.suffices)
+            return (
+                describer,
+                pickles,
+                Regions(
+                    len(whole),
+                    start,
+                    start + describer.base_size,
+                    start + (optional if has_optional else index),
+                    start + index,
+                    parts,
+                    split.suffices,
+                ),
+            )
     describer = _Describer()
     return describer, describer.describe(state), None
 
@@ -254,8 +265,14 @@ class Draft:
     tensor that is not optional, and the regions. It returns bytes that follow the tensors. split: permits regions.
     """
 
-    def __init__(self, path: Path, state: dict[str, Any], steady: Sequence[torch.Tensor] = (),
-                 make_end: Callable[[dict[int, int], Regions | None], bytes] = lambda *_: b"", split: Split | None = None):
+    def __init__(
+        self,
+        path: Path,
+        state: dict[str, Any],
+        steady: Sequence[torch.Tensor] = (),
+        make_end: Callable[[dict[int, int], Regions | None], bytes] = lambda *_: b"",
+        split: Split | None = None,
+    ):
         self._path, self._partial = path, path.with_name(path.name + ".partial")
         describer, pickles, regions = _describe(state, split)
         self._regions, self._described = regions, regions.base - _HEADER.size if regions else len(pickles)
@@ -319,7 +336,9 @@ class Draft:
                 if self._regions:
                     self._regions.seal(file)
                 file.seek(_HEADER.size)
-                magic, checksum = (_MAGIC_OF_GAPS, 0) if self._regions and self._regions.has_gaps else (_MAGIC, _checksum(file))
+                magic, checksum = (
+                    (_MAGIC_OF_GAPS, 0) if self._regions and self._regions.has_gaps else (_MAGIC, _checksum(file))
+                )
                 header = _HEADER.pack(magic, _VERSION, checksum, self._described, self.size)
                 file.seek(0)
                 file.write(header)
