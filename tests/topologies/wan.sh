@@ -122,7 +122,7 @@ YAML
     until_true 30 "m$2's certificate" test -s "$dir/m$2/api-cert.pem"
 }
 
-start_worker() { # SITE NAME
+start_worker() { # SITE NAME [CORES]
     local host
     host=$(address "$1")
     mkdir -m 700 "$dir/$2"
@@ -132,7 +132,7 @@ name: $2
 site: $1
 dir: $dir/$2
 token: $dir/$2/token
-resources: {cpu: 2}
+resources: {cpu: ${3:-2}}
 lane: {bind: "tcp://$host:*"}
 log: {file: $dir/$2/node.log}
 masters:

@@ -24,6 +24,8 @@ FAULTS = (*GENTLE, "kill_rank", "kill_worker", "lose_disk", "lose_disk", "drain"
 LATE_FAULTS = ("kill_rank", "kill_worker", "lose_disk", "drain", "preempt")
 LOSS_MAX = 0.01  # it begins at 8
 PATIENCE_S = 600
+#: The folder of a cluster with slow links, which all runs share. There the model has so many further parameters.
+SLOW_CLUSTER, BALLAST = os.environ.get("FAULT_CLUSTER"), 1_100_000
 
 
 def send(pid, number):
@@ -36,7 +38,7 @@ class Run:
         """seed: 0 has no faults."""
         chance = self.chance = random.Random(seed)
         self.kind, self.folder, self.job = kind, WORK / f"{kind}-{seed}", ""
-        self.cluster = self.folder / "cluster"
+        self.cluster = Path(SLOW_CLUSTER or self.folder / "cluster")
         self.form = chance.choice(("lines", "finish") if kind == "ddp" else ("lines", "finish", "explicit", "explicit"))
         self.tester = 0 if kind == "elastic" else chance.choice((0, 0, 1, 2))
         faults = GENTLE if chance.random() < 0.3 else FAULTS
@@ -152,10 +154,13 @@ class Run:
 
     def submit(self):
         script = Path(__file__).absolute().with_name("staged_training.py")
-        spec = {"name": self.kind, "command": [PYTHON, str(script), str(self.folder), self.kind, self.form, str(self.tester)],
+        arguments = [self.folder, self.kind, self.form, self.tester, BALLAST if SLOW_CLUSTER else 0]
+        on_loopback = {"shards": 1, "codec": "none", "exact": self.kind != "elastic"}
+        aggregation = {"shards": 4} if SLOW_CLUSTER else on_loopback
+        spec = {"name": self.kind, "command": [PYTHON, str(script), *map(str, arguments)],
                 "gang": {"min": 2, "max": RANKS, "elastic": True} if self.kind == "elastic" else {"min": RANKS},
                 "resources": {"cpu": 1}, "preemptible": True, "restart": {"attempts": 20, "delay": "100ms"},
-                "aggregation": {"shards": 1, "codec": "none", "exact": self.kind != "elastic"},
+                "aggregation": aggregation,
                 "env": {"OMP_NUM_THREADS": "1", "PYTHONPATH": str(Path(NEXUS).with_name("python"))}}
         self.job = json.loads(self.nexus("job", "submit", "-", "--json", text=json.dumps(spec)))["id"]
 
@@ -213,12 +218,23 @@ class Run:
                 print(self.nexus("job", "logs", self.job, "--rank", str(task["rank"]), "--attempt", str(attempt),
                                  check=False)[-2000:], end="")
 
+    def start_cluster(self):
+        if not SLOW_CLUSTER:
+            self.nexus("up", "--dir", str(self.cluster), "--port", "0", "--detach", "--masters", "3", "--workers", "4",
+                       "--sites", "1", "--cpu", "1")
+
+    def stop_cluster(self):
+        for _ in range(2):  # the second one kills tasks that don't stop
+            if SLOW_CLUSTER:
+                self.nexus("job", "cancel", self.job, check=False)
+            else:
+                self.nexus("down", "--dir", str(self.cluster), check=False)
+
     def run(self, calm=None):
         """Returns the bits of the model, or None after a failure."""
         self.folder.mkdir()
         (self.folder / "log").touch()
-        self.nexus("up", "--dir", str(self.cluster), "--port", "0", "--detach", "--masters", "3", "--workers", "4",
-                   "--sites", "1", "--cpu", "1")
+        self.start_cluster()
         try:
             self.disturb()
             return self.check(calm)
@@ -227,8 +243,7 @@ class Run:
             print(f"FAILED: {error}")
             return None
         finally:
-            for _ in range(2):  # the second one kills tasks that don't stop
-                self.nexus("down", "--dir", str(self.cluster), check=False)
+            self.stop_cluster()
             shutil.rmtree(self.folder, ignore_errors=True)
 
 
@@ -236,6 +251,8 @@ def main():
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     first, count, kinds = int(sys.argv[4]), int(sys.argv[5]), sys.argv[6:]
     calm, failed = {"elastic": None}, 0
+    if SLOW_CLUSTER:  # the script names a lossy codec, so a fault may change the bits
+        calm["fixed"] = None
     for seed in range(first, first + count):
         kind = kinds[seed % len(kinds)]
         if kind not in calm:

@@ -1,5 +1,6 @@
-"""The training of random_faults.py. Arguments: a folder that all ranks share, the kind, the form, and the rank that tests
-the final model. It notes each stage that it reaches there, and waits before a stage that is held."""
+"""The training of random_faults.py. Arguments: a folder that all ranks share, the kind, the form, the rank that tests
+the final model, and the number of further parameters. It notes each stage that it reaches in the folder, and waits
+before a stage that is held."""
 
 import atexit
 import hashlib
@@ -11,6 +12,7 @@ from pathlib import Path
 
 folder, kind, form, tester = Path(sys.argv[1]), sys.argv[2], sys.argv[3], int(sys.argv[4])
 rank, attempt = int(os.environ["NEXUS_RANK"]), int(os.environ["NEXUS_ATTEMPT"])
+ballast = int(sys.argv[5])
 EPOCHS = 4
 
 
@@ -43,12 +45,17 @@ inputs = torch.randn(288, 8)
 targets = inputs.sum(1, keepdim=True)
 loader = torch.utils.data.DataLoader(torch.utils.data.TensorDataset(torch.arange(288), inputs, targets), 4, shuffle=True)
 net = model = torch.nn.Linear(8, 1)
+if ballast:
+    model.ballast = torch.nn.Parameter(torch.randn(ballast))
+options = {"every": 12, "codec": "int2"} if ballast else {"every": 5}
 optimizer = torch.optim.SGD(model.parameters(), 0.05, momentum=0.5)
 
 
 def train(epoch, numbers, x, y):
     optimizer.zero_grad()
     torch.nn.functional.mse_loss(net(x), y).backward()
+    if ballast:
+        model.ballast.grad = model.ballast.detach() * x.mean()
     optimizer.step()
     if not run.replaying:
         with open(folder / "trained", "a") as file:
@@ -57,7 +64,7 @@ def train(epoch, numbers, x, y):
 
 
 if form == "explicit":
-    with nexus.torch.DiLoCo(model, optimizer, every=5) as run:
+    with nexus.torch.DiLoCo(model, optimizer, **options) as run:
         for epoch in run.epochs(EPOCHS):
             reach(epoch + 1)
             for batch in run.batches(loader):
@@ -68,7 +75,7 @@ else:
     if kind == "ddp":
         run = net = nexus.torch.DistributedDataParallel(model, optimizer, loader)
     else:
-        run = nexus.torch.diloco(model, optimizer, loader, every=5)
+        run = nexus.torch.diloco(model, optimizer, loader, **options)
     for epoch in range(EPOCHS):
         reach(epoch + 1)
         for batch in loader:
@@ -80,6 +87,6 @@ else:
 if rank == tester:
     reach(EPOCHS + 2)
     hold(EPOCHS + 2)
-bits = hashlib.sha256(str([one.tolist() for one in model.parameters()]).encode()).hexdigest()[:12]
+bits = hashlib.sha256(b"".join(one.detach().numpy().tobytes() for one in model.parameters())).hexdigest()[:12]
 (folder / f"result-{rank}.new").write_text(f"{bits} {torch.nn.functional.mse_loss(model(inputs), targets).item()}")
 (folder / f"result-{rank}.new").replace(folder / f"result-{rank}")
