@@ -169,6 +169,22 @@ def test_the_last_cycle_on_a_slow_link_ends_with_the_training():
     assert (steps, len(rules), rules[0], rules[-1]) == (1000, 17, (1.3, 0.3), (1, 0.3))
 
 
+def test_the_last_cycle_of_each_epoch_on_a_slow_link_ends_with_it():
+    steps, ends = 1, []
+    while steps < 600:
+        situation = Situation(steps, None, 4, 1, 11, 6, is_slow=True, epoch_end=(steps // 200 + 1) * 200)
+        steps += recipe.choose(Wishes(), situation).every
+        ends.append(steps)
+    assert {200, 400, 600} <= set(ends)
+
+
+@pytest.mark.parametrize("fragments", [3, 6, 16])
+@pytest.mark.parametrize("cost", [11, 56, 200])
+def test_a_fixed_job_on_a_slow_link_has_room_for_late_fragments(cost, fragments):
+    situation = Situation(1, None, 4, 1, cost, fragments, is_slow=True, slow_margin=recipe.FIXED_SLOW_MARGIN)
+    assert recipe.choose(Wishes(), situation).overlap >= 1.5 * cost
+
+
 @pytest.mark.parametrize(("steps", "rule"), [(2000, (0.8, 0.8)), (4860, (1, 0.5)), (4980, (1, 0.3)), (9000, (1, 0.3))])
 def test_momentum_fades_in_the_last_cycles_on_a_slow_link(steps, rule):
     choice = recipe.choose(Wishes(), Situation(steps, 5000, 4, 1, 7, 16, is_slow=True))

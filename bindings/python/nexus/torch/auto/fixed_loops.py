@@ -63,6 +63,10 @@ class LoaderLoop(Loop):
     def returning(self) -> bool:
         return self._run.replaying
 
+    @property
+    def until_epoch_end(self) -> int:
+        return self._passes.until_end
+
     def _begin(self) -> None:
         """Saves the first state. All processes take part in that, so it must not follow a look of one at a batch."""
         if not self._has_begun and not self.returning:

@@ -29,6 +29,11 @@ class Loop(driver.Loop):
     _driver: Driver
     has_passes = True  # it may test the model or make schedulers after each merge
 
+    @property
+    def until_epoch_end(self) -> int:
+        """The batches until the next end of an epoch; 0: not known."""
+        return 0
+
     def describe(self, snapshot: Snapshot, for_others: bool) -> None:
         """Adds that position. for_others: a rank that has moved may get the snapshot."""
 
@@ -129,6 +134,10 @@ class Driver(driver.JobDriver):
     @property
     def total(self) -> float:
         return self._total
+
+    @property
+    def until_epoch_end(self) -> int:
+        return self.loop.until_epoch_end
 
     def report(self, values: dict[str, float]) -> None:
         if not self.saved:

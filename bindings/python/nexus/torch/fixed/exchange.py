@@ -34,6 +34,7 @@ class Cycle:
     is_closing: bool  # the rank waits for the result, and the script then needs the common model
     learned: int = 0  # a checksum of the weights; 0: they have not changed, or are not compared this time
     total: float = 0.0  # the batches of the whole training; 0: not known
+    until_epoch_end: int = 0  # batches; 0: not known
     level: int = 0  # of the frozen parameters that must be exchanged
     inner: tuple[int, float] = (1, 0.9)  # the batches of a step, and the momentum of its optimizer
 

@@ -37,6 +37,10 @@ class Owner(Protocol):
         """The batches of the whole training; 0: not known."""
 
     @property
+    def until_epoch_end(self) -> int:
+        """The batches until the next end of an epoch; 0: not known."""
+
+    @property
     def divides_data(self) -> bool:
         """Whether the ranks are known to get different batches."""
 
@@ -164,6 +168,7 @@ class Learner:
             self.refresh()
         self._frozen.note_thawed()
         cycle.total, cycle.level = self._owner.total or self._found_total, self._frozen.level
+        cycle.until_epoch_end = self._owner.until_epoch_end
         cycle.inner = round(self.batches / (self._owner.steps or self.batches)), self._holders.momentum
         cycle.is_closing = is_closing or cycle.level > self.exchange.level
         return cycle

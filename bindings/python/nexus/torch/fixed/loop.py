@@ -63,6 +63,10 @@ class Epochs(Loop, EpochsAlone):
         self._target: Position | None = None  # in the middle of a pass
         self._dividers: dict[int, Any] = {}  # the share and the stream of each result of ``open``
 
+    @property
+    def until_epoch_end(self) -> int:
+        return self._passes.until_end
+
     def join(self) -> None:
         start.seed_rank(self._driver.rank)
 

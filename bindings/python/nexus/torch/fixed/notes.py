@@ -72,6 +72,8 @@ class Note(NamedTuple):
     # Of a lost rank, and of an offer.
     has_state: Flag = False  # of this cycle
     has_momentum: Flag = False  # that state includes an outer momentum
+    # Of a rank that trains.
+    epoch_end: Word = 0  # its batches at the next end of an epoch; 0: not known
 
     def end_with(self, signs: Signs) -> Note:
         return self._replace(frozen=signs.frozen, sketch=_SKETCH.pack(*signs.sketch))

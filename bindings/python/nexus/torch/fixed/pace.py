@@ -7,6 +7,8 @@ from dataclasses import astuple, dataclass
 from typing import Any
 
 from nexus.torch.core.exchange import RECENT_CYCLES, Choice, Situation, Wishes, choose, describe, fit_to_cycle
+from nexus.torch.core.exchange.recipe import FIXED_SLOW_MARGIN, SLOW_MARGIN
+from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import Record
 from nexus.torch.fixed.notes import Notes
 
@@ -34,8 +36,9 @@ def resize_pace(state: dict[str, Any] | None, batches: int) -> dict[str, Any]:
 class Pace:
     """The present choice. Its steps follow from the notes alone, so all ranks have the same. Its outer optimizer counts on the leader."""
 
-    def __init__(self, wishes: Wishes, ranks: int):
+    def __init__(self, wishes: Wishes, ranks: int, oldest_release: int = RELEASE_0_5):
         self._wishes, self._ranks = wishes, ranks
+        self._slow_margin = FIXED_SLOW_MARGIN if oldest_release >= RELEASE_0_5 else SLOW_MARGIN
         self.choice = choose(wishes, Situation(0, None, ranks, 0.0, 0.0, 1))
         self.is_fixed = wishes.every is not None
         self.batches = 0  # before the last exchange
@@ -76,7 +79,7 @@ class Pace:
             step = max(note.step_seconds for note in said)
             exchange = min(note.exchange_seconds for note in said if note.is_slow)
         return Situation(notes.first.batches, notes.first.total or None, self._ranks, step, exchange, fragments,
-                         *inner, notes.is_slow)
+                         *inner, notes.is_slow, notes.first.epoch_end or None, self._slow_margin)
 
     def choose(self, notes: Notes, fragments: int, inner: tuple[int, float]) -> str | None:
         """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one."""

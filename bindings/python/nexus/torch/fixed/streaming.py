@@ -46,7 +46,7 @@ class Streaming(Exchange):
         group.announce_model(len(self._fragments.base), merges=True)
         self._board = Board(group, meet(group))
         self._checkpoint, self._tensors = checkpoints.open_checkpoint(group, tensors, self._find_parts), tensors
-        self._pace, self._clock = Pace(wishes, group.world_size), Clock()
+        self._pace, self._clock = Pace(wishes, group.world_size, self._board.common.release), Clock()
         self._situation: Situation | None = None  # of rank 0, when its last exchange began
         self._watch = LinkWatch(wishes, lambda: self._situation)
         self.seed = 0
@@ -131,10 +131,12 @@ class Streaming(Exchange):
             if not notes:
                 rule = self._pace.fit(cycle.batches) if self._has_momentum else choice.first_step
                 slow_seconds = self._estimate_slow_exchange(step_seconds / cycle.batches)
+                batches = self._pace.batches + cycle.batches
                 note = self._note(
                     Kind.TRAINING, cycle.signs, has_time_for_snapshot=self._store.has_time_for_snapshot,
                     is_set=cycle.is_set, is_closing=cycle.is_closing, checksum=cycle.learned,
-                    batches=self._pace.batches + cycle.batches, total=cycle.total,
+                    batches=batches, total=cycle.total,
+                    epoch_end=batches + cycle.until_epoch_end if cycle.until_epoch_end else 0,
                     step_seconds=step_seconds / cycle.batches, exchange_seconds=slow_seconds or self._exchange_seconds,
                     is_slow=slow_seconds > 0, outer_lr=rule[0], outer_momentum=rule[1])
                 if cycle.level > self.level:

@@ -61,6 +61,12 @@ class Passes:
     def __init__(self, share: Share | None = None, stream: Stream | None = None):
         self.share, self.stream, self.position, self.steps = share, stream, Position(), 0
 
+    @property
+    def until_end(self) -> int:
+        """The batches until this pass ends, or after its last batch until the next one ends. 0: not known."""
+        length = len(self.share) if self.share else 0
+        return max(length - self.position.given, 0) or length
+
     def begin(self, trains: bool) -> None:
         """Moves to the next pass."""
         last = self.position

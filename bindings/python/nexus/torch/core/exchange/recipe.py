@@ -41,6 +41,8 @@ SHORT_SHARE, RECENT_CYCLES = 0.75, 3
 #: A link is slow if it needs so many steps to carry the model in float32. Its cycles are SLOW_MARGIN times as long as an exchange,
 #: but a fragment travels for at most AWAY_MAX of its cycle.
 SLOW_RATIO, SLOW_MARGIN, AWAY_MAX = 8, 1.1, 1 / 3
+#: The ranks of a fixed job wait for each fragment that is late. So their cycles leave room for jitter and checkpoints.
+FIXED_SLOW_MARGIN = 1.5
 #: There, the first outer rate and momentum are higher by up to HEAD_START. That rises between these steps of a cycle.
 HEAD_START, LONG_STEPS = 0.3, (10, 40)
 #: With so many cycles left, the momentum is at most 0.5. This limit never falls below HEAD_START.
@@ -89,6 +91,7 @@ class Situation:
     steps: the batches of one rank so far. total: those of the whole training, if known.
     step_seconds, exchange_seconds: of one batch, and of the exchanges of a whole cycle. 0: not measured yet.
     period: the batches of a step of the inner optimizer. inner_momentum: of that. is_slow: the link is, and the cycle is left open.
+    epoch_end: the batches at the next end of an epoch, if known. slow_margin: see SLOW_MARGIN.
     """
 
     steps: float
@@ -100,6 +103,8 @@ class Situation:
     period: int = 1
     inner_momentum: float = 0.9
     is_slow: bool = False
+    epoch_end: float | None = None
+    slow_margin: float = SLOW_MARGIN
 
 
 def _steady_cycle(cost: float, fragments: int) -> tuple[int, int]:
@@ -112,12 +117,18 @@ def _steady_cycle(cost: float, fragments: int) -> tuple[int, int]:
 
 
 def _slow_cycle(cost: float, situation: Situation) -> tuple[int, int]:
-    """Returns the steps and the overlap on a slow link. The last cycle ends with the training, so the ranks wait only once."""
+    """Returns the steps and the overlap on a slow link.
+
+    The last cycle ends with the epoch or the training, so the ranks wait only for one exchange there.
+    """
     slots = situation.fragments + 1
     # With fewer steps than slots, some pairs of fragments must return within one step.
     shortest, away = max(math.ceil(slots / 2), min(math.ceil(1.75 * cost), slots)), 2 * cost / slots
-    every = max(math.ceil(max(SLOW_MARGIN * cost + 1, away / AWAY_MAX)), shortest + 1, min(int(situation.steps / START_GROWTH), INTERVALS[0]))
-    rest = (situation.total or 0) - situation.steps
+    for_link = math.ceil(max(situation.slow_margin * cost + 1, away / AWAY_MAX))
+    for_age = min(int(situation.steps / START_GROWTH), INTERVALS[0])
+    every = max(for_link, shortest + 1, for_age)
+    ends = [end for end in (situation.epoch_end, situation.total) if end]
+    rest = min(ends, default=0) - situation.steps
     if (cycles := int(rest / every + SLOW_MARGIN - 1)) > 0:
         every = round(rest / cycles)
     return min(every, INTERVALS[-1]), max(math.ceil(1.5 * cost), shortest)
