@@ -55,12 +55,12 @@ def train(epoch, numbers, x, y):
     optimizer.zero_grad()
     torch.nn.functional.mse_loss(net(x), y).backward()
     if ballast:
-        model.ballast.grad = model.ballast.detach() * x.mean()
+        model.ballast.grad = model.ballast.detach() * (x.mean() / 100)
     optimizer.step()
     if not run.replaying:
         with open(folder / "trained", "a") as file:
             file.write("".join(f"{epoch}:{number}\n" for number in numbers.tolist()))
-    time.sleep(0.02)
+    time.sleep(0.25 if ballast else 0.02)  # an epoch lasts for several exchanges
 
 
 if form == "explicit":
