@@ -171,6 +171,37 @@ static void a_late_push_after_the_last_pass_reaches_the_model (void **state)
     assert_true (outcome.is_complete && outcome.cycles == 2);
 }
 
+/*  Rank 1 is late in the closing cycle. Before that is repeated, the links get these times. */
+static world_t *repeat_closing_cycle (double link_0_ms, double link_1_ms)
+{
+    const plan_t plan = {
+        1, 100, 1, 500, 1, .step_ms = {100, 100}, .link_ms = {40, 40000}, .delay_ms = 20};
+    world_t *world = new_world (1, &plan);
+    run_for (world, SECONDS (20));
+    world->plan.link_ms[0] = link_0_ms;
+    world->plan.link_ms[1] = link_1_ms;
+    run_for (world, SECONDS (900));
+    return world;
+}
+
+static void a_repeated_closing_cycle_waits_for_the_ranks_that_were_in_time (void **state)
+{
+    (void)state;
+    world_t *world = repeat_closing_cycle (500, 40);
+    assert_int_equal (world->shards[0].last_weight, world->trained);
+    const outcome_t outcome = complete (world, 0);
+    assert_true (outcome.is_complete && outcome.cycles == 2);
+}
+
+/*  Otherwise the round of a rank that restarts after the end would change the final model. */
+static void a_late_push_in_a_repeated_closing_cycle_does_not_stay_behind (void **state)
+{
+    (void)state;
+    world_t *world = repeat_closing_cycle (300000, 40);
+    assert_int_equal (world->shards[0].weight, 0);
+    assert_true (complete (world, 0).is_complete);
+}
+
 static void ranks_that_wait_for_each_round_do_not_wait_for_slow_ranks (void **state)
 {
     (void)state;
@@ -552,6 +583,8 @@ static const struct CMUnitTest tests[] = {
     cmocka_unit_test (quick_steps_do_not_wait_for_a_far_coordinator),
     cmocka_unit_test (a_first_merge_of_a_minute_is_not_rejected),
     cmocka_unit_test (a_late_push_after_the_last_pass_reaches_the_model),
+    cmocka_unit_test (a_repeated_closing_cycle_waits_for_the_ranks_that_were_in_time),
+    cmocka_unit_test (a_late_push_in_a_repeated_closing_cycle_does_not_stay_behind),
     cmocka_unit_test (steps_of_minutes_are_no_stall),
     cmocka_unit_test (passes_of_three_batches_have_no_repeats),
     cmocka_unit_test (a_first_step_of_a_minute_loses_nothing),

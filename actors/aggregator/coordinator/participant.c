@@ -413,9 +413,22 @@ static bool awaits_closing (const participant_t *self)
                                      self->stint.closed < self->position.counters.closing);
 }
 
+/*  Returns whether a repeated closing cycle would get the weight of this rank again. */
+static bool repeats_weight (const participant_t *self)
+{
+    bool has_weight = false;
+    for (size_t i = 0; i < self->fragments; i++) {
+        const fragment_sends_t *fragment = &self->stint.sends.fragments[i];
+        has_weight |=
+            fragment->closing_weight && fragment->passes == self->position.counters.passes;
+    }
+    return has_weight && awaits_closing (self);
+}
+
 static bool contributes (const participant_t *self)
 {
-    return self->stint.is_working || has_unmerged (self) || is_late_at_end (self);
+    return self->stint.is_working || has_unmerged (self) || is_late_at_end (self) ||
+           repeats_weight (self);
 }
 
 /*  Any other rank limits the rounds by the age of its base, so that its work counts. */
@@ -565,9 +578,11 @@ void participant_sent (participant_t *self, uint64_t round, bool is_accepted, bo
     if (!fragment || !sends_is_flying (fragment) || fragment->begun.round != round)
         return;
     const uint64_t bit = UINT64_C (1) << (round - 1) % self->fragments;
+    const bool has_weight =
+        fragment->begun.batches > fragment->ended.batches || fragment->closing_weight;
     if (!is_late)
         stint->lates &= ~bit;
-    else if (is_accepted && fragment->begun.batches > fragment->ended.batches)
+    else if (is_accepted && has_weight)
         stint->lates |= bit;
     if (is_late || !is_accepted)
         fragment->closing_weight = 0;
