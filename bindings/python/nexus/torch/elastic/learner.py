@@ -298,8 +298,9 @@ class Learner:
         self._propose()
         cycle_end = sum(merger.sends) + len(merger.sends)  # faster ranks may open rounds without end
         merger.start()
+        wait = Waiting(self.coordinator, self._group.rank, "its exchange is on its way")
         while merger.must_wait:
-            merger.wait()
+            self._pause(wait)
             merger.collect()
             if sum(merger.sends) < cycle_end:
                 merger.start()
@@ -309,6 +310,7 @@ class Learner:
             wait()
         else:
             self._merger.wait()
+            wait.tell(self.status)
 
     def _land(self) -> None:
         """Waits for the merges that are on their way."""

@@ -60,11 +60,15 @@ class Waiting:
 
     def __call__(self) -> Status:
         status = self._coordinator.wait(0.1)
+        self.tell(status)
+        return status
+
+    def tell(self, status: Status) -> None:
+        """Logs the reason after 15 s, and then at doubling times."""
         seconds = time.monotonic() - self._began
         if seconds > self._notice_s:
             self._notice_s *= 2
             log.info("rank %d has waited %d s: %s", self._rank, seconds, status.waits_for or self._reason)
-        return status
 
 
 class Timeline:
