@@ -24,7 +24,7 @@ from nexus.torch.core.state import (
 )
 from nexus.torch.core.state.joint_state import list_processes
 from nexus.torch.fixed.notes import Note, Notes, RecordWithNotes, repeat
-from nexus.torch.fixed.pace import continue_pace
+from nexus.torch.fixed.pace import continue_pace, skip_pace
 from nexus.torch.fixed.store import Mark, Result, Store, Trail
 from nexus.torch.legacy import snapshots as first_release
 
@@ -146,6 +146,7 @@ def adopt_first_release(store: Store, group: Group, wishes: Wishes) -> None:
 def _drop_unmerged(snapshot: Snapshot, tensors: Tensors) -> None:
     """The snapshot gets another base than it had."""
     snapshot.own = {name: one for name, one in snapshot.own.items() if name not in tensors.exchanged}
+    snapshot.pace = skip_pace(snapshot.pace, snapshot.since)
     snapshot.batches, snapshot.since, snapshot.has_unsent = (snapshot.batches or 0) + snapshot.since, 0, False
 
 
@@ -202,5 +203,8 @@ def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None,
     elif RESUMED and model and bool(fragments) != bool(found.result.size):
         _convert(found, model, tensors, fragments)
     log.info("rank %d has read the checkpoint of step %d", rank, snapshot.steps)
+    if checkpoint.has_newer_base and not rank:
+        log.warning("its parameters are from a later exchange. The data, the schedulers and the optimizers continue "
+                    "at step %d, so the steps until that exchange are trained again", snapshot.steps)
     tell_skipped(rank, snapshot.since if rank else 0)
     return adopt(store, cycle, found.state, found.result, rank or None), found.momentum if RESUMED else None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import statistics
-from dataclasses import astuple, dataclass
+from dataclasses import astuple, dataclass, replace
 from typing import Any
 
 from nexus.torch.core.exchange import RECENT_CYCLES, Choice, Situation, Wishes, choose, describe, fit_to_cycle
@@ -26,6 +26,14 @@ class _SavedPace(Record):
 def continue_pace(choice: Choice, batches: int) -> dict[str, Any]:
     """Returns the state with which a training goes on after so many batches. It measures its times anew."""
     return _SavedPace(astuple(choice), batches, []).to_dict()
+
+
+def skip_pace(state: dict[str, Any] | None, batches: int) -> dict[str, Any] | None:
+    """Returns the state after so many batches that no exchange will get."""
+    if not state:
+        return state
+    saved = _SavedPace.from_dict(state)
+    return replace(saved, batches=saved.batches + batches).to_dict()
 
 
 def resize_pace(state: dict[str, Any] | None, batches: int) -> dict[str, Any]:
