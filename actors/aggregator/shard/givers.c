@@ -9,8 +9,11 @@
 /*  So long, an offer waits for a nearer member. The ranks of an elastic job do not start together. */
 #define SITE_PATIENCE_NS (SECOND_NS / 5)
 #define FAR_PATIENCE_NS  (5 * SECOND_NS)
-/*  If a member has delivered nothing for so long, an idle one is asked for its chunks, too. */
-#define SLOW_NS (10 * SECOND_NS)
+/*  If a member has delivered nothing for so long, an idle one is asked for its chunks, too. Its link
+    also carries the chunks of other shards, so the time grows with that of the quickest chunk. */
+#define SLOW_NS            (10 * SECOND_NS)
+#define UNKNOWN_CHUNK_NS   (4 * SECOND_NS)
+#define CHUNKS_OF_PATIENCE 16
 /*  Members repeat their pushes at least twice in this time. */
 #define SILENT_NS (35 * SECOND_NS)
 /*  Far above the windows of ranks. A push beyond these waits until it is repeated. */
@@ -169,9 +172,23 @@ static waiters_t remove_chunk (givers_t *self, missing_chunk_t *chunk)
     return waiters;
 }
 
+static void time_delivery (givers_t *self, const missing_chunk_t *chunk, size_t member,
+                           int64_t now_ns)
+{
+    for (size_t i = 0; i < chunk->waiters.count; i++) {
+        const waiter_t *waiter = &chunk->waiters.items[i];
+        const int64_t taken_ns = later (now_ns - waiter->asked_ns, 1);
+        if (waiter->member == member && waiter->asked_ns &&
+            (!self->quickest_ns || taken_ns < self->quickest_ns))
+            self->quickest_ns = taken_ns;
+    }
+}
+
 waiters_t givers_remove (givers_t *self, const chunk_push_t *push, int64_t now_ns)
 {
     missing_chunk_t *chunk = find_chunk (self, push);
+    if (chunk && push->mode == PUSH_RESULT)
+        time_delivery (self, chunk, push->member, now_ns);
     if (push->mode == PUSH_RESULT && push->member < self->members.count && self->offered_ns) {
         count_delivery (&self->members.items[push->member], now_ns);
         self->offered_ns = now_ns + !now_ns;
@@ -249,10 +266,12 @@ static waiter_t *choose_offer (const givers_t *self, const missing_chunk_t *chun
 /*  is_second: looks at the chunks of slow members, instead of those for which nobody was asked. */
 static waiter_t *find_request (const givers_t *self, int64_t now_ns, bool is_second)
 {
+    const int64_t chunk_ns = self->quickest_ns ? self->quickest_ns : UNKNOWN_CHUNK_NS;
+    const int64_t slow_ns = SLOW_NS + CHUNKS_OF_PATIENCE * chunk_ns;
     for (size_t i = 0; i < self->missing.count; i++) {
         const missing_chunk_t *chunk = &self->missing.items[i];
         const survey_t found = survey (self, chunk);
-        const bool is_due = is_second ? found.asked_ns && now_ns - found.asked_ns >= SLOW_NS
+        const bool is_due = is_second ? found.asked_ns && now_ns - found.asked_ns >= slow_ns
                                       : !found.asked_ns && !awaits_nearer (self, &found, now_ns);
         waiter_t *offer = is_due ? choose_offer (self, chunk, found.offered, is_second) : NULL;
         if (offer)

@@ -53,6 +53,7 @@ typedef struct {
     distance_t nearest;              /* of all members */
     /*  When the offers began, or when a member at that distance has pushed last. */
     int64_t nearest_ns;
+    int64_t quickest_ns; /* from a request to its chunk; 0: none has come */
     uint64_t timeline;  /* of the last offer ... */
     int64_t offered_ns; /* ... and its time; 0: there was none */
 } givers_t;

@@ -74,9 +74,27 @@ static void test_a_slow_member_holds_back_one_chunk_for_a_while (void **state)
     deliver (&self, 1, 1, 2);
     assert_int_equal (ask (&self, 2), 1);
     deliver (&self, 1, 2, 3);
-    assert_int_equal (ask (&self, 10), NOBODY);
-    assert_int_equal (ask (&self, 11), 1);
-    assert_int_equal (ask (&self, 30), NOBODY);
+    assert_int_equal (ask (&self, 26), NOBODY);
+    assert_int_equal (ask (&self, 27), 1);
+    assert_int_equal (ask (&self, 34), NOBODY);
+    givers_free (&self);
+}
+
+/*  Each member also sends chunks to seven other shards, one after another. */
+static void test_equally_slow_members_send_no_chunk_twice (void **state)
+{
+    (void)state;
+    givers_t self = {0};
+    for (size_t member = 0; member < 3; member++) {
+        givers_set_member (&self, member, 1, DISTANCE_FAR);
+        for (uint64_t chunk = 0; chunk < 2; chunk++)
+            add (&self, member, chunk, PUSH_HOLD, 1);
+    }
+    assert_int_equal (ask (&self, 1), 0);
+    assert_int_equal (ask (&self, 1), 1);
+    assert_int_equal (ask (&self, 20), NOBODY);
+    deliver (&self, 0, 0, 21);
+    assert_int_equal (ask (&self, 41), NOBODY);
     givers_free (&self);
 }
 
@@ -102,6 +120,7 @@ int main (void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_a_far_member_waits_for_the_one_beside),
         cmocka_unit_test (test_a_slow_member_holds_back_one_chunk_for_a_while),
+        cmocka_unit_test (test_equally_slow_members_send_no_chunk_twice),
         cmocka_unit_test (test_reads_wait_only_while_a_member_offers)};
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
