@@ -298,8 +298,8 @@ def test_programs(master, files, expected):
 
 
 @pytest.mark.parametrize(("text", "ranks", "program", "expected"), [
-    ("2:16", (2, 16), "import nexus", {"gang": {"min": 2, "max": 16, "elastic": True}, "aggregation.shards": 6}),
-    ("1:3", "1:3", "import nexus", {"gang.elastic": True, "aggregation.shards": 2}),
+    ("2:16", (2, 16), "import nexus", {"gang": {"min": 2, "max": 16, "elastic": True}, "aggregation.shards": 16}),
+    ("1:3", "1:3", "import nexus", {"gang.elastic": True, "aggregation.shards": 3}),
     ("4:2", [4, 2], "", "MAX is below MIN"),
     ("2:", "2:", "", "from 1 to 4096"),
     ("1:2:3", (1, 2, 3), "", "from 1 to 4096"),

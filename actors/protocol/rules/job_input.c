@@ -49,14 +49,13 @@ static const char *find_place (const char *path, arena_t *arena)
     return *name ? name : normalize_path (path, arena);
 }
 
-/*  Each aggregator is one thread. Their number grows only for a large model, so an elastic job gets those of a
-    medium size. */
+/*  Each aggregator is one thread. Their number grows only for a large model, so an elastic job gets those of its
+    largest size. With fewer, some uplinks would carry twice as much as others. */
 void job_input_add_aggregators (job_spec_t *spec, arena_t *arena)
 {
     double of_rank = fmax (1, fmax (floor (spec->resources.cpu), (double)spec->resources.gpus));
     const gang_t *gang = &spec->gang;
-    double ranks =
-        gang->elastic ? ceil (sqrt ((double)(gang->min * gang->max))) : (double)gang->min;
+    double ranks = (double)(gang->elastic && gang->max > gang->min ? gang->max : gang->min);
     spec->aggregation.shards = (uint64_t)fmin (ranks * of_rank, SHARDS_MAX);
     job_add_label (spec, SIZING_LABEL, SIZING_LABEL_AUTO, arena);
 }
