@@ -198,6 +198,14 @@ static move_t plan_serving (const spread_t *self, size_t part, size_t to)
     return (move_t){is_possible ? motive : FOR_NOTHING, by_standby ? standby : used, to};
 }
 
+/*  A move takes a slow uplink from the exchanges for long. That is too much for a balance of standbys. */
+static bool has_slow_uplink (const spread_t *self, size_t worker)
+{
+    const char *site = self->cluster->workers[worker].worker.site;
+    const uint64_t uplink = site_map_link (&self->cluster->map, site).uplink;
+    return uplink && uplink < SPREAD_FAST_UPLINK;
+}
+
 /*  Rule 3. */
 static move_t plan_standby (const spread_t *self, size_t part, size_t to)
 {
@@ -209,6 +217,7 @@ static move_t plan_standby (const spread_t *self, size_t part, size_t to)
     if (was_near != is_near)
         motive = is_near ? FOR_NEARNESS : FOR_NOTHING;
     else if (self->is_elastic && self->ranks[to] && is_gain (self->copies, from, to) &&
+             (is_near || !has_slow_uplink (self, source)) &&
              (old == new || host_sites_time_copies (self->sites, new, 1) <=
                                 HOST_SITES_GAIN * host_sites_time_copies (self->sites, old, 0)))
         motive = FOR_BALANCE;

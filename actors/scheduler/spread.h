@@ -11,7 +11,8 @@
     2. In an elastic job, a part also changes to a worker with ranks that serves at least two parts fewer: within
        its site, or towards the shares if these are not slower.
     3. Else a standby moves to the site of the copy in use. In an elastic job, it also moves to a worker with
-       ranks and at least two copies fewer, unless it would leave that site or get a slower downlink.
+       ranks and at least two copies fewer, unless it would leave that site, get a slower downlink, or cross a
+       slow uplink.
 
     The shares do not depend on where the parts are. Each change lowers the first of four numbers that it affects:
     the parts beyond the shares, the sum of the squares of the parts that the workers serve, the parts with copies
@@ -32,6 +33,7 @@ enum {
     SPREAD_STEADY_MS = 20000, /* a worker that comes and goes more often gets nothing */
     SPREAD_PAUSE_MS = 20000,  /* from the beginning of a move to that of the next one */
     SPREAD_HASTE_MS = 3000,   /* the same by rule 1; a takeover follows at once */
+    SPREAD_FAST_UPLINK = 12500000, /* bytes a second */
     SPREAD_COPY_MAX_S = 600   /* a part has one copy during a move, so a slower one is not made */
 };
 

@@ -409,6 +409,25 @@ static void aggregators_follow_a_fast_worker (void **state)
     }
 }
 
+static void standbys_do_not_cross_slow_uplinks_for_a_balance (void **state)
+{
+    (void)state;
+    static const char *const sites[] = {"a", "b", "c", "d"};
+    begin ();
+    release = RELEASE;
+    for (size_t i = 0; i < 4; i++) {
+        add_worker (1, 1200, sites[i])->copy_ms = 5000;
+        set_link (sites[i], 20, i ? 100 : 30);
+    }
+    const world_job_t *job = submit (describe (2, 4, 8, false), FOR_EVER_S);
+    run (10);
+    assert_int_equal (count_shards (job, &world.workers[0], SIZE_MAX), 2);
+    set_link ("a", 20, 100);
+    run (200);
+    assert_int_equal (moves, 0);
+    world_clear (&world);
+}
+
 static void a_standby_at_the_fast_worker_only_takes_over (void **state)
 {
     (void)state;
@@ -580,6 +599,7 @@ static int run_all (void)
         cmocka_unit_test (a_training_on_an_older_worker_is_only_counted),
         cmocka_unit_test (aggregators_spread_when_the_job_grows),
         cmocka_unit_test (aggregators_follow_a_fast_worker),
+        cmocka_unit_test (standbys_do_not_cross_slow_uplinks_for_a_balance),
         cmocka_unit_test (a_standby_at_the_fast_worker_only_takes_over),
         cmocka_unit_test (a_fast_worker_gets_only_what_it_may),
         cmocka_unit_test (a_new_job_waits_a_moment_for_the_tests_of_links),
