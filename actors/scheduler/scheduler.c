@@ -185,8 +185,10 @@ static bool spans_sites (const cluster_state_t *cluster, const place_job_t *plan
 static bool awaits_tests (scheduler_t *self, context_t *ctx, const place_job_t *plan)
 {
     const bool awaits_reach = reach_table_test (&self->reach, ctx, &self->cluster, plan);
-    const bool is_pending =
-        self->has_survey && (self->links.pending || self->links.workers < self->cluster.worker_count);
+    size_t workers = 0; /* the survey tests no site whose first heartbeat it has not seen */
+    for (size_t i = 0; i < self->cluster.worker_count; i++)
+        workers += !worker_is_silent (&self->cluster.workers[i].worker);
+    const bool is_pending = self->has_survey && (self->links.pending || self->links.workers < workers);
     if (!is_pending || !plan->shards.count || !spans_sites (&self->cluster, plan))
         return awaits_reach;
     if (!self->links_due_ns)

@@ -68,7 +68,10 @@ static void propose_news (survey_t *self, context_t *ctx)
 
 static void tell_scheduler (survey_t *self, context_t *ctx)
 {
-    const link_tests_t now = {self->nodes.worker_count,
+    size_t workers = 0;
+    for (size_t i = 0; i < self->nodes.worker_count; i++)
+        workers += !worker_is_silent (&self->nodes.workers[i]);
+    const link_tests_t now = {workers,
                               self->links.is_pending || (self->told.pending && self->lacks_links)};
     const address_t scheduler = address_local ("scheduler", 0);
     if (now.workers != self->told.workers || now.pending != self->told.pending)

@@ -23,7 +23,7 @@ RECORD_DECLARE (echo_answer, ECHO_ANSWER)
 
 /*  For the local "scheduler", after each change. */
 #define LINK_TESTS(F) \
-    F (UINT, workers, _, .doc = "How many workers the survey knows.") \
+    F (UINT, workers, _, .doc = "How many workers the survey knows that are not silent.") \
     F (BOOL, pending, _, .doc = "The ledger will soon have the first rates of one of their sites.")
 RECORD_DECLARE (link_tests, LINK_TESTS)
 
