@@ -33,9 +33,11 @@ void standstills_report (standstills_t *self, const standstill_facts_t *facts, i
     const bool is_blocked =
         progress.is_blocked && now_ns - progress.heard_ns < MS_TO_NS (SILENT_MS);
     const bool is_awaited = facts->view && facts->view->awaited && *facts->view->awaited;
+    const bool moves_model =
+        task->transfer.bytes_total && now_ns - progress.heard_ns < MS_TO_NS (SILENT_MS);
     char cause[WAITS_TEXT_MAX];
     task->standstill = (standstill_t){.place = "", .stack = ""};
-    if (task->phase != TASK_RUNNING || !facts->view || !(is_blocked || is_awaited) ||
+    if (task->phase != TASK_RUNNING || !facts->view || !(is_blocked || is_awaited || moves_model) ||
         *waits_explain (facts->waits, facts->view, cause))
         return;
     const task_order_t *order = find_order_of (facts->assignment, task);
@@ -44,8 +46,8 @@ void standstills_report (standstills_t *self, const standstill_facts_t *facts, i
         return;
     task->standstill.waits =
         is_blocked && NS_TO_MS (now_ns - progress.since_ns) >= hang_notice_ms (limit_ms) / 2;
-    if (is_awaited && !task->standstill.waits && progress.moved_ns &&
-        now_ns - progress.moved_ns < MS_TO_NS (SILENT_MS))
+    const bool has_moved = progress.moved_ns && now_ns - progress.moved_ns < MS_TO_NS (SILENT_MS);
+    if (!task->standstill.waits && (moves_model || (is_awaited && has_moved)))
         task->standstill.work = STANDSTILL_TENSORS;
     if (is_blocked || task->standstill.work)
         return;

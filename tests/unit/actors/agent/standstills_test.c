@@ -33,6 +33,10 @@ static void test_only_a_rank_without_an_excuse_is_watched (void **state)
                                       .usage = &(usage_sample_t){.gpus = {&gpu, 1}}};
     (void)state;
     assert_string_equal (judge (&facts, task, 0), "works");
+    task.transfer.bytes_total = 1;
+    assert_string_equal (judge (&facts, task, 0), "transfers"); /* before anybody waits for it */
+    assert_string_equal (judge (&facts, task, 10), "works");    /* it has been silent */
+    task.transfer.bytes_total = 0;
     view.awaited = "BusyRank: ...";
     assert_string_equal (judge (&facts, task, 0), "watched");
 
