@@ -95,7 +95,8 @@ void assignment_make_view (const cluster_state_t *cluster, const cluster_job_t *
                            .door = worker->door,
                            .features = worker->features,
                            .credential = worker->credential,
-                           .next_credential = worker->next_credential};
+                           .next_credential = worker->next_credential,
+                           .uplink = site_map_find (&cluster->map, worker->site)->uplink};
     }
 }
 

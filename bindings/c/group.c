@@ -502,18 +502,21 @@ int nexus_has_old_worker (const nexus_group_t *group)
     return 0;
 }
 
-/*  A training chooses its codec by the rate, so it must know that before its first exchange. */
-static void measure_link (nexus_group_t *group, uint64_t model_bytes)
+uint64_t nexus_measure_link (nexus_group_t *group, uint64_t bytes)
 {
     message_t *reply = NULL;
-    if (model_bytes < MEASURED_BYTES_MIN || atomic_load (&group->shared.link_rate) ||
-        group_ask (group, "lane", &link_measure_record, &(link_measure_t){model_bytes}, &reply,
-                   NULL) < 0)
-        return;
+    const uint64_t rate = nexus_link_rate (group), tested = atomic_load (&group->shared.site_rate);
+    if (rate || tested)
+        return rate ? rate : tested;
+    if (bytes < MEASURED_BYTES_MIN || atomic_load (&forked) ||
+        !atomic_load (&group->shared.has_aggregators) ||
+        group_ask (group, "lane", &link_measure_record, &(link_measure_t){bytes}, &reply, NULL) < 0)
+        return 0;
     const link_load_t *load = message_body (reply, link_load);
     if (load && load->bytes_per_s)
         atomic_store (&group->shared.link_rate, load->bytes_per_s);
     message_release (&reply);
+    return nexus_link_rate (group);
 }
 
 int nexus_announce_model (nexus_group_t *group, uint64_t parameters, int merges,
@@ -530,8 +533,6 @@ int nexus_announce_model (nexus_group_t *group, uint64_t parameters, int merges,
     if (parameters >= SIZING_PARAMETERS_MIN &&
         group_ask (group, "contributor", &contributor_join_record, &join, NULL, error) < 0)
         return -1;
-    if (merges)
-        measure_link (group, parameters * sizeof (float));
     return 0;
 }
 

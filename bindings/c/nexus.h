@@ -218,11 +218,13 @@ typedef enum {
 
     Blocks until the aggregators fit. Fails with NEXUS_CANCELLED if the rank must stop instead: the job
     starts again with other aggregators, or the cluster cannot hold it. It does not wait for that with a
-    small model. Of several models, the largest one counts.
-
-    With merges and distant aggregators, it also takes about 2 s to measure nexus_link_rate. */
+    small model. Of several models, the largest one counts. */
 NEXUS_EXPORT int nexus_announce_model (nexus_group_t *group, uint64_t parameters, int merges,
                                        nexus_error_t *error);
+
+/*  Returns nexus_link_rate, or else the tested uplink of this site if tensors leave it. If neither is
+    known and aggregators are far, it first sends them at most so many bytes, which takes about 2 s. */
+NEXUS_EXPORT uint64_t nexus_measure_link (nexus_group_t *group, uint64_t bytes);
 
 typedef struct nexus_tensor nexus_tensor_t;
 typedef struct nexus_call nexus_call_t;

@@ -189,6 +189,9 @@ class Rank:
     def require_release(self, release: int) -> bool:
         return release <= self.oldest_release
 
+    def measure_link(self, size: int) -> int:
+        return self.link_rate
+
     def announce_model(self, parameters: int, *, merges: bool) -> None:
         pass
 

@@ -20,6 +20,11 @@ def test_an_elastic_job_keeps_its_cycles_while_the_rate_dips(every, expected):
     assert found == pytest.approx(expected)
 
 
+@pytest.mark.parametrize(("steps", "is_slow"), [(1, True), (3, True), (4, False)])
+def test_a_long_first_step_does_not_hide_a_slow_link(steps, is_slow):
+    assert (slow_link.estimate_slow_exchange(2_500_000, 25_000_000, 60.0, steps) > 0) == is_slow
+
+
 def test_a_rank_says_how_long_its_first_model_travels(monkeypatch):
     lines, told = [], threading.Event()
     monkeypatch.setattr(slow_link, "_NOTICE_S", 0)

@@ -63,6 +63,19 @@ static const group_host_t *find_host (const contributor_t *self, const record_ke
     return NULL;
 }
 
+static uint64_t find_site_rate (const contributor_t *self)
+{
+    const group_view_t *view = &self->exchange.view;
+    const group_host_t *own = find_host (self, &self->exchange.args->agent);
+    for (size_t part = 0; own && own->site && part < view->aggregation.shards; part++) {
+        const group_shard_t *shard = &view->shards.items[level_copy_in_use (view, part)];
+        const group_host_t *host = find_host (self, &shard->node);
+        if (host && host->site && strcmp (host->site, own->site) != 0)
+            return own->uplink;
+    }
+    return 0;
+}
+
 static bool is_used (const contributor_t *self, const record_key_t *node)
 {
     for (size_t i = 0; i < self->exchange.up.peers.count; i++)
@@ -240,6 +253,7 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
     atomic_store (&self->exchange.args->shared->min_ranks, (int)copy.min_ranks);
     atomic_store (&self->exchange.args->shared->oldest_release, (int)copy.oldest_release);
     atomic_store (&self->exchange.args->shared->has_aggregators, copy.aggregation.shards > 0);
+    atomic_store (&self->exchange.args->shared->site_rate, find_site_rate (self));
     for (size_t i = 0; new_epoch && i < self->exchange.open.count; i++)
         self->exchange.open.items[i]->progress_ns = context_now (ctx);
     if (is_in_view (self))

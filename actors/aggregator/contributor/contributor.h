@@ -52,6 +52,7 @@ typedef struct {
     _Atomic int64_t round_waits_ns[CONTRIBUTOR_ROUNDS];
     /*  What slow connections carry each second: of this worker, and the usual one of an elastic job. 0: none. */
     _Atomic uint64_t link_rate, usual_link_rate;
+    _Atomic uint64_t site_rate; /* of the tested uplink, if tensors leave the site; else 0 */
     _Atomic int stopping;
     _Atomic int quorum;    /* aggregation.quorum of the job */
     _Atomic int min_ranks; /* of an elastic job; 0: it is not elastic */

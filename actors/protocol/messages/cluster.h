@@ -461,7 +461,8 @@ RECORD_DECLARE (group_shard, GROUP_SHARD)
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
     F (UINT, features, _, .since = 2, .doc = "As of a worker.") \
     F (KEY, credential, _, .since = 2, .doc = "As of a worker.") \
-    F (KEY, next_credential, _, .since = 2, .doc = "As of a worker.")
+    F (KEY, next_credential, _, .since = 2, .doc = "As of a worker.") \
+    F (UINT, uplink, _, .since = 5, .doc = "Bytes a second of the uplink of its site; 0: not tested.")
 RECORD_DECLARE (group_host, GROUP_HOST)
 #define GROUP_VIEW(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \

@@ -107,6 +107,7 @@ _PLAIN: tuple[tuple[Any, ...], ...] = (
     ("nexus_oldest_release", c.c_int, _group),
     ("nexus_has_old_worker", c.c_int, _group),
     ("nexus_link_rate", c.c_uint64, _group),
+    ("nexus_measure_link", c.c_uint64, _group, c.c_uint64),
     ("nexus_stopping", c.c_int, _group),
     ("nexus_traffic", None, _group, _out_u64, _out_u64),
     ("nexus_tensor_data", c.c_void_p, _tensor),

@@ -375,6 +375,11 @@ class Group:
         the memory for it. ``merges``: the training uses :meth:`merge`, not :meth:`all_reduce`. ``nexus.torch`` calls it."""
         _library.call("nexus_announce_model", self._live(), parameters, merges)
 
+    def measure_link(self, size: int) -> int:
+        """Returns :attr:`link_rate`, or else the tested uplink of this site if tensors leave it. If neither is known
+        and aggregators are far, it first sends them at most ``size`` bytes, which takes about 2 s."""
+        return int(_library.library.nexus_measure_link(self._live(), size))
+
     def require_release(self, release: int) -> bool:
         """Says that the program needs this release on all ranks: 5 for 0.5.0, or 0 for any. Returns False if the job
         may have an older rank. Once it may have one, open and new calls raise :class:`Unavailable`."""

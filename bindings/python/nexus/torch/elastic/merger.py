@@ -63,6 +63,7 @@ class Merger:
 
     def enter(self, timeline: int) -> None:
         self.timeline = timeline
+        self._rate = self._group.measure_link(4 * len(self._fragments.base))
 
     @property
     def is_idle(self) -> bool:
@@ -96,7 +97,7 @@ class Merger:
         rate = (self._group.link_rate or self._rate) if self._wishes.every is None else 0
         self._best_rate = max(self._best_rate, rate)
         elements = sum(len(lot.base) for lot in (self._fragments, *self._late.thawed))
-        seconds = slow_link.estimate_slow_exchange(rate, elements, step_seconds)
+        seconds = slow_link.estimate_slow_exchange(rate, elements, step_seconds, self._steps)
         self._is_slow = seconds > 0
         return seconds and seconds * rate / self._best_rate
 

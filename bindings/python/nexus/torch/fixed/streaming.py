@@ -6,6 +6,7 @@ in its log, and the last one of the group, whose results it has read from the ag
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Any
 
@@ -28,6 +29,7 @@ from nexus.torch.fixed.window import Window
 
 #: The short cycles at the start of a training get no log. They follow measured times, so no bits are promised.
 _LOGGED_STEPS_MIN = 4
+_QUICK_COPY_S = 5.0  # GROUP_QUICK_MS of actors/chunks/worker/group_plan.h
 
 
 def _check(notes: Notes, check: Check) -> None:
@@ -59,6 +61,8 @@ class Streaming(Exchange):
         self._live_cycle = 0  # the last one of the group when this rank joined
         self._has_momentum = False  # otherwise that on the aggregators does not come from training
         self._exchange_seconds = self._least_seconds = self._cycle_seconds = 0.0
+        self._link_rate = 0  # the last one that was known during the last exchange. An idle link has no rate.
+        self._steps = 0  # the batches of this process, until the last exchange began
         self._wants_snapshot = True
         self._ends = self._has_final = False  # this rank writes the final checkpoint; it has done that
         self._counted: dict[int, tuple[int, int]] = {}  # by rank: the batches after and before its last cycle
@@ -71,6 +75,7 @@ class Streaming(Exchange):
         joining = Joining(self._group, self._board, self._base, self._store, self._checkpoint, self._codec, self._tensors)
         place = joining.find_place(compare_models)
         trail, notes = place.trail, place.notes
+        self._link_rate = self._group.measure_link(4 * len(self._fragments.base))
         self._clock = Clock()
         self.seed = (notes.first if notes.is_cycle else notes.ranks[0]).seed
         self._has_momentum = notes.has_momentum
@@ -112,8 +117,8 @@ class Streaming(Exchange):
 
     def _estimate_slow_exchange(self, step_seconds: float) -> float:
         """Returns 0 if the link of this rank is not slow. A break of the network must not cause a very long cycle."""
-        rate = self._group.link_rate if self._wishes.leave_cycle_open else 0
-        estimate = slow_link.estimate_slow_exchange(rate, len(self._fragments.base), step_seconds)
+        rate = (self._group.link_rate or self._link_rate) if self._wishes.leave_cycle_open else 0
+        estimate = slow_link.estimate_slow_exchange(rate, len(self._fragments.base), step_seconds, self._steps)
         last = self._notes.training.get(self._group.rank)
         if estimate and last and self._notes.is_slow and self._exchange_seconds:
             return min(max(estimate, self._least_seconds), self._exchange_seconds, 2 * max(last.exchange_seconds, estimate))
@@ -121,6 +126,7 @@ class Streaming(Exchange):
 
     def begin(self, cycle: Cycle, check: Check) -> None:
         step_seconds, self._cycle_seconds = self._clock.lap()
+        self._steps += cycle.batches
         with self._clock.paused():
             self._store.wait()  # the aggregators keep no older result than that of the last cycle
             choice = self._pace.choice
@@ -131,6 +137,7 @@ class Streaming(Exchange):
             if not notes:
                 rule = self._pace.fit(cycle.batches) if self._has_momentum else choice.first_step
                 slow_seconds = self._estimate_slow_exchange(step_seconds / cycle.batches)
+                self._link_rate = 0
                 batches = self._pace.batches + cycle.batches
                 note = self._note(
                     Kind.TRAINING, cycle.signs, has_time_for_snapshot=self._store.has_time_for_snapshot,
@@ -168,7 +175,9 @@ class Streaming(Exchange):
         window, cycle = self._window, self._cycle
         assert window and cycle
         with self._clock.paused():
-            if not window.advance(batches, hurry, applies, cycle.is_closing):
+            has_ended = window.advance(batches, hurry, applies, cycle.is_closing)
+            self._link_rate = self._group.link_rate or self._link_rate
+            if not has_ended:
                 return False
             notes, self._least_seconds, self._window = window.notes, window.least_seconds, None
             self.is_common, self._exchange_seconds = not batches and window.is_common, window.seconds
@@ -278,7 +287,9 @@ class Streaming(Exchange):
 
     def _write_final(self, note: Note, read: Callable[[], State]) -> None:
         if self.version and not self._has_final:
-            self._ends = True
+            # The models of earlier epochs would only delay the file, because a slow uplink does not carry them.
+            rate = self._link_rate or math.inf
+            self._ends = 4 * len(self._fragments.base) / rate < _QUICK_COPY_S
             state = read()
             self._ends, self._has_final = False, True
             checkpoints.write_final(self._checkpoint, note, state, self._replayed or self._result())

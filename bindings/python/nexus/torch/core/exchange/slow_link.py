@@ -22,11 +22,15 @@ ELEMENTS_MIN = 1 << 14
 _INT2_SHARE = 2.25 / 32
 _COPIES = 2  # of the model that a worker sends in an exchange: one as a rank, and one as an aggregator
 _UNKNOWN_STEP_S, _NOTICE_S = 0.1, 20.0
+#: The first steps may compile kernels for a minute. So they count as no longer than this.
+_WARM_UP_STEPS, _WARM_UP_STEP_S = 3, 0.5
 
 
-def estimate_slow_exchange(link_rate: int, elements: int, step_seconds: float) -> float:
+def estimate_slow_exchange(link_rate: int, elements: int, step_seconds: float, steps: int) -> float:
     """Returns the seconds of an exchange with 2 bits, or 0 if the link is not slow. The time of an exchange cannot tell that: it
-    may be due to the processor."""
+    may be due to the processor. steps: that this process has made."""
+    if steps <= _WARM_UP_STEPS:
+        step_seconds = min(step_seconds, _WARM_UP_STEP_S)
     plain = 4 * elements / link_rate if link_rate and elements >= ELEMENTS_MIN else 0.0
     return _COPIES * _INT2_SHARE * plain if plain >= SLOW_RATIO * (step_seconds or _UNKNOWN_STEP_S) else 0.0
 
