@@ -19,7 +19,7 @@ import torch
 
 from nexus.errors import Cancelled, Corrupt, Invalid
 from nexus.torch.core.state import group_checkpoint
-from nexus.torch.core.state.group_checkpoint import GroupCheckpoint, choose_pause
+from nexus.torch.core.state.group_checkpoint import GroupCheckpoint, choose_first_copy, choose_pause
 from nexus.torch.core.state.state_file import read_state, write_state
 
 
@@ -194,4 +194,5 @@ def test_a_disk_that_refuses_causes_a_warning(tmp_path: Path, monkeypatch: pytes
 def test_writing_takes_a_bounded_share_of_the_time() -> None:
     assert [choose_pause(seconds) for seconds in (0.01, 1, 30, 100)] == [5, 50, 600, 1000]
     assert [choose_pause(2, before) for before in (0.01, 1, 30)] == [20, 50, 100]
+    assert [choose_first_copy(10**8, 4, rate) for rate in (0, 10**8, 2_500_000, 1000)] == [0, 0, 100, 600]
     assert [choose_pause(2, 2, age) for age in (4, 44, 500)] == [20, 44, 100]

@@ -8,10 +8,12 @@
 #include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum {
     REFUSED_MS = 60000,   /* the shortest pause after the masters were full */
+    HOLD_MS_MAX = 600000, /* a later time is due to a clock that was set back */
     LAST_COPY_MS = 10000  /* a rank that restarts does not wait for a file that takes longer */
 };
 
@@ -98,6 +100,22 @@ static int64_t choose_pause_ms (const task_memory_t *memory)
     return memory->group_refused && pause_ms < REFUSED_MS ? REFUSED_MS : pause_ms;
 }
 
+/*  Returns how long the rank still holds back the first copy. It is negative after that time, and
+    -HOLD_MS_MAX without a hold. */
+static int64_t find_hold_ms (const save_look_t *look)
+{
+    struct stat status;
+    const int fd = look->memory->group_sent_ms ? -1 : listing_open (look->dir, GROUP_FOLDER "/hold");
+    if (fd < 0)
+        return -HOLD_MS_MAX;
+    const int rc = fstat (fd, &status);
+    close (fd);
+    const int64_t now_s = look->now_ms / 1000, most_s = HOLD_MS_MAX / 1000;
+    if (rc || status.st_mtim.tv_sec < now_s - most_s || status.st_mtim.tv_sec > now_s + most_s)
+        return -HOLD_MS_MAX;
+    return 1000 * (status.st_mtim.tv_sec - now_s);
+}
+
 static bool is_due (const save_look_t *look)
 {
     const task_memory_t *memory = look->memory;
@@ -105,6 +123,8 @@ static bool is_due (const save_look_t *look)
         return true;
     if (look->ended)
         return memory->group_busy_ms < LAST_COPY_MS && !memory->group_refused;
+    if (find_hold_ms (look) > 0)
+        return false;
     /*  The time of day may have been set back. */
     return llabs (look->now_ms - memory->group_sent_ms) >= choose_pause_ms (memory);
 }
@@ -115,7 +135,8 @@ static bool is_postponed (const save_look_t *look, const group_plan_t *plan)
     const task_memory_t *memory = look->memory;
     return plan->is_behind && !look->awaited &&
            group_plan_estimate_ms (look, plan->base_bytes) > GROUP_QUICK_MS &&
-           llabs (look->now_ms - memory->group_sent_ms) < 2 * choose_pause_ms (memory);
+           (llabs (look->now_ms - memory->group_sent_ms) < 2 * choose_pause_ms (memory) ||
+            (!look->ended && find_hold_ms (look) > -HOLD_MS_MAX));
 }
 
 /*  copied: the entry of the last copy with the same path, which may lack the optional region; or NULL. */

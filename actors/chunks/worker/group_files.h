@@ -7,7 +7,8 @@
       has moved.
     - The model goes first, and the aggregators send it (group_plan.h). Then the one before is the last
       file that was copied with its optimizers.
-    - Files are skipped, so that they take a small share of the uplink's time.
+    - Files are skipped, so that they take a small share of the uplink's time. No file is copied before the
+      time of GROUP_FOLDER/hold, unless someone waits for it.
     - A rank that starts gets none of them. Usually the group still has its state, and they are large.
       A rank that needs one asks for it (group_fetch.h).
     - A rank can wait until the masters have its newest file. It creates GROUP_FOLDER/send. The worker

@@ -6,6 +6,7 @@
 #include "storage/tree.h"
 #include "temp_dir.h"
 
+#include <fcntl.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -124,6 +125,30 @@ static void test_a_slow_uplink_skips_files (void **state)
     assert_non_null (strchr (copy (true), '+'));
 }
 
+static void hold_for (int64_t seconds)
+{
+    const struct timespec time = {.tv_sec = now_ms / 1000 + seconds};
+    save ("hold");
+    assert_int_equal (utimensat (AT_FDCWD, path_of ("hold"), (struct timespec[]){time, time}, 0), 0);
+}
+
+static void test_the_first_file_stays_while_the_rank_holds_it (void **state)
+{
+    (void)state;
+    hold_for (100);
+    save ("1-1.state");
+    assert_string_equal (copy (false), "");
+    assert_string_equal (copy (true), "+1-1.state");
+    save ("2-1.state");
+    now_ms += 99000;
+    assert_string_equal (copy (false), "1-1.state");
+    now_ms += 1000;
+    assert_string_equal (copy (false), "1-1.state +2-1.state");
+    hold_for (601);
+    save ("3-1.state");
+    assert_string_equal (copy (false), "2-1.state +3-1.state");
+}
+
 static void test_a_file_that_the_rank_waits_for_is_not_skipped (void **state)
 {
     (void)state;
@@ -175,6 +200,8 @@ int main (void)
         cmocka_unit_test_setup_teardown (
             test_a_copy_has_the_newest_file_of_the_rank_and_the_one_before, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_slow_uplink_skips_files, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_the_first_file_stays_while_the_rank_holds_it, setup,
+                                         teardown),
         cmocka_unit_test_setup_teardown (test_a_file_that_the_rank_waits_for_is_not_skipped, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_a_refused_file_holds_back_nothing_else, setup,

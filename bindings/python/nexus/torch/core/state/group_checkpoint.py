@@ -47,6 +47,13 @@ def choose_pause(writing_s: float, before_s: float = math.inf, age_s: float = ma
     return max(_PAUSE_MIN_S, min(50 * writing_s, 50 * before_s, age_s, _PAUSE_MAX_S), 10 * writing_s)
 
 
+def choose_first_copy(model_bytes: int, ranks: int, link_rate: int) -> float:
+    """Returns the seconds from the start until the worker copies a checkpoint. The first file has learned nearly nothing.
+    So a slow copy waits until it takes only a tenth of the time so far."""
+    copy_s = model_bytes / ranks / link_rate if link_rate else 0.0
+    return min(10 * copy_s, _PAUSE_MAX_S) if copy_s > _FIRST_S else 0.0
+
+
 def checkpoint_folder() -> Path:
     """Returns the folder of ``nexus_checkpoint_save``: in the rank's own directory, or below ``checkpoint.dir``."""
     lines = Path(os.environ["NEXUS_TASK_FILE"]).read_text(encoding="utf-8").split("\n")
@@ -119,10 +126,13 @@ class GroupCheckpoint:
 
         self.wait()
         began, copied, self._is_beginning = time.monotonic(), threading.Event(), False
+        is_first = not self.written
         path, is_wanted, self.written = self._folder / f"{progress}-{self._group.rank}.state", self._wanted.exists(), progress
         try:
             self._wanted.unlink(missing_ok=True)
             self._delete_own(spare=self._list_own()[:1])
+            if is_first:
+                self._hold_first_copy(sum(tensor.numel() * tensor.element_size() for tensor in steady))
             made = self._make_draft(path, state, steady)
         except OSError as error:
             return end(error)
@@ -131,6 +141,16 @@ class GroupCheckpoint:
         self._background.submit(lambda: finish(made))
         if user:
             user.submit(copied.wait)
+
+    def _hold_first_copy(self, model_bytes: int) -> None:
+        if not model_bytes or self._is_shared or has_past(self._group):
+            return
+        delay_s = choose_first_copy(model_bytes, self._group.world_size, self._group.measure_link(0))
+        left_s = self._began + delay_s - time.monotonic()
+        if left_s > 0:
+            self._folder.mkdir(exist_ok=True)
+            (self._folder / "hold").touch()
+            os.utime(self._folder / "hold", (time.time() + left_s,) * 2)
 
     def _make_draft(self, path: Path, state: dict[str, Any], steady: Sequence[torch.Tensor]) -> Draft:
         if not self._describe:
