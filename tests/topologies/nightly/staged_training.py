@@ -47,7 +47,7 @@ loader = torch.utils.data.DataLoader(torch.utils.data.TensorDataset(torch.arange
 net = model = torch.nn.Linear(8, 1)
 if ballast:
     model.ballast = torch.nn.Parameter(torch.randn(ballast))
-options = {"every": 12, "codec": "int2"} if ballast else {"every": 5}
+options = {"every": 12, "codec": "int4"} if ballast else {"every": 5}
 optimizer = torch.optim.SGD(model.parameters(), 0.05, momentum=0.5)
 
 
