@@ -48,8 +48,10 @@ def choose_pause(writing_s: float, before_s: float = math.inf, age_s: float = ma
 
 
 def choose_first_copy(model_bytes: int, ranks: int, link_rate: int) -> float:
-    """Returns the seconds from the start until the worker copies a checkpoint. The first file has learned nearly nothing.
-    So a slow copy waits until it takes only a tenth of the time so far."""
+    """Returns the seconds from the start until the worker copies a checkpoint.
+
+    The first file has learned nearly nothing. So a slow copy waits until it takes only a tenth of the time so far.
+    """
     copy_s = model_bytes / ranks / link_rate if link_rate else 0.0
     return min(10 * copy_s, _PAUSE_MAX_S) if copy_s > _FIRST_S else 0.0
 
