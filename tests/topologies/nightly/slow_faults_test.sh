@@ -31,5 +31,5 @@ done
 until_true 60 "all workers" workers_are_up w1 w2 w3 w4
 
 # shellcheck disable=SC2086 # a list of words
-at hq env FAULT_CLUSTER="$dir" python3 "$root/tests/topologies/nightly/random_faults.py" "$build/nexus" "$python" "$work" \
+at hq env FAULT_CLUSTER="$dir" python3 "$(dirname "$0")/random_faults.py" "$build/nexus" "$python" "$work" \
     "${FAULT_SEED:-$((1 + ${NIGHTLY_DAY:-0} % 4 * 2))}" "${FAULT_RUNS:-2}" ${FAULT_KINDS:-fixed elastic}
