@@ -96,7 +96,7 @@ def _count_aggregators(gang: Mapping[str, Any], resources: Mapping[str, Any]) ->
     try:
         ranks, cpu = int(gang.get("min", 1)), str(resources.get("cpu", 1))
         if str(gang.get("elastic")).lower() in ("true", "yes", "on"):
-            ranks = math.ceil(math.sqrt(ranks * int(gang.get("max") or ranks)))
+            ranks = max(ranks, int(gang.get("max") or ranks))
         cores = float(cpu[:-1]) / 1000 if cpu.endswith("m") else float(cpu)
         return max(1, min(ranks * max(1, int(cores), int(resources.get("gpus") or 0)), 16))
     except (TypeError, ValueError, OverflowError):
