@@ -337,7 +337,7 @@ def test_modules(master, name, files, expected):
 
 @pytest.mark.parametrize(("text", "shards"), [
     ("gang: {min: 2}\nresources:\n  cpu: 2000m", 4),
-    ("gang: {min: 2, max: 16, elastic: yes}\naggregation:\n  codec: none", 6),
+    ("gang: {min: 2, max: 16, elastic: yes}\naggregation:\n  codec: none", 16),
     ("aggregation: {shards: 0}", 0),
     ("x-a: &a {shards: 0}\naggregation: {<<: *a}", 0),
     ("aggregation: {shards: 3}", 3),
