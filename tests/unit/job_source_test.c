@@ -118,7 +118,7 @@ static void test_a_range_of_ranks_makes_a_job_elastic (void **state)
     assert_true (source.spec.gang.elastic);
     assert_int_equal (source.spec.gang.min, 2);
     assert_int_equal (source.spec.gang.max, 16);
-    assert_int_equal (source.spec.aggregation.shards, 6);
+    assert_int_equal (source.spec.aggregation.shards, 16);
     put ("a.yaml", "name: a\ncommand: [run]\ngang: {min: 2, max: 4, elastic: true}\n", 0644);
     assert_int_equal (PARSE ("a.yaml", "--ranks", "3"), 0);
     assert_false (source.spec.gang.elastic);
