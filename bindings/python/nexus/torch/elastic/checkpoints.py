@@ -100,8 +100,9 @@ class Saver:
 
     def finish(self, status: Status) -> None:
         """Leaves the rounds, and keeps the final model for the case that rank 0 and the aggregators are lost.
-        No merge may
-        be on its way. Rank 0 does not wait for the copy: if it gets to its end, nobody needs that."""
+
+        No merge may be on its way. Rank 0 does not wait for the copy. If rank 0 succeeds, no rank needs the copy.
+        """
         rank = self._group.rank
         self._coordinator.train(False)
         if (rank < _FINAL_WRITERS or status.is_leader) and status.progress and (position := self._coordinator.state()):

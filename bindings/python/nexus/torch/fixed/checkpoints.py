@@ -204,7 +204,7 @@ def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None,
         _convert(found, model, tensors, fragments)
     log.info("rank %d has read the checkpoint of step %d", rank, snapshot.steps)
     if checkpoint.has_newer_base and not rank:
-        log.warning("its parameters are from a later exchange. The data, the schedulers and the optimizers continue "
-                    "at step %d, so the steps until that exchange are trained again", snapshot.steps)
+        log.warning("the model is newer than the rest of the checkpoint. The data, the schedulers and the optimizers "
+                    "continue at step %d, so the ranks repeat some steps", snapshot.steps)
     tell_skipped(rank, snapshot.since if rank else 0)
     return adopt(store, cycle, found.state, found.result, rank or None), found.momentum if RESUMED else None
