@@ -404,7 +404,8 @@ static void compose (master_node_t *self, size_t me)
         .lost = {.min_ms = (int64_t)config->lost_ms_min, .max_ms = (int64_t)config->lost_ms_max},
         .workers_max = config->workers_max,
         .unreachable_ms = (int64_t)config->unreachable_ms};
-    self->scheduler = (scheduler_args_t){.tables = self->tables, .roots = self->roots};
+    self->scheduler =
+        (scheduler_args_t){.tables = self->tables, .roots = self->roots, .has_survey = true};
     self->broker = (broker_args_t){.tables = self->tables, .name = config->name};
     self->drills = (drills_args_t){.tables = self->tables};
     self->drill = (drill_participant_args_t){.tables = self->tables, .has_tunnels = true};

@@ -42,7 +42,7 @@ typedef struct {
     reach_table_t reach;
     scaling_watch_t scaling;
     link_tests_t links;   /* as the survey has said last */
-    bool has_survey;      /* it has said something */
+    bool has_survey;      /* as in the arguments */
     int64_t links_due_ns; /* from then on, no job waits for the pending tests; 0: none has waited */
 
     cluster_state_t cluster; /* the ledger as it was at cluster_index */
@@ -199,7 +199,6 @@ static bool awaits_tests (scheduler_t *self, context_t *ctx, const place_job_t *
 static void take_link_tests (scheduler_t *self, const link_tests_t *links)
 {
     self->links = *links;
-    self->has_survey = true;
     if (!links->pending)
         self->links_due_ns = 0;
 }
@@ -571,6 +570,7 @@ static int scheduler_start (void *state, context_t *ctx, const void *args, nexus
     self->scaling.reports = &self->workers;
     self->tables = ((const scheduler_args_t *)args)->tables;
     self->secrets.roots = ((const scheduler_args_t *)args)->roots;
+    self->has_survey = ((const scheduler_args_t *)args)->has_survey;
     if (keep_clock (self, ctx, error))
         return -1;
     self->stale = true;

@@ -33,6 +33,7 @@
 typedef struct {
     tables_t *tables;           /* borrowed; read only */
     const roots_t *roots;       /* borrowed; decrypt secrets */
+    bool has_survey;            /* a local "survey" will say when links are tested */
 } scheduler_args_t;
 
 extern const behaviour_t scheduler_behaviour; /* "scheduler" */

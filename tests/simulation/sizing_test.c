@@ -487,8 +487,12 @@ static void a_new_job_waits_a_moment_for_the_tests_of_links (void **state)
     begin ();
     add_homes (0, 4);
     const machine_t *hub = add_worker (0.5, 1200, "hub");
-    harness_deliver (world.harness, NULL, &link_tests_record, &(link_tests_t){4, false});
+    world.args.has_survey = true;
+    world_fail_over (&world);
     world_job_t *job = submit (describe (4, 0, 8, false), FOR_EVER_S);
+    run (2);
+    assert_int_equal (job->state.job.phase, JOB_QUEUED); /* the survey has said nothing yet */
+    harness_deliver (world.harness, NULL, &link_tests_record, &(link_tests_t){4, false});
     run (3);
     assert_int_equal (job->state.job.phase, JOB_QUEUED);
     set_link ("hub", 4000, 4000);
