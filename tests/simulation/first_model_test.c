@@ -6,6 +6,7 @@
     1. Each rank has the model of rank 0 after each call, also while workers fail.
     2. Without faults, only the blocks that differ travel between workers, and to each rank once.
     3. Aggregators without a rank beside them get each chunk once, and the ranks share that work.
+    4. The first block has numbers of float16, so it travels to these aggregators in half the bytes.
 
     NEXUS_SEEDS sets the number of seeds. */
 #include "actors/protocol/messages/replica.h"
@@ -56,7 +57,7 @@ struct trial {
 
 static float first_value (size_t i)
 {
-    return (float)(i % 1009) / 16;
+    return (float)(i % 1009) / (i < CONTRIBUTOR_BLOCK ? 16.0F : 17.0F);
 }
 
 /*  ---- bytes ---------------------------------------------------------------------------------- */
@@ -150,7 +151,7 @@ static void program_receive (void *state, context_t *ctx, const message_t *messa
         start_call (self, ctx);
         return;
     }
-    if (self->call.error.code)
+    if (self->call.error.code && !trial->fault[0])
         snprintf (trial->fault, sizeof (trial->fault), "rank %zu: %.300s", self->rank,
                   self->call.error.text);
     for (size_t i = 0; self->at != AT_JOIN && i < FLOATS && !trial->fault[0]; i++)
@@ -259,7 +260,7 @@ static void check_bytes (const trial_t *trial)
         assert_int_equal (trial->copied, 0);
         return;
     }
-    assert_int_equal (given, MODEL_BYTES);
+    assert_int_equal (given, MODEL_BYTES - CONTRIBUTOR_BLOCK * 2);
     assert_int_equal (trial->copied, MODEL_BYTES); /* within the site of the aggregators */
     /*  These links have no limit, so the shares depend on who begins first. givers_test has the rule. */
     assert_true (trial->given[2] && trial->given[3]);

@@ -304,6 +304,28 @@ static void test_invalid_bytes (void **unused)
     assert_memory_equal (sum, zeros, sizeof sum);
 }
 
+static void test_exact_encoding (void **unused)
+{
+    (void)unused;
+    static const struct {
+        float usual, last;
+        data_codec_t codec;
+    } cases[] = {{0x1.02p40f, -0.0f, CODEC_BFLOAT16},
+                 {0.5f, 0x1.004p0f, CODEC_FLOAT16},
+                 {0x1p40f, 0x1.004p0f, CODEC_NONE},
+                 {0.5f, 0.1f, CODEC_NONE}};
+    for (size_t c = 0; c < sizeof cases / sizeof *cases; c++) {
+        for (size_t i = 0; i < MAX; i++)
+            x[i] = i + 1 < MAX ? cases[c].usual : cases[c].last;
+        const data_codec_t codec = codec_encode_exactly (x, MAX, encoded);
+        assert_int_equal (codec, cases[c].codec);
+        if (codec == CODEC_NONE)
+            continue;
+        assert_int_equal (codec_decode (codec, encoded, 2 * MAX, MAX, decoded), 0);
+        assert_memory_equal (decoded, x, sizeof x);
+    }
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -311,7 +333,7 @@ int main (void)
         cmocka_unit_test (test_error_feedback), cmocka_unit_test (test_stochastic_rounding),
         cmocka_unit_test (test_top_k),          cmocka_unit_test (test_top_k_that_changes),
         cmocka_unit_test (test_special_values), cmocka_unit_test (test_versions),
-        cmocka_unit_test (test_invalid_bytes),
+        cmocka_unit_test (test_invalid_bytes),  cmocka_unit_test (test_exact_encoding),
     };
     return cmocka_run_group_tests_name ("codec", tests, NULL, NULL);
 }

@@ -275,6 +275,8 @@ static void report_wait (contributor_t *self, context_t *ctx)
     int64_t since_ns = self->join ? self->join_since_ns : -1;
     for (size_t i = 0; i < self->exchange.open.count; i++) {
         const open_t *open = self->exchange.open.items[i];
+        if (first_only_gives (open) && !strncmp (self->exchange.deadlines.cause, "Transfer:", 9))
+            continue; /* the line of the transfer says that */
         if (!exchange_is_leaving (open->call) && open->progress_ns > since_ns) {
             since_ns = open->progress_ns;
             latest = open;

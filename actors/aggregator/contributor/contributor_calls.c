@@ -9,6 +9,7 @@
 #include "actors/aggregator/contributor/contributor_merge.h"
 #include "actors/aggregator/contributor/contributor_payloads.h"
 #include "actors/aggregator/contributor/contributor_sum.h"
+#include "actors/aggregator/first_chunk.h"
 #include "actors/aggregator/kernels/kernel.h"
 
 #include <stdio.h>
@@ -657,6 +658,8 @@ static payload_t *load (void *owner, context_t *ctx, transfer_t *transfer, chunk
         return payload_retain (flight->payload);
     int64_t begun_ns = profiler_begin_work (&self->profiler);
     payload_t *payload = load_flight (self, flight, push);
+    if (exchange_is_remote (self, flight->chunk))
+        first_chunk_shrink (push, &payload);
     size_t size = payload ? payload->size : push->size;
     profiler_end_work (&self->profiler, WORK_ENCODING, begun_ns);
     profiler_add_traffic (&self->profiler, exchange_is_remote (self, flight->chunk),

@@ -50,6 +50,11 @@ void first_begin (const exchange_t *self, open_t *open)
     }
 }
 
+bool first_only_gives (const open_t *open)
+{
+    return open->known && open->call->merge.offers && !memchr (open->known, 0, open->chunks);
+}
+
 /*  A relay joins the contributions of its ranks, and keeps the result. It does neither with reads. */
 push_mode_t first_choose_mode (const open_t *open, uint64_t chunk)
 {

@@ -17,3 +17,6 @@ void first_complete_push (const open_t *open, chunk_push_t *push);
 /*  Notes a result that is in the base now, and gives version 0 to a second copy on this worker. */
 void first_take_result (exchange_t *self, context_t *ctx, const flight_t *flight,
                         const chunk_result_t *result);
+/*  Returns whether the rank has all that the call reads, and gives it to the aggregators. Its program
+    may train meanwhile. */
+bool first_only_gives (const open_t *open);

@@ -1,6 +1,7 @@
 /*  contributor_transfer - watches the calls that move the rank's model, and tells how far they are */
 #include "actors/aggregator/contributor/contributor_transfer.h"
 
+#include "actors/aggregator/contributor/contributor_first.h"
 #include "actors/aggregator/kernels/kernel.h"
 
 enum {
@@ -33,6 +34,16 @@ static transfer_sample_t sample_calls (const transfer_watch_t *self, const excha
     return sample;
 }
 
+static const char *name_transfer (const transfer_watch_t *self, const exchange_t *exchange)
+{
+    if (self->catches_up)
+        return "this rank catches up with the model of the group";
+    for (size_t i = 0; i < exchange->open.count; i++)
+        if (first_only_gives (exchange->open.items[i]))
+            return "this rank gives the model to the aggregators; its exchanges follow";
+    return "this rank waits for the transfer of the model";
+}
+
 static void say_progress (transfer_watch_t *self, const exchange_t *exchange, context_t *ctx)
 {
     const int64_t age_ns = transfer_meter_age_ns (&self->meter, meter_now (ctx));
@@ -41,9 +52,7 @@ static void say_progress (transfer_watch_t *self, const exchange_t *exchange, co
     if (age_ns < MS_TO_NS (SAY_MS) || age_ns < 2 * self->said_age_ns)
         return;
     self->said_age_ns = age_ns;
-    log_warning (exchange_notices (exchange, ctx),
-                 self->catches_up ? "this rank catches up with the model of the group"
-                                  : "this rank waits for the transfer of the model",
+    log_warning (exchange_notices (exchange, ctx), name_transfer (self, exchange),
                  LOG_TEXT ("done", model_transfer_describe (&self->meter.transfer).text));
 }
 

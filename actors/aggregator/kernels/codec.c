@@ -2,6 +2,7 @@
 #include "actors/aggregator/kernels/codec_private.h"
 
 #include <assert.h>
+#include <string.h>
 
 /* clang-format off */
 static const codec_t *const codecs[] = {
@@ -34,6 +35,29 @@ size_t codec_encode (data_codec_t codec, const float *x, float *residual, size_t
     const codec_t *found = find_codec (codec);
     assert (found);
     return found->encode[version_in_use ()](x, residual, count, seed, out);
+}
+
+/*  Works in pieces, so that other numbers show at once. */
+static bool is_exact (data_codec_t codec, const float *x, size_t count, uint8_t *out)
+{
+    enum { PIECE = 1024 };
+    float decoded[PIECE];
+    for (size_t at = 0; at < count; at += PIECE) {
+        const size_t length = count - at < PIECE ? count - at : PIECE;
+        const size_t size = codec_encode (codec, x + at, NULL, length, 0, out);
+        if (codec_decode (codec, out, size, length, decoded) < 0 ||
+            memcmp (decoded, x + at, length * sizeof (float)) != 0)
+            return false;
+        out += size;
+    }
+    return true;
+}
+
+data_codec_t codec_encode_exactly (const float *x, size_t count, void *out)
+{
+    if (is_exact (CODEC_BFLOAT16, x, count, out))
+        return CODEC_BFLOAT16;
+    return is_exact (CODEC_FLOAT16, x, count, out) ? CODEC_FLOAT16 : CODEC_NONE;
 }
 
 double codec_residual_factor (const round_terms_t *terms, double before, double weight)

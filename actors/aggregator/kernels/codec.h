@@ -41,6 +41,10 @@ size_t codec_bound (data_codec_t codec, size_t count);
 size_t codec_encode (data_codec_t codec, const float *x, float *residual, size_t count,
                      uint64_t seed, void *out);
 
+/*  Returns a codec of 16 bits that loses nothing of x, or CODEC_NONE. Pretrained weights usually have
+    one. out has room for 2 * count bytes; it is undefined with CODEC_NONE. */
+data_codec_t codec_encode_exactly (const float *x, size_t count, void *out);
+
 /*  For a sender that encodes weight * x. Returns the factor for a residual that was left at the weight before (0:
     there is none). A mean divides by the weights of its own round, so without the factor a heavy round's error would
     swamp a light round. */

@@ -43,7 +43,10 @@ const char *compute_check_payload (const round_terms_t *terms, size_t count, dat
         return payload->size == count * size ? NULL : "the payload has another size than the chunk";
     }
     bool adds = terms->reduction == REDUCTION_SUM || terms->reduction == REDUCTION_MEAN;
-    if (copied || !is_float (terms) || !(adds || terms->operation == OPERATION_UPDATE))
+    const bool is_first_model = is_result && terms->operation == OPERATION_UPDATE &&
+                                (codec == CODEC_BFLOAT16 || codec == CODEC_FLOAT16);
+    if ((copied && !is_first_model) || !is_float (terms) ||
+        !(adds || terms->operation == OPERATION_UPDATE))
         return "this operation has no encoded payloads";
     return is_damaged (codec, payload, count) ? "the payload is damaged" : NULL;
 }

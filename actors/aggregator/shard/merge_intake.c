@@ -73,7 +73,7 @@ static float *accept_payload (const merge_arrival_t *in, data_codec_t codec)
 static merged_chunk_t *adopt (const merge_arrival_t *in, uint64_t version)
 {
     merge_store_t *store = &in->merges->store;
-    float *x = accept_payload (in, CODEC_NONE);
+    float *x = accept_payload (in, in->push->is_first ? (data_codec_t)in->push->codec : CODEC_NONE);
     if (!x)
         return NULL;
     if (in->chunk)
@@ -84,7 +84,8 @@ static merged_chunk_t *adopt (const merge_arrival_t *in, uint64_t version)
     chunk->state.first_version = version;
     const bool is_beside = in->push->is_first && first_model_is_beside_copy (in->part);
     if (is_beside)
-        chunk->state.hash = chunk_hash (in->payload->data, in->payload->size);
+        chunk->state.hash =
+            chunk_hash (chunk->state.parameters->data, chunk->state.parameters->size);
     chunk->state.stamp = is_beside ? chunk->state.hash : context_random (in->ctx) | 1;
     merge_store_set_copy (store, chunk, is_beside ? COPY_HAS : COPY_LACKS);
     merges_advance (in->merges, in->ctx, chunk);

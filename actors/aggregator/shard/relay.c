@@ -4,6 +4,7 @@
     passes on to its ranks it keeps for a while, like any shard; a shard that has lost them gets
     them back. */
 #include "actors/aggregator/kernels/codec.h"
+#include "actors/aggregator/first_chunk.h"
 #include "actors/aggregator/shard/carry_over.h"
 #include "actors/aggregator/shard/compute.h"
 #include "actors/aggregator/shard/intake.h"
@@ -200,8 +201,12 @@ static payload_t *load (void *owner, context_t *ctx, transfer_t *transfer, chunk
     if (!find_place (part, transfer, transfer->push.terms.step, false, &place))
         return NULL;
     push->weight = place.round->weight;
-    if (push->mode == PUSH_RESULT)
-        return place.round->result ? payload_retain (place.round->result) : NULL;
+    if (push->mode == PUSH_RESULT) {
+        payload_t *result = place.round->result ? payload_retain (place.round->result) : NULL;
+        if (part_is_remote (part, &part_peer (part)->address.node))
+            first_chunk_shrink (push, &result);
+        return result;
+    }
     push->codec = place.round->reduced_codec ? place.round->reduced_codec : CODEC_NONE;
     if (!place.round->reduced)
         return NULL;

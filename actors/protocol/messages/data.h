@@ -41,7 +41,8 @@
     A rank that has version 0 of a chunk already sends no payload, and gets none. With and without a timeline:
 
     1. It offers the chunk: "hold" of step 0 with is_first. The shard answers "wanted" to one member,
-       which sends "result". Then all get "done". What the shard has read from disk gives way.
+       which sends "result", in a codec of 16 bits if that loses nothing. Then all get "done". What the
+       shard has read from disk gives way.
     2. It reads the chunk with its hash. If that is the hash of the newest version, the answer has
        is_change and no payload. A read that has waited for step 1 gets "sent".
     3. If the second copy is on its worker, it sends that one "result" with is_first.
