@@ -15,6 +15,7 @@ import random
 import threading
 from collections import defaultdict, deque
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
@@ -26,6 +27,7 @@ from nexus.errors import Deadline, NotFound, Removed
 from nexus.torch.core.state.state_file import read_state, write_state
 
 TIMEOUT = 300.0
+_OFFER_TIMEOUT = 5.0  # a read waits so long for a rank that offers what is missing
 _local = threading.local()
 
 
@@ -151,12 +153,15 @@ class Rank:
         return SimpleNamespace(done=done, wait=wait, add_done_callback=lambda _: None)
 
     def base(self, base: torch.Tensor, *, name: str, create: bool = True, version: int | None = None,
-             async_op: bool = False, known: bytes | None = None) -> Any:
+             async_op: bool = False, known: bytes | None = None, timeline: int = 0) -> Any:
         def close(held: Parameters, pushes: list[Any]) -> None:
             held.values = pushes[0]
 
-        def read() -> int:
+        def read(_seconds: float | None = None) -> int:
             self.wait()
+            if held.version < 0:
+                with suppress(Deadline):
+                    self.wait(lambda: held.version >= 0, _OFFER_TIMEOUT)
             if held.version < 0:
                 raise NotFound(name)
             base.copy_(held.values)
@@ -168,6 +173,9 @@ class Rank:
             self.wait()
             if held.version < 0:
                 held.version, held.values, held.pushes = 0, base.clone(), {}
+        if create and known and all(known) and held.version == 0 and torch.equal(base, held.values):
+            self._versions[name] = 0
+            return SimpleNamespace(wait=lambda _seconds=None: 0, done=lambda: True)
         call = self._push(name, base, base.clone(), close) if create and held.version < 0 else SimpleNamespace(wait=read)
         return call if async_op else call.wait()
 

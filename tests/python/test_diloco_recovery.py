@@ -19,7 +19,7 @@ import torch
 from fake_job import Job, Rank
 
 from nexus.errors import Deadline
-from nexus.torch.core.exchange import fragments
+from nexus.torch.core.exchange import first_model, fragments
 from nexus.torch.core.state import background, loading
 from nexus.torch.core.rank.ending import Refusal
 from nexus.torch.fixed.exchange import Cycle, Signs
@@ -65,12 +65,12 @@ def fakes(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def train(wishes: Wishes, rank: Rank, on_step: Callable[[int], None] = lambda _: None,
-          thaws: tuple[int, ...] = ()) -> tuple[list[float], int]:
+          thaws: tuple[int, ...] = (), spread: int = 100) -> tuple[list[float], int]:
     """Returns the model, and the step at which this attempt has begun. With MEAN, each step adds 1 to all numbers.
 
-    thaws: for each frozen tensor, the step after which it does.
+    thaws: for each frozen tensor, the step after which it does. spread: by which the first models of the ranks differ.
     """
-    weights, mean = torch.arange(8.0) + 100 * rank.rank, torch.zeros(1)
+    weights, mean = torch.arange(8.0) + spread * rank.rank, torch.zeros(1)
     frozen = [torch.zeros(3 ** number) for number in range(len(thaws))]
     exchange = streaming.Streaming(rank, Store(rank.folder, rank.rank),  # type: ignore[arg-type]
                                    Tensors({"weights": weights}, {"mean": mean}, frozen=dict(enumerate(frozen[::-1]))), wishes, "none")
@@ -215,11 +215,39 @@ def test_all_ranks_follow_one_with_a_slow_link(tmp_path: Path, monkeypatch: pyte
     monkeypatch.setattr(streaming.slow_link, "ELEMENTS_MIN", 0)
     monkeypatch.setattr(streaming.Clock, "lap", lambda _: (1.0, 0.0))
     monkeypatch.setattr(Rank, "link_rate", property(lambda rank: (2 + rank.attempt) * (rank.rank == 1)))
-    for seconds in ("seconds", "least_seconds"):
-        monkeypatch.setattr(streaming.Window, seconds, 0.5)
+    monkeypatch.setattr(streaming.Window, "seconds", 0.5)
     for job, results in disturb(tmp_path, OPEN, 3, 53, *{**FAULTS, "killed": [kill(1), kill(0)]}[name]):
         assert [model for model, _ in results] == [FINAL] * 3, job.folder
         assert job.parameters["fragment 0"].version <= 5
+
+
+@pytest.fixture
+def slow_links(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A step takes a second, and a rank's share of the first model three."""
+    monkeypatch.setattr(streaming.slow_link, "ELEMENTS_MIN", 0)
+    monkeypatch.setattr(first_model, "_ELEMENTS_MIN", 0)
+    monkeypatch.setattr(streaming.Clock, "lap", lambda _: (1.0, 0.0))
+    monkeypatch.setattr(streaming.Clock, "peek", lambda _: 2.0)
+    monkeypatch.setattr(streaming.Window, "seconds", 0.5)
+    monkeypatch.setattr(Rank, "link_rate", 3)
+
+
+@pytest.mark.parametrize(("spread", "expected"), [(0, [(-1, 1), (-1, 3), (0, 4), (0, 7)]), (100, [(0, 1)])])
+def test_ranks_with_the_same_model_train_before_it_travels(tmp_path, slow_links, spread, expected):
+    seen = set()
+
+    def program(rank: Rank) -> Any:
+        first = rank.job.parameters["fragment 0"]
+        return train(OPEN, rank, lambda step: seen.add((first.version, step)), spread=spread)
+
+    assert [model for model, _ in Job(tmp_path, 3, program).run()] == [FINAL] * 3
+    assert seen >= set(expected) and min(seen) == expected[0]
+
+
+@pytest.mark.parametrize("name", ["killed", "moved", "all nodes"])
+def test_each_step_counts_once_if_ranks_fail_while_the_first_model_travels(tmp_path, slow_links, name):
+    for job, results in disturb(tmp_path, OPEN, 3, 13, *{**FAULTS, "killed": [kill(1), kill(0)]}[name], spread=0):
+        assert [model for model, _ in results] == [FINAL] * 3, job.folder
 
 
 @pytest.mark.parametrize("name", ["moved", "all nodes"])

@@ -155,7 +155,8 @@ def test_usual_cycles_plain_means_and_the_choice_of_the_script_stay(wishes, mome
     assert recipe.fit_to_cycle(Wishes(**wishes), 0.8, momentum, steps, recent) == (0.8, momentum)
 
 
-@pytest.mark.parametrize(("cost", "fragments", "every"), [(2, 16, 10), (7, 16, 14), (50, 16, 57), (50, 1, 150), (900, 16, 500)])
+@pytest.mark.parametrize(("cost", "fragments", "every"),
+                         [(2, 16, 10), (7, 16, 14), (50, 16, 57), (50, 1, 75), (900, 16, 500)])
 def test_a_slow_link_is_kept_busy_unless_results_would_be_late(cost, fragments, every):
     choice = recipe.choose(Wishes(), Situation(1, None, 4, 1, cost, fragments, is_slow=True))
     assert (choice.every, choice.outer_lr) == (every, 1) and choice.overlap >= min(cost, every - 1)
@@ -181,7 +182,7 @@ def test_the_last_cycle_of_each_epoch_on_a_slow_link_ends_with_it():
 @pytest.mark.parametrize("fragments", [3, 6, 16])
 @pytest.mark.parametrize("cost", [11, 56, 200])
 def test_a_fixed_job_on_a_slow_link_has_room_for_late_fragments(cost, fragments):
-    situation = Situation(1, None, 4, 1, cost, fragments, is_slow=True, slow_margin=recipe.FIXED_SLOW_MARGIN)
+    situation = Situation(1, None, 4, 1, cost, fragments, is_slow=True, margins=recipe.FIXED_MARGINS)
     assert recipe.choose(Wishes(), situation).overlap >= 1.5 * cost
 
 

@@ -23,6 +23,8 @@ GATHER_MARK = 0.375
 # ---- DiLoCo in a fixed job ----
 
 NOTES_NAME = "notes"
+#: The fields of ``Margins``. All ranks must compute the same cycles.
+MARGINS = {"exchanges": 1.1, "away_max": 1 / 3}
 
 
 def encode_note(note: Any) -> bytes:

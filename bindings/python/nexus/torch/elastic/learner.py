@@ -24,6 +24,7 @@ from nexus.torch.core.start import Options
 from nexus.torch.core.state import Held, Holders, JointState, Snapshot, has_only_schedulers, loading
 from nexus.torch.elastic.checkpoints import Checkpoint
 from nexus.torch.elastic.conversion import FixedCheckpoint
+from nexus.torch.elastic.first_offer import FirstOffer
 from nexus.torch.elastic.late import Late, agree_on_checksum
 from nexus.torch.elastic.merger import ATTRIBUTES, Merger
 from nexus.torch.elastic.notes import Note
@@ -32,6 +33,7 @@ from nexus.torch.elastic.tally import Tally
 from nexus.torch.elastic.timeline import Timeline, Waiting, is_fixed
 
 _AGE_MAX = 2  # cycles
+_FIRST_RESULTS = 1  # with so many, a rank still corrects its pace within a cycle
 #: Calls of the coordinator that only the leader of a replica makes.
 _STATEMENTS = ("train", "propose", "begin_pass", "end_pass", "trained", "request_cycle", "close")
 
@@ -105,8 +107,10 @@ class Learner:
         wishes, fragments = self._options.wishes, len(layout.fragments.trained)
         # With ``every`` the ranks do not wait, and exchange as often as the link permits.
         watch = LinkWatch(Wishes(), lambda: self._describe_situation(fragments, 0.0) if self.status.is_leader else None)
-        return (coordinator, Merger(self._group, coordinator, layout.fragments, late, wishes, self._options.codec, watch),
-                Timeline(self._group, coordinator, layout, late, model, _hash(facts), self._tensors, self))
+        offer = FirstOffer(layout.fragments)
+        merger = Merger(self._group, coordinator, layout.fragments, late, wishes, self._options.codec, watch, offer)
+        timeline = Timeline(self._group, coordinator, layout, late, model, _hash(facts), self._tensors, self, offer)
+        return coordinator, merger, timeline
 
     @property
     def timeline(self) -> int:
@@ -127,7 +131,7 @@ class Learner:
         self._merger.enter(self._timeline.enter())
         self.status, self._trains, self._proposed, self.is_unmerged = self.coordinator.status(), False, -1, False
         self._tally.take_pending()
-        self.write_model()
+        self._write_base()
         self._owner.note_entry()
         return replica.lead("enter", lambda: not torch.equal(before, sample(self._tensors.trained.values())))
 
@@ -326,7 +330,8 @@ class Learner:
 
     def _propose(self) -> None:
         status = self.status
-        if status.cycle == self._proposed and (status.cycle or self._options.every):  # the first cycle measures the steps and the link
+        is_measuring = not self._options.every and (not status.cycle or self._merger.results <= _FIRST_RESULTS)
+        if status.cycle == self._proposed and not is_measuring:
             return
         self._proposed = status.cycle
         situation = self._describe_situation(len(self._merger.sends), self._merger.exchange_seconds if self._tally.seconds else 0.0)
@@ -375,6 +380,9 @@ class Learner:
 
     def write_model(self) -> None:
         self._land()
+        self._write_base()
+
+    def _write_base(self) -> None:
         self._merger.write_model()
         self._loads.clear()
         self._common = sample(self._tensors.trained.values())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass
@@ -14,10 +15,12 @@ from nexus.elastic import Coordinator, Round
 from nexus.errors import Error
 from nexus.group import Group
 from nexus.torch.core.exchange import RECENT_CYCLES, Fragment, Fragments, LinkWatch, Push, Rule, Wishes, fit_to_cycle, outliers, slow_link
+from nexus.torch.elastic.first_offer import FirstOffer
 from nexus.torch.elastic.late import Late
 
 BUFFERS = 2  # fragments that travel at the same time
 _AHEAD = 2  # steps that a rank makes before it waits for a result; each step of delay costs some quality
+_FIRST_GRACE_MAX_S = 600.0
 _POLL_S = 0.02  # while this rank waits for a result, it looks for new rounds so often
 #: A rank may be alone in a round, and then its weight does not matter. So it refuses a jump of so many times the bound.
 _EXCESS_MAX = 4.0
@@ -35,7 +38,7 @@ class _Flight:
 
 
 #: Those of a merger. All processes of a rank know them, and only the leader has the merger itself.
-ATTRIBUTES = ("timeline", "sends", "is_idle", "must_wait", "exchange_seconds", "joined")
+ATTRIBUTES = ("timeline", "sends", "is_idle", "must_wait", "exchange_seconds", "joined", "results")
 
 
 class Merger:
@@ -45,15 +48,17 @@ class Merger:
     """
 
     def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, late: Late, wishes: Wishes, codec: str,
-                 watch: LinkWatch):
+                 watch: LinkWatch, offer: FirstOffer):
         self._late, self.thaw, self.follow_late = late, late.thaw, partial(late.follow, waits=True)
         self._group, self._coordinator, self._fragments, self._codec = group, coordinator, fragments, codec
         self._flights: list[_Flight] = []
+        self._offer = offer
         self._seconds: deque[float] = deque(maxlen=5)
         self._wishes, self._watch, self._steps = wishes, watch, 0
         self._sent_at = [deque([0], maxlen=RECENT_CYCLES + 1) for _ in fragments.trained]  # the steps at the last sends of each
-        self.timeline, self._is_slow, self._best_rate = 0, False, 0
-        self._rate = 0  # of the link, when the last result has arrived
+        self.timeline = 0
+        self._slow_seconds = 0.0  # of an exchange; 0: the link is not slow
+        self._rate = 0  # the last known one of the link
         self.sends = [0] * len(fragments.trained)
 
     @property
@@ -68,7 +73,7 @@ class Merger:
     @property
     def is_idle(self) -> bool:
         """Whether no call changes the base."""
-        return not self._flights
+        return not self._flights and not self._offer.is_open
 
     @property
     def must_wait(self) -> bool:
@@ -82,6 +87,11 @@ class Merger:
             flight.steps += 1
 
     @property
+    def results(self) -> int:
+        """How many rounds this rank has ended."""
+        return sum(self.sends) - len(self._flights)
+
+    @property
     def exchange_seconds(self) -> float:
         """The time of all exchanges of a cycle; 0: unknown. The shortest recent one has waited least for other ranks.
         The first one opens connections."""
@@ -90,19 +100,21 @@ class Merger:
     def judge_link(self, step_seconds: float) -> float:
         """Chooses the codec. Returns the seconds of an exchange if the link is slow, and otherwise 0.
 
-        The estimate uses the best rate so far, because the rate falls while a rank joins.
-        A slower link still delays each cycle.
-        An idle link has no rate, as while the rounds wait for a rank that catches up. The codec stays then, because the
-        aggregators would drop the changes that they keep for that rank."""
-        rate = (self._group.link_rate or self._rate) if self._wishes.every is None else 0
-        self._best_rate = max(self._best_rate, rate)
+        The quickest recent round limits the estimate: the rate falls while a rank joins, and a rank without aggregators
+        sends less than the calculation assumes.
+        A link that is not full has no rate. The codec stays then, because one plain push makes the results plain for
+        all ranks. The aggregators would also drop the changes that they keep for a rank that catches up."""
+        self._rate = self._group.link_rate or self._rate
+        rate = self._rate if self._wishes.every is None else 0
         elements = sum(len(lot.base) for lot in (self._fragments, *self._late.thawed))
-        seconds = slow_link.estimate_slow_exchange(rate, elements, step_seconds, self._steps)
-        self._is_slow = seconds > 0
-        return seconds and seconds * rate / self._best_rate
+        seconds = slow_link.estimate_slow_exchange(rate, elements, slow_link.estimate_step(step_seconds, self._steps))
+        self._slow_seconds = min(seconds, min(self._seconds, default=math.inf) * len(self.sends))
+        return self._slow_seconds
 
     def start(self) -> None:
         """Sends the fragments of open rounds, as far as buffers are free."""
+        if self._offer.is_open:
+            return
         while len(self._flights) < BUFFERS and (round := self._coordinator.next_round()):
             parts = [(self._fragments, self._fragments.trained[round.fragment])]
             if round.fragment == len(self.sends) - 1 and len(self._fragments.buffers.base):
@@ -112,9 +124,11 @@ class Merger:
             weight, rule = self._coordinator.send(round), self._make_rule(round)
             self._flights.append(_Flight(round, rule, pushes))
             self.sends = [count + (number == round.fragment) for number, count in enumerate(self.sends)]
+            # The coordinator knows how long a push takes only after the first one.
+            grace = round.grace if self._seconds else max(round.grace, min(self._slow_seconds, _FIRST_GRACE_MAX_S))
             for push in pushes:
                 push.start(self._group, push.fragment.name, rule, weight, timeline=self.timeline, round=round.number,
-                           grace=round.grace, expected=round.expected)
+                           grace=grace, expected=round.expected)
 
     def _check(self, fragment: Fragment, sent: torch.Tensor) -> outliers.Jump | None:
         jump = outliers.check(self._fragments, fragment, sent, self._group.rank)
@@ -130,10 +144,11 @@ class Merger:
         *recent, steps = (later - earlier for earlier, later in pairwise([*sent_at, self._steps]))
         sent_at.append(self._steps)
         return Rule(*fit_to_cycle(self._wishes, round.learning_rate, round.momentum, steps, recent),
-                    slow_link.choose_codec(self._codec, self._is_slow))
+                    slow_link.choose_codec(self._codec, self._slow_seconds > 0))
 
     def collect(self) -> None:
         """Gives the model the results that have arrived."""
+        self._offer.collect()
         self._late.follow(waits=False)
         for flight in [one for one in self._flights if all(push.done() for push in one.pushes)]:
             results = [push.wait() for push in flight.pushes]
@@ -141,7 +156,7 @@ class Merger:
                 push.check_result(flight.rule)
             began, ended = flight.pushes[0].span
             self._seconds.append(ended - began)
-            self._rate = self._group.link_rate
+            self._rate = self._group.link_rate or self._rate
             self._watch.note_arrival(ended - began)
             self._flights.remove(flight)
             for push in flight.pushes:
@@ -150,23 +165,30 @@ class Merger:
 
     def wait(self) -> None:
         """Waits a moment for the oldest result."""
-        for push in self._flights[0].pushes:
+        with suppress(Error):  # collect raises it
+            self._offer.wait(_POLL_S)
+        for push in self._flights[0].pushes if self._flights else ():
             with suppress(TimeoutError):  # if the call itself has failed so, collect raises that
                 push.wait(_POLL_S)
 
     def find(self, tensor: torch.Tensor) -> torch.Tensor | None:
         """Waits until nothing writes into the base, and returns that of a tensor. The model stays as it is."""
+        self._offer.wait()
         for push in (push for flight in self._flights for push in flight.pushes):
             push.wait()
         found = (fragments.find(tensor) for fragments in (self._fragments, *self._late.thawed))
         return next((base for base in found if base is not None), None)
 
     def write_model(self) -> None:
-        for fragments in (self._fragments, *self._late.thawed):
+        """While the first model travels, the trained parameters have its values already."""
+        for fragment in [self._fragments.buffers] if self._offer.is_open else self._fragments:
+            self._fragments.write(fragment, fragment.base)
+        for fragments in self._late.thawed:
             fragments.write_model()
 
     def abandon(self) -> None:
         """Ends the calls of a timeline that is over."""
+        self._offer.abandon()
         self._fragments.background.wait()
         for push in (push for flight in self._flights for push in flight.pushes):
             with suppress(Error):

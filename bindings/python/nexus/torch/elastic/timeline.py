@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Any, Protocol
 
 from nexus._call import Call
 from nexus.elastic import Coordinator, Status
-from nexus.errors import Conflict, Error, NotFound
+from nexus.errors import Conflict, NotFound
 from nexus.group import Group
 from nexus.torch.core.exchange import Fragments, Layout, first_model, momentum, slow_link
 from nexus.torch.core.model import ByName, Tensors
@@ -21,6 +21,7 @@ from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import SavedScript, Snapshot, State, read_model
 from nexus.torch.elastic.checkpoints import Checkpoint, Saver, StateSource
 from nexus.torch.elastic.conversion import FixedCheckpoint
+from nexus.torch.elastic.first_offer import FirstOffer
 from nexus.torch.elastic.late import Late, SavedLots
 from nexus.torch.elastic.notes import Note
 
@@ -40,15 +41,6 @@ class Source(StateSource, Protocol):
 
 def is_fixed(stored: State) -> bool:
     return "result" in stored
-
-
-def _wait_for_all(calls: list[Call[int]]) -> None:
-    """Raises the first error only when no call writes into a base any more."""
-    for call in calls:
-        with suppress(Error):
-            call.wait()
-    for call in calls:
-        call.wait()
 
 
 class Waiting:
@@ -75,10 +67,10 @@ class Timeline:
     """model: the hash that the coordinator has got. shapes: the same without the values of frozen parameters."""
 
     def __init__(self, group: Group, coordinator: Coordinator, layout: Layout, late: Late, model: int, shapes: int,
-                 tensors: Tensors, source: Source):
+                 tensors: Tensors, source: Source, offer: FirstOffer):
         self._source, self._late, self._shapes, self._tensors = source, late, shapes, tensors
         self._group, self._coordinator, self._fragments, self._model = group, coordinator, layout.fragments, model
-        self._layout = layout
+        self._layout, self._offer = layout, offer
         self._saver = Saver(group, coordinator, layout.fragments, late, model, shapes, tensors, source)
         self._checkpoint = self._saver.checkpoint
 
@@ -99,6 +91,7 @@ class Timeline:
         wait = Waiting(coordinator, self._group.rank, _NO_MODEL)
         status = coordinator.status()
         while True:
+            self._offer.abandon()
             try:
                 if status.is_founder:
                     return self._found()
@@ -143,14 +136,16 @@ class Timeline:
             self._take_own_model()
             with suppress(NotFound):
                 known = first_model.compare(self._group, trained, _CHECKSUMS, status.timeline, create=False)
-        # After the first batch, aggregators that have lost the model must not get the first one again.
-        offers = bool(known) and not status.progress
-        _wait_for_all(self._start_trained(status.timeline, offers, known))
         self._layout.read(lambda: self._transfer_buffers(status.timeline, create=False))
+        # After the first cycle, aggregators that have lost the model must not get the first one again.
+        offers = bool(known) and not status.cycle
+        tells = offers and self._group.rank == 1  # the founder trains already
+        with slow_link.giving_model(self._group, len(self._fragments.base)) if tells else nullcontext():
+            self._offer.begin(self._start_trained(status.timeline, offers, known), known if offers else None)
 
-    def _create(self, timeline: int, kept: Any, meanwhile: Callable[[], None] = lambda: None) -> None:
+    def _create(self, timeline: int, kept: Any, publish: Callable[[], None] | None = None) -> None:
         """kept: the outer momentum. That of a fixed job in which parameters have thawed has another layout.
-        meanwhile: is called when other ranks can begin to read."""
+        publish: is given if the base is this rank's model. It is called when other ranks can begin to read."""
         trained = self._fragments.trained
         self._transfer_buffers(timeline, create=True)
         known = first_model.compare(self._group, trained, _CHECKSUMS, timeline) if self._compares() else None
@@ -158,10 +153,11 @@ class Timeline:
             calls = self._start_trained(timeline, True, known)
             try:
                 if not known:  # readers wait only for what is offered
-                    _wait_for_all(calls)
-                meanwhile()
+                    first_model.wait_for_all(calls)
+                if publish:
+                    publish()
             finally:
-                _wait_for_all(calls)
+                self._offer.begin(calls, known if publish else None)
         for fragment in trained if kept is not None and len(kept) == len(self._fragments.base) else ():
             momentum.give(self._group, self._fragments, fragment, fragment.name, kept, 1, timeline=timeline, round=1)
 

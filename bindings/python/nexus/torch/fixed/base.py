@@ -36,6 +36,8 @@ class Base:
         self._group, self.layout, self.fragments = group, layout, layout.fragments
         self.generation = self.version = 0
         self.merged: set[Fragment] = set()
+        self.owes_first_model = False  # all ranks have it, and give it to the aggregators after their first step
+        self._offers: list[Call[int]] = []  # of the first model, while this rank trains
 
     @property
     def travelling(self) -> list[Fragment]:
@@ -73,7 +75,19 @@ class Base:
 
     # ---- the aggregators -------------------------------------------------------------------------------
 
+    @property
+    def is_giving(self) -> bool:
+        """Whether the first model is still on its way to the aggregators."""
+        return not all(call.done() for call in self._offers)
+
+    def settle(self) -> None:
+        """Waits until the aggregators have what this rank gives."""
+        offers, self._offers = self._offers, []
+        first_model.wait_for_all(offers)
+
     def release(self) -> None:
+        self.settle()
+        self.owes_first_model = False
         for fragment in self.travelling:
             self._group.release_base(self._name(fragment))
 
@@ -133,7 +147,18 @@ class Base:
             versions = [call.wait() for call in self._start_reading(generation, True, known)]
         return dict(zip(self.travelling, versions))
 
+    def defer(self, generation: int) -> None:
+        """Instead of ``create``, if all ranks have the first model. On a slow link it would delay their first step."""
+        self.release()
+        self.generation, self.owes_first_model = generation, True
+
+    def give(self) -> None:
+        """Begins to give what was deferred. All ranks do that together, so each aggregator finds its nearest one."""
+        if self.owes_first_model:
+            self._offers = self._start_reading(self.generation, True, first_model.know_all(self.travelling, True))
+
     def send(self, push: Push, rule: Rule, weight: float, measures: bool = False) -> None:
+        self.settle()
         push.start(self._group, self._name(push.fragment), rule, weight, measures)
 
     def read_momentum(self) -> torch.Tensor | None:

@@ -61,6 +61,10 @@ class Clock:
         """What the script has done since the last exchange is no part of a step."""
         self._steps_began = self._read()
 
+    def peek(self) -> float:
+        """Returns the seconds of steps since the last call of ``lap``."""
+        return self._read() - self._steps_began
+
     def lap(self) -> tuple[float, float]:
         """Returns the seconds of steps since the last call, and those of all that the script has done."""
         now, steps_began, lap_began = self._read(), self._steps_began, self._lap_began

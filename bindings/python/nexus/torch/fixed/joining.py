@@ -33,9 +33,11 @@ from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base
 from nexus.torch.fixed.notes import Board, Kind, Note, Notes
 from nexus.torch.fixed.store import Mark, Result, Store, Trail
-from nexus.torch.fixed.window import Window
+from nexus.torch.fixed.window import Timing, Window
 
 _RESTORES_MAX = 3
+#: If an uplink needs longer for a rank's share of the first model, the ranks train while it travels.
+_SLOW_SHARE_S = 1.0
 
 
 @dataclass
@@ -126,7 +128,8 @@ class Joining:
 
     def _sit_out(self, notes: Notes, merged: set[Fragment]) -> None:
         if notes.training:
-            Window(self._base, self._rank, 0, self._codec, notes, lambda _: None, merged, is_lost=True).advance(0, True, False)
+            window = Window(self._base, self._rank, Timing(), self._codec, notes, lambda _: None, merged, is_lost=True)
+            window.advance(0, True, False)
         self._base.version = notes.first.version + bool(notes.training)
         if notes.leader == self._rank:  # lost ranks wait for the state of its earlier attempt
             handover.send(None, self._rank, notes.lost, notes.first.cycle)
@@ -165,11 +168,20 @@ class Joining:
         note = Note(Kind.OFFER, generation=0 if is_first else int.from_bytes(os.urandom(4), "little"),
                     seed=start.draw_order_seed(), checksum=layout.checksum)
         if not self._trail:
-            return note
+            return self._describe_first_model(note) if is_first else note
         checksum = self._load_own()
         has_momentum = self._find_momentum(self._store.read_result(self._trail.last)) is not None
         return note._replace(has_state=True, cycle=self._trail.last, checksum=checksum, is_lean=layout.is_lean,
                              level=layout.level, has_momentum=has_momentum)
+
+    def _describe_first_model(self, offer: Note) -> Note:
+        if not self._offers_blocks or not first_model.is_worth_comparing(self._base.travelling):
+            return offer
+        size = 4 * len(self._base.fragments.base)
+        if not (rate := self._group.measure_link(size)):
+            return offer
+        is_slow = rate * _SLOW_SHARE_S < size / self._group.world_size
+        return offer._replace(first_model=first_model.checksum(self._base.travelling), is_slow=is_slow)
 
     def _find_momentum(self, result: Result | None) -> torch.Tensor | None:
         """Returns the outer momentum that belongs to the last result of this rank."""
@@ -221,11 +233,25 @@ class Joining:
         for fragment in self._base.travelling if self._group.attempt else ():
             self._base.fragments.read(fragment, fragment.base)
         generation = notes.ranks[0].generation
-        self._base.create(generation, self._base.compare(generation) if self._offers_blocks else None)
+        if self._may_defer(notes):
+            self._base.defer(generation)
+        else:
+            self._base.create(generation, self._base.compare(generation) if self._offers_blocks else None)
         self._base.version = 0
         self._trail = None
         self._store.clear()
         self._store.remember("generation", Mark(self._base.generation))
+
+    def _may_defer(self, offers: Notes) -> bool:
+        """Returns whether all ranks have the same first model, and a link would need long for it."""
+        models = {(note.first_model, note.checksum) for note in offers.ranks.values()}
+        said = offers.ranks[self._rank].first_model
+        if len(models) > 1 or not said or not any(note.is_slow for note in offers.ranks.values()):
+            return False
+        if self._group.attempt and said != first_model.checksum(self._base.travelling):
+            raise Refusal(f"rank {self._rank} was restarted before its first step, and its script has made another "
+                          "model: call torch.manual_seed with a constant before the model is made")
+        return True
 
     def _add_to_zeros(self, generation: int, donor: int, result: Result | None) -> dict[Fragment, int]:
         """Beside ranks of 0.4.0, new parameters are those of rank 0. So another donor adds its result to zeros, which

@@ -74,6 +74,9 @@ class Note(NamedTuple):
     has_momentum: Flag = False  # that state includes an outer momentum
     # Of a rank that trains.
     epoch_end: Word = 0  # its batches at the next end of an epoch; 0: not known
+    delay: Word = 0  # the batches that it trains before it needs these notes, and before a fragment can leave
+    # Of an offer without a state. It also has is_slow.
+    first_model: Word = 0  # a checksum; 0: not known
 
     def end_with(self, signs: Signs) -> Note:
         return self._replace(frozen=signs.frozen, sketch=_SKETCH.pack(*signs.sketch))
@@ -84,7 +87,7 @@ class Note(NamedTuple):
 
 
 #: A row keeps this size. The bytes after the fields are room for later ones.
-ROW_BYTES = 112
+ROW_BYTES = 120
 _FORMAT = "<" + "".join(hint.__metadata__[0] for hint in get_type_hints(Note, include_extras=True).values())
 _ROW = struct.Struct(f"{_FORMAT}{ROW_BYTES - struct.calcsize(_FORMAT)}x")
 
@@ -149,6 +152,11 @@ class Notes:
     def is_slow(self) -> bool:
         """Whether this is a cycle for a slow link."""
         return any(note.is_slow for note in self.training.values())
+
+    @property
+    def delay(self) -> int:
+        """The batches after which the first fragment leaves."""
+        return max((note.delay for note in self.training.values()), default=0)
 
     @property
     def is_end(self) -> bool:

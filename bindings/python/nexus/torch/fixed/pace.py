@@ -6,11 +6,13 @@ import statistics
 from dataclasses import astuple, dataclass, replace
 from typing import Any
 
+from nexus.torch import release_0_4
 from nexus.torch.core.exchange import RECENT_CYCLES, Choice, Situation, Wishes, choose, describe, fit_to_cycle
-from nexus.torch.core.exchange.recipe import FIXED_SLOW_MARGIN, SLOW_MARGIN
+from nexus.torch.core.exchange.recipe import FIXED_MARGINS, Margins
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import Record
 from nexus.torch.fixed.notes import Notes
+from nexus.torch.fixed.window import Timing
 
 _SMOOTHED = 5  # cycles
 
@@ -46,7 +48,7 @@ class Pace:
 
     def __init__(self, wishes: Wishes, ranks: int, oldest_release: int = RELEASE_0_5):
         self._wishes, self._ranks = wishes, ranks
-        self._slow_margin = FIXED_SLOW_MARGIN if oldest_release >= RELEASE_0_5 else SLOW_MARGIN
+        self._has_older_rank = oldest_release < RELEASE_0_5
         self.choice = choose(wishes, Situation(0, None, ranks, 0.0, 0.0, 1))
         self.is_fixed = wishes.every is not None
         self.batches = 0  # before the last exchange
@@ -77,8 +79,24 @@ class Pace:
         """Whether the notes of an exchange may change its own overlap: at the start, and on a slow link."""
         return self._wishes.leave_cycle_open and not self._times
 
-    def find_overlap(self, notes: Notes, fragments: int) -> int:
-        return (choose(self._wishes, self._describe(notes, fragments)) if notes.is_slow else self.choice).overlap
+    @property
+    def may_delay(self) -> bool:
+        """Whether a rank on a slow link may train on before it has the notes of an exchange."""
+        return self.awaits_notes and not self._has_older_rank
+
+    def choose_first_step(self, situation: Situation, delay: int) -> tuple[float, float]:
+        """Returns the outer rate and momentum of the first exchange, if that leaves after so many batches."""
+        wishes = replace(self._wishes, every=delay)
+        return (choose(wishes, replace(situation, is_slow=True)) if delay else self.choice).first_step
+
+    def find_timing(self, notes: Notes, fragments: int) -> Timing:
+        """Returns that of the exchange with these notes. Call it only if ``awaits_notes``."""
+        if not notes.is_slow:
+            return Timing(self.choice.overlap, notes.delay)
+        choice = choose(self._wishes, self._describe(notes, fragments))
+        if self._has_older_rank:
+            return Timing(choice.overlap)
+        return Timing(choice.every - 1, notes.delay, is_eager=True)
 
     def _describe(self, notes: Notes, fragments: int, inner: tuple[int, float] = (1, 0.9)) -> Situation:
         step, exchange = (statistics.median(times) for times in zip(*self._times or [(0.0, 0.0)]))
@@ -86,8 +104,9 @@ class Pace:
             said = notes.training.values()
             step = max(note.step_seconds for note in said)
             exchange = min(note.exchange_seconds for note in said if note.is_slow)
-        return Situation(notes.first.batches, notes.first.total or None, self._ranks, step, exchange, fragments,
-                         *inner, notes.is_slow, notes.first.epoch_end or None, self._slow_margin)
+        margins = Margins(**release_0_4.MARGINS) if self._has_older_rank else FIXED_MARGINS
+        return Situation(notes.first.batches + notes.delay, notes.first.total or None, self._ranks, step, exchange,
+                         fragments, *inner, notes.is_slow, notes.first.epoch_end or None, margins)
 
     def choose(self, notes: Notes, fragments: int, inner: tuple[int, float]) -> str | None:
         """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one."""
@@ -100,8 +119,9 @@ class Pace:
         self._recent = [*self._recent, max(notes.first.batches - self.batches, 0)][-RECENT_CYCLES:]
         self.batches = notes.first.batches
         situation = self._describe(notes, fragments, inner)
-        self.choice = choose(self._wishes, situation)
-        line = describe(self.choice, self._described, situation)
+        choice = choose(self._wishes, situation)
+        self.choice = replace(choice, every=notes.delay + choice.every)
+        line = describe(choice, self._described, situation)
         if line:
-            self._described = self.choice
+            self._described = choice
         return line

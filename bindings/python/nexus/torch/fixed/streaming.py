@@ -7,6 +7,8 @@ in its log, and the last one of the group, whose results it has read from the ag
 from __future__ import annotations
 
 import math
+import statistics
+from collections import deque
 from collections.abc import Callable
 from typing import Any
 
@@ -14,7 +16,7 @@ import torch
 
 from nexus.errors import Corrupt, Deadline
 from nexus.group import Group
-from nexus.torch.core.exchange import Layout, LinkWatch, Situation, Wishes, slow_link
+from nexus.torch.core.exchange import INTERVALS, Layout, LinkWatch, Situation, Wishes, slow_link
 from nexus.torch.core.model import Tensors
 from nexus.torch.core.rank import Refusal, job_ends, log, meet
 from nexus.torch.core.state import Parts, Snapshot, State, loading, write_state
@@ -25,10 +27,13 @@ from nexus.torch.fixed.joining import Joining
 from nexus.torch.fixed.notes import Board, Kind, Note, Notes
 from nexus.torch.fixed.pace import Pace
 from nexus.torch.fixed.store import Mark, Result, Store
-from nexus.torch.fixed.window import Window
+from nexus.torch.fixed.window import Timing, Window
 
 #: The short cycles at the start of a training get no log. They follow measured times, so no bits are promised.
 _LOGGED_STEPS_MIN = 4
+_TIMED_EXCHANGES = 3  # the last ones over a slow link predict the next one
+#: The first step is a poor guide to later ones. So the notes that plan the way of the first model wait for these.
+_TIMED_STEPS = 2
 _QUICK_COPY_S = 5.0  # GROUP_QUICK_MS of actors/chunks/worker/group_plan.h
 
 
@@ -57,10 +62,14 @@ class Streaming(Exchange):
         self._replayed: Result | None = None  # the result of this version, while the base may have later ones
         self._window: Window | None = None
         self._cycle: Cycle | None = None  # the last one that has begun
+        self._check_notes: Callable[[Notes], None] = lambda _: None  # of that cycle
+        self._delay = 0  # its window opens after so many batches
+        self._has_spoken = True  # otherwise this rank says its note then
         self._notes = self._board.last  # of this version
         self._live_cycle = 0  # the last one of the group when this rank joined
         self._has_momentum = False  # otherwise that on the aggregators does not come from training
-        self._exchange_seconds = self._least_seconds = self._cycle_seconds = 0.0
+        self._exchange_seconds = self._cycle_seconds = 0.0
+        self._slow_seconds: deque[float] = deque(maxlen=_TIMED_EXCHANGES)
         self._link_rate = 0  # the last one that was known during the last exchange. An idle link has no rate.
         self._steps = 0  # the batches of this process, until the last exchange began
         self._wants_snapshot = True
@@ -115,50 +124,69 @@ class Streaming(Exchange):
             return result.notes, result
         return self._ahead, None
 
-    def _estimate_slow_exchange(self, step_seconds: float) -> float:
+    def _estimate_slow_exchange(self, rate: int, step_seconds: float) -> float:
         """Returns 0 if the link of this rank is not slow. A break of the network must not cause a very long cycle."""
+        calculated = slow_link.estimate_slow_exchange(rate, len(self._fragments.base), step_seconds)
+        return min(statistics.median(self._slow_seconds or [calculated]), 2 * calculated)
+
+    def _count_delay(self, rate: int, step_seconds: float) -> int:
+        """Returns the batches in which a slow link carries the notes, or this rank's share of the first model."""
+        share = 4 * len(self._fragments.base) / self._group.world_size if self._base.owes_first_model else 0
+        return min(1 + int(share / rate / step_seconds), INTERVALS[-1])
+
+    def _describe_cycle(self, cycle: Cycle, step_seconds: float, delay: int = 0) -> Note:
+        """delay: the batches since the exchange has begun."""
+        situation = Situation(self._pace.batches, cycle.total or None, self._group.world_size, step_seconds, 0.0,
+                              len(self._fragments.trained))
+        self._situation = None if self._group.rank else situation
         rate = (self._group.link_rate or self._link_rate) if self._wishes.leave_cycle_open else 0
-        estimate = slow_link.estimate_slow_exchange(rate, len(self._fragments.base), step_seconds, self._steps)
-        last = self._notes.training.get(self._group.rank)
-        if estimate and last and self._notes.is_slow and self._exchange_seconds:
-            return min(max(estimate, self._least_seconds), self._exchange_seconds, 2 * max(last.exchange_seconds, estimate))
-        return estimate
+        self._link_rate = 0
+        next_step_seconds = step_seconds if delay else slow_link.estimate_step(step_seconds, self._steps)
+        if slow_seconds := self._estimate_slow_exchange(rate, next_step_seconds):
+            step_seconds = next_step_seconds
+            delay += self._count_delay(rate, step_seconds) if self._pace.may_delay and not cycle.is_closing else 0
+        rule = self._pace.fit(cycle.batches) if self._has_momentum else self._pace.choose_first_step(situation, delay)
+        batches = self._pace.batches + cycle.batches
+        return self._note(
+            Kind.TRAINING, cycle.signs, has_time_for_snapshot=self._store.has_time_for_snapshot,
+            is_set=cycle.is_set, is_closing=cycle.is_closing, checksum=cycle.learned,
+            batches=batches, total=cycle.total, delay=delay,
+            epoch_end=batches + cycle.until_epoch_end if cycle.until_epoch_end else 0,
+            step_seconds=step_seconds, exchange_seconds=slow_seconds or self._exchange_seconds,
+            is_slow=slow_seconds > 0, outer_lr=rule[0], outer_momentum=rule[1])
 
     def begin(self, cycle: Cycle, check: Check) -> None:
         step_seconds, self._cycle_seconds = self._clock.lap()
         self._steps += cycle.batches
         with self._clock.paused():
             self._store.wait()  # the aggregators keep no older result than that of the last cycle
-            choice = self._pace.choice
-            if not self._group.rank:
-                self._situation = Situation(self._pace.batches, cycle.total or None, self._group.world_size,
-                                            step_seconds / max(cycle.batches, 1), 0.0, len(self._fragments.trained))
+            self._cycle, self._check_notes, self._delay = cycle, lambda said: _check(said, check), 0
             notes, result = self._find_repeated()
-            if not notes:
-                rule = self._pace.fit(cycle.batches) if self._has_momentum else choice.first_step
-                slow_seconds = self._estimate_slow_exchange(step_seconds / cycle.batches)
-                self._link_rate = 0
-                batches = self._pace.batches + cycle.batches
-                note = self._note(
-                    Kind.TRAINING, cycle.signs, has_time_for_snapshot=self._store.has_time_for_snapshot,
-                    is_set=cycle.is_set, is_closing=cycle.is_closing, checksum=cycle.learned,
-                    batches=batches, total=cycle.total,
-                    epoch_end=batches + cycle.until_epoch_end if cycle.until_epoch_end else 0,
-                    step_seconds=step_seconds / cycle.batches, exchange_seconds=slow_seconds or self._exchange_seconds,
-                    is_slow=slow_seconds > 0, outer_lr=rule[0], outer_momentum=rule[1])
-                if cycle.level > self.level:
-                    notes = self._grow(note, cycle.level, check)
-                else:
-                    self._board.start(note)
-            elif not notes.training:
+            if notes and not notes.training:
                 raise Refusal(f"rank {self._group.rank} was restarted, and trains beyond the step at which it had ended")
-            overlap = 0 if cycle.is_closing else choice.overlap
-            if self._pace.awaits_notes and not cycle.is_closing:
-                overlap = self._pace.find_overlap(notes or self._board.wait(), len(self._fragments.trained))
-            self._window = Window(self._base, self._group.rank, overlap, self._codec,
-                                  notes or self._board, lambda said: _check(said, check),
-                                  self._base.merged if notes else (), result, watch=self._watch)
-            self._cycle = cycle
+            if not notes and cycle.level > self.level:
+                notes = self._grow(self._describe_cycle(cycle, step_seconds / cycle.batches), cycle.level, check)
+            elif self._base.owes_first_model and self._pace.may_delay and not cycle.is_closing:
+                self._delay, self._has_spoken = _TIMED_STEPS, False
+            elif not notes:
+                self._speak(self._describe_cycle(cycle, step_seconds / cycle.batches))
+            self._window = None if self._delay else self._open_window(cycle, notes, result)
+
+    def _speak(self, note: Note) -> None:
+        """The first model follows the first notes, because they would wait behind it."""
+        self._board.start(note)
+        self._delay, self._has_spoken = note.delay, True
+        if self._base.owes_first_model:
+            self._delay = self._board.wait().delay
+            self._base.give()
+
+    def _open_window(self, cycle: Cycle, notes: Notes | None = None, result: Result | None = None) -> Window:
+        """notes, result: of a cycle that is repeated."""
+        timing = Timing(0 if cycle.is_closing else self._pace.choice.overlap)
+        if self._pace.awaits_notes and not cycle.is_closing:
+            timing = self._pace.find_timing(notes or self._board.wait(), len(self._fragments.trained))
+        return Window(self._base, self._group.rank, timing, self._codec, notes or self._board, self._check_notes,
+                      self._base.merged if notes else (), result, watch=self._watch)
 
     def _grow(self, note: Note, level: int, check: Check) -> Notes:
         """Lets frozen parameters join. The new generation begins with the model of rank 0, and gets a plain mean."""
@@ -172,14 +200,22 @@ class Streaming(Exchange):
         return notes
 
     def advance(self, batches: int, hurry: bool, applies: bool) -> bool:
-        window, cycle = self._window, self._cycle
-        assert window and cycle
+        cycle = self._cycle
+        assert cycle
+        step_seconds = self._clock.peek() / batches if batches else self._cycle_seconds
         with self._clock.paused():
+            if not self._has_spoken and (batches >= self._delay or hurry):
+                self._speak(self._describe_cycle(cycle, step_seconds, batches))
+            if batches < self._delay and not hurry:
+                return False
+            window = self._window = self._window or self._open_window(cycle)
             has_ended = window.advance(batches, hurry, applies, cycle.is_closing)
             self._link_rate = self._group.link_rate or self._link_rate
             if not has_ended:
                 return False
-            notes, self._least_seconds, self._window = window.notes, window.least_seconds, None
+            notes, self._window = window.notes, None
+            if notes.is_slow and window.seconds:
+                self._slow_seconds.append(window.seconds)
             self.is_common, self._exchange_seconds = not batches and window.is_common, window.seconds
             checksums = {note.checksum for note in notes.training.values()}
             self.learned_the_same = len(notes.training) > 1 and len(checksums) == 1 and 0 not in checksums
@@ -314,6 +350,8 @@ class Streaming(Exchange):
             notes, result = self._find_repeated()
             notes = notes or self._say_finished(self._note(Kind.FINISHED, signs, checksum=own).end_with(signs), read)
             check(notes.signs)
+            self._base.give()  # a rank that restarts reads it
+            self._base.settle()
             if notes.is_end:
                 self._store.remember("end", Mark(notes=notes))
                 return {note.checksum for note in notes.ranks.values()} == {own}

@@ -1,7 +1,7 @@
 """One exchange: the batches at which its fragments leave the model and return to it.
 
-These batches are fixed, so the speed of the network changes no bit. A rank has two buffers: one fragment is prepared
-and sent while the result of another arrives.
+These batches are fixed, so the speed of the network changes no bit. Only on a slow link may a result return earlier.
+A rank has two buffers: one fragment is prepared and sent while the result of another arrives.
 """
 
 from __future__ import annotations
@@ -20,6 +20,14 @@ from nexus.torch.fixed.store import Result
 
 #: If the first result is due within so many batches, a rank waits for the notes, and does not lose a batch of these.
 _SHORT = 4
+
+
+class Timing(NamedTuple):
+    """When the fragments of an exchange travel, in batches after its beginning."""
+
+    overlap: int = 0  # from the leaving of the first fragment to the return of the last one
+    delay: int = 0  # before the first fragment leaves
+    is_eager: bool = False  # the model gets a result as soon as that has arrived
 
 
 class Event(NamedTuple):
@@ -51,17 +59,18 @@ class Window:
     is_lost: the rank has no model, and takes part with weight 0.
     """
 
-    def __init__(self, base: Base, rank: int, overlap: int, codec: str, notes: Board | Notes,
+    def __init__(self, base: Base, rank: int, timing: Timing, codec: str, notes: Board | Notes,
                  check: Callable[[Notes], None], merged: Collection[Fragment] = (), result: Result | None = None,
                  is_lost: bool = False, watch: LinkWatch | None = None):
-        self._base, self._rank, self._overlap, self._codec = base, rank, overlap, codec
+        self._base, self._rank, self._timing, self._codec = base, rank, timing, codec
         self._source, self._check, self._watch = notes, check, watch
         self._merged, self.result, self._is_lost = base.travelling if result else merged, result, is_lost
         trained, buffers = base.fragments.trained, base.fragments.buffers
         events = [(0, True, buffers), *((batch, leaves, trained[number])
-                                        for batch, leaves, number in plan(len(trained), overlap)),
-                  (overlap, False, buffers)]
-        self._events = deque(event for event in events if len(event[2].base))
+                                        for batch, leaves, number in plan(len(trained), timing.overlap)),
+                  (timing.overlap, False, buffers)]
+        self._events = deque((timing.delay + batch, leaves, fragment)
+                             for batch, leaves, fragment in events if len(fragment.base))
         self._notes: Notes | None = None
         self._pushes: dict[Fragment, Push] = {}
         self._began = time.perf_counter()
@@ -88,15 +97,10 @@ class Window:
             return 0.0
         return busy_seconds(self._spans) if self._spans else time.perf_counter() - self._began
 
-    @property
-    def least_seconds(self) -> float:
-        """How long it would have taken with two fragments on their way all the time, if they did not slow each other."""
-        return sum(ended - began for began, ended in self._spans) / min(len(self._base.fragments.trained), 2) or self.seconds
-
     def advance(self, batches: int, hurry: bool, applies: bool, replaces: bool = False) -> bool:
         """Does what is due. Returns whether the exchange has ended. replaces: the model becomes the result, without
         what encoding has lost."""
-        while self._events and (hurry or self._events[0][0] <= batches):
+        while self._events and (hurry or self._is_due(batches)):
             _, leaves, fragment = self._events.popleft()
             if leaves:
                 self._pushes[fragment] = self._take(fragment)
@@ -107,6 +111,16 @@ class Window:
         due = next((batch for batch, leaves, _ in self._events if not leaves), 0)
         self._send(wait=due - batches < _SHORT)
         return not self._events
+
+    def _is_due(self, batches: int) -> bool:
+        """Fragments never leave early: a restarted rank must know which of its steps they have carried."""
+        batch, leaves, fragment = self._events[0]
+        if batch <= batches:
+            return True
+        if leaves or not self._timing.is_eager:
+            return False
+        push = self._pushes[fragment]
+        return push.has_started and push.done()
 
     def settle(self) -> None:
         """Waits until nothing writes into the base."""
@@ -130,12 +144,13 @@ class Window:
 
     def _send(self, wait: bool) -> None:
         """Sends the fragments that have left, as soon as the notes say how they are merged."""
-        if not (wait or isinstance(self._source, Notes) or self._source.done()):
+        has_notes = isinstance(self._source, Notes) or self._source.done()
+        if not wait and (not has_notes or self._base.is_giving):
             return
         _ = self.notes
         for push in self._pushes.values():
             if not push.has_started and push.fragment not in self._merged:
-                self._base.send(push, self._rule, float(not self._is_lost), measures=self._overlap > 0)
+                self._base.send(push, self._rule, float(not self._is_lost), measures=self._timing.overlap > 0)
 
     def _receive(self, fragment: Fragment, applies: bool, replaces: bool, has_trained: bool) -> None:
         fragments, push = self._base.fragments, self._pushes.pop(fragment)

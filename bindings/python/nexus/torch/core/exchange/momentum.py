@@ -21,7 +21,7 @@ _SUFFIX = " (outer momentum)"  # as in actors/aggregator/shard/momentum.h
 _GRACE_SHARE = 0.25  # the model itself needs the rest
 
 
-def _map_array(count: int) -> torch.Tensor:
+def map_array(count: int) -> torch.Tensor:
     """The array is in a file. Otherwise the rank could run out of memory, and lose the newest model."""
     with tempfile.TemporaryFile(dir=own_folder()) as file:
         os.posix_fallocate(file.fileno(), 0, 4 * count)
@@ -32,7 +32,7 @@ def read(group: Group, fragments: Fragments, name: Callable[[Fragment], str], ti
     """Returns the momentum of the trained parameters, or None with a warning."""
     until = time.monotonic() + _GRACE_SHARE * float(os.environ.get("NEXUS_STOP_GRACE") or 10)
     try:
-        whole = _map_array(len(fragments.base))
+        whole = map_array(len(fragments.base))
         for fragment in fragments.trained:
             own, part = name(fragment) + _SUFFIX, whole[fragment.start:fragment.start + len(fragment.base)]
             group.base(part, name=own, timeline=timeline, create=False, async_op=True).wait(max(until - time.monotonic(), 0))

@@ -38,11 +38,10 @@ RISE_STEPS, RISE_TOTAL, RISE_CYCLES = (100, 700), 1500, 12
 OUTER_LR, OUTER_MOMENTUM = 0.8, 0.5
 #: A cycle is short if it has less than this share of the steps of the longest among so many cycles before it.
 SHORT_SHARE, RECENT_CYCLES = 0.75, 3
-#: A link is slow if it needs so many steps to carry the model in float32. Its cycles are SLOW_MARGIN times as long as an exchange,
-#: but a fragment travels for at most AWAY_MAX of its cycle.
-SLOW_RATIO, SLOW_MARGIN, AWAY_MAX = 8, 1.1, 1 / 3
-#: The ranks of a fixed job wait for each fragment that is late. So their cycles leave room for jitter and checkpoints.
-FIXED_SLOW_MARGIN = 1.5
+#: A link is slow if it needs so many steps to carry the model in float32.
+SLOW_RATIO = 8
+#: Its cycles are at least so many times as long as an exchange.
+SLOW_MARGIN = 1.1
 #: There, the first outer rate and momentum are higher by up to HEAD_START. That rises between these steps of a cycle.
 HEAD_START, LONG_STEPS = 0.3, (10, 40)
 #: With so many cycles left, the momentum is at most 0.5. This limit never falls below HEAD_START.
@@ -53,6 +52,19 @@ AWAITED_EXCHANGES = 3
 SLOW_SECONDS = 5
 REMEDIES = ("train fewer parameters, as with LoRA; make longer steps, with larger batches or accumulated gradients; or use machines "
             "with a faster uplink")
+
+
+@dataclass(frozen=True)
+class Margins:
+    """The room that a cycle leaves on a slow link."""
+
+    exchanges: float  # a cycle is at least so many times as long as an exchange
+    away_max: float  # a fragment travels for at most this share of a cycle
+
+
+ELASTIC_MARGINS = Margins(exchanges=SLOW_MARGIN, away_max=2 / 3)
+#: The ranks of a fixed job wait for each fragment that is late. So their cycles leave room for jitter and checkpoints.
+FIXED_MARGINS = Margins(exchanges=1.5, away_max=2 / 3)
 
 
 @dataclass(frozen=True)
@@ -91,7 +103,7 @@ class Situation:
     steps: the batches of one rank so far. total: those of the whole training, if known.
     step_seconds, exchange_seconds: of one batch, and of the exchanges of a whole cycle. 0: not measured yet.
     period: the batches of a step of the inner optimizer. inner_momentum: of that. is_slow: the link is, and the cycle is left open.
-    epoch_end: the batches at the next end of an epoch, if known. slow_margin: see SLOW_MARGIN.
+    epoch_end: the batches at the next end of an epoch, if known.
     """
 
     steps: float
@@ -104,7 +116,7 @@ class Situation:
     inner_momentum: float = 0.9
     is_slow: bool = False
     epoch_end: float | None = None
-    slow_margin: float = SLOW_MARGIN
+    margins: Margins = ELASTIC_MARGINS
 
 
 def _steady_cycle(cost: float, fragments: int) -> tuple[int, int]:
@@ -124,7 +136,7 @@ def _slow_cycle(cost: float, situation: Situation) -> tuple[int, int]:
     slots = situation.fragments + 1
     # With fewer steps than slots, some pairs of fragments must return within one step.
     shortest, away = max(math.ceil(slots / 2), min(math.ceil(1.75 * cost), slots)), 2 * cost / slots
-    for_link = math.ceil(max(situation.slow_margin * cost + 1, away / AWAY_MAX))
+    for_link = math.ceil(max(situation.margins.exchanges * cost + 1, away / situation.margins.away_max))
     for_age = min(int(situation.steps / START_GROWTH), INTERVALS[0])
     every = max(for_link, shortest + 1, for_age)
     ends = [end for end in (situation.epoch_end, situation.total) if end]

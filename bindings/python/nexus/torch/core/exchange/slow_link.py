@@ -22,15 +22,20 @@ ELEMENTS_MIN = 1 << 14
 _INT2_SHARE = 2.25 / 32
 _COPIES = 2  # of the model that a worker sends in an exchange: one as a rank, and one as an aggregator
 _UNKNOWN_STEP_S, _NOTICE_S = 0.1, 20.0
-#: The first steps may compile kernels for a minute. So they count as no longer than this.
+#: The first steps allocate memory, and may compile kernels for a minute. So they count half, and no longer than this.
 _WARM_UP_STEPS, _WARM_UP_STEP_S = 3, 0.5
 
 
-def estimate_slow_exchange(link_rate: int, elements: int, step_seconds: float, steps: int) -> float:
-    """Returns the seconds of an exchange with 2 bits, or 0 if the link is not slow. The time of an exchange cannot tell that: it
-    may be due to the processor. steps: that this process has made."""
-    if steps <= _WARM_UP_STEPS:
-        step_seconds = min(step_seconds, _WARM_UP_STEP_S)
+def estimate_step(seconds: float, steps: int) -> float:
+    """Returns the seconds of the next steps. steps: that this process has made."""
+    return min(seconds / 2, _WARM_UP_STEP_S) if steps <= _WARM_UP_STEPS else seconds
+
+
+def estimate_slow_exchange(link_rate: int, elements: int, step_seconds: float) -> float:
+    """Returns the seconds of an exchange with 2 bits, or 0 if the link is not slow.
+
+    The time of an exchange cannot tell that: it may be due to the processor.
+    """
     plain = 4 * elements / link_rate if link_rate and elements >= ELEMENTS_MIN else 0.0
     return _COPIES * _INT2_SHARE * plain if plain >= SLOW_RATIO * (step_seconds or _UNKNOWN_STEP_S) else 0.0
 
@@ -41,7 +46,7 @@ def choose_codec(wanted: str, is_slow: bool) -> str:
 
 @contextmanager
 def giving_model(group: Group, elements: int) -> Iterator[None]:
-    """While this rank gives its model to the others, no step is measured yet. If that takes long, it says what to expect."""
+    """While a model travels to the ranks, no step is measured yet. If that takes long, this says what to expect."""
     def tell() -> None:
         if rate := group.link_rate:
             seconds = _COPIES * 4 * elements / rate
