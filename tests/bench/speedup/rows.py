@@ -74,19 +74,21 @@ class Row:
 
 
 SPEED_UP_ROWS = (
-    Row("fixed-1", is_elastic=False, ratio=1),
-    Row("elastic-1", is_elastic=True, ratio=1),
-    Row("fixed-80", is_elastic=False, ratio=80, aim=3),
-    Row("elastic-80", is_elastic=True, ratio=80, aim=3),
-    Row("fixed-80-hub", is_elastic=False, ratio=80, has_fast_worker=True, aim=3),
     Row("elastic-80-hub", is_elastic=True, ratio=80, has_fast_worker=True, aim=3),
-    Row("fixed-400", is_elastic=False, ratio=400, aim=2),
-    Row("elastic-400", is_elastic=True, ratio=400, aim=2),
+    Row("fixed-80", is_elastic=False, ratio=80, aim=3),
     Row("fixed-400-hub", is_elastic=False, ratio=400, has_fast_worker=True, aim=2),
-    Row("elastic-400-hub", is_elastic=True, ratio=400, has_fast_worker=True, aim=2),
+    Row("elastic-400", is_elastic=True, ratio=400, aim=2),
     Row("late", is_elastic=True, ratio=80, has_fast_worker=True, join_seconds=20),
     Row("killed", is_elastic=True, ratio=80, kill_seconds=40),
     Row("unequal", is_elastic=True, ratio=80, speeds=(1, 0.75, 0.5, 1), uplink_factors=(4, 1, 2, 0.5)),
+)
+MORE_ROWS = (
+    Row("fixed-1", is_elastic=False, ratio=1),
+    Row("elastic-1", is_elastic=True, ratio=1),
+    Row("fixed-80-hub", is_elastic=False, ratio=80, has_fast_worker=True, aim=3),
+    Row("elastic-80", is_elastic=True, ratio=80, aim=3),
+    Row("elastic-400-hub", is_elastic=True, ratio=400, has_fast_worker=True, aim=2),
+    Row("fixed-400", is_elastic=False, ratio=400, aim=2),
 )
 
 _PROMPT = Bounds(first_step=15, after_last_step=30, total=180)
