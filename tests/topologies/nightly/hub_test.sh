@@ -44,6 +44,7 @@ command: [/usr/bin/python3, $work/train.py, $work]
 env: {PYTHONPATH: $build/python, OMP_NUM_THREADS: "1"}
 gang: {$gang}
 resources: {cpu: 2}
+aggregation: {shards: 2}
 restart: {attempts: 1, delay: 100ms}
 YAML
     )
