@@ -181,7 +181,7 @@ class Merger:
 
     def write_model(self) -> None:
         """While the first model travels, the trained parameters have its values already."""
-        for fragment in [self._fragments.buffers] if self._offer.is_open else self._fragments:
+        for fragment in [self._fragments.buffers] if self._offer.is_open else list(self._fragments):
             self._fragments.write(fragment, fragment.base)
         for fragments in self._late.thawed:
             fragments.write_model()
