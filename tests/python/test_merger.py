@@ -8,17 +8,16 @@ from nexus.torch.core.exchange import Fragments, Wishes
 from nexus.torch.elastic.merger import Merger
 
 
-def test_an_idle_link_stays_slow_until_a_merge_has_not_waited_for_it():
+def test_an_idle_link_stays_slow_also_after_a_merge_that_has_not_filled_it():
     group, coordinator = Mock(rank=0), Mock()
     coordinator.send.return_value = 1
-    merger = Merger(
-        group, coordinator, Fragments({"weights": torch.ones(40_000)}, {}), Mock(thawed=[]), Wishes(), "auto", Mock()
-    )
+    fragments = Fragments({"weights": torch.ones(40_000)}, {})
+    merger = Merger(group, coordinator, fragments, Mock(thawed=[]), Wishes(), "auto", Mock(), Mock(is_open=False))
     for rate in (10_000, 0):
-        coordinator.next_round.side_effect = [Mock(fragment=0, learning_rate=1.0, momentum=0.0), None]
+        coordinator.next_round.side_effect = [Mock(fragment=0, learning_rate=1.0, momentum=0.0, grace=0.0), None]
         group.link_rate = rate
         merger.start()
         while not merger.is_idle:
             merger.collect()
         group.link_rate = 0
-        assert bool(merger.judge_link(1.0)) == bool(rate)
+        assert merger.judge_link(1.0) > 0
