@@ -33,7 +33,7 @@ from nexus.torch.elastic.tally import Tally
 from nexus.torch.elastic.timeline import Timeline, Waiting, is_fixed
 
 _AGE_MAX = 2  # cycles
-_FIRST_RESULTS = 1  # with so many, a rank still corrects its pace within a cycle
+_FIRST_RESULTS = 1  # until a rank has more results, it corrects its pace after each batch
 #: Calls of the coordinator that only the leader of a replica makes.
 _STATEMENTS = ("train", "propose", "begin_pass", "end_pass", "trained", "request_cycle", "close")
 

@@ -148,7 +148,7 @@ class Base:
         return dict(zip(self.travelling, versions))
 
     def defer(self, generation: int) -> None:
-        """Instead of ``create``, if all ranks have the first model. On a slow link it would delay their first step."""
+        """Replaces ``create`` if all ranks have the first model. The ranks give that model later, with ``give``."""
         self.release()
         self.generation, self.owes_first_model = generation, True
 

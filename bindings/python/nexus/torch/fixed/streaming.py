@@ -64,7 +64,7 @@ class Streaming(Exchange):
         self._cycle: Cycle | None = None  # the last one that has begun
         self._check_notes: Callable[[Notes], None] = lambda _: None  # of that cycle
         self._delay = 0  # its window opens after so many batches
-        self._has_spoken = True  # otherwise this rank says its note then
+        self._has_spoken = True  # False: this rank sends its note after the delay
         self._notes = self._board.last  # of this version
         self._live_cycle = 0  # the last one of the group when this rank joined
         self._has_momentum = False  # otherwise that on the aggregators does not come from training
@@ -173,7 +173,7 @@ class Streaming(Exchange):
             self._window = None if self._delay else self._open_window(cycle, notes, result)
 
     def _speak(self, note: Note) -> None:
-        """The first model follows the first notes, because they would wait behind it."""
+        """Sends the note. The first model leaves after the first notes, so that the notes do not wait behind it."""
         self._board.start(note)
         self._delay, self._has_spoken = note.delay, True
         if self._base.owes_first_model:
