@@ -474,6 +474,11 @@ int nexus_quorum (const nexus_group_t *group)
     return quorum && quorum < world ? quorum : world;
 }
 
+nexus_codec_t nexus_job_codec (const nexus_group_t *group)
+{
+    return (nexus_codec_t)atomic_load (&group->shared.codec);
+}
+
 int nexus_min_ranks (const nexus_group_t *group)
 {
     return atomic_load (&group->shared.min_ranks);

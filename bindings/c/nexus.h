@@ -212,6 +212,9 @@ typedef enum {
     NEXUS_AS_INT2
 } nexus_codec_t;
 
+/*  Returns aggregation.codec of the job: NEXUS_AUTO if it names none. */
+NEXUS_EXPORT nexus_codec_t nexus_job_codec (const nexus_group_t *group);
+
 /*  Tells the masters the size of the model, so that they plan the memory of the job's aggregators. Call
     it once, before the first exchange. merges is 1 for a training with nexus_start_merge, and 0 for one
     that adds its gradients with all_reduce.

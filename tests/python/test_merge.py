@@ -84,7 +84,7 @@ def check_misuse(group: nexus.Group) -> None:
 
 def merge_models(codecs: list[str]) -> None:
     group = nexus.join()
-    assert (group.min_ranks, group.has_old_worker) == (0, False)
+    assert (group.min_ranks, group.has_old_worker, group.codec) == (0, False, "auto")
     check_nesterov(group)
     for codec in codecs:
         check_codec(group, codec)
@@ -127,3 +127,28 @@ def take_part() -> None:
 
 def test_an_elastic_job_needs_no_vacant_rank(cluster: Cluster) -> None:
     cluster.run(take_part, gang={"min": 2, "max": 4, "elastic": True}, aggregation={"shards": 2}, resources={"cpu": 3})
+
+
+def count_levels(values: numpy.ndarray) -> int:
+    """Returns the most different values that a block has."""
+    return max(len(set(block)) for block in values[:COUNT // 128 * 128].reshape(-1, 128).round(4))
+
+
+def change_codecs() -> None:
+    group = nexus.join()
+    base = numpy.zeros(COUNT, "float32")
+    group.base(base, name="model", timeline=1)
+    rounds = [("int2", "int2", 4), ("int4", "int2", 16), ("int2", "int4", 16), ("none", "none", 128),
+              ("auto", "int2", 0), ("int2", "none", 0), ("int2", "int2", 4)]
+    for number, (*codecs, levels) in enumerate(rounds, 1):
+        before = base.copy()
+        merged = group.merge(base, base - steps_of(group.rank, number), name="model", learning_rate=1, momentum=0,
+                             codec=str(codecs[group.rank]), timeline=1, round=number, grace=600, expected=[0, 1]).wait()
+        assert merged == nexus.Merged(number, late=False, rejected=False)
+        assert (before - base - (steps_of(0, number) + steps_of(1, number)) / 2).std() < 0.6
+        assert not levels or levels / 2 < count_levels(base - before) <= 2 * levels - 1, codecs
+
+
+def test_ranks_of_an_elastic_job_name_any_codec_in_any_round(cluster: Cluster) -> None:
+    cluster.run(change_codecs, gang={"min": 2, "max": 2, "elastic": True}, aggregation={"shards": 2},
+                resources={"cpu": 3})

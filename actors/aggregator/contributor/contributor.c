@@ -250,6 +250,7 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
     self->exchange.has_view = true;
     atomic_store (&self->exchange.args->shared->epoch, copy.epoch);
     atomic_store (&self->exchange.args->shared->quorum, (int)copy.aggregation.quorum);
+    atomic_store (&self->exchange.args->shared->codec, copy.aggregation.codec);
     atomic_store (&self->exchange.args->shared->min_ranks, (int)copy.min_ranks);
     atomic_store (&self->exchange.args->shared->oldest_release, (int)copy.oldest_release);
     atomic_store (&self->exchange.args->shared->has_aggregators, copy.aggregation.shards > 0);

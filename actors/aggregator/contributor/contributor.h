@@ -55,6 +55,7 @@ typedef struct {
     _Atomic uint64_t site_rate; /* of the tested uplink, if tensors leave the site; else 0 */
     _Atomic int stopping;
     _Atomic int quorum;    /* aggregation.quorum of the job */
+    _Atomic int codec;     /* aggregation.codec of the job */
     _Atomic int min_ranks; /* of an elastic job; 0: it is not elastic */
     _Atomic int oldest_release; /* as of the job */
     _Atomic int required_release; /* written by the program: calls fail if that one is lower */

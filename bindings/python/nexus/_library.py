@@ -102,6 +102,7 @@ _PLAIN: tuple[tuple[Any, ...], ...] = (
     ("nexus_epoch", c.c_uint64, _group),
     ("nexus_job", c.c_char_p, _group),
     ("nexus_quorum", c.c_int, _group),
+    ("nexus_job_codec", c.c_int, _group),
     ("nexus_min_ranks", c.c_int, _group),
     ("nexus_require_release", c.c_int, _group, c.c_int),
     ("nexus_oldest_release", c.c_int, _group),

@@ -442,6 +442,11 @@ class Group:
         return int(_library.library.nexus_quorum(self._live()))
 
     @property
+    def codec(self) -> str:
+        """``aggregation.codec`` of the job: ``"auto"`` if it names none."""
+        return MERGE_CODECS[int(_library.library.nexus_job_codec(self._live()))]
+
+    @property
     def link_rate(self) -> int:
         """The bytes a second that this worker can send to others; 0 if tensors have not waited for the network. In an elastic
         job it is the usual rate of the ranks, if that is known."""
