@@ -4,7 +4,7 @@
 # The quick tier has these tests, except the slow ones.
 set (quick "(unit|simulation|fuzz)\\..*" quick.lint python.killed_rank
      "topology\\.(api|autoscale|communicators|enrol|failover|files|grpc|jobs|log_end|package|net_two_homes)_test"
-     "python\\.test_(client|durable_file|fragments|group_checkpoint|interface|merge|needs|package|plugin|private_interfaces|recipe|twins)")
+     "python\\.test_(client|durable_file|fragments|group_checkpoint|interface|merge|needs|package|plugin|policy|private_interfaces|twins)")
 set (killed_rank "test_diloco_failures.py::test_killed_ranks_return_with_the_same_bits[3]")
 
 # The parts of the nightly tier in the preset dev; tests/run reads their names here. A test is in the first one that matches.

@@ -26,13 +26,13 @@ from nexus.torch.fixed.exchange import Cycle, Signs
 from nexus.torch.fixed import handover, store, streaming
 from nexus.torch.fixed.store import Store
 from nexus.torch.fixed.window import busy_seconds, plan
-from nexus.torch.core.exchange.recipe import Wishes
+from nexus.torch.core.exchange.policy import Wishes
 from nexus.torch.core.state.state_file import write_state
 from nexus.torch.core.model.tensors import Tensors
 
 STEPS = 16
-MOMENTUM, MEAN = Wishes(3, 2, 0.7, 0.9), Wishes(3, 2, 1.0, 0.0)
-OPEN = Wishes(None, None, 1.0, 0.0)
+MOMENTUM, MEAN = Wishes(3, 2, 0.7, 0.9, "none"), Wishes(3, 2, 1.0, 0.0, "none")
+OPEN = Wishes(None, None, 1.0, 0.0, "none")
 Fault = Callable[[Job], None]
 
 
@@ -73,7 +73,7 @@ def train(wishes: Wishes, rank: Rank, on_step: Callable[[int], None] = lambda _:
     weights, mean = torch.arange(8.0) + spread * rank.rank, torch.zeros(1)
     frozen = [torch.zeros(3 ** number) for number in range(len(thaws))]
     exchange = streaming.Streaming(rank, Store(rank.folder, rank.rank),  # type: ignore[arg-type]
-                                   Tensors({"weights": weights}, {"mean": mean}, frozen=dict(enumerate(frozen[::-1]))), wishes, "none")
+                                   Tensors({"weights": weights}, {"mean": mean}, frozen=dict(enumerate(frozen[::-1]))), wishes)
     own = exchange.join(lambda: None)
     exchange.write_model()
 
@@ -212,7 +212,7 @@ def test_each_step_counts_once_in_parameters_that_thaw(tmp_path: Path, name: str
 @pytest.mark.parametrize("name", ["killed", "moved", "all nodes"])
 def test_all_ranks_follow_one_with_a_slow_link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     """Each attempt measures other times, and still all exchange at the same steps."""
-    monkeypatch.setattr(streaming.slow_link, "ELEMENTS_MIN", 0)
+    monkeypatch.setattr(streaming.policy, "ELEMENTS_MIN", 0)
     monkeypatch.setattr(streaming.Clock, "lap", lambda _: (1.0, 0.0))
     monkeypatch.setattr(Rank, "link_rate", property(lambda rank: (2 + rank.attempt) * (rank.rank == 1)))
     monkeypatch.setattr(streaming.Window, "seconds", 0.5)
@@ -224,7 +224,7 @@ def test_all_ranks_follow_one_with_a_slow_link(tmp_path: Path, monkeypatch: pyte
 @pytest.fixture
 def slow_links(monkeypatch: pytest.MonkeyPatch) -> None:
     """A step takes a second, and a rank's share of the first model three."""
-    monkeypatch.setattr(streaming.slow_link, "ELEMENTS_MIN", 0)
+    monkeypatch.setattr(streaming.policy, "ELEMENTS_MIN", 0)
     monkeypatch.setattr(first_model, "_ELEMENTS_MIN", 0)
     monkeypatch.setattr(streaming.Clock, "lap", lambda _: (1.0, 0.0))
     monkeypatch.setattr(streaming.Clock, "peek", lambda _: 2.0)
@@ -277,7 +277,7 @@ def test_the_aggregators_get_the_momentum_of_release_0_1(tmp_path: Path, donor: 
         if not files.find_trail():
             files.write_snapshot(cycle, dict, store.Result(torch.ones(3) * cycle, torch.ones(1), momentum=torch.ones(3) / 4))
         tensors = Tensors({"weights": torch.zeros(3)}, {"mean": torch.zeros(1)})
-        exchange = streaming.Streaming(rank, files, tensors, MOMENTUM, "none")
+        exchange = streaming.Streaming(rank, files, tensors, MOMENTUM)
         exchange.join(lambda: None)
         exchange.write_model()
         exchange.begin(Cycle(Signs(False, 0, 0), 3, False, True), lambda _: None)

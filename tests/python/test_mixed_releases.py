@@ -228,8 +228,9 @@ def test_an_elastic_job_with_a_frozen_layer_ends_with_one_model(cluster, tmp_pat
 
 
 def learn_on_a_slow_link(folder, slow_rank):
-    from nexus.torch.core.exchange import slow_link
-    nexus.Group.link_rate, slow_link.ELEMENTS_MIN = 10 * (os.environ["NEXUS_RANK"] == slow_rank), 0
+    from nexus.torch.core import exchange
+    nexus.Group.link_rate = 10 * (os.environ["NEXUS_RANK"] == slow_rank)
+    (getattr(exchange, "policy", None) or exchange.slow_link).ELEMENTS_MIN = 0
     learn_behind_a_frozen_layer(folder, every=None)
 
 

@@ -125,7 +125,7 @@ def test_an_elastic_rank_sends_only_a_plausible_jump(size, attempt, cycle, is_se
     coordinator.next_round.side_effect = [Mock(grace=0.0, fragment=0, learning_rate=1.0, momentum=0.0), None]
     coordinator.send.return_value, coordinator.status.return_value = 5, Mock(cycle=cycle)
     merger = Merger(group, coordinator, fragments.Fragments({"weights": weights}, {}), Mock(thawed=[]),
-                    Wishes(), "none", Mock(), Mock(is_open=False))
+                    Wishes(codec="none"), Mock(), Mock(is_open=False))
     weights[1] = size
     with pytest.raises(nexus.Invalid, match="on this rank only" if is_sent else "If all ranks report this"):
         merger.start()

@@ -1,57 +1,95 @@
 """What a rank makes of the rate of its link. The group is a mock, because a test cannot choose what a worker measures."""
 
+import random
 import threading
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
 import torch
 
-from nexus.torch.core.exchange import Fragments, Wishes, first_model, momentum, slow_link
+from nexus.torch import release_0_4
+from nexus.torch.core.exchange import Fragments, Situation, Wishes, advice, first_model, momentum, policy
 from nexus.torch.elastic.first_offer import FirstOffer
 from nexus.torch.elastic.merger import Merger
 
 
-def make_merger(group, every=None):
-    fragments = Fragments({"weights": torch.ones(40_000)}, {})
-    return Merger(group, Mock(), fragments, Mock(thawed=[]), Wishes(every), "auto", Mock(), FirstOffer(fragments))
-
-
-def judge(rates, every=None, round_seconds=()):
-    group, found = Mock(), []
-    merger = make_merger(group, every)
+def judge(rates, round_seconds=()):
+    """Returns the codec and the steps of an exchange that an elastic rank finds for each rate."""
+    group, fragments, found = Mock(), Fragments({"weights": torch.ones(40_000)}, {}), []
+    merger = Merger(group, Mock(), fragments, Mock(thawed=[]), Wishes(), Mock(), FirstOffer(fragments))
     merger._seconds.extend(round_seconds)
+    for _ in range(9):
+        merger.count_step()
     for rate in rates:
         group.link_rate = rate
-        found.append(merger.judge_link(1.0))
+        situation = merger.add_costs(Situation(4, 0, is_elastic=True, step_seconds=1))
+        found.append((merger.choose(situation).codec, round(policy.estimate_cost(Wishes(), situation), 1)))
     return found
 
 
-@pytest.mark.parametrize(("every", "expected"), [(None, [0, 2.25, 2.5, 0]), (20, [0] * 4)])
-def test_an_elastic_job_keeps_its_cycles_while_the_rate_dips(every, expected):
-    assert judge([0, 10_000, 1000, 100_000], every, round_seconds=[2.5, 9]) == pytest.approx(expected)
+def test_an_elastic_job_keeps_its_cycles_while_the_rate_dips():
+    assert judge([0, 10_000, 1000, 100_000], [2.5, 9]) == [("none", 0), ("int2", 2.2), ("int2", 2.5), ("int4", 0.4)]
 
 
 def test_a_leader_on_a_better_link_follows_the_usual_one():
-    assert judge([10_000, 1000], round_seconds=[12, 13]) == pytest.approx([2.25, 12])
+    assert judge([10_000, 1000], round_seconds=[12, 13]) == [("int2", 2.2), ("int2", 12)]
 
 
 def test_a_link_stays_slow_while_it_is_not_full():
-    assert judge([10_000, 0]) == pytest.approx([2.25, 2.25])
+    assert judge([10_000, 0]) == [("int2", 2.2)] * 2
 
 
-@pytest.mark.parametrize(("steps", "is_slow"), [(1, True), (3, True), (4, False)])
-def test_a_long_first_step_does_not_hide_a_slow_link(steps, is_slow):
-    step_seconds = slow_link.estimate_step(60.0, steps)
-    assert (slow_link.estimate_slow_exchange(2_500_000, 25_000_000, step_seconds) > 0) == is_slow
+def describe_training(cost, steps):
+    lines, done, dice, choices = [], 1, random.Random(1), advice.ChoiceLog(Wishes())
+    while done < steps:
+        situation = Situation(4, 10**6, steps=done, step_seconds=0.1, exchange_seconds=0.1 * cost * dice.uniform(0.6, 1.4))
+        choice = policy.choose(Wishes(), situation)
+        lines, done = [*lines, *filter(None, [choices.describe(choice, situation)])], done + choice.every
+    return lines
+
+
+@pytest.mark.parametrize("cost", [0.01, 0.3, 1, 3, 30, 5000])
+def test_the_log_has_few_lines_although_times_vary(cost):
+    lines = describe_training(cost, 100_000)
+    assert 1 <= len(lines) <= 7 and lines[-1].endswith("and momentum 0.7"), lines
+
+
+def test_a_line_says_what_was_measured_and_chosen():
+    situation = Situation(4, 10**6, steps=1, step_seconds=1, exchange_seconds=0.01)
+    assert advice.ChoiceLog(Wishes()).describe(policy.choose(Wishes(), situation), situation) == (
+        "a step takes 1.0 s and an exchange 10 ms; from step 1 the ranks exchange after each step (1.0% of the time), "
+        "with codec int4, outer rate 1 and momentum 0")
+    assert "steps, in the background" in describe_training(30, 5000)[-1]
+
+
+@pytest.mark.parametrize(("cost", "total", "wishes", "remedy"), [
+    (50, 5000, {}, None), (400, 5000, {}, None), (900, 0, {}, None), (50, 5000, {"every": 100}, None),
+    (4, 5, {}, None),  # a busy machine
+    (400, 1000, {}, "LoRA"), (1100, 0, {}, "LoRA"), (400, 1000, {"every": 10}, "LoRA"),
+    (50, 5000, {"every": 10}, "remove every")])
+def test_a_link_is_too_slow_if_the_ranks_would_wait_as_long_as_they_train(cost, total, wishes, remedy):
+    situation = Situation(4, 10**8, 16, steps=1, total=total, step_seconds=1, exchange_seconds=cost)
+    line = advice.explain_slow_link(Wishes(**wishes), situation)
+    assert remedy in line and f"as long as {cost:,} steps" in line if remedy else line is None
+    assert advice.explain_slow_link(Wishes(**wishes), replace(situation, ranks=1)) is None
+
+
+@pytest.mark.parametrize(("cost", "steps", "is_slow", "cycle"), [
+    (0.1, 1, False, (1, 0)), (1, 300, False, (6, 0)), (2, 2000, False, (50, 0)), (30, 2000, False, (150, 45)),
+    (300, 1, False, (4, 0)), (7, 1, True, (14, 13)), (50, 1, True, (57, 75))])
+def test_the_cycles_of_release_0_4_stay(cost, steps, is_slow, cycle):
+    situation = Situation(4, 0, 16, steps=steps, step_seconds=1, exchange_seconds=cost)
+    assert release_0_4.choose_cycle(None, situation, is_slow) == cycle
 
 
 def test_a_rank_says_how_long_its_first_model_travels(monkeypatch):
     lines, told = [], threading.Event()
-    monkeypatch.setattr(slow_link, "_NOTICE_S", 0)
-    monkeypatch.setattr(slow_link.log, "warning", lambda text, *values: (lines.append(text % values), told.set()))
-    with slow_link.giving_model(Mock(link_rate=12_500_000), 10**9):
+    monkeypatch.setattr(advice, "_NOTICE_S", 0)
+    monkeypatch.setattr(advice.log, "warning", lambda text, *values: (lines.append(text % values), told.set()))
+    with advice.giving_model(Mock(link_rate=12_500_000), 10**9):
         assert told.wait(60)
-    assert "4000 MB at 100 Mbit/s take up to 11 min, and each later exchange at least 45.0 s" in lines[0]
+    assert "4000 MB at 100 Mbit/s take up to 11 min, and each later exchange at least 44.8 s" in lines[0]
 
 
 class Offer:

@@ -8,6 +8,7 @@ Each array here has another name than its successor. So a rank of 0.4.0 that joi
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -23,8 +24,40 @@ GATHER_MARK = 0.375
 # ---- DiLoCo in a fixed job ----
 
 NOTES_NAME = "notes"
-#: The fields of ``Margins``. All ranks must compute the same cycles.
-MARGINS = {"exchanges": 1.1, "away_max": 1 / 3}
+_INTERVALS = (20, 30, 50, 70, 100, 150, 200, 300, 500)
+
+
+def _choose_steady_cycle(cost: float, fragments: int) -> tuple[int, int]:
+    for every in _INTERVALS:
+        if every <= 50 and cost <= 0.05 * every:
+            return every, 0
+    every = next((every for every in _INTERVALS if cost <= 0.25 * every), _INTERVALS[-1])
+    return every, max(math.ceil(1.5 * cost), fragments // 2 + 1)
+
+
+def _choose_slow_cycle(cost: float, situation: Any) -> tuple[int, int]:
+    slots = situation.fragments + 1
+    shortest = max(math.ceil(slots / 2), min(math.ceil(1.75 * cost), slots))
+    every = max(math.ceil(max(1.1 * cost + 1, 2 * cost / slots / (1 / 3))), shortest + 1,
+                min(int(situation.steps / 50), _INTERVALS[0]))
+    rest = situation.total - situation.steps
+    if (cycles := int(rest / every + 1.1 - 1)) > 0:
+        every = round(rest / cycles)
+    return min(every, _INTERVALS[-1]), max(math.ceil(1.5 * cost), shortest)
+
+
+def choose_cycle(overlap: int | None, situation: Any, is_slow: bool) -> tuple[int, int]:
+    """Returns the steps and the overlap that these ranks compute without ``every``. All ranks must have the same.
+    overlap: of the script."""
+    cost = situation.exchange_seconds / situation.step_seconds if situation.step_seconds else 0
+    if is_slow:
+        return _choose_slow_cycle(cost, situation)
+    steady, background = _choose_steady_cycle(cost, situation.fragments)
+    if overlap:
+        return steady, overlap
+    start = max(int(situation.steps / 50), math.ceil(cost / 0.2 - cost))
+    every = min(start if start < 30 else steady, steady, int(4 * situation.steps))
+    return max(every, 1), background if every == steady and overlap is None else 0
 
 
 def encode_note(note: Any) -> bytes:

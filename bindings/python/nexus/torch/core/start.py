@@ -15,7 +15,7 @@ import torch.distributed
 from nexus import _tools
 from nexus.errors import Invalid
 from nexus.group import MERGE_CODECS, Group, choose, join
-from nexus.torch.core.exchange import INTERVALS, Wishes
+from nexus.torch.core.exchange import STEADY_STEPS, Wishes
 from nexus.torch.core.model import same_model, shards
 from nexus.torch.core.rank import RESUMED, ending, log, replica, show_log, versions
 from nexus.torch.core.state import generators
@@ -37,15 +37,16 @@ class Options:
     def __post_init__(self) -> None:
         if self.every is not None and self.every < 1:
             raise Invalid(f"every: expected 1 or more steps, found {self.every}")
-        if self.overlap is not None and not 0 <= self.overlap < (self.every or INTERVALS[0]):
-            raise Invalid(f"overlap: expected less than the {self.every or INTERVALS[0]} steps between two exchanges, "
+        if self.overlap is not None and not 0 <= self.overlap < (self.every or STEADY_STEPS):
+            raise Invalid(f"overlap: expected less than the {self.every or STEADY_STEPS} steps between two exchanges, "
                           f"found {self.overlap}")
         choose("codec", MERGE_CODECS, self.codec)
         choose("buffers", ("mean", "local"), self.buffers)
 
-    @property
-    def wishes(self) -> Wishes:
-        return Wishes(self.every, self.overlap, self.outer_lr, self.outer_momentum)
+    def find_wishes(self, group: Group) -> Wishes:
+        """The job file may name a codec too."""
+        codec = group.codec if self.codec == "auto" else self.codec
+        return Wishes(self.every, self.overlap, self.outer_lr, self.outer_momentum, codec)
 
 
 def as_list(name: str, things: Any, attribute: str) -> list[Any]:

@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 import hashlib
-import statistics
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import replace
 from functools import cache
 from itertools import groupby
 from typing import NoReturn, Protocol
 
 import torch
 
-from nexus.elastic import Coordinator, Pace, Status
+from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, Error, Invalid, NoAggregators, NotFound, Unavailable
 from nexus.group import Group
-from nexus.torch.core.exchange import Layout, LinkWatch, Wishes, copies, count_elements, recipe
+from nexus.torch.core.exchange import Layout, LinkWatch, Wishes, copies, count_elements
 from nexus.torch.core.model import UNDONE, Loads, Tensors, Undoing, count_steps_written, differ, explain_drift, same_model, sample
 from nexus.torch.core.rank import RESUMED, Refusal, job_ends, log, replica
 from nexus.torch.core.start import Options
@@ -28,12 +26,12 @@ from nexus.torch.elastic.first_offer import FirstOffer
 from nexus.torch.elastic.late import Late, agree_on_checksum
 from nexus.torch.elastic.merger import ATTRIBUTES, Merger
 from nexus.torch.elastic.notes import Note
+from nexus.torch.elastic.pace import Pace
 from nexus.torch.elastic.stop import StopSignal
 from nexus.torch.elastic.tally import Tally
 from nexus.torch.elastic.timeline import Timeline, Waiting, is_fixed
 
 _AGE_MAX = 2  # cycles
-_FIRST_RESULTS = 1  # until a rank has more results, it corrects its pace after each batch
 #: Calls of the coordinator that only the leader of a replica makes.
 _STATEMENTS = ("train", "propose", "begin_pass", "end_pass", "trained", "request_cycle", "close")
 
@@ -64,7 +62,7 @@ class Learner:
     """The constructor meets the coordinator. The model stays as it is until ``enter``, so the script may still load weights."""
 
     def __init__(self, group: Group, options: Options, holders: Holders, owner: Owner):
-        self._group, self._options, self._holders = group, options, holders
+        self._group, self._wishes, self._holders = group, options.find_wishes(group), holders
         self._owner, self._tally, self._stop_signal = owner, owner.tally, owner.stop_signal
         tensors = self._tensors = Tensors.find(holders.models, 2, True, holders.optimizers)
         tensors.spare_masks()
@@ -80,8 +78,8 @@ class Learner:
         self.status = self.coordinator.status()  # as last seen
         self.note: Note | None = None  # the newest one in it
         self._note_of = (0, -1)  # timeline and pass
-        self._entered, self._proposed = 0, -1  # the cycles in which this rank has last done that
-        self._described: recipe.Choice | None = None
+        self._entered = 0  # the cycle in which this rank has last done that
+        self._pace = Pace(self._wishes, self.coordinator, self._merger, self._tally, holders, lambda: owner.total)
         self._common: torch.Tensor | None = None  # a sample of the weights, as the last pass has left them
         self._trained = self._writes = 0  # batches since this rank started; to the weights before this step
         self._trains = self._is_drained = False  # it takes part in the rounds; it has sent all because it must stop
@@ -104,11 +102,10 @@ class Learner:
             raise Invalid(f"{error}. Compare the sizes and types of the tensors on the ranks. If parameters are frozen, "
                           "call torch.manual_seed before the model is made") from None
         late = Late(self._group, coordinator, self._tensors, sums, layout.fragments)
-        wishes, fragments = self._options.wishes, len(layout.fragments.trained)
         # With ``every`` the ranks do not wait, and exchange as often as the link permits.
-        watch = LinkWatch(Wishes(), lambda: self._describe_situation(fragments, 0.0) if self.status.is_leader else None)
+        watch = LinkWatch(Wishes(), lambda: self._pace.situation if self.status.is_leader else None)
         offer = FirstOffer(layout.fragments)
-        merger = Merger(self._group, coordinator, layout.fragments, late, wishes, self._options.codec, watch, offer)
+        merger = Merger(self._group, coordinator, layout.fragments, late, self._wishes, watch, offer)
         timeline = Timeline(self._group, coordinator, layout, late, model, _hash(facts), self._tensors, self, offer)
         return coordinator, merger, timeline
 
@@ -129,7 +126,8 @@ class Learner:
         before = sample(self._tensors.trained.values())
         self._entered = self.coordinator.status().cycle
         self._merger.enter(self._timeline.enter())
-        self.status, self._trains, self._proposed, self.is_unmerged = self.coordinator.status(), False, -1, False
+        self.status, self._trains, self.is_unmerged = self.coordinator.status(), False, False
+        self._pace.forget()
         self._tally.take_pending()
         self._write_base()
         self._owner.note_entry()
@@ -141,7 +139,7 @@ class Learner:
             self.update()
             self._trains = True
             self.coordinator.train(True)
-            self._propose()
+            self._pace.propose(self.status)
 
     def catch_up(self) -> None:
         """The same, for a rank that will train now. Its base has aged while it was read, and while the script replayed
@@ -299,15 +297,15 @@ class Learner:
             if not merger.is_idle:
                 return  # the base must stand still
             timeline.save(status)
-        self._propose()
+        self._pace.propose(self.status)
         cycle_end = sum(merger.sends) + len(merger.sends)  # faster ranks may open rounds without end
-        merger.start()
+        self._pace.start_rounds(self.status)
         wait = Waiting(self.coordinator, self._group.rank, "its exchange is on its way")
         while merger.must_wait:
             self._pause(wait)
             merger.collect()
             if sum(merger.sends) < cycle_end:
-                merger.start()
+                self._pace.start_rounds(self.status)
 
     def _pause(self, wait: Waiting) -> None:
         if self._merger.is_idle:
@@ -321,31 +319,6 @@ class Learner:
         while not self._merger.is_idle:
             self._merger.wait()
             self._guard(self._merger.collect)
-
-    def _describe_situation(self, fragments: int, exchange_seconds: float) -> recipe.Situation:
-        ranks, total = max(self.status.ranks, 1), self._owner.total
-        return recipe.Situation(self.status.progress / ranks / replica.size, total and total / ranks / replica.size, ranks,
-                                statistics.median(self._tally.seconds or [0.0]), exchange_seconds, fragments,
-                                self._tally.period, self._holders.momentum)
-
-    def _propose(self) -> None:
-        status = self.status
-        is_measuring = not self._options.every and (not status.cycle or self._merger.results <= _FIRST_RESULTS)
-        if status.cycle == self._proposed and not is_measuring:
-            return
-        self._proposed = status.cycle
-        situation = self._describe_situation(len(self._merger.sends), self._merger.exchange_seconds if self._tally.seconds else 0.0)
-        if slow_seconds := self._merger.judge_link(situation.step_seconds):
-            situation = replace(situation, exchange_seconds=slow_seconds if situation.step_seconds else 0.0, is_slow=True)
-        choice = recipe.choose(replace(self._options.wishes, overlap=None), situation)
-        # Ranks wait only during the start. Later, exchanges without overlap are so short that they may run in the background.
-        is_start = choice.every < recipe.INTERVALS[0] or situation.exchange_seconds > recipe.WAITING_MAX * choice.every * situation.step_seconds
-        waits = self._options.every is None and not choice.overlap and is_start
-        choice = replace(choice, overlap=0 if waits else max(choice.overlap, 1))
-        self.coordinator.propose(Pace(choice.every, waits, choice.outer_lr, choice.outer_momentum))
-        if status.is_leader and (line := recipe.describe(choice, self._described, situation)):
-            self._described = choice
-            log.info("%s", line)
 
     def settle(self, request: bool) -> None:
         """Merges all that this rank has trained, and gives the model the common parameters.
@@ -365,7 +338,7 @@ class Learner:
             is_between_passes = 0 <= self.status.note_pass < self.status.passes
             if not is_between_passes and all(now > then for now, then in zip(merger.sends, before)):
                 break  # all fragments are sent, and other ranks may open rounds faster than this link takes them
-            self._guard(merger.start)
+            self._guard(lambda: self._pace.start_rounds(self.status))
             self._pause(wait)
             self._guard(merger.collect)
         self.write_model()

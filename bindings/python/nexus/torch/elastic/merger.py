@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import math
 from collections import deque
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import pairwise
 
@@ -14,7 +13,8 @@ import torch
 from nexus.elastic import Coordinator, Round
 from nexus.errors import Error
 from nexus.group import Group
-from nexus.torch.core.exchange import RECENT_CYCLES, Fragment, Fragments, LinkWatch, Push, Rule, Wishes, fit_to_cycle, outliers, slow_link
+from nexus.torch.core.exchange import Choice, Fragment, Fragments, LinkWatch, Push, Rule, Situation, Wishes
+from nexus.torch.core.exchange import outliers, policy
 from nexus.torch.elastic.first_offer import FirstOffer
 from nexus.torch.elastic.late import Late
 
@@ -38,7 +38,7 @@ class _Flight:
 
 
 #: Those of a merger. All processes of a rank know them, and only the leader has the merger itself.
-ATTRIBUTES = ("timeline", "sends", "is_idle", "must_wait", "exchange_seconds", "joined", "results")
+ATTRIBUTES = ("timeline", "sends", "is_idle", "must_wait", "joined", "results")
 
 
 class Merger:
@@ -47,18 +47,19 @@ class Merger:
     timeline: whose parameters the base has; 0: none. sends: how often each fragment was sent.
     """
 
-    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, late: Late, wishes: Wishes, codec: str,
+    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, late: Late, wishes: Wishes,
                  watch: LinkWatch, offer: FirstOffer):
         self._late, self.thaw, self.follow_late = late, late.thaw, partial(late.follow, waits=True)
-        self._group, self._coordinator, self._fragments, self._codec = group, coordinator, fragments, codec
+        self._group, self._coordinator, self._fragments = group, coordinator, fragments
         self._flights: list[_Flight] = []
         self._offer = offer
         self._seconds: deque[float] = deque(maxlen=5)
         self._wishes, self._watch, self._steps = wishes, watch, 0
-        self._sent_at = [deque([0], maxlen=RECENT_CYCLES + 1) for _ in fragments.trained]  # the steps at the last sends of each
+        self._sent_at = [deque([0], maxlen=policy.RECENT_CYCLES + 1) for _ in fragments.trained]  # steps, for each
         self.timeline = 0
         self._slow_seconds = 0.0  # of an exchange; 0: the link is not slow
-        self._rate = 0  # the last known one of the link
+        self._codec = wishes.codec
+        self._rate = 0  # the last known one of the link. A link that is not full has no rate.
         self.sends = [0] * len(fragments.trained)
 
     @property
@@ -91,28 +92,24 @@ class Merger:
         """How many rounds this rank has ended."""
         return sum(self.sends) - len(self._flights)
 
-    @property
-    def exchange_seconds(self) -> float:
-        """The time of all exchanges of a cycle; 0: unknown. The shortest recent one has waited least for other ranks.
-        The first one opens connections."""
-        return min(self._seconds) * len(self.sends) if len(self._seconds) > 1 else 0.0
-
-    def judge_link(self, step_seconds: float) -> float:
-        """Chooses the codec. Returns the seconds of an exchange if the link is slow, and otherwise 0.
-
-        The quickest recent round limits the estimate: the rate falls while a rank joins, and a rank without aggregators
-        sends less than the calculation assumes.
-        A link that is not full has no rate. The codec stays then, because one plain push makes the results plain for
-        all ranks. The aggregators would also drop the changes that they keep for a rank that catches up."""
+    def add_costs(self, situation: Situation) -> Situation:
+        """Adds what this rank has measured. The quickest recent round has waited least for other ranks, and the first
+        round opens connections."""
         self._rate = self._group.link_rate or self._rate
-        rate = self._rate if self._wishes.every is None else 0
-        elements = sum(len(lot.base) for lot in (self._fragments, *self._late.thawed))
-        seconds = slow_link.estimate_slow_exchange(rate, elements, slow_link.estimate_step(step_seconds, self._steps))
-        self._slow_seconds = min(seconds, min(self._seconds, default=math.inf) * len(self.sends))
-        return self._slow_seconds
+        return replace(situation, elements=sum(len(lot.base) for lot in (self._fragments, *self._late.thawed)),
+                       step_seconds=policy.estimate_step(situation.step_seconds, self._steps), link_rate=self._rate,
+                       exchange_seconds=min(self._seconds) * len(self.sends) if len(self._seconds) > 1 else 0.0)
 
-    def start(self) -> None:
-        """Sends the fragments of open rounds, as far as buffers are free."""
+    def choose(self, situation: Situation) -> Choice:
+        """Asks the policy. The next rounds get its codec."""
+        wishes = replace(self._wishes, overlap=None)
+        choice = policy.choose(wishes, situation)
+        self._codec = choice.codec
+        self._slow_seconds = policy.estimate_cost(wishes, situation) * situation.step_seconds if situation.is_slow else 0
+        return choice
+
+    def start(self, is_empty: bool = False) -> None:
+        """Sends the fragments of open rounds, as far as buffers are free. is_empty: the rounds get no bytes."""
         if self._offer.is_open:
             return
         while len(self._flights) < BUFFERS and (round := self._coordinator.next_round()):
@@ -127,8 +124,8 @@ class Merger:
             # The coordinator knows how long a push takes only after the first one.
             grace = round.grace if self._seconds else max(round.grace, min(self._slow_seconds, _FIRST_GRACE_MAX_S))
             for push in pushes:
-                push.start(self._group, push.fragment.name, rule, weight, timeline=self.timeline, round=round.number,
-                           grace=grace, expected=round.expected)
+                push.start(self._group, push.fragment.name, rule, 0 if is_empty else weight, timeline=self.timeline,
+                           round=round.number, grace=grace, expected=round.expected)
 
     def _check(self, fragment: Fragment, sent: torch.Tensor) -> outliers.Jump | None:
         jump = outliers.check(self._fragments, fragment, sent, self._group.rank)
@@ -143,8 +140,7 @@ class Merger:
         sent_at = self._sent_at[round.fragment]
         *recent, steps = (later - earlier for earlier, later in pairwise([*sent_at, self._steps]))
         sent_at.append(self._steps)
-        return Rule(*fit_to_cycle(self._wishes, round.learning_rate, round.momentum, steps, recent),
-                    slow_link.choose_codec(self._codec, self._slow_seconds > 0))
+        return Rule(*policy.fit_to_cycle(self._wishes, round.learning_rate, round.momentum, steps, recent), self._codec)
 
     def collect(self) -> None:
         """Gives the model the results that have arrived."""

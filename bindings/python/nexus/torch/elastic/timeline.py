@@ -14,7 +14,7 @@ from nexus._call import Call
 from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragments, Layout, first_model, momentum, slow_link
+from nexus.torch.core.exchange import Fragments, Layout, advice, first_model, momentum
 from nexus.torch.core.model import ByName, Tensors
 from nexus.torch.core.rank import RESUMED, Refusal, log
 from nexus.torch.core.rank.hello import RELEASE_0_5
@@ -140,7 +140,7 @@ class Timeline:
         # After the first cycle, aggregators that have lost the model must not get the first one again.
         offers = bool(known) and not status.cycle
         tells = offers and self._group.rank == 1  # the founder trains already
-        with slow_link.giving_model(self._group, len(self._fragments.base)) if tells else nullcontext():
+        with advice.giving_model(self._group, len(self._fragments.base)) if tells else nullcontext():
             self._offer.begin(self._start_trained(status.timeline, offers, known), known if offers else None)
 
     def _create(self, timeline: int, kept: Any, publish: Callable[[], None] | None = None) -> None:
@@ -149,7 +149,7 @@ class Timeline:
         trained = self._fragments.trained
         self._transfer_buffers(timeline, create=True)
         known = first_model.compare(self._group, trained, _CHECKSUMS, timeline) if self._compares() else None
-        with slow_link.giving_model(self._group, len(self._fragments.base)):
+        with advice.giving_model(self._group, len(self._fragments.base)):
             calls = self._start_trained(timeline, True, known)
             try:
                 if not known:  # readers wait only for what is offered

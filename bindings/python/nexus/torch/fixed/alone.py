@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 from nexus.group import Group
 from nexus.torch.core import start
-from nexus.torch.core.exchange import INTERVALS, Wishes, copies
+from nexus.torch.core.exchange import STEADY_STEPS, Wishes, copies
 from nexus.torch.core.model import Tensors
 from nexus.torch.core.rank import job_ends
 from nexus.torch.core.state import State, is_power_of_two
@@ -22,7 +22,7 @@ class Alone(Exchange):
     def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes):
         self._store, self._checkpoint, self._tensors = store, checkpoints.open_checkpoint(group, tensors), tensors
         self._group = group
-        self._pace, self._clock = SimpleNamespace(every=wishes.every or INTERVALS[0], state=None), Clock()
+        self._pace, self._clock = SimpleNamespace(every=wishes.every or STEADY_STEPS, state=None), Clock()
         self.seed = start.draw_order_seed()
 
     @property

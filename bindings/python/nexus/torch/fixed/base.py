@@ -11,7 +11,7 @@ import torch
 from nexus._call import Call
 from nexus.errors import Corrupt, NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragment, Layout, Push, Rule, first_model, momentum, slow_link
+from nexus.torch.core.exchange import Fragment, Layout, Push, Rule, advice, first_model, momentum
 from nexus.torch.core.state import loading
 from nexus.torch.fixed.notes import Notes
 from nexus.torch.fixed.store import Result
@@ -143,7 +143,7 @@ class Base:
     def create(self, generation: int, known: first_model.Known | None) -> dict[Fragment, int]:
         """Gives the aggregators the blocks that ranks know, and otherwise those of rank 0. They keep what they have of
         this generation. Returns the versions."""
-        with nullcontext() if self._group.rank else slow_link.giving_model(self._group, len(self.fragments.base)):
+        with nullcontext() if self._group.rank else advice.giving_model(self._group, len(self.fragments.base)):
             versions = [call.wait() for call in self._start_reading(generation, True, known)]
         return dict(zip(self.travelling, versions))
 

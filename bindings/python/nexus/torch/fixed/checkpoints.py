@@ -8,7 +8,7 @@ from typing import Any
 
 from nexus.errors import IoError
 from nexus.group import Group
-from nexus.torch.core.exchange import INTERVALS, Choice, Fragments, Wishes, count_elements
+from nexus.torch.core.exchange import STEADY_STEPS, Choice, Fragments, Wishes, count_elements
 from nexus.torch.core.model import ByName, Tensors
 from nexus.torch.core.rank import RESUMED, Refusal, log, replica
 from nexus.torch.core.state import (
@@ -133,7 +133,7 @@ def adopt_first_release(store: Store, group: Group, wishes: Wishes) -> None:
     snapshot = Snapshot.from_dict(found.state)
     result = Result()
     if group.world_size > 1:
-        every, overlap = snapshot.pace or (wishes.every or INTERVALS[0], wishes.overlap or 0)
+        every, overlap = snapshot.pace or (wishes.every or STEADY_STEPS, wishes.overlap or 0)
         choice = Choice(every, overlap, first_release.OUTER_LR if wishes.outer_lr is None else wishes.outer_lr,
                         first_release.OUTER_MOMENTUM if wishes.outer_momentum is None else wishes.outer_momentum)
         snapshot.pace = continue_pace(choice, snapshot.steps if snapshot.batches is None else snapshot.batches)

@@ -35,6 +35,7 @@ class Cycle:
     learned: int = 0  # a checksum of the weights; 0: they have not changed, or are not compared this time
     total: float = 0.0  # the batches of the whole training; 0: not known
     until_epoch_end: int = 0  # batches; 0: not known
+    learning_rate: float = 0.0
     level: int = 0  # of the frozen parameters that must be exchanged
     inner: tuple[int, float] = (1, 0.9)  # the batches of a step, and the momentum of its optimizer
 
@@ -78,7 +79,7 @@ Check = Callable[[dict[int, Signs]], None]
 
 #: Those of an exchange. All processes of a rank know them, and only the leader has the exchange itself.
 ATTRIBUTES = ("version", "seed", "is_common", "learned_the_same", "pace_state", "every", "waited_seconds",
-              "is_asked", "wants_state", "level")
+              "is_asked", "wants_state", "level", "skipped")
 
 
 class Exchange:
@@ -100,6 +101,14 @@ class Exchange:
     def every(self) -> int:
         """The batches between the beginnings of the last exchange and the next one."""
         return int(self._pace.every)
+
+    @property
+    def skipped(self) -> range:
+        """The ranks leave out an exchange that is due after so many batches."""
+        return range(0)
+
+    def skip(self, batches: int) -> None:
+        """The model has given up so many batches, because their exchange is left out."""
 
     @property
     def pace_state(self) -> Any:

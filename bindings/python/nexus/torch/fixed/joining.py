@@ -49,7 +49,8 @@ class Place:
 
 
 class Joining:
-    def __init__(self, group: Group, board: Board, base: Base, store: Store, checkpoint: GroupCheckpoint, codec: str, tensors: Tensors):
+    def __init__(self, group: Group, board: Board, base: Base, store: Store, checkpoint: GroupCheckpoint,
+                 codec: Callable[[Notes], str], tensors: Tensors):
         self._group, self._rank, self._codec, self._tensors = group, group.rank, codec, tensors
         self._board, self._base, self._store, self._checkpoint = board, base, store, checkpoint
         self._offers_blocks = Feature.KNOWN_BLOCKS in board.common.features

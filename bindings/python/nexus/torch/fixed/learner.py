@@ -48,11 +48,11 @@ class Owner(Protocol):
 
 
 def _make_exchange(group: Group, tensors: Tensors, options: Options) -> Exchange:
-    store = Store(task_path(group, "state"), group.rank)
-    adopt_first_release(store, group, options.wishes)
+    store, wishes = Store(task_path(group, "state"), group.rank), options.find_wishes(group)
+    adopt_first_release(store, group, wishes)
     if group.world_size == 1:
-        return Alone(group, store, tensors, options.wishes)
-    return Streaming(group, store, tensors, options.wishes, options.codec)
+        return Alone(group, store, tensors, wishes)
+    return Streaming(group, store, tensors, wishes)
 
 
 class Learner:
@@ -124,7 +124,7 @@ class Learner:
     def count_batch(self) -> None:
         self.since += 1
         is_last = self._last_model.is_waiting and self._group.world_size == replica.size == 1  # it needs no other rank
-        if (self.since >= self.exchange.every or is_last) and not self._travels and not self.is_over:
+        if (self.since >= self.exchange.every or is_last) and not (self._travels or self.is_over or self._skips):
             self._begin(is_closing=False)
         self._advance(hurry=False)
 
@@ -132,6 +132,9 @@ class Learner:
         self._advance(hurry=True)
         if self.is_over:
             return
+        if self.since and self._skips:
+            self.exchange.skip(self.since)
+            self.batches, self.since, self._has_learned, self._has_unsent = self.batches + self.since, 0, False, True
         if self.since:
             self._begin(is_closing=True)
             self._advance(hurry=True)
@@ -139,6 +142,13 @@ class Learner:
             self.exchange.write_model()
             self._watch.begin(True)
             self._has_unsent = False
+
+    @property
+    def _skips(self) -> bool:
+        """Whether the exchange that would begin now is left out. It is not if it has more than steps to carry."""
+        if self.since not in self.exchange.skipped:
+            return False
+        return not (self._watch.is_set or self._watch.loads or self._frozen.level > self.exchange.level)
 
     @contextmanager
     def _exchanging(self) -> Iterator[None]:
@@ -168,7 +178,7 @@ class Learner:
             self.refresh()
         self._frozen.note_thawed()
         cycle.total, cycle.level = self._owner.total or self._found_total, self._frozen.level
-        cycle.until_epoch_end = self._owner.until_epoch_end
+        cycle.until_epoch_end, cycle.learning_rate = self._owner.until_epoch_end, self._holders.learning_rate
         cycle.inner = round(self.batches / (self._owner.steps or self.batches)), self._holders.momentum
         cycle.is_closing = is_closing or cycle.level > self.exchange.level
         return cycle

@@ -77,6 +77,10 @@ class Note(NamedTuple):
     delay: Word = 0  # the batches that it trains before it needs these notes, and before a fragment can leave
     # Of an offer without a state. It also has is_slow.
     first_model: Word = 0  # a checksum; 0: not known
+    # Of a rank that trains.
+    release: Byte = 0  # whose policy chooses the cycles; 0: that of 0.4.0
+    link_rate: Real = 0.0  # bytes a second; 0: not known
+    learning_rate: Real = 0.0
 
     def end_with(self, signs: Signs) -> Note:
         return self._replace(frozen=signs.frozen, sketch=_SKETCH.pack(*signs.sketch))
@@ -150,7 +154,7 @@ class Notes:
 
     @property
     def is_slow(self) -> bool:
-        """Whether this is a cycle for a slow link."""
+        """Whether a rank has a slow link."""
         return any(note.is_slow for note in self.training.values())
 
     @property

@@ -1,14 +1,14 @@
-"""Asks the recipe for each cycle."""
+"""Asks the policy for each cycle of a fixed job."""
 
 from __future__ import annotations
 
 import statistics
-from dataclasses import astuple, dataclass, replace
+from collections.abc import Callable
+from dataclasses import dataclass, replace
 from typing import Any
 
 from nexus.torch import release_0_4
-from nexus.torch.core.exchange import RECENT_CYCLES, Choice, Situation, Wishes, choose, describe, fit_to_cycle
-from nexus.torch.core.exchange.recipe import FIXED_MARGINS, Margins
+from nexus.torch.core.exchange import Choice, ChoiceLog, Situation, Wishes, policy
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import Record
 from nexus.torch.fixed.notes import Notes
@@ -23,11 +23,18 @@ class _SavedPace(Record):
     batches: int
     times: list[tuple[float, float]]
     recent: list[int] | None = None
+    peak_rate: float = 0.0
+    skipped: tuple[int, int] = (0, 0)
+
+
+def _encode(choice: Choice) -> tuple[Any, ...]:
+    """Release 0.4.0 reads only these fields. The others follow from the next notes."""
+    return choice.every, choice.overlap, choice.outer_lr, choice.outer_momentum
 
 
 def continue_pace(choice: Choice, batches: int) -> dict[str, Any]:
     """Returns the state with which a training goes on after so many batches. It measures its times anew."""
-    return _SavedPace(astuple(choice), batches, []).to_dict()
+    return _SavedPace(_encode(choice), batches, []).to_dict()
 
 
 def skip_pace(state: dict[str, Any] | None, batches: int) -> dict[str, Any] | None:
@@ -44,84 +51,127 @@ def resize_pace(state: dict[str, Any] | None, batches: int) -> dict[str, Any]:
 
 
 class Pace:
-    """The present choice. Its steps follow from the notes alone, so all ranks have the same. Its outer optimizer counts on the leader."""
+    """The present choice. Its steps follow from the notes alone, so all ranks have the same. Its outer optimizer counts
+    on the leader. model: returns what is known without notes."""
 
-    def __init__(self, wishes: Wishes, ranks: int, oldest_release: int = RELEASE_0_5):
-        self._wishes, self._ranks = wishes, ranks
+    def __init__(self, wishes: Wishes, model: Callable[[], Situation], oldest_release: int):
+        self._wishes, self._model, self._log = wishes, model, ChoiceLog(wishes)
         self._has_older_rank = oldest_release < RELEASE_0_5
-        self.choice = choose(wishes, Situation(0, None, ranks, 0.0, 0.0, 1))
+        self.choice = self._choose(model(), None)
         self.is_fixed = wishes.every is not None
         self.batches = 0  # before the last exchange
         self._times: list[tuple[float, float]] = []  # of a step and of an exchange, in the last cycles
         self._recent: list[int] = []  # the batches of the last cycles
-        self._described: Choice | None = None
+        self._peak_rate = 0.0  # the highest learning rate in any notes
+        self._skipped = 0, 0  # an exchange after so many batches is left out: the bounds of a range
 
     @property
     def every(self) -> int:
         return self.choice.every
 
     @property
+    def skipped(self) -> range:
+        first, stop = self._skipped
+        return range(first - self.batches, stop - self.batches)
+
+    @property
     def state(self) -> dict[str, Any]:
-        return _SavedPace(astuple(self.choice), self.batches, self._times, self._recent).to_dict()
+        return _SavedPace(_encode(self.choice), self.batches, self._times, self._recent, self._peak_rate,
+                          self._skipped).to_dict()
 
     @state.setter
     def state(self, state: dict[str, Any]) -> None:
         saved = _SavedPace.from_dict(state)
-        self.choice, self.batches, self._times, self._recent = Choice(*saved.choice), saved.batches, saved.times, saved.recent or []
+        self.choice, self.batches, self._times = Choice(*saved.choice), saved.batches, saved.times
+        self._recent, self._peak_rate, self._skipped = saved.recent or [], saved.peak_rate, saved.skipped
+
+    # ---- before the notes of an exchange ----
 
     def fit(self, batches: int) -> tuple[float, float]:
         """Returns the outer rate and momentum, if the present cycle ends after so many batches."""
         recent = [min(one, self.every) for one in self._recent]
-        return fit_to_cycle(self._wishes, self.choice.outer_lr, self.choice.outer_momentum, batches, recent)
+        return policy.fit_to_cycle(self._wishes, self.choice.outer_lr, self.choice.outer_momentum, batches, recent)
+
+    def choose_first_step(self, situation: Situation, batches: int) -> tuple[float, float]:
+        """Returns the rate and momentum that make Nesterov's first step, and replace the momentum on the aggregators.
+        batches: that the exchange carries."""
+        rate, momentum = self.choice.outer_lr, self.choice.outer_momentum
+        if not self.batches:
+            rate, momentum = policy.choose_outer_step(self._wishes, situation, batches)
+        return rate * (1 + momentum), 0.0
 
     @property
     def awaits_notes(self) -> bool:
-        """Whether the notes of an exchange may change its own overlap: at the start, and on a slow link."""
-        return self._wishes.leave_cycle_open and not self._times
+        """Whether the notes of an exchange choose its own overlap."""
+        return self._wishes.leave_cycle_open and not (self._has_older_rank and self._times)
 
     @property
     def may_delay(self) -> bool:
-        """Whether a rank on a slow link may train on before it has the notes of an exchange."""
-        return self.awaits_notes and not self._has_older_rank
+        """Whether a rank may train on before it has the notes of an exchange."""
+        return self._wishes.leave_cycle_open and not self._has_older_rank
 
-    def choose_first_step(self, situation: Situation, delay: int) -> tuple[float, float]:
-        """Returns the outer rate and momentum of the first exchange, if that leaves after so many batches."""
-        wishes = replace(self._wishes, every=delay)
-        return (choose(wishes, replace(situation, is_slow=True)) if delay else self.choice).first_step
+    def tell_seconds(self, situation: Situation) -> float:
+        """Returns the seconds of an exchange for this rank's note. Older ranks expect an estimate for a slow link."""
+        if self._has_older_rank and situation.is_slow and self._wishes.leave_cycle_open:
+            return policy.estimate_cost(self._wishes, situation) * situation.step_seconds
+        return situation.exchange_seconds
 
-    def find_timing(self, notes: Notes, fragments: int) -> Timing:
-        """Returns that of the exchange with these notes. Call it only if ``awaits_notes``."""
-        if not notes.is_slow:
-            return Timing(self.choice.overlap, notes.delay)
-        choice = choose(self._wishes, self._describe(notes, fragments))
-        if self._has_older_rank:
-            return Timing(choice.overlap)
-        return Timing(choice.every - 1, notes.delay, is_eager=True)
+    # ---- with the notes ----
 
-    def _describe(self, notes: Notes, fragments: int, inner: tuple[int, float] = (1, 0.9)) -> Situation:
-        step, exchange = (statistics.median(times) for times in zip(*self._times or [(0.0, 0.0)]))
-        if notes.is_slow:
-            said = notes.training.values()
-            step = max(note.step_seconds for note in said)
-            exchange = min(note.exchange_seconds for note in said if note.is_slow)
-        margins = Margins(**release_0_4.MARGINS) if self._has_older_rank else FIXED_MARGINS
-        return Situation(notes.first.batches + notes.delay, notes.first.total or None, self._ranks, step, exchange,
-                         fragments, *inner, notes.is_slow, notes.first.epoch_end or None, margins)
-
-    def choose(self, notes: Notes, fragments: int, inner: tuple[int, float]) -> str | None:
-        """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one."""
+    def _add_times(self, notes: Notes) -> list[tuple[float, float]]:
         said = notes.training.values()
         exchange = min(note.exchange_seconds for note in said)  # the last rank to arrive does not wait
-        if notes.is_slow:
-            self._times = []
-        elif exchange and len(said) == self._ranks:
-            self._times = [*self._times, (max(note.step_seconds for note in said), exchange)][-_SMOOTHED:]
-        self._recent = [*self._recent, max(notes.first.batches - self.batches, 0)][-RECENT_CYCLES:]
-        self.batches = notes.first.batches
-        situation = self._describe(notes, fragments, inner)
-        choice = choose(self._wishes, situation)
+        if notes.is_slow and not notes.first.release:
+            return []
+        if not exchange or len(said) < self._model().ranks:
+            return self._times
+        return [*self._times, (max(note.step_seconds for note in said), exchange)][-_SMOOTHED:]
+
+    def _describe(self, notes: Notes) -> Situation:
+        first, said, times = notes.first, notes.training.values(), self._add_times(notes)
+        step, exchange = max(note.step_seconds for note in said), 0.0
+        if times:
+            step, exchange = (statistics.median(column) for column in zip(*times))
+        elif not first.release:
+            exchange = min((note.exchange_seconds for note in said if note.is_slow), default=0.0)
+        return replace(self._model(), steps=first.batches + notes.delay, total=first.total, epoch_end=first.epoch_end,
+                       step_seconds=step, exchange_seconds=exchange,
+                       link_rate=min((note.link_rate for note in said if note.link_rate), default=0),
+                       rate_share=min(first.learning_rate / self._peak_rate, 1) if self._peak_rate else 1)
+
+    def _choose(self, situation: Situation, notes: Notes | None) -> Choice:
+        """Notes in the form of 0.4.0 get the cycles of that release, also if they come from the log."""
+        wishes = self._wishes
+        is_older = not notes.first.release if notes else self._has_older_rank
+        if not is_older:
+            return policy.choose(wishes, situation)
+        is_slow = bool(notes and notes.is_slow)
+        if wishes.every is None:
+            every, overlap = release_0_4.choose_cycle(wishes.overlap, situation, is_slow)
+            wishes = replace(wishes, every=every, overlap=overlap)
+        codec = "int2" if is_slow and wishes.codec == "auto" else wishes.codec
+        return replace(policy.choose(wishes, situation), codec=codec)
+
+    def find_codec(self, notes: Notes) -> str:
+        """A rank that has lost its state finds the same, so no earlier time counts."""
+        step_seconds = max(note.step_seconds for note in notes.training.values())
+        return self._choose(replace(self._describe(notes), step_seconds=step_seconds), notes).codec
+
+    def find_timing(self, notes: Notes) -> Timing:
+        """Returns that of the exchange with these notes. Call it only if ``awaits_notes``."""
+        if not notes.first.release and (self._times or not notes.is_slow):
+            return Timing(self.choice.overlap)
+        overlap = self._choose(self._describe(notes), notes).overlap
+        return Timing(overlap, notes.delay, is_eager=notes.first.release > 0)
+
+    def choose(self, notes: Notes, inner: tuple[int, float]) -> str | None:
+        """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one."""
+        period, inner_momentum = inner
+        situation = replace(self._describe(notes), period=period, inner_momentum=inner_momentum)
+        choice = self._choose(situation, notes)
         self.choice = replace(choice, every=notes.delay + choice.every)
-        line = describe(choice, self._described, situation)
-        if line:
-            self._described = choice
-        return line
+        self._times, self._peak_rate = self._add_times(notes), max(self._peak_rate, notes.first.learning_rate)
+        self._recent = [*self._recent, max(notes.first.batches - self.batches, 0)][-policy.RECENT_CYCLES:]
+        self._skipped = round(situation.total) - choice.last_steps + 1, round(situation.total) + choice.last_steps
+        self.batches = notes.first.batches
+        return self._log.describe(choice, situation)

@@ -7,18 +7,18 @@ in its log, and the last one of the group, whose results it has read from the ag
 from __future__ import annotations
 
 import math
-import statistics
-from collections import deque
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import torch
 
 from nexus.errors import Corrupt, Deadline
 from nexus.group import Group
-from nexus.torch.core.exchange import INTERVALS, Layout, LinkWatch, Situation, Wishes, slow_link
+from nexus.torch.core.exchange import Layout, LinkWatch, Situation, Wishes, advice, policy
 from nexus.torch.core.model import Tensors
 from nexus.torch.core.rank import Refusal, job_ends, log, meet
+from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import Parts, Snapshot, State, loading, write_state
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import Base, checksum
@@ -31,8 +31,7 @@ from nexus.torch.fixed.window import Timing, Window
 
 #: The short cycles at the start of a training get no log. They follow measured times, so no bits are promised.
 _LOGGED_STEPS_MIN = 4
-_TIMED_EXCHANGES = 3  # the last ones over a slow link predict the next one
-#: The first step is a poor guide to later ones. So the notes that plan the way of the first model wait for these.
+#: The first step is a poor guide to later ones. So the first notes wait for these, unless the exchange is cheap.
 _TIMED_STEPS = 2
 _QUICK_COPY_S = 5.0  # GROUP_QUICK_MS of actors/chunks/worker/group_plan.h
 
@@ -46,14 +45,14 @@ def _check(notes: Notes, check: Check) -> None:
 class Streaming(Exchange):
     _pace: Pace
 
-    def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes, codec: str):
-        self._group, self._store, self._codec, self._wishes = group, store, codec, wishes
+    def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes):
+        self._group, self._store, self._wishes = group, store, wishes
         self._base = Base(group, Layout(tensors))
         self._fragments = self._base.fragments
         group.announce_model(len(self._fragments.base), merges=True)
         self._board = Board(group, meet(group))
         self._checkpoint, self._tensors = checkpoints.open_checkpoint(group, tensors, self._find_parts), tensors
-        self._pace, self._clock = Pace(wishes, group.world_size, self._board.common.release), Clock()
+        self._pace, self._clock = Pace(wishes, self._describe_model, self._board.common.release), Clock()
         self._situation: Situation | None = None  # of rank 0, when its last exchange began
         self._watch = LinkWatch(wishes, lambda: self._situation)
         self.seed = 0
@@ -69,8 +68,7 @@ class Streaming(Exchange):
         self._live_cycle = 0  # the last one of the group when this rank joined
         self._has_momentum = False  # otherwise that on the aggregators does not come from training
         self._exchange_seconds = self._cycle_seconds = 0.0
-        self._slow_seconds: deque[float] = deque(maxlen=_TIMED_EXCHANGES)
-        self._link_rate = 0  # the last one that was known during the last exchange. An idle link has no rate.
+        self._link_rate = 0  # the last one that was known. An idle link has no rate.
         self._steps = 0  # the batches of this process, until the last exchange began
         self._wants_snapshot = True
         self._ends = self._has_final = False  # this rank writes the final checkpoint; it has done that
@@ -81,7 +79,8 @@ class Streaming(Exchange):
         return self._base.layout.level
 
     def join(self, compare_models: Callable[[], None]) -> State:
-        joining = Joining(self._group, self._board, self._base, self._store, self._checkpoint, self._codec, self._tensors)
+        joining = Joining(self._group, self._board, self._base, self._store, self._checkpoint, self._pace.find_codec,
+                          self._tensors)
         place = joining.find_place(compare_models)
         trail, notes = place.trail, place.notes
         self._link_rate = self._group.measure_link(4 * len(self._fragments.base))
@@ -124,36 +123,54 @@ class Streaming(Exchange):
             return result.notes, result
         return self._ahead, None
 
-    def _estimate_slow_exchange(self, rate: int, step_seconds: float) -> float:
-        """Returns 0 if the link of this rank is not slow. A break of the network must not cause a very long cycle."""
-        calculated = slow_link.estimate_slow_exchange(rate, len(self._fragments.base), step_seconds)
-        return min(statistics.median(self._slow_seconds or [calculated]), 2 * calculated)
+    @property
+    def skipped(self) -> range:
+        return self._pace.skipped
 
-    def _count_delay(self, rate: int, step_seconds: float) -> int:
-        """Returns the batches in which a slow link carries the notes, or this rank's share of the first model."""
-        share = 4 * len(self._fragments.base) / self._group.world_size if self._base.owes_first_model else 0
-        return min(1 + int(share / rate / step_seconds), INTERVALS[-1])
+    def skip(self, batches: int) -> None:
+        self._pace.batches += batches
+        if not self._group.rank:
+            advice.tell_of_skipped_exchange()
+
+    def _describe_model(self) -> Situation:
+        return Situation(self._group.world_size, len(self._fragments.base), len(self._fragments.trained))
+
+    def _count_delay(self, situation: Situation) -> int:
+        """Returns the batches that this rank trains while the notes travel, and its share of the first model."""
+        if not policy.choose(self._wishes, situation).overlap:
+            return 0
+        share = situation.plain_seconds / situation.ranks if self._base.owes_first_model else 0
+        return min(1 + int(share / situation.step_seconds), policy.STEPS_MAX)
+
+    def _times_steps_first(self, cycle: Cycle, step_seconds: float) -> bool:
+        if cycle.is_closing or not self._pace.may_delay:
+            return False
+        situation = replace(self._describe_model(), link_rate=self._link_rate,
+                            step_seconds=policy.estimate_step(step_seconds, self._steps))
+        return self._base.owes_first_model or not self.version and self._count_delay(situation) > 0
 
     def _describe_cycle(self, cycle: Cycle, step_seconds: float, delay: int = 0) -> Note:
         """delay: the batches since the exchange has begun."""
-        situation = Situation(self._pace.batches, cycle.total or None, self._group.world_size, step_seconds, 0.0,
-                              len(self._fragments.trained))
-        self._situation = None if self._group.rank else situation
-        rate = (self._group.link_rate or self._link_rate) if self._wishes.leave_cycle_open else 0
-        self._link_rate = 0
-        next_step_seconds = step_seconds if delay else slow_link.estimate_step(step_seconds, self._steps)
-        if slow_seconds := self._estimate_slow_exchange(rate, next_step_seconds):
-            step_seconds = next_step_seconds
-            delay += self._count_delay(rate, step_seconds) if self._pace.may_delay and not cycle.is_closing else 0
-        rule = self._pace.fit(cycle.batches) if self._has_momentum else self._pace.choose_first_step(situation, delay)
+        self._link_rate = self._group.link_rate or self._link_rate
         batches = self._pace.batches + cycle.batches
+        situation = replace(self._describe_model(), steps=batches, total=cycle.total, link_rate=self._link_rate,
+                            step_seconds=step_seconds if delay else policy.estimate_step(step_seconds, self._steps),
+                            exchange_seconds=self._exchange_seconds)
+        self._situation = None if self._group.rank else replace(situation, step_seconds=step_seconds)
+        if self._pace.may_delay and not cycle.is_closing:
+            delay += self._count_delay(situation)
+        if self._has_momentum:
+            rate, momentum = self._pace.fit(cycle.batches)
+        else:
+            rate, momentum = self._pace.choose_first_step(replace(situation, steps=0), cycle.batches + delay)
         return self._note(
             Kind.TRAINING, cycle.signs, has_time_for_snapshot=self._store.has_time_for_snapshot,
             is_set=cycle.is_set, is_closing=cycle.is_closing, checksum=cycle.learned,
             batches=batches, total=cycle.total, delay=delay,
             epoch_end=batches + cycle.until_epoch_end if cycle.until_epoch_end else 0,
-            step_seconds=step_seconds, exchange_seconds=slow_seconds or self._exchange_seconds,
-            is_slow=slow_seconds > 0, outer_lr=rule[0], outer_momentum=rule[1])
+            step_seconds=situation.step_seconds, exchange_seconds=self._pace.tell_seconds(situation),
+            is_slow=situation.is_slow and self._wishes.leave_cycle_open, link_rate=self._link_rate,
+            outer_lr=rate, outer_momentum=momentum, learning_rate=cycle.learning_rate, release=RELEASE_0_5)
 
     def begin(self, cycle: Cycle, check: Check) -> None:
         step_seconds, self._cycle_seconds = self._clock.lap()
@@ -166,7 +183,7 @@ class Streaming(Exchange):
                 raise Refusal(f"rank {self._group.rank} was restarted, and trains beyond the step at which it had ended")
             if not notes and cycle.level > self.level:
                 notes = self._grow(self._describe_cycle(cycle, step_seconds / cycle.batches), cycle.level, check)
-            elif self._base.owes_first_model and self._pace.may_delay and not cycle.is_closing:
+            elif not notes and self._times_steps_first(cycle, step_seconds / cycle.batches):
                 self._delay, self._has_spoken = _TIMED_STEPS, False
             elif not notes:
                 self._speak(self._describe_cycle(cycle, step_seconds / cycle.batches))
@@ -184,9 +201,9 @@ class Streaming(Exchange):
         """notes, result: of a cycle that is repeated."""
         timing = Timing(0 if cycle.is_closing else self._pace.choice.overlap)
         if self._pace.awaits_notes and not cycle.is_closing:
-            timing = self._pace.find_timing(notes or self._board.wait(), len(self._fragments.trained))
-        return Window(self._base, self._group.rank, timing, self._codec, notes or self._board, self._check_notes,
-                      self._base.merged if notes else (), result, watch=self._watch)
+            timing = self._pace.find_timing(notes or self._board.wait())
+        return Window(self._base, self._group.rank, timing, self._pace.find_codec, notes or self._board,
+                      self._check_notes, self._base.merged if notes else (), result, watch=self._watch)
 
     def _grow(self, note: Note, level: int, check: Check) -> Notes:
         """Lets frozen parameters join. The new generation begins with the model of rank 0, and gets a plain mean."""
@@ -214,13 +231,11 @@ class Streaming(Exchange):
             if not has_ended:
                 return False
             notes, self._window = window.notes, None
-            if notes.is_slow and window.seconds:
-                self._slow_seconds.append(window.seconds)
             self.is_common, self._exchange_seconds = not batches and window.is_common, window.seconds
             checksums = {note.checksum for note in notes.training.values()}
             self.learned_the_same = len(notes.training) > 1 and len(checksums) == 1 and 0 not in checksums
             self._complete(notes, window.result)
-            line = self._pace.choose(notes, len(self._fragments.trained), cycle.inner)
+            line = self._pace.choose(notes, cycle.inner)
             if line and not self._group.rank and not window.result:
                 log.info("%s", line)
             return True

@@ -1,7 +1,7 @@
 """One exchange: the batches at which its fragments leave the model and return to it.
 
-These batches are fixed, so the speed of the network changes no bit. Only on a slow link may a result return earlier.
-A rank has two buffers: one fragment is prepared and sent while the result of another arrives.
+These batches are fixed, so the speed of the network changes no bit. But if Nexus chooses the cycles, a result
+may return earlier. A rank has two buffers: one fragment is prepared and sent while the result of another arrives.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from concurrent.futures import Future
 from typing import NamedTuple
 
-from nexus.torch.core.exchange import Fragment, LinkWatch, Push, Rule, outliers, slow_link
+from nexus.torch.core.exchange import Fragment, LinkWatch, Push, Rule, outliers
 from nexus.torch.core.state import finished
 from nexus.torch.fixed.base import Base
 from nexus.torch.fixed.notes import Board, Notes
@@ -54,12 +54,13 @@ def busy_seconds(spans: list[tuple[float, float]]) -> float:
 class Window:
     """An exchange on its way.
 
+    codec: returns that of an exchange with these notes.
     notes: the board on which they are on their way, or the notes of an exchange that is repeated.
     merged: fragments whose base has the result already. result: has all results, of a cycle from the log.
     is_lost: the rank has no model, and takes part with weight 0.
     """
 
-    def __init__(self, base: Base, rank: int, timing: Timing, codec: str, notes: Board | Notes,
+    def __init__(self, base: Base, rank: int, timing: Timing, codec: Callable[[Notes], str], notes: Board | Notes,
                  check: Callable[[Notes], None], merged: Collection[Fragment] = (), result: Result | None = None,
                  is_lost: bool = False, watch: LinkWatch | None = None):
         self._base, self._rank, self._timing, self._codec = base, rank, timing, codec
@@ -67,8 +68,13 @@ class Window:
         self._merged, self.result, self._is_lost = base.travelling if result else merged, result, is_lost
         trained, buffers = base.fragments.trained, base.fragments.buffers
         events = [(0, True, buffers), *((batch, leaves, trained[number])
-                                        for batch, leaves, number in plan(len(trained), timing.overlap)),
-                  (timing.overlap, False, buffers)]
+                                        for batch, leaves, number in plan(len(trained), timing.overlap))]
+        # Running statistics change within a few steps, so an eager rank takes them before the first fragment.
+        place = next(at for at, (_, leaves, _) in enumerate(events) if not leaves)
+        if timing.is_eager:
+            events.insert(place, (events[place][0], False, buffers))
+        else:
+            events.append((timing.overlap, False, buffers))
         self._events = deque((timing.delay + batch, leaves, fragment)
                              for batch, leaves, fragment in events if len(fragment.base))
         self._notes: Notes | None = None
@@ -137,10 +143,12 @@ class Window:
     def _rule(self) -> Rule:
         notes = self.notes
         is_exact = any(note.weights for note in notes.training.values())
-        codec = "none" if is_exact else "int8" if self._codec == "top_k" and notes.first.is_closing else self._codec
+        codec = "none" if is_exact else self._codec(notes)
+        if codec == "top_k" and notes.first.is_closing:
+            codec = "int8"
         if notes.is_set:
             return Rule(codec=codec)
-        return Rule(notes.first.outer_lr, notes.first.outer_momentum, slow_link.choose_codec(codec, notes.is_slow))
+        return Rule(notes.first.outer_lr, notes.first.outer_momentum, codec)
 
     def _send(self, wait: bool) -> None:
         """Sends the fragments that have left, as soon as the notes say how they are merged."""

@@ -143,6 +143,11 @@ class Holders:
         return zlib.crc32(" ".join(rates).encode())
 
     @property
+    def learning_rate(self) -> float:
+        """The sum over all groups of parameters."""
+        return sum(float(group.get("lr") or 0) for one in self.optimizers for group in one.param_groups)
+
+    @property
     def momentum(self) -> float:
         """The highest one that the script has given an optimizer. A scheduler does not change it."""
         settings = [getattr(one, "defaults", {}) for one in self.optimizers]
