@@ -394,7 +394,7 @@ static bool answer_join (agent_t *self, context_t *ctx, const message_t *message
     client->has_joined = true;
     const task_join_t *join = message->body;
     client->follows_keys = join->follows_keys;
-    self->changed |= join->model.parameters != client->model.parameters;
+    self->changed |= !record_equal (&model_size_record, &join->model, &client->model);
     client->model = join->model;
     self->changed |= !client->release && join->release < RELEASE; /* newer ranks may wait for it */
     client->release = join->release;

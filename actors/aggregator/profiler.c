@@ -149,7 +149,7 @@ void profiler_add_answer (profiler_t *self, const record_key_t *node, int64_t to
 void profiler_add_traffic (profiler_t *self, bool between_workers, data_codec_t codec, size_t sent,
                            size_t received)
 {
-    /*  The API has no name for int2, and no payload has the codec auto. */
+    /*  Masters of 0.4.0 reject int2, and no payload has the codec auto. */
     size_t i = (between_workers ? CODECS : 0) + (size_t)(codec == CODEC_INT2 ? CODEC_AUTO : codec);
     if (i >= HOP_TRAFFIC_MAX)
         return;

@@ -66,6 +66,8 @@ int apply_submit_job (application_t *self, const void *body)
     job_t job;
     record_init (&job_record, &job);
     job.spec = command->spec;
+    if (!application_has_version (self, CLUSTER_VERSION_0_5)) /* an older master drops these fields */
+        job.spec.aggregation.int2 = job.spec.diloco_options.int2 = false;
     job.id = make_id (&self->arena, command->spec.name, tag, number);
     job.number = number;
     job.submitted_ms = command->time_ms;

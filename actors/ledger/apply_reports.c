@@ -347,8 +347,7 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
         task->finishing = report->finishing;
         task->running_clock_ms = task->running_clock_ms ? task->running_clock_ms : clock_ms;
         note_progress (command, task, report);
-        if (report->model.parameters > state->job.model.parameters)
-            state->job.model = report->model;
+        state->job.model = model_size_combine (&state->job.model, &report->model);
         if (report->release && report->release < state->job.oldest_release)
             state->job.oldest_release = report->release;
         if (task_has_run_long (task, clock_ms))

@@ -299,7 +299,7 @@ static bool may_move_fixed_job (const cluster_state_t *cluster, const cluster_jo
     for (size_t i = 0; i < job->task_count; i++)
         if (job->tasks[i].phase != TASK_RUNNING || job->tasks[i].finishing || job->tasks[i].leaving)
             return false;
-    return !loses_precision (spec->aggregation.codec) &&
+    return !job->job.model.is_pinned && !loses_precision (spec->aggregation.codec) &&
            !(spec->diloco && loses_precision (spec->diloco_options.codec)) &&
            cluster_job_can_prefer_copies (job) && has_tested_site (&cluster->map);
 }

@@ -18,8 +18,8 @@
     the parts beyond the shares, the sum of the squares of the parts that the workers serve, the parts with copies
     at two sites, and the sum of the squares of all copies. So the moves end.
 
-    A fixed job moves nothing if it names a codec that loses precision. A rank does not encode what stays on its
-    worker, so the bits would change.
+    A fixed job moves nothing if it names a codec that loses precision, or if a rank has pinned the aggregators. A
+    rank does not encode what stays on its worker, so the bits would change.
 
     Pure.
 */

@@ -1,6 +1,7 @@
 /*  worker_sync - keeps the workers and the ledger in agreement */
 #include "actors/scheduler/worker_sync.h"
 
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/failures.h"
 #include "actors/protocol/rules/hang.h"
 #include "actors/protocol/rules/job_image.h"
@@ -168,7 +169,7 @@ static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
                !task->idle_since_ms != !state->idle_ms || task->blocked != state->blocked ||
                !standstill_equal (&task->standstill, &state->standstill) ||
                (!record_key_is_zero (&task->suspect) && task_has_run_long (task, clock_ms)) ||
-               state->model.parameters > job->job.model.parameters ||
+               model_size_has_news (&job->job.model, &state->model) ||
                (state->release && state->release < job->job.oldest_release) ||
                (task->runs.count &&
                 (state->memory_peak > task_memory_peak (task) ||
@@ -247,6 +248,7 @@ static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
                            .shards = {shards, 0}};
     for (size_t i = 0; i < report->tasks.count && news.tasks.count < NEWS_MAX; i++) {
         task_state_t state = report->tasks.items[i];
+        state.model.is_pinned &= cluster->version >= CLUSTER_VERSION_0_5; /* an older master drops it */
         const cluster_job_t *job = find_job_of (worker, state.job_id);
         if (!is_new_task_state (job, peer, &state, clock_ms))
             continue;

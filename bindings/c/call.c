@@ -368,14 +368,14 @@ static int set_options (nexus_call_t *self, const nexus_options_t *options, nexu
             "tensor \"%s\": only communicators (nexus_comm.h) have the reduction \"%s\"",
             self->tensor.name,
             record_choice_name (&comm_reduction_choices, (int)options->reduction));
-    if ((unsigned)options->reduction > NEXUS_MIN || (unsigned)options->codec > NEXUS_AS_TOP_K ||
+    if ((unsigned)options->reduction > NEXUS_MIN || (unsigned)options->codec > NEXUS_AS_INT2 ||
         !(options->weight >= 0 && isfinite (options->weight)))
         return nexus_error_set (error, NEXUS_INVALID,
                                 "tensor \"%s\": an option has an unknown value, or the weight is "
                                 "not a finite number from 0",
                                 self->tensor.name);
     self->call.terms.reduction = (int)options->reduction;
-    self->call.terms.codec = (int)options->codec;
+    self->call.terms.codec = options->codec == NEXUS_AS_INT2 ? CODEC_INT4 : (int)options->codec;
     self->call.weight = options->weight;
     self->call.priority = options->priority;
     return 0;

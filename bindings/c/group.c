@@ -541,6 +541,14 @@ int nexus_announce_model (nexus_group_t *group, uint64_t parameters, int merges,
     return 0;
 }
 
+int nexus_pin_aggregators (nexus_group_t *group, nexus_error_t *error)
+{
+    if (group_check (group, error) < 0)
+        return -1;
+    const contributor_join_t join = {group->join_ms, {.is_pinned = true}};
+    return group_ask (group, "contributor", &contributor_join_record, &join, NULL, error);
+}
+
 int nexus_stopping (const nexus_group_t *group)
 {
     return atomic_load (&group->shared.stopping);

@@ -207,8 +207,8 @@ typedef enum {
     NEXUS_AS_INT8,
     NEXUS_AS_INT4,
     NEXUS_AS_TOP_K, /* the 1 % of the values that are the largest */
-    /*  Only for merges: 2 bits, and so have the results if all ranks say so. It is NEXUS_AUTO if the job file
-        names a codec. */
+    /*  A merge sends 2 bits, and so has its result if all ranks say so; but if the job file names another codec,
+        that one counts. All other calls use NEXUS_AS_INT4. */
     NEXUS_AS_INT2
 } nexus_codec_t;
 
@@ -224,6 +224,11 @@ NEXUS_EXPORT nexus_codec_t nexus_job_codec (const nexus_group_t *group);
     small model. Of several models, the largest one counts. */
 NEXUS_EXPORT int nexus_announce_model (nexus_group_t *group, uint64_t parameters, int merges,
                                        nexus_error_t *error);
+
+/*  Tells the masters not to move the aggregators of a fixed job to better workers. A rank does not encode
+    what stays on its worker, so a move would change the bits of a result. Call it before the first exchange
+    if the program names a codec, and two runs must give the same bits. */
+NEXUS_EXPORT int nexus_pin_aggregators (nexus_group_t *group, nexus_error_t *error);
 
 /*  Returns nexus_link_rate, or else the tested uplink of this site if tensors leave it. If neither is
     known and aggregators are far, it first sends them at most so many bytes, which takes about 2 s. */
@@ -410,7 +415,8 @@ typedef struct {
 /*  Starts to send base - sent. The aggregators update the parameters with the mean of all ranks'
     differences, and the result replaces the base. sent has as many elements as the base, and belongs
     to the call. If the difference is encoded, sent changes by the error of that, which so stays in the
-    model for the next merge. learning_rate, momentum and codec are equal on all ranks.
+    model for the next merge. learning_rate and momentum are equal on all ranks. So is codec, unless
+    the job is elastic.
 
     If sent contains NaN or infinity, the call fails with NEXUS_INVALID and changes nothing. After
     other failures, start the base again. */

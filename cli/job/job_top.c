@@ -104,10 +104,7 @@ static void print_traffic (const job_profile_t *profile)
         const hop_traffic_t *traffic = &profile->traffic.items[i];
         table_cell (table, "%s",
                     traffic->hop == HOP_BETWEEN_WORKERS ? "between workers" : "within workers");
-        table_cell (table, "%s",
-                    traffic->codec == CODEC_AUTO
-                        ? "int2"
-                        : record_choice_name (&data_codec_choices, traffic->codec));
+        table_cell (table, "%s", hop_traffic_name_codec (traffic->codec));
         table_cell (table, "%s", figure_bytes (traffic->sent).text);
     }
     puts ("\nBytes of a round");

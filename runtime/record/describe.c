@@ -90,6 +90,8 @@ static json_t *type_schema (const record_field_t *field)
     case RECORD_TYPE_ENUM:
         schema = typed ("string");
         set (schema, "enum", choices_to_json (field->choices));
+        if (field->added)
+            json_array_append_new (json_object_get (schema, "enum"), json_string (field->added));
         return schema;
     case RECORD_TYPE_RECORD:
         return reference_to (field->record);

@@ -179,8 +179,17 @@ static bool load_real (const record_field_t *field, const record_node_t *node, d
     return is_scalar (node) && (cores ? unit_parse_cores : record_parse_real) (node->text, member);
 }
 
+static bool is_added_choice (const record_field_t *field, const record_node_t *node)
+{
+    return field->added && node && is_text (node) && strcasecmp (node->text, field->added) == 0;
+}
+
 static bool load_choice (const record_field_t *field, const record_node_t *node, int *member)
 {
+    if (is_added_choice (field, node)) {
+        *member = record_choice_value (field->choices, field->substitute);
+        return true;
+    }
     for (*member = 0; is_text (node) && *member < field->choices->count; ++*member)
         if (strcasecmp (node->text, field->choices->names[*member]) == 0)
             return true;
@@ -614,6 +623,18 @@ static bool spells_default (const record_t *record, const char *name, const give
            record_field_is_default (field, record_member (field, value));
 }
 
+/*  Makes an ENUM with .added agree with its BOOL. If the document names another value, that one counts. */
+static void settle_added_choice (const record_t *record, const record_field_t *field,
+                                 const record_node_t *node, void *value)
+{
+    const int substitute = record_choice_value (field->choices, field->substitute);
+    int *choice = record_member_mutable (field, value);
+    bool *is_added = record_member_mutable (record_find_field (record, field->added), value);
+    if (*is_added && record_field_is_default (field, choice))
+        *choice = substitute;
+    *is_added = is_added_choice (field, node) || (*is_added && *choice == substitute);
+}
+
 static void load_record (record_loader_t *self, const record_t *record, const record_node_t *node,
                          const record_path_t *path, void *value)
 {
@@ -641,6 +662,9 @@ static void load_record (record_loader_t *self, const record_t *record, const re
         if (field->implied_by)
             *(bool *)member = spells_default (record, field->implied_by, given, value);
     }
+    for (size_t i = 0; i < record->field_count; i++)
+        if (record->fields[i].added)
+            settle_added_choice (record, &record->fields[i], given[i].present, value);
 }
 
 int record_loader_finish (record_loader_t *self, const record_t *record, const record_node_t *root,

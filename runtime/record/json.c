@@ -138,6 +138,14 @@ static void imply (const record_t *record, const record_field_t *field, const vo
                          *(const bool *)record_member (field, value) ? field->name : other->name);
 }
 
+/*  Says the BOOL of an ENUM with .added through that ENUM. */
+static void name_added_choice (const record_field_t *field, json_t *object)
+{
+    if (json_is_true (json_object_get (object, field->added)))
+        json_object_set_new (object, field->name, json_string (field->added));
+    json_object_del (object, field->added);
+}
+
 json_t *record_to_json (const record_t *record, const void *value, unsigned flags)
 {
     json_t *object = json_object ();
@@ -156,6 +164,8 @@ json_t *record_to_json (const record_t *record, const void *value, unsigned flag
     for (size_t i = 0; flags & RECORD_REQUEST && i < record->field_count; i++)
         if (record->fields[i].implied_by)
             imply (record, &record->fields[i], value, object);
+        else if (record->fields[i].added)
+            name_added_choice (&record->fields[i], object);
     return object;
 }
 

@@ -543,12 +543,15 @@ static void expected_count (const record_field_t *field, const char *before, con
         snprintf (text, size, "%s at most %zu %s", before, record_count_max (field), after);
 }
 
-static void expected_choice (const record_choices_t *choices, char *text, size_t size)
+static void expected_choice (const record_field_t *field, char *text, size_t size)
 {
+    const record_choices_t *choices = field->choices;
     size_t used = (size_t)snprintf (text, size, "one of ");
     for (int i = 0; i < choices->count && used < size; i++)
         used +=
             (size_t)snprintf (text + used, size - used, "%s%s", i ? ", " : "", choices->names[i]);
+    if (field->added && used < size)
+        snprintf (text + used, size - used, "; or %s", field->added);
 }
 
 void record_expected (const record_field_t *field, char *text, size_t size)
@@ -572,7 +575,7 @@ void record_expected (const record_field_t *field, char *text, size_t size)
         snprintf (text, size, "a key of 32 bytes (64 hex digits)");
         break;
     case RECORD_TYPE_ENUM:
-        expected_choice (field->choices, text, size);
+        expected_choice (field, text, size);
         break;
     case RECORD_TYPE_RECORD:
         snprintf (text, size, "the fields of %s", field->record->name);

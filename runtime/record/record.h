@@ -77,6 +77,13 @@
         F (BOOL, across_sites, _, .def = "false", .implied_by = "placement", .doc = "...")
 
     If a document lacks the BOOL, and gives the other field its default, the BOOL is true.
+
+    Older readers reject a new value of an enum. So a BOOL with its name carries it, beside a substitute:
+
+        F (ENUM, codec, data_codec, .added = "int2", .substitute = "int4", .doc = "...")
+        F (BOOL, int2, _, .since = 5, .doc = "...")
+
+    Documents and requests may say "codec: int2". The struct and answers have "codec: int4" and "int2: true".
 */
 #pragma once
 
@@ -172,6 +179,8 @@ typedef struct {
     const char *former; /* its name in an earlier release; NULL: the same */
     const char *former_unit; /* "s", "MiB": of a number under that name, if not .unit. Input only */
     const char *implied_by;  /* BOOL: the field whose default, if it is written out, sets it */
+    const char *added;       /* ENUM: a further value in documents, and the BOOL that it sets */
+    const char *substitute;  /* ENUM: the value that the field has then */
     const record_t *record;  /* RECORD, RECORDS */
     const record_choices_t *choices; /* ENUM */
 } record_field_t;

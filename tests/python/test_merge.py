@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import json
+
 import numpy
 import pytest
 from conftest import Cluster
 
 import nexus
+from nexus._client import job_resume
+from nexus.api import JobInfo
 from nexus.group import MERGE_CODECS
 
 COUNT = 150_000  # three chunks
@@ -152,3 +156,31 @@ def change_codecs() -> None:
 def test_ranks_of_an_elastic_job_name_any_codec_in_any_round(cluster: Cluster) -> None:
     cluster.run(change_codecs, gang={"min": 2, "max": 2, "elastic": True}, aggregation={"shards": 2},
                 resources={"cpu": 3})
+
+
+def follow_the_job_file(wanted: str) -> None:
+    group = nexus.join()
+    assert group.codec == wanted
+    group.pin_aggregators()
+    by_job = {"int2": 4, "int8": 128}[wanted]
+    for codec, levels in (("auto", by_job), ("int2", by_job), ("int4", 15)):
+        base = numpy.zeros(COUNT, "float32")
+        group.base(base, name=codec)
+        group.merge(base, steps_of(group.rank, 1), name=codec, learning_rate=1, momentum=0, codec=codec).wait()
+        assert levels / 2 < count_levels(base) <= levels * (2 if codec == "int4" else 1), codec
+    assert 15 < count_levels(group.all_reduce(steps_of(group.rank, 1), codec="int2")) <= 2 * 15
+
+
+@pytest.mark.parametrize(("codec", "answer"), [("int2", ("int4", True)), ("int8", ("int8", False))])
+def test_the_job_file_names_a_codec(cluster: Cluster, codec: str, answer: tuple[str, bool]) -> None:
+    job = cluster.submit(follow_the_job_file, codec, aggregation={"shards": 2, "codec": codec}, resources={"cpu": 3})
+    assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
+    shown = json.loads(cluster.nexus("job", "show", job, "--json"))["job"]
+    assert (shown["spec"]["aggregation"]["codec"], shown["spec"]["aggregation"]["int2"]) == answer
+    assert shown["model"]["is_pinned"]
+
+
+def test_a_resumed_job_may_leave_int2() -> None:
+    former = JobInfo.from_json({"spec": {"aggregation": {"codec": "int4", "int2": True}}})
+    assert job_resume.describe(former, None, {"aggregation": {"shards": 2}})["aggregation"]["int2"]
+    assert "int2" not in job_resume.describe(former, None, {"aggregation": {"codec": "int4"}})["aggregation"]

@@ -76,7 +76,7 @@ def fields(sections: Sections, record, owner, since_max=None) -> Iterator[str]:
         for field in [name.strip("`"), *former]:
             if takes.startswith("one of "):
                 yield f"{owner}: {field} choice"
-                yield from (f"{owner}: {field} = {value}" for value in takes[7:].split(", "))
+                yield from (f"{owner}: {field} = {value}" for value in takes[7:].partition("; or ")[0].split(", "))
             else:
                 yield f"{owner}: {field} {kind_of(takes)}"
             if inner:

@@ -458,7 +458,9 @@ static void a_fast_worker_gets_only_what_it_may (void **state)
         uint64_t max, release, memory, up_mbit;
         data_codec_t codec;
         size_t served;
+        bool is_pinned;
     } cases[] = {{0, RELEASE, 1200, 4000, CODEC_NONE, 8},
+                 {0, RELEASE, 1200, 4000, CODEC_AUTO, 0, .is_pinned = true},
                  {0, RELEASE, 1200, 4000, CODEC_INT8, 0}, /* its bits would change */
                  {4, RELEASE, 1200, 4000, CODEC_INT8, 8},
                  {0, RELEASE_OLDEST, 1200, 4000, CODEC_AUTO, 0},
@@ -471,8 +473,10 @@ static void a_fast_worker_gets_only_what_it_may (void **state)
         add_homes (0, 4);
         job_spec_t spec = describe (4, cases[i].max, 8, false);
         spec.aggregation.codec = (int)cases[i].codec;
-        const world_job_t *job = submit (spec, FOR_EVER_S);
-        run (70);
+        world_job_t *job = submit (spec, FOR_EVER_S);
+        run (35);
+        job->model.is_pinned = cases[i].is_pinned;
+        run (35);
         const machine_t *hub = add_hub (cases[i].memory);
         set_link ("hub", cases[i].up_mbit, cases[i].up_mbit);
         run (100);

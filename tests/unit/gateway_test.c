@@ -788,7 +788,7 @@ static void test_profile (void **state)
     uint64_t asked = ask (fixture, "GET", "/api/v1/jobs/mnist-1/profile", NULL);
     assert_int_equal (harness_count (fixture->harness, &profiles_read_record), 2);
     hop_traffic_t traffic = {
-        .hop = HOP_BETWEEN_WORKERS, .codec = CODEC_INT8, .sent = 4000, .received = 8000};
+        .hop = HOP_BETWEEN_WORKERS, .codec = CODEC_AUTO, .sent = 4000, .received = 8000};
     exchange_profile_t profiles[] = {{.job_id = "mnist-1",
                                       .rounds = 4,
                                       .time_us = 400000,
@@ -817,7 +817,8 @@ static void test_profile (void **state)
     assert_float_equal (json_real_value (json_object_get (worker, "summing_ms")), 2.5, 1e-9);
     assert_int_equal (number (worker, "sent"), 3000);
     json_t *sum = json_array_get (json_object_get (fixture->json, "traffic"), 0);
-    assert_string_equal (text (sum, "codec"), "int8");
+    assert_string_equal (text (sum, "codec"), "auto");
+    assert_string_equal (text (sum, "codec_name"), "int2");
     assert_int_equal (number (sum, "sent"), 3000);
 }
 

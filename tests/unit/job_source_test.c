@@ -1,4 +1,5 @@
 /*  job_source_test - the job that a command line describes */
+#include "actors/protocol/rules/constraints.h"
 #include "cli/job/job_source.h"
 #include "temp_dir.h"
 
@@ -288,6 +289,44 @@ static void test_only_a_written_spread_crosses_sites (void **state)
     assert_non_null (strstr (said, "both.yaml:4: across_sites: placement: pack keeps"));
 }
 
+static const char *write_options (unsigned flags)
+{
+    json_t *json = record_to_json (&diloco_options_record, &source.spec.diloco_options, flags);
+    const char *text =
+        arena_printf (&arena, "%s%s", json_string_value (json_object_get (json, "codec")),
+                      json_is_true (json_object_get (json, "int2")) ? ", int2: true" : "");
+    json_decref (json);
+    return text;
+}
+
+/*  Commands and nodes of 0.4.0 reject a new value of an enum. */
+static void test_int2_is_a_codec_that_older_readers_see_as_int4 (void **state)
+{
+    (void)state;
+    const diloco_options_t *options = &source.spec.diloco_options;
+    const worker_t old = {.features = WORKER_FEATURES, .release = 4};
+    const worker_t upgraded = {.features = WORKER_FEATURES, .release = 5};
+    put ("two.yaml", "name: a\ncommand: run\ndiloco: true\ndiloco_options: {codec: int2}\n", 0644);
+    assert_int_equal (PARSE ("two.yaml"), 0);
+    assert_string_equal (write_options (0), "int4, int2: true");
+    assert_string_equal (write_options (RECORD_REQUEST), "int2");
+    assert_false (worker_has_features (&old, &source.spec));
+    assert_true (worker_has_features (&upgraded, &source.spec));
+    assert_int_equal (PARSE ("two.yaml", "--diloco-option", "codec=int4"), 0);
+    assert_string_equal (write_options (0), "int4");
+    assert_true (worker_has_features (&old, &source.spec));
+    put ("answer.yaml",
+         "name: a\ncommand: run\ndiloco: true\ndiloco_options: {codec: int8, int2: true}\n"
+         "aggregation: {codec: int4, int2: true}\n",
+         0644);
+    assert_int_equal (PARSE ("answer.yaml"), 0);
+    assert_true (source.spec.aggregation.int2 && options->codec == CODEC_INT8 && !options->int2);
+    assert_int_equal (PARSE ("answer.yaml", "--diloco-option", "codec=int2"), 0);
+    assert_true (options->codec == CODEC_INT4 && options->int2);
+    assert_int_not_equal (PARSE ("answer.yaml", "--diloco-option", "codec=int3"), 0);
+    assert_non_null (strstr (said, "int8, int4, top_k; or int2"));
+}
+
 static void test_errors_name_the_option_or_the_line (void **state)
 {
     (void)state;
@@ -327,6 +366,7 @@ int main (void)
         TEST (test_an_option_gives_what_a_job_file_lacks),
         TEST (test_a_module_is_told_from_a_file),
         TEST (test_only_a_written_spread_crosses_sites),
+        TEST (test_int2_is_a_codec_that_older_readers_see_as_int4),
         TEST (test_errors_name_the_option_or_the_line),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);

@@ -250,7 +250,8 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
     self->exchange.has_view = true;
     atomic_store (&self->exchange.args->shared->epoch, copy.epoch);
     atomic_store (&self->exchange.args->shared->quorum, (int)copy.aggregation.quorum);
-    atomic_store (&self->exchange.args->shared->codec, copy.aggregation.codec);
+    atomic_store (&self->exchange.args->shared->codec,
+                  copy.aggregation.int2 ? (int)CODEC_INT2 : copy.aggregation.codec);
     atomic_store (&self->exchange.args->shared->min_ranks, (int)copy.min_ranks);
     atomic_store (&self->exchange.args->shared->oldest_release, (int)copy.oldest_release);
     atomic_store (&self->exchange.args->shared->has_aggregators, copy.aggregation.shards > 0);
@@ -367,8 +368,8 @@ static void receive_local (contributor_t *self, context_t *ctx, const message_t 
         self->join = message_retain ((message_t *)message);
         self->join_since_ns = context_now (ctx);
         self->join_ms = join->timeout_ms;
-        if (join->model.parameters > self->exchange.model.parameters) {
-            self->exchange.model = join->model;
+        if (model_size_has_news (&self->exchange.model, &join->model)) {
+            self->exchange.model = model_size_combine (&self->exchange.model, &join->model);
             self->exchange.asked_at = 0;
             exchange_ask_view (&self->exchange, ctx);
         }

@@ -113,6 +113,22 @@ static push_mode_t find_first_mode (const contributor_call_t *call)
     return call->reads && !creates ? PUSH_READ : PUSH_CONTRIBUTE;
 }
 
+/*  Applies the job's codec. The terms cannot name int2: they have the codec for a round in which another rank
+    does not want it. In a fixed job they must equal those of a rank of 0.4.0. */
+static void resolve_codec (const aggregation_t *job, contributor_call_t *call)
+{
+    round_terms_t *terms = &call->terms;
+    bool wants_int2 = call->merge.wants_int2 && (job->codec == CODEC_AUTO || job->int2);
+    if (terms->codec == CODEC_AUTO) {
+        const bool is_small = terms->count * sizeof (float) < ENCODED_BYTES_MIN;
+        terms->codec = is_small ? CODEC_NONE : job->codec;
+        wants_int2 |= job->int2 && !is_small && call->merge.has_base && !call->reads;
+    }
+    call->merge.wants_int2 = wants_int2 && (terms->timeline || !job->quorum);
+    if (call->merge.wants_int2 && terms->timeline)
+        terms->codec = CODEC_INT4;
+}
+
 void open_calls_start (exchange_t *self, context_t *ctx, contributor_call_t *call)
 {
     call->error = (nexus_error_t){0};
@@ -124,10 +140,7 @@ void open_calls_start (exchange_t *self, context_t *ctx, contributor_call_t *cal
     }
     if (call->terms.operation == OPERATION_UPDATE)
         call->terms.step = call->reads ? 0 : series->version + 1;
-    if (call->terms.codec == CODEC_AUTO)
-        call->terms.codec = call->terms.count * sizeof (float) < ENCODED_BYTES_MIN
-                                ? CODEC_NONE
-                                : self->view.aggregation.codec;
+    resolve_codec (&self->view.aggregation, call);
     if (call->uses_job)
         call->terms.update = (update_terms_t){.optimizer = self->view.aggregation.optimizer,
                                               .learning_rate = self->view.aggregation.learning_rate,

@@ -76,13 +76,6 @@ void merges_begin (exchange_t *self, open_t *open)
 {
     contributor_call_t *call = open->call;
     series_t *series = open->series;
-    call->merge.wants_int2 = call->merge.wants_int2 &&
-                             self->view.aggregation.codec == CODEC_AUTO &&
-                             (call->terms.timeline || !self->view.aggregation.quorum);
-    /*  For the result of a round in which another rank does not want int2. In a fixed job, the terms of all
-        ranks must be equal. */
-    if (call->merge.wants_int2 && call->terms.timeline)
-        call->terms.codec = CODEC_INT4;
     if (!call->merge.has_base) {
         base_release (&series->base);
     } else if (call->reads) {

@@ -71,7 +71,9 @@ static void add_traffic (job_profile_t *out, const exchange_profile_t *from,
             k++;
         if (k == out->traffic.count)
             out->traffic.items[out->traffic.count++] =
-                (hop_traffic_t){.hop = traffic->hop, .codec = traffic->codec};
+                (hop_traffic_t){.hop = traffic->hop,
+                                .codec = traffic->codec,
+                                .codec_name = hop_traffic_name_codec (traffic->codec)};
         out->traffic.items[k].sent += traffic->sent / from->rounds;
         out->traffic.items[k].received += traffic->received / from->rounds;
         if (traffic->hop != HOP_BETWEEN_WORKERS)

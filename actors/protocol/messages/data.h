@@ -124,7 +124,7 @@ RECORD_ENUM (data_operation, DATA_OPERATIONS)
     E (REDUCTION_MIN, "min")
 RECORD_ENUM (data_reduction, DATA_REDUCTIONS)
 
-/*  Payloads of merges have one more codec than jobs and terms, whose list belongs to the API. */
+/*  Payloads of merges have one more codec than jobs and terms, whose readers of 0.4.0 would reject it. */
 #define CODEC_INT2 ((data_codec_t)(CODEC_TOP_K + 1))
 #define PAYLOAD_CODECS(E) DATA_CODECS (E) E (CODEC_INT2, "int2")
 extern const record_choices_t payload_codec_choices;

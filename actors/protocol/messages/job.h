@@ -63,13 +63,14 @@ RECORD_ENUM (non_finite_policy, NON_FINITE_POLICIES)
     F (REAL, momentum, _, .def = "0.9", .max = 1, .doc = "Of the aggregators' SGD.") \
     F (REAL, weight_decay, _, .max = 1, .doc = "Of the aggregators' SGD.") \
     F (UINT, replicas, _, .def = "2", .min = 1, .max = 2, .since = 1, .doc = "Copies of each aggregator, on different workers if there are enough. With 2, the loss of any worker costs neither parameters nor the optimizer's state.") \
-    F (ENUM, codec, data_codec, .def = "auto", .since = 1, .doc = "How gradients are encoded on connections between workers. auto: without loss, unless the link is too slow for that. Tensors under 64 KiB are sent as they are, unless a call names a codec.") \
+    F (ENUM, codec, data_codec, .def = "auto", .added = "int2", .substitute = "int4", .since = 1, .doc = "How gradients are encoded on connections between workers. auto: without loss, unless the link is too slow for that. Tensors under 64 KiB are sent as they are, unless a call names a codec. With int2, all calls but merges use int4.") \
     F (BOOL, exact, _, .since = 1, .doc = "true: the sums have the same bits on whatever workers the ranks run. Costs traffic, because the sums of each worker are not formed there.") \
     F (UINT, quorum, _, .max = 4096, .since = 1, .doc = "Ranks that complete an update of the parameters; the others contribute to a later one. Collectives wait for all ranks. 0: all.") \
     F (UINT, grace_ms, _, .name = "grace", .max = 3600000, .unit = "ms", .since = 1, .doc = "How long an update with a quorum waits for the other ranks.") \
     F (ENUM, optimizer, optimizer, .def = "sgd", .since = 1, .doc = "What the aggregators do with the mean gradient, unless the program says otherwise.") \
     F (ENUM, non_finite, non_finite_policy, .def = "pass", .since = 1, .doc = "What happens with NaN and infinity in a gradient.") \
-    F (UINT, verify, _, .max = 1000000000, .since = 1, .doc = "Compare the parameters of all ranks after every so many updates, and fail if they differ. 0: never.")
+    F (UINT, verify, _, .max = 1000000000, .since = 1, .doc = "Compare the parameters of all ranks after every so many updates, and fail if they differ. 0: never.") \
+    F (BOOL, int2, _, .since = 5, .doc = "true: the codec is int2. Answers say it in this way, and have int4 in codec, because older clients reject another name.")
 RECORD_DECLARE (aggregation, AGGREGATION)
 
 #define CHECKPOINT_FOLDER "checkpoints" /* in a rank's own directory */
@@ -107,8 +108,9 @@ RECORD_ENUM (buffer_rule, BUFFER_RULES)
     F (INT, overlap, _, .def = "-1", .since = 4, .min = -1, .max = 1000000000, .doc = "Steps that the ranks train while an exchange runs in the background; -1: Nexus chooses.") \
     F (REAL, outer_lr, _, .since = 4, .max = 1000, .doc = "Constant rate of the outer optimizer; 0: Nexus chooses.") \
     F (REAL, outer_momentum, _, .def = "-1", .since = 4, .min = -1, .max = 1, .doc = "Its constant momentum, at least 0 and less than 1; -1: Nexus chooses.") \
-    F (ENUM, codec, data_codec, .def = "auto", .since = 4, .doc = "How parameters are encoded on the way to other workers. auto: as aggregation.codec says.") \
-    F (ENUM, buffers, buffer_rule, .def = "mean", .since = 4, .doc = "mean: floating-point buffers are averaged in each exchange. local: each rank keeps its own.")
+    F (ENUM, codec, data_codec, .def = "auto", .added = "int2", .substitute = "int4", .since = 4, .doc = "How parameters are encoded on the way to other workers. auto: as aggregation.codec says.") \
+    F (ENUM, buffers, buffer_rule, .def = "mean", .since = 4, .doc = "mean: floating-point buffers are averaged in each exchange. local: each rank keeps its own.") \
+    F (BOOL, int2, _, .since = 5, .doc = "true: the codec is int2. Answers say it in this way, and have int4 in codec, because older clients reject another name.")
 RECORD_DECLARE (diloco_options, DILOCO_OPTIONS)
 
 /*  The content of a job file. */
@@ -215,8 +217,23 @@ RECORD_DECLARE (job_stall, JOB_STALL)
 #define MODEL_PARAMETERS_MAX 999000000000
 #define MODEL_SIZE(F) \
     F (UINT, parameters, _, .since = 3, .max = MODEL_PARAMETERS_MAX, .doc = "Elements that the ranks exchange; 0: not known, or few.") \
-    F (BOOL, merges, _, .since = 3, .doc = "true: the aggregators keep them, and merge the ranks' models. false: they add gradients.")
+    F (BOOL, merges, _, .since = 3, .doc = "true: the aggregators keep them, and merge the ranks' models. false: they add gradients.") \
+    F (BOOL, is_pinned, _, .since = 5, .doc = "true: the aggregators of a fixed job do not move to better workers, because that would change the bits of its result.")
 RECORD_DECLARE (model_size, MODEL_SIZE)
+
+/*  Returns whether an announcement adds something to what is known. */
+static inline bool model_size_has_news (const model_size_t *known, const model_size_t *announced)
+{
+    return announced->parameters > known->parameters || announced->is_pinned > known->is_pinned;
+}
+
+/*  Returns the larger model. It is pinned if either one is. */
+static inline model_size_t model_size_combine (const model_size_t *known, const model_size_t *announced)
+{
+    model_size_t larger = announced->parameters > known->parameters ? *announced : *known;
+    larger.is_pinned = known->is_pinned || announced->is_pinned;
+    return larger;
+}
 
 /*  What a resumed job begins with (job_resume.h). */
 enum { FORMER_COPIES_MAX = 4096 };

@@ -5,7 +5,7 @@
 RECORD_ENUM_DEFINE (traffic_hop, TRAFFIC_HOPS)
 
 #define RECORD_SELF hop_traffic_t
-RECORD_DEFINE (hop_traffic, 0, 0, "Bytes of one way and codec. auto stands for int2.", HOP_TRAFFIC)
+RECORD_DEFINE (hop_traffic, 0, 0, "Bytes of one way and codec.", HOP_TRAFFIC)
 #undef RECORD_SELF
 #define RECORD_SELF exchange_path_t
 RECORD_DEFINE (exchange_path, 0, 0, "Transfers to another worker.", EXCHANGE_PATH)

@@ -18,10 +18,17 @@ enum { HOP_TRAFFIC_MAX = 14 }; /* pairs of a hop and a codec */
 
 #define HOP_TRAFFIC(F) \
     F (ENUM, hop, traffic_hop, .flags = RECORD_COLUMN, .doc = "Which way the data took.") \
-    F (ENUM, codec, data_codec, .flags = RECORD_COLUMN, .doc = "How it was encoded.") \
+    F (ENUM, codec, data_codec, .flags = RECORD_COLUMN, .doc = "How it was encoded. auto stands for int2: read codec_name instead.") \
     F (UINT, sent, _, .flags = RECORD_COLUMN, .unit = "bytes", .doc = "How much was sent.") \
-    F (UINT, received, _, .unit = "bytes", .doc = "How much was received.")
+    F (UINT, received, _, .unit = "bytes", .doc = "How much was received.") \
+    F (STRING, codec_name, _, .since = 5, .max = 16, .doc = "The name of the codec, such as int2. Later releases may have others.")
 RECORD_DECLARE (hop_traffic, HOP_TRAFFIC)
+
+/*  Returns the name for a value of the field codec. */
+static inline const char *hop_traffic_name_codec (int codec)
+{
+    return codec == CODEC_AUTO ? "int2" : record_choice_name (&data_codec_choices, codec);
+}
 
 /*  Chunks that went to another worker, and whose results came back. */
 #define EXCHANGE_PATH(F) \

@@ -1,6 +1,7 @@
 /*  constraints - which workers and GPUs a job accepts: labels, GPU model, GPU memory */
 #include "actors/protocol/rules/constraints.h"
 
+#include "actors/protocol/messages/release.h"
 #include "actors/protocol/rules/job_processes.h"
 #include "runtime/record/units.h"
 
@@ -171,6 +172,9 @@ uint64_t job_needed_features (const job_spec_t *spec)
 
 bool worker_has_features (const worker_t *worker, const job_spec_t *spec)
 {
+    /*  An older worker would give its rank int4, but all ranks of a fixed job must name the same codec. */
+    if (spec->diloco_options.int2 && worker->release < RELEASE_0_5)
+        return false;
     return !(job_needed_features (spec) & ~worker->features);
 }
 

@@ -178,6 +178,7 @@ _FAILING: tuple[tuple[Any, ...], ...] = (
     ("nexus_round_sent", c.c_int, _elastic, _u64, c.c_int, c.c_int),
     ("nexus_round_request_cycle", c.c_int, _elastic),
     ("nexus_announce_model", c.c_int, _group, c.c_uint64, c.c_int),
+    ("nexus_pin_aggregators", c.c_int, _group),
     ("nexus_report", c.c_int, _group, c.c_char_p, _step, c.c_double),
     ("nexus_checkpoint_save", c.c_int, _group, _step, c.c_void_p, _count),
     ("nexus_checkpoint_load", c.c_int, _group, _out_u64, c.c_void_p, _count, c.POINTER(c.c_size_t)),

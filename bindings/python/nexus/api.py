@@ -15,7 +15,7 @@ MasterStatusRole = Literal["unknown", "follower", "leader", "refused"]
 RaftPeerViewState = Literal["probe", "replicate", "snapshot"]
 RaftViewRole = Literal["follower", "pre-candidate", "candidate", "leader"]
 EventTopic = Literal["job", "rank", "worker", "master", "anomaly", "site", "scaling"]
-AggregationCodec = Literal["auto", "none", "bfloat16", "float16", "int8", "int4", "top_k"]
+AggregationCodec = Literal["auto", "none", "bfloat16", "float16", "int8", "int4", "top_k", "int2"]
 AggregationOptimizer = Literal["sgd", "nesterov", "adam", "adamw"]
 AggregationNonFinite = Literal["pass", "zero", "reject"]
 DilocoOptionsBuffers = Literal["mean", "local"]
@@ -28,6 +28,7 @@ TaskPhase = Literal["waiting", "assigned", "running", "succeeded", "failed", "st
 ShardPhase = Literal["waiting", "assigned", "ready"]
 WorkerRefState = Literal["active", "draining", "lost", "unreachable"]
 HopTrafficHop = Literal["within_worker", "between_workers"]
+HopTrafficCodec = Literal["auto", "none", "bfloat16", "float16", "int8", "int4", "top_k"]
 ProtectionSandbox = Literal["unknown", "none", "landlock", "namespaces"]
 WorkerPathKind = Literal["none", "direct", "proxy", "dialled_back", "via_worker", "via_master"]
 DrillPhase = Literal["cutting", "recovering", "recovered", "failed"]
@@ -566,7 +567,7 @@ class Aggregation(Record):
     codec: AggregationCodec = "auto"
     """How gradients are encoded on connections between workers. auto: without loss, unless the
     link is too slow for that. Tensors under 64 KiB are sent as they are, unless a call names a
-    codec."""
+    codec. With int2, all calls but merges use int4."""
     exact: bool = False
     """true: the sums have the same bits on whatever workers the ranks run. Costs traffic,
     because the sums of each worker are not formed there."""
@@ -582,6 +583,9 @@ class Aggregation(Record):
     verify: int = 0
     """Compare the parameters of all ranks after every so many updates, and fail if they differ.
     0: never."""
+    int2: bool = False
+    """true: the codec is int2. Answers say it in this way, and have int4 in codec, because older
+    clients reject another name."""
 
 
 @dataclass
@@ -633,6 +637,9 @@ class DilocoOptions(Record):
     buffers: DilocoOptionsBuffers = "mean"
     """mean: floating-point buffers are averaged in each exchange. local: each rank keeps its
     own."""
+    int2: bool = False
+    """true: the codec is int2. Answers say it in this way, and have int4 in codec, because older
+    clients reject another name."""
 
 
 @dataclass
@@ -766,6 +773,9 @@ class ModelSize(Record):
     """Elements that the ranks exchange; 0: not known, or few."""
     merges: bool = False
     """true: the aggregators keep them, and merge the ranks' models. false: they add gradients."""
+    is_pinned: bool = False
+    """true: the aggregators of a fixed job do not move to better workers, because that would
+    change the bits of its result."""
 
 
 @dataclass
@@ -1754,16 +1764,18 @@ class WorkerProfile(Record):
 
 @dataclass
 class HopTraffic(Record):
-    """Bytes of one way and codec. auto stands for int2."""
+    """Bytes of one way and codec."""
 
     hop: HopTrafficHop = "within_worker"
     """Which way the data took."""
-    codec: AggregationCodec = "auto"
-    """How it was encoded."""
+    codec: HopTrafficCodec = "auto"
+    """How it was encoded. auto stands for int2: read codec_name instead."""
     sent: int = 0
     """How much was sent. (bytes)"""
     received: int = 0
     """How much was received. (bytes)"""
+    codec_name: str = ""
+    """The name of the codec, such as int2. Later releases may have others."""
 
 
 @dataclass

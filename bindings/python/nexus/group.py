@@ -31,8 +31,8 @@ from nexus.errors import Invalid, NoAggregators, NotFound, Unavailable
 
 #: In the order of ``nexus.h``.
 REDUCTIONS = ("sum", "mean", "max", "or", "min")
-CODECS = ("auto", "none", "bfloat16", "float16", "int8", "int4", "top_k")
-MERGE_CODECS = (*CODECS, "int2")
+CODECS = ("auto", "none", "bfloat16", "float16", "int8", "int4", "top_k", "int2")
+MERGE_CODECS = CODECS
 BASE_BLOCK = 65536  # NEXUS_BASE_BLOCK of nexus.h
 OPTIMIZERS = ("sgd", "nesterov", "adam", "adamw")
 
@@ -117,8 +117,8 @@ class Group:
     survive a restart pass the step.
 
     ``codec`` says how float32 is encoded on the way to other workers: ``"none"``, ``"bfloat16"``,
-    ``"float16"``, ``"int8"``, ``"int4"`` or ``"top_k"``. ``"auto"``: as the job file says. Calls with a higher
-    ``priority`` go first.
+    ``"float16"``, ``"int8"``, ``"int4"``, ``"int2"`` or ``"top_k"``. ``"auto"``: as the job file says. Only
+    :meth:`merge` has 2 bits: other calls use ``"int4"`` for ``"int2"``. Calls with a higher ``priority`` go first.
     """
 
     def __init__(self) -> None:
@@ -349,7 +349,7 @@ class Group:
         """Starts to send ``base - sent``, where ``sent`` is a copy of this rank's model. The aggregators do a step of
         Nesterov's method with the weighted mean of all ranks' differences, and the result replaces ``base``. When the
         call has ended, do ``model += base - sent``. What encoding loses changes ``sent``, and so stays in the model.
-        ``codec`` may also be ``"int2"``. That counts as ``"auto"`` if the job file names a codec, or a worker lacks it.
+        The ``codec`` ``"int2"`` counts as ``"auto"`` if the job file names another one.
 
         In an elastic job, the round with the number ``round`` ends when the ``expected`` ranks have delivered, or
         ``grace`` seconds after the first one.
@@ -363,7 +363,7 @@ class Group:
             raise Invalid(f"merge of {name!r}: expected sent in main memory, with the size of the base and float32")
         if timeline < 0 or round < 0:
             raise Invalid(f"merge of {name!r}: expected no negative timeline or round")
-        merge = _library.Merge(learning_rate, momentum, weight, choose("codec", MERGE_CODECS, codec), timeline, round, grace,
+        merge = _library.Merge(learning_rate, momentum, weight, choose("codec", CODECS, codec), timeline, round, grace,
                                (ctypes.c_int * len(expected))(*expected), len(expected))
         handle = _library.call("nexus_start_merge", tensor.handle, memory.address, ctypes.byref(merge))
         started = StartedMerge(handle, [tensor, base, sent])
@@ -374,6 +374,11 @@ class Group:
         """Tells the masters the size of the model before the first exchange, and waits until the job's aggregators have
         the memory for it. ``merges``: the training uses :meth:`merge`, not :meth:`all_reduce`. ``nexus.torch`` calls it."""
         _library.call("nexus_announce_model", self._live(), parameters, merges)
+
+    def pin_aggregators(self) -> None:
+        """Tells the masters not to move the aggregators of a fixed job to better workers. Call it before the first
+        exchange if the program names a codec, and two runs must give the same bits."""
+        _library.call("nexus_pin_aggregators", self._live())
 
     def measure_link(self, size: int) -> int:
         """Returns :attr:`link_rate`, or else the tested uplink of this site if tensors leave it. If neither is known
@@ -444,7 +449,7 @@ class Group:
     @property
     def codec(self) -> str:
         """``aggregation.codec`` of the job: ``"auto"`` if it names none."""
-        return MERGE_CODECS[int(_library.library.nexus_job_codec(self._live()))]
+        return CODECS[int(_library.library.nexus_job_codec(self._live()))]
 
     @property
     def link_rate(self) -> int:

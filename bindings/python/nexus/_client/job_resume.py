@@ -14,6 +14,7 @@ from nexus.api import JobInfo, JobSpec
 from nexus.errors import NotFound
 
 _OWN_START = ("after", "after_any", "after_failure", "array", "env")  # the masters add the former env
+_WITH_CODEC = ("aggregation", "diloco_options")
 
 
 def describe(former: JobInfo, at: int | None, changes: Mapping[str, Any]) -> dict[str, Any]:
@@ -23,6 +24,8 @@ def describe(former: JobInfo, at: int | None, changes: Mapping[str, Any]) -> dic
         del fields["across_sites"]  # it follows from placement
     for name, value in changes.items():
         is_section = name != "gang" and isinstance(value, Mapping) and isinstance(fields.get(name), dict)
+        if is_section and name in _WITH_CODEC and "codec" in value:
+            del fields[name]["int2"]  # it follows from codec
         fields[name] = {**fields[name], **value} if is_section else value
     return {**fields, "resume": former.id, "resume_at": -1 if at is None else at}
 

@@ -26,6 +26,8 @@ static void start_job (uint64_t version, uint64_t other_release, worker_state_t 
     spec.command = (record_strings_t){&command, 1};
     spec.gang.min = 2;
     spec.aggregation.shards = spec.aggregation.replicas = 1;
+    spec.aggregation.codec = CODEC_INT4;
+    spec.aggregation.int2 = true;
     ledger_fixture_init (&ledger);
     APPLY_OK (set_cluster_version, version);
     APPLY_OK (add_join_token, {.key = key_of (9), .uses = 2});
@@ -35,7 +37,8 @@ static void start_job (uint64_t version, uint64_t other_release, worker_state_t 
     APPLY_OK (place_job, "job-1", 0, {ranks, 2}, {&shard, 1});
 }
 
-static uint64_t read_release (void)
+/*  The texts and lists of the result are not valid. */
+static job_t read_job (void)
 {
     job_t job;
     arena_t arena;
@@ -45,7 +48,12 @@ static uint64_t read_release (void)
                       1);
     tables_abort (&txn);
     arena_reset (&arena);
-    return job.oldest_release;
+    return job;
+}
+
+static uint64_t read_release (void)
+{
+    return read_job ().oldest_release;
 }
 
 static void report_rank (uint64_t rank, uint64_t release)
@@ -68,6 +76,7 @@ static void test_the_workers_decide_at_the_start (void **state)
     for (size_t i = 0; i < sizeof (rows) / sizeof (*rows); i++) {
         start_job (rows[i].version, rows[i].other_release, rows[i].other_state);
         assert_int_equal (read_release (), rows[i].expected);
+        assert_int_equal (read_job ().spec.aggregation.int2, rows[i].version == CLUSTER_VERSION_0_5);
         ledger_fixture_clear (&ledger);
     }
 }
