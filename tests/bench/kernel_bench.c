@@ -7,6 +7,7 @@
     processed in chunks of 256 KiB, as a shard does it. NAME selects loops by a part of their name.
     The time is that of the processor; of all rounds the best counts. The last column compares the
     bytes that the best version reads and writes with those of memcpy. */
+#include "actors/aggregator/contributor/base.h"
 #include "actors/aggregator/kernels/codec.h"
 #include "actors/aggregator/kernels/kernel.h"
 #include "actors/aggregator/kernels/optimizer.h"
@@ -110,7 +111,54 @@ CODEC (float16, CODEC_FLOAT16)
 CODEC (bfloat16, CODEC_BFLOAT16)
 CODEC (int8, CODEC_INT8)
 CODEC (int4, CODEC_INT4)
+CODEC (int2, CODEC_INT2)
 CODEC (top_k, CODEC_TOP_K)
+
+/*  What a rank does in a merge. Array 3 is its base, and array 4 is what it sends. */
+#define MERGE(name, codec)                                                                     \
+    static void decode_##name (size_t first)                                                   \
+    {                                                                                          \
+        if (codec_decode (codec, encoded, encoded_size, CHUNK, arrays[8] + first) != 0)        \
+            abort ();                                                                          \
+    }                                                                                          \
+    static void push_##name (size_t first)                                                     \
+    {                                                                                          \
+        encoded_size = base_encode (arrays[3] + first, arrays[4] + first, 1, CHUNK, codec,     \
+                                    first, encoded);                                           \
+    }                                                                                          \
+    static void apply_##name (size_t first)                                                    \
+    {                                                                                          \
+        const payload_t change = {.data = encoded, .size = encoded_size};                      \
+        if (base_add_changes (arrays[8] + first, CHUNK, codec, &change, 1) != 0)               \
+            abort ();                                                                          \
+    }
+
+MERGE (int4, CODEC_INT4)
+MERGE (int2, CODEC_INT2)
+
+static void check_merge (size_t first)
+{
+    if (!base_is_finite (arrays[3] + first, arrays[4] + first, 1, CHUNK))
+        abort ();
+}
+
+/*  In an elastic job with encoded results, the shard hashes each version. */
+static void hash_base (size_t first)
+{
+    if (!chunk_hash (arrays[3] + first, CHUNK_BYTES))
+        abort ();
+}
+
+/*  A rank only takes a checksum, before its push and after the result. */
+static void sum_base (size_t first)
+{
+    base_hash_t hash;
+    base_t base = {.data = arrays[3] + first,
+                   .hashes = &hash,
+                   .chunk_elements = CHUNK,
+                   .terms = {{.count = CHUNK}}};
+    base_set_hash (&base, 0, &(chunk_result_t){.hash = 1});
+}
 
 /*  The state of a chunk begins at its place in array 2 and has twice its size. */
 static void step (size_t first, optimizer_t optimizer)
@@ -157,6 +205,17 @@ static const struct {
     {"add int8", add_int8, 8},
     {"encode int4", encode_int4, 12},
     {"add int4", add_int4, 8},
+    {"decode int4", decode_int4, 4},
+    {"merge: push int4", push_int4, 12},
+    {"merge: apply int4", apply_int4, 8},
+    {"encode int2", encode_int2, 12},
+    {"add int2", add_int2, 8},
+    {"decode int2", decode_int2, 4},
+    {"merge: push int2", push_int2, 12},
+    {"merge: apply int2", apply_int2, 8},
+    {"merge: check", check_merge, 8},
+    {"merge: hash", hash_base, 4},
+    {"merge: checksum", sum_base, 4},
     {"encode top_k", encode_top_k, 12},
     {"add top_k", add_top_k, 0},
     {"SGD", step_sgd, 20},

@@ -2,6 +2,8 @@
 #include "actors/aggregator/contributor/base.h"
 
 #include "actors/aggregator/kernels/codec.h"
+#include "actors/aggregator/kernels/codec_elements.h"
+#include "actors/aggregator/kernels/kernel.h"
 #include "actors/aggregator/kernels/versions.h"
 #include "runtime/memory.h"
 
@@ -15,9 +17,9 @@ void base_begin (base_t *self, const float *data, const round_terms_t *terms, ui
 {
     uint64_t chunks = chunk_total (terms->count, chunk_bytes);
     free (self->versions);
-    free (self->omits_hash);
+    free (self->hashes);
     *self = (base_t){.data = data,
-                     .omits_hash = memory_new (chunks * sizeof (bool)),
+                     .hashes = memory_new (chunks * sizeof (*self->hashes)),
                      .versions = memory_new (chunks * sizeof (*self->versions)),
                      .chunks = chunks,
                      .chunk_elements = chunk_elements (chunk_bytes),
@@ -49,7 +51,7 @@ void base_release (base_t *self)
 void base_free (base_t *self)
 {
     free (self->versions);
-    free (self->omits_hash);
+    free (self->hashes);
     *self = (base_t){0};
 }
 
@@ -61,13 +63,43 @@ static size_t find_size (const base_t *self, uint64_t chunk)
            sizeof (float);
 }
 
+/*  Notices a change by mistake, and is many times as fast as chunk_hash. */
+INLINE uint32_t checksum (const float *x, size_t count)
+{
+    uint32_t sum = 0;
+    EACH (i, count, sum += int4_random (bits_of (x[i]), (uint32_t)i * 0x9e3779b9u););
+    return sum;
+}
+VERSIONS (uint32_t, checksum, (const float *x, size_t count), (x, count))
+
+static uint32_t find_checksum (const base_t *self, uint64_t chunk)
+{
+    return CALL (checksum) (self->data + chunk * self->chunk_elements,
+                            find_size (self, chunk) / sizeof (float));
+}
+
+void base_set_hash (base_t *self, uint64_t chunk, const chunk_result_t *result)
+{
+    base_hash_t *said = &self->hashes[chunk];
+    *said = (base_hash_t){result->needs_no_hash, self->data ? result->hash : 0};
+    if (said->hash)
+        said->checksum = find_checksum (self, chunk);
+}
+
+static uint64_t find_hash (const base_t *self, uint64_t chunk)
+{
+    const base_hash_t *said = &self->hashes[chunk];
+    if (!self->data || said->is_omitted)
+        return 0;
+    if (said->hash && said->checksum == find_checksum (self, chunk))
+        return said->hash;
+    return chunk_hash (self->data + chunk * self->chunk_elements, find_size (self, chunk));
+}
+
 void base_describe (const base_t *self, chunk_push_t *push)
 {
     push->base_version = self->versions[push->chunk];
-    push->hash = self->data && !self->omits_hash[push->chunk]
-                     ? chunk_hash (self->data + push->chunk * self->chunk_elements,
-                                   find_size (self, push->chunk))
-                     : 0;
+    push->hash = find_hash (self, push->chunk);
 }
 
 chunk_push_t base_describe_offer (const base_t *self, uint64_t chunk)
@@ -96,16 +128,30 @@ payload_t *base_load_offer (const base_t *self, const chunk_push_t *push)
 
 /*  ---- arithmetic ----------------------------------------------------------------------------- */
 
-bool base_is_finite (const float *base, const float *sent, float weight, size_t count)
+#define DIFFERENCE_PARAMETERS const float *base, const float *sent, float weight, size_t count
+
+INLINE bool is_finite (DIFFERENCE_PARAMETERS)
 {
     unsigned faults = 0;
     EACH (i, count, faults |= !(fabsf (weight * (base[i] - sent[i])) < DIFFERENCE_MAX););
     return !faults;
 }
+VERSIONS (bool, is_finite, (DIFFERENCE_PARAMETERS), (base, sent, weight, count))
+
+INLINE void subtract (DIFFERENCE_PARAMETERS, float *out)
+{
+    EACH (i, count, out[i] = weight * (base[i] - sent[i]););
+}
+VERSIONS (void, subtract, (DIFFERENCE_PARAMETERS, float *out), (base, sent, weight, count, out))
+
+bool base_is_finite (const float *base, const float *sent, float weight, size_t count)
+{
+    return CALL (is_finite) (base, sent, weight, count);
+}
 
 void base_subtract (const float *base, const float *sent, float weight, size_t count, float *out)
 {
-    EACH (i, count, out[i] = weight * (base[i] - sent[i]););
+    CALL (subtract) (base, sent, weight, count, out);
 }
 
 size_t base_encode (const float *base, float *sent, float weight, size_t count, data_codec_t codec,
@@ -116,7 +162,9 @@ size_t base_encode (const float *base, float *sent, float weight, size_t count, 
     size_t size = codec_encode (codec, difference, NULL, count, seed, out);
     int rc = codec_decode (codec, out, size, count, difference);
     assert (rc == 0); /* an encoded payload can be decoded */
-    EACH (i, count, sent[i] = base[i] - difference[i] / weight;);
+    if (weight != 1)
+        kernel_divide (TYPE_FLOAT32, difference, (double)weight, count);
+    base_subtract (base, difference, 1, count, sent);
     free (difference);
     return size;
 }
@@ -130,12 +178,7 @@ int base_add_changes (float *base, size_t count, data_codec_t codec, const paylo
         return -1;
     int rc = 0;
     size_t size = payload->size / changes;
-    float *change = memory_grow (NULL, count * sizeof (*change));
-    for (size_t k = 0; rc == 0 && k < changes; k++) {
-        rc = codec_decode (codec, payload->data + k * size, size, count, change);
-        if (rc == 0)
-            EACH (i, count, base[i] += change[i];);
-    }
-    free (change);
+    for (size_t k = 0; rc == 0 && k < changes; k++)
+        rc = codec_add (codec, payload->data + k * size, size, count, 1, base);
     return rc;
 }

@@ -8,12 +8,19 @@
 
 #include "actors/protocol/messages/data.h"
 
+/*  What the shard has said about the hash of a chunk. */
+typedef struct {
+    bool is_omitted;   /* the next merge needs none */
+    uint64_t hash;     /* 0: not said */
+    uint32_t checksum; /* of the values that had this hash */
+} base_hash_t;
+
 /*  All zero at first. */
 typedef struct {
     const float *data;  /* NULL: there is none, or the program has taken it back */
     bool is_read;       /* all chunks have their versions */
     uint64_t *versions; /* by chunk */
-    bool *omits_hash;   /* by chunk: the shard has said that the next merge needs none */
+    base_hash_t *hashes; /* by chunk */
     uint64_t chunks, chunk_elements;
     uint64_t sequence; /* merges of this process */
     /*  Of the rounds that have made the even and the odd versions. Their texts are the owner's. */
@@ -24,6 +31,8 @@ typedef struct {
 void base_begin (base_t *self, const float *data, const round_terms_t *terms, uint64_t chunk_bytes);
 /*  Notes that a round with these terms has given a chunk this version. */
 void base_set_version (base_t *self, uint64_t chunk, uint64_t version, const round_terms_t *terms);
+/*  Notes what a result says about the hash of a chunk. The base must have that result already. */
+void base_set_hash (base_t *self, uint64_t chunk, const chunk_result_t *result);
 /*  Returns whether the base has one of these bytes. */
 bool base_overlaps (const base_t *self, const void *data, size_t size);
 /*  Ends the use of the array. */

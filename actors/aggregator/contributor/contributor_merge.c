@@ -219,7 +219,7 @@ void merges_take_result (exchange_t *self, const flight_t *flight, const chunk_r
 {
     open_t *open = flight->open;
     base_set_version (&open->series->base, flight->chunk, result->step, &open->call->terms);
-    open->series->base.omits_hash[flight->chunk] = result->needs_no_hash;
+    base_set_hash (&open->series->base, flight->chunk, result);
     open->call->rejected |= result->rejected;
     for (size_t i = 0; open->call->reads && i < self->open.count; i++)
         self->open.items[i]->missing_ns = 0; /* ranks give one base after the other */

@@ -51,28 +51,46 @@ INLINE void encode_block (const float *x, unsigned char *out)
                                           upper[i + QUARTER] << 6););
 }
 
-INLINE void decode_block (const unsigned char *in, float *out)
+INLINE void decode_block (const unsigned char *in, bool adds, float weight, float *out)
 {
     const any_uint16_t *head = (const void *)in;
     const uint32_t small = (uint32_t)head[0] << 16, flip = small ^ (uint32_t)head[1] << 16;
+    uint32_t codes[QUARTER];
+    EACH (i, QUARTER, codes[i] = in[HEAD + i];);
     for (unsigned shift = 0; shift < 8; shift += 2, out += QUARTER)
-        EACH (i, QUARTER, const uint32_t code = (uint32_t)in[HEAD + i] >> shift;
-              out[i] = float_of (small ^ (flip & -(code & 1)) ^ (code & 2) << 30););
+        EACH (i, QUARTER, const uint32_t code = codes[i] >> shift;
+              const float x = float_of (small ^ (flip & -(code & 1)) ^ (code & 2) << 30);
+              out[i] = codec_store (adds, weight, out[i], x););
+}
+
+/*  Leaves in the residual what the block loses. */
+INLINE void encode_with_residual (const float *x, float *residual, unsigned char *out)
+{
+    float sum[BLOCK];
+    codec_add_residual (x, residual, BLOCK, sum);
+    encode_block (sum, out);
+    decode_block (out, false, 1, residual);
+    EACH (i, BLOCK, residual[i] = codec_finite (sum[i] - codec_finite (residual[i])););
 }
 
 INLINE size_t int2_encode ENCODE_PARAMETERS
 {
     (void)seed;
     unsigned char *at = out;
-    for (size_t first = 0; first < count; first += BLOCK, at += BYTES) {
-        const size_t length = count - first < BLOCK ? count - first : BLOCK;
-        float sum[BLOCK] = {0}, decoded[BLOCK];
-        codec_add_residual (x + first, residual ? residual + first : NULL, length, sum);
-        encode_block (sum, at);
-        if (!residual)
-            continue;
-        decode_block (at, decoded);
-        EACH (i, length, residual[first + i] = codec_finite (sum[i] - codec_finite (decoded[i])););
+    size_t first = 0;
+    for (; first + BLOCK <= count; first += BLOCK, at += BYTES)
+        if (residual)
+            encode_with_residual (x + first, residual + first, at);
+        else
+            encode_block (x + first, at);
+    if (first < count) {
+        float last[BLOCK] = {0}, last_residual[BLOCK] = {0};
+        memcpy (last, x + first, (count - first) * sizeof (float));
+        if (residual)
+            memcpy (last_residual, residual + first, (count - first) * sizeof (float));
+        encode_with_residual (last, last_residual, at);
+        if (residual)
+            memcpy (residual + first, last_residual, (count - first) * sizeof (float));
     }
     return int2_bound (count);
 }
@@ -82,14 +100,17 @@ INLINE int int2_decode DECODE_PARAMETERS
     if (size != int2_bound (count))
         return -1;
     const unsigned char *at = in;
-    for (size_t first = 0; first < count; first += BLOCK, at += BYTES) {
-        const size_t length = count - first < BLOCK ? count - first : BLOCK;
-        float decoded[BLOCK], *to = out + first;
-        decode_block (at, decoded);
+    size_t first = 0;
+    for (; first + BLOCK <= count; first += BLOCK, at += BYTES)
         if (adds)
-            EACH (i, length, to[i] = codec_store (true, weight, to[i], decoded[i]););
+            decode_block (at, true, weight, out + first);
         else
-            EACH (i, length, to[i] = unify_nan (decoded[i]););
+            decode_block (at, false, 1, out + first);
+    if (first < count) {
+        float last[BLOCK] = {0};
+        memcpy (last, out + first, (count - first) * sizeof (float));
+        decode_block (at, adds, weight, last);
+        memcpy (out + first, last, (count - first) * sizeof (float));
     }
     return 0;
 }

@@ -119,8 +119,7 @@ static void drop_changes (chunk_state_t *state, size_t kept)
     }
 }
 
-/*  Only ranks that get changes need it. */
-static uint64_t find_hash (chunk_state_t *state)
+uint64_t merge_math_find_hash (chunk_state_t *state)
 {
     if (!state->hash)
         state->hash = chunk_hash (state->parameters->data, state->parameters->size);
@@ -133,14 +132,14 @@ static void keep_change (chunk_state_t *state, data_codec_t codec, payload_t *pa
     drop_changes (state, kept_changes_retain (state->change_count, codec == state->change_codec,
                                               state->parameters->size, payload->size));
     state->change_codec = codec;
-    state->changes[state->change_count++] = (change_t){payload, find_hash (state)};
+    state->changes[state->change_count++] = (change_t){payload, merge_math_find_hash (state)};
 }
 
 size_t merge_math_count_changes (chunk_state_t *state, const asker_t *asker)
 {
     const size_t behind = kept_changes_select (state->change_count, asker->version, state->version);
     if (!behind)
-        return asker->hash && asker->hash == find_hash (state) ? 0 : SIZE_MAX;
+        return asker->hash && asker->hash == merge_math_find_hash (state) ? 0 : SIZE_MAX;
     if (behind == KEPT_CHANGES_LACKING || (state->change_codec == CODEC_INT2 && !asker->wants_int2))
         return SIZE_MAX;
     return state->changes[state->change_count - behind].hash == asker->hash ||

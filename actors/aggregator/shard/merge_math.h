@@ -25,6 +25,8 @@ bool merge_math_fits (const merged_chunk_t *chunk, const merge_step_t *step, con
 void merge_math_apply (part_t *part, merged_chunk_t *chunk, const merge_step_t *step,
                        const payload_t *mean, uint64_t stamp);
 
+/*  Returns the chunk_hash of the parameters. It is computed once for a version, and only on demand. */
+uint64_t merge_math_find_hash (chunk_state_t *state);
 /*  Returns how many of the last changes lead from the parameters of a rank to the newest ones;
     SIZE_MAX if they are not kept. */
 size_t merge_math_count_changes (chunk_state_t *state, const asker_t *asker);

@@ -51,6 +51,7 @@ static void send_version (part_t *part, context_t *ctx, merged_chunk_t *chunk, c
     result.needs_no_hash = record_key_is_zero (&member->collector) &&
                            (!part_is_remote (part, &member->node) ||
                             (state->version > state->first_version && !state->change_count));
+    result.hash = result.needs_no_hash ? 0 : merge_math_find_hash (state);
     if (!result.is_change) {
         payload = payload_retain (state->parameters);
     } else if (changes) {

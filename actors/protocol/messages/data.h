@@ -90,6 +90,7 @@
 
     The shard sends changes only if base_version and hash are those of a version that it remembers.
     A hash costs more than the rest of a push, so a rank omits it after an answer with needs_no_hash.
+    Other answers have the hash, which the rank repeats while its base is unchanged.
 
     A rank whose shard is in another site first sends its contribution to the relay of its site. That
     joins contributions with the same round and base into a collection: one push with their weighted mean,
@@ -240,7 +241,8 @@ RECORD_DECLARE (chunk_push, CHUNK_PUSH)
     F (UINT, waited_us, _, .since = 1, .unit = "us", .doc = "How long the contribution of this member waited for those of others.") \
     F (BOOL, rejected, _, .since = 2, .doc = "With a timeline: the contribution does not count, because its base is too old.") \
     F (UINT, changes, _, .since = 2, .max = 8, .doc = "With a timeline and is_change: how many changes the payload has.") \
-    F (BOOL, needs_no_hash, _, .since = 4, .doc = "With a timeline: this rank gets no changes at present, so its next push may have the hash 0.")
+    F (BOOL, needs_no_hash, _, .since = 4, .doc = "With a timeline: this rank gets no changes at present, so its next push may have the hash 0.") \
+    F (UINT, hash, _, .since = 5, .doc = "With a timeline: chunk_hash of this version, for the next push; 0: not said.")
 RECORD_DECLARE (chunk_result, CHUNK_RESULT)
 
 /*  How the ranks of a worker begin the sums that they compute themselves (actors/aggregator/shard/rendezvous.h). */

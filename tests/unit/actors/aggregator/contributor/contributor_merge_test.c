@@ -374,6 +374,22 @@ static void test_each_chunk_has_its_version (void **state)
     expect_end (f, NEXUS_CORRUPT, "another version");
 }
 
+static void test_the_hash_of_a_result_is_repeated_unless_the_base_has_changed (void **state)
+{
+    fixture_t *f = *state;
+    read_base (f, CHUNKS, 3);
+    start (f);
+    take (f, PUSH_CONTRIBUTE);
+    for (size_t chunk = 0; chunk < CHUNKS; chunk++)
+        answer (f, chunk, (chunk_result_t){.step = 40, .hash = 77}, floats (1, 9));
+    expect_end (f, NEXUS_OK, "");
+    f->base[CHUNK_FLOATS + 5] = -9;
+    start (f);
+    take (f, PUSH_CONTRIBUTE);
+    assert_int_equal (f->pushes[0].hash, 77);
+    assert_true (f->pushes[1].hash == chunk_hash (f->base + CHUNK_FLOATS, CHUNK_BYTES));
+}
+
 static void test_a_merge_gives_its_base_to_a_shard (void **state)
 {
     fixture_t *f = *state;
@@ -446,6 +462,7 @@ int main (void)
         TEST (test_any_rank_sets_a_timeline),
         TEST (test_a_missing_base_is_not_found),
         TEST (test_each_chunk_has_its_version),
+        TEST (test_the_hash_of_a_result_is_repeated_unless_the_base_has_changed),
         TEST (test_a_merge_gives_its_base_to_a_shard),
         TEST (test_the_time_limit_begins_after_the_grace),
         TEST (test_an_update_waits_for_vacant_ranks),

@@ -253,6 +253,8 @@ static void test_changes (void **state)
         const chunk_result_t *result = expect (&f, 1, CHUNK_DONE);
         assert_int_equal (result->rejected, round == 5);
         assert_false (result->needs_no_hash);
+        const payload_t *whole = harness_message (f.h)->payload;
+        assert_true (round < 8 || result->hash == chunk_hash (whole->data, whole->size));
         assert_int_equal (result->changes, round < 8 ? round : 0);
         assert_int_equal (harness_message (f.h)->payload->size,
                           round < 8 ? round * codec_bound (CODEC_INT4, ELEMENTS) : first->size);
