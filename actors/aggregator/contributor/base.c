@@ -164,6 +164,7 @@ size_t base_encode (const float *base, float *sent, float weight, size_t count, 
     assert (rc == 0); /* an encoded payload can be decoded */
     if (weight != 1)
         kernel_divide (TYPE_FLOAT32, difference, (double)weight, count);
+    /* NOLINTNEXTLINE(readability-suspicious-call-argument): sent is the result here */
     base_subtract (base, difference, 1, count, sent);
     free (difference);
     return size;
