@@ -200,6 +200,9 @@ class Rank:
     def measure_link(self, size: int) -> int:
         return self.link_rate
 
+    def pin_aggregators(self) -> None:
+        pass
+
     def announce_model(self, parameters: int, *, merges: bool) -> None:
         pass
 

@@ -44,9 +44,7 @@ class Options:
         choose("buffers", ("mean", "local"), self.buffers)
 
     def find_wishes(self, group: Group) -> Wishes:
-        """The job file may name a codec too."""
-        codec = group.codec if self.codec == "auto" else self.codec
-        return Wishes(self.every, self.overlap, self.outer_lr, self.outer_momentum, codec)
+        return Wishes(self.every, self.overlap, self.outer_lr, self.outer_momentum, self.codec, group.codec)
 
 
 def as_list(name: str, things: Any, attribute: str) -> list[Any]:

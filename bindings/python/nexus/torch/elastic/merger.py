@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -98,6 +99,7 @@ class Merger:
         self._rate = self._group.link_rate or self._rate
         return replace(situation, elements=sum(len(lot.base) for lot in (self._fragments, *self._late.thawed)),
                        step_seconds=policy.estimate_step(situation.step_seconds, self._steps), link_rate=self._rate,
+                       cores=len(os.sched_getaffinity(0)),
                        exchange_seconds=min(self._seconds) * len(self.sends) if len(self._seconds) > 1 else 0.0)
 
     def choose(self, situation: Situation) -> Choice:

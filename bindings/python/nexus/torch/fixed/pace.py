@@ -135,7 +135,7 @@ class Pace:
         elif not first.release:
             exchange = min((note.exchange_seconds for note in said if note.is_slow), default=0.0)
         return replace(self._model(), steps=first.batches + notes.delay, total=first.total, epoch_end=first.epoch_end,
-                       step_seconds=step, exchange_seconds=exchange,
+                       step_seconds=step, exchange_seconds=exchange, cores=min(note.cores for note in said),
                        link_rate=min((note.link_rate for note in said if note.link_rate), default=0),
                        rate_share=min(first.learning_rate / self._peak_rate, 1) if self._peak_rate else 1)
 

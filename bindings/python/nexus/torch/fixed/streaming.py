@@ -7,6 +7,7 @@ in its log, and the last one of the group, whose results it has read from the ag
 from __future__ import annotations
 
 import math
+import os
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -47,9 +48,12 @@ class Streaming(Exchange):
 
     def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes):
         self._group, self._store, self._wishes = group, store, wishes
+        self._cores = len(os.sched_getaffinity(0))
         self._base = Base(group, Layout(tensors))
         self._fragments = self._base.fragments
         group.announce_model(len(self._fragments.base), merges=True)
+        if wishes.every is not None and wishes.codec not in ("auto", "none"):
+            group.pin_aggregators()  # a push to the rank's own worker is not encoded, so a move would change bits
         self._board = Board(group, meet(group))
         self._checkpoint, self._tensors = checkpoints.open_checkpoint(group, tensors, self._find_parts), tensors
         self._pace, self._clock = Pace(wishes, self._describe_model, self._board.common.release), Clock()
@@ -133,7 +137,8 @@ class Streaming(Exchange):
             advice.tell_of_skipped_exchange()
 
     def _describe_model(self) -> Situation:
-        return Situation(self._group.world_size, len(self._fragments.base), len(self._fragments.trained))
+        return Situation(self._group.world_size, len(self._fragments.base), len(self._fragments.trained),
+                         cores=self._cores)
 
     def _count_delay(self, situation: Situation) -> int:
         """Returns the batches that this rank trains while the notes travel, and its share of the first model."""
@@ -170,7 +175,8 @@ class Streaming(Exchange):
             epoch_end=batches + cycle.until_epoch_end if cycle.until_epoch_end else 0,
             step_seconds=situation.step_seconds, exchange_seconds=self._pace.tell_seconds(situation),
             is_slow=situation.is_slow and self._wishes.leave_cycle_open, link_rate=self._link_rate,
-            outer_lr=rate, outer_momentum=momentum, learning_rate=cycle.learning_rate, release=RELEASE_0_5)
+            cores=self._cores, outer_lr=rate, outer_momentum=momentum, learning_rate=cycle.learning_rate,
+            release=RELEASE_0_5)
 
     def begin(self, cycle: Cycle, check: Check) -> None:
         step_seconds, self._cycle_seconds = self._clock.lap()

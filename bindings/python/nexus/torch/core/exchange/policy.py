@@ -15,7 +15,7 @@ CODEC_SHARES = {"none": 1, "bfloat16": 1 / 2, "float16": 1 / 2, "int8": 0.254, "
 #: Bytes a second of a link that was never full.
 FAST_LINK = 125e6
 #: The processor time of an exchange: in any case, and for each parameter.
-FIXED_WORK_S, ELEMENT_WORK_S = 0.02, 30e-9
+FIXED_WORK_S, ELEMENT_WORK_S = 0.02, 70e-9
 #: A smaller model waits for round trips, not for bandwidth.
 ELEMENTS_MIN = 1 << 14
 #: A link is slow if it needs so many steps to carry the model in float32.
@@ -44,6 +44,7 @@ class Wishes:
     outer_lr: float | None = None
     outer_momentum: float | None = None
     codec: str = "auto"
+    job_codec: str = "auto"  # that of the job file
 
     @property
     def leave_cycle_open(self) -> bool:
@@ -64,6 +65,7 @@ class Situation:
     step_seconds: float = 0
     exchange_seconds: float = 0  # as measured, for all fragments
     link_rate: float = 0  # bytes a second
+    cores: int = 0  # of a machine
     rate_share: float = 1  # the learning rate at the last exchange, as a share of the highest one
     period: int = 1  # the batches in a step of the inner optimizer
     inner_momentum: float = 0.9
@@ -72,6 +74,11 @@ class Situation:
     def plain_seconds(self) -> float:
         """The time in which the link carries the model in float32."""
         return 4 * self.elements / (self.link_rate or FAST_LINK) if self.elements >= ELEMENTS_MIN else 0
+
+    @property
+    def work_seconds(self) -> float:
+        """The time in which the cores beside the training thread do the work for all parameters."""
+        return ELEMENT_WORK_S * self.elements / max(self.cores - 1, 1)
 
     @property
     def is_slow(self) -> bool:
@@ -92,8 +99,9 @@ class Choice:
 
 def _choose_codec(wishes: Wishes, situation: Situation) -> str:
     """A byte costs less to encode than to encrypt. 2 bits pay only where they buy more exchanges."""
-    if wishes.codec != "auto":
-        return wishes.codec
+    for named in (wishes.codec, wishes.job_codec):
+        if named != "auto":
+            return named
     if situation.is_slow and wishes.every is None:
         return "int2"
     return "int4" if situation.plain_seconds > FIXED_WORK_S else "none"
@@ -110,7 +118,7 @@ def estimate_cost(wishes: Wishes, situation: Situation) -> float:
     if not situation.step_seconds:
         return 0
     sending = 2 * CODEC_SHARES[_choose_codec(wishes, situation)] * situation.plain_seconds  # as rank and as aggregator
-    calculated = max(sending, ELEMENT_WORK_S * situation.elements) / situation.step_seconds
+    calculated = max(sending, situation.work_seconds) / situation.step_seconds
     if not situation.exchange_seconds:
         return calculated
     limit = calculated if situation.is_elastic else 2 * calculated
@@ -138,7 +146,7 @@ def _choose_cycle(wishes: Wishes, situation: Situation, cost: float) -> tuple[in
     """Returns the steps of the next cycle, and its overlap."""
     if wishes.every is not None:
         return wishes.every, wishes.overlap or 0
-    work = min(cost, (FIXED_WORK_S + ELEMENT_WORK_S * situation.elements) / (situation.step_seconds or 1))
+    work = min(cost, (FIXED_WORK_S + situation.work_seconds) / (situation.step_seconds or 1))
     every = max(min(int(situation.steps / GROWTH), STEADY_STEPS), math.ceil(work / WORK_SHARE), 1)
     if wishes.overlap is not None:
         return max(every, wishes.overlap + 1, math.ceil((cost - wishes.overlap) / WORK_SHARE)), wishes.overlap
