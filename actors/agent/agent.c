@@ -32,6 +32,7 @@ enum {
     METRICS_AGAIN_MS = 1000, /* pause after a failed request */
     METRICS_BYTES_MAX = 1 << 20,
     PROFILE_MS = 10000,     /* an aggregator that is silent for so long has ended */
+    STEPS_MS = 5000,        /* older steps of a rank say nothing about the present */
     EARLY_JOINS_MAX = 1024, /* further tasks ask again */
     ANNOUNCE_MS = 3000,     /* a restart waits so long for the leader to learn of it */
     /*  After a pause, the masters have so long to stop the ranks. They also stop those on other
@@ -48,6 +49,8 @@ typedef struct {
     uint64_t rank, attempt;
     uint64_t pushed, pulled;
     model_transfer_t transfer;
+    step_figures_t steps;
+    int64_t steps_ns; /* when they came */
     bool stop_sent;
     bool has_joined;
     bool follows_keys;        /* as in its task_join */
@@ -288,13 +291,37 @@ static bool send_report (agent_t *self, context_t *ctx)
     return has_news;
 }
 
+static bool has_steps (const client_t *client, const context_t *ctx)
+{
+    return client->steps.counts && context_now (ctx) - client->steps_ns < MS_TO_NS (STEPS_MS);
+}
+
+static rank_sample_t add_steps (const agent_t *self, const context_t *ctx, rank_sample_t sample)
+{
+    for (size_t i = 0; i < self->clients.count; i++) {
+        const client_t *client = &self->clients.items[i];
+        if (!has_steps (client, ctx) || !client->steps.time_us ||
+            !is_run (client, sample.job_id, sample.rank, sample.attempt))
+            continue;
+        sample.used.steps_per_s = client->steps.recent_steps_per_s;
+        sample.used.exchange_percent = client->steps.recent_exchange_percent;
+    }
+    return sample;
+}
+
 static void take_usage (agent_t *self, context_t *ctx, const message_t *message)
 {
+    usage_sample_t sample = *(const usage_sample_t *)message->body;
+    rank_sample_t *ranks = memory_new ((sample.ranks.count + 1) * sizeof (*ranks));
+    for (size_t i = 0; i < sample.ranks.count; i++)
+        ranks[i] = add_steps (self, ctx, sample.ranks.items[i]);
+    sample.ranks.items = ranks;
     retain (&self->usage, message);
     for (size_t i = 0; !self->removed_ns && i < self->masters.count; i++) {
         address_t to = address_remote (&self->masters.items[i].key, "usage", 0);
-        context_send (ctx, &to, &usage_sample_record, message->body);
+        context_send (ctx, &to, &usage_sample_record, &sample);
     }
+    free (ranks);
 }
 
 /*  ---- to the tasks ---------------------------------------------------------------------- */
@@ -479,6 +506,8 @@ static void take_metrics (agent_t *self, context_t *ctx, const message_t *messag
     client->pushed = metrics->bytes_pushed;
     client->pulled = metrics->bytes_pulled;
     client->transfer = metrics->transfer;
+    client->steps = metrics->steps;
+    client->steps_ns = context_now (ctx);
     size_t count = self->points.count + metrics->points.count;
     if (count > POINTS_MAX)
         drop_points (self, count - POINTS_MAX);
@@ -592,7 +621,15 @@ static void reply_profiles (agent_t *self, context_t *ctx, const message_t *quer
         if (strcmp (profile->job_id, job_id) == 0)
             out.profiles.items[out.profiles.count++] = *profile;
     }
+    out.steps.items = memory_new ((self->clients.count + 1) * sizeof (*out.steps.items));
+    for (size_t i = 0; i < self->clients.count; i++) {
+        const client_t *client = &self->clients.items[i];
+        if (has_steps (client, ctx) && strcmp (client->job_id, job_id) == 0)
+            out.steps.items[out.steps.count++] =
+                (rank_steps_t){client->rank, client->attempt, client->steps};
+    }
     context_reply (ctx, query, &exchange_profiles_record, &out);
+    free (out.steps.items);
     free (out.profiles.items);
 }
 

@@ -140,6 +140,8 @@ void profiler_add_answer (profiler_t *self, const record_key_t *node, int64_t to
     exchange_path_t *path = node ? find_or_add_path (self, node) : NULL;
     self->answered_ns += took_ns;
     self->waited_ns += waited_ns;
+    self->all_answered_ns += took_ns;
+    self->all_waited_ns += waited_ns;
     if (!path)
         return;
     path->chunks++;

@@ -28,6 +28,7 @@ typedef struct {
     int64_t blocked_ns; /* at its begin */
     uint64_t rounds;
     int64_t answered_ns, waited_ns; /* sums over all chunks */
+    int64_t all_answered_ns, all_waited_ns; /* the same over all measurements */
     int64_t work_ns[WORK_KINDS];
     uint64_t sent[HOP_TRAFFIC_MAX], received[HOP_TRAFFIC_MAX];
     ARRAY (exchange_path_t) paths;

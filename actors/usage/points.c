@@ -21,7 +21,9 @@ static void merge (usage_point_t *self, const usage_point_t *next)
         (usage_figures_t){.cores = mix (a->cores, b->cores, part),
                           .memory = llround (mix ((double)a->memory, (double)b->memory, part)),
                           .busy_percent = mix (a->busy_percent, b->busy_percent, part),
-                          .celsius = mix (a->celsius, b->celsius, part)};
+                          .celsius = mix (a->celsius, b->celsius, part),
+                          .steps_per_s = mix (a->steps_per_s, b->steps_per_s, part),
+                          .exchange_percent = mix (a->exchange_percent, b->exchange_percent, part)};
 }
 
 /*  A time without samples counts for the width, so a long one stays a gap. */

@@ -10,7 +10,7 @@
 #include "actors/protocol/messages/usage.h"
 #include "runtime/array.h"
 
-enum { USAGE_TABLE_POINTS = 1 << 19 /* 28 MiB */ };
+enum { USAGE_TABLE_POINTS = 1 << 19 /* 36 MiB */ };
 
 /*  All zero: empty. */
 typedef struct {

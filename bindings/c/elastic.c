@@ -178,7 +178,9 @@ int nexus_elastic_wait (nexus_group_t *group, uint64_t changes, int64_t timeout_
         participant_t *participant = lock_group (group, session, error);
         if (!participant)
             return -1;
+        const int64_t begun_ns = clock_now_ns ();
         wait_for_change (group->participant, changes, left_ms < SLICE_MS ? left_ms : SLICE_MS);
+        atomic_fetch_add (&group->shared.steps.coordinator_ns, clock_now_ns () - begun_ns);
         participant_touch (participant, clock_now_ns ());
         is_changed = participant->changes != changes;
         unlock (group, 0);

@@ -486,6 +486,22 @@ NEXUS_EXPORT int nexus_barrier (nexus_group_t *group, uint64_t step, nexus_error
 NEXUS_EXPORT int nexus_report (nexus_group_t *group, const char *name, uint64_t step, double value,
                                nexus_error_t *error);
 
+/*  Counts further steps of this rank. Then `nexus job show` says whether further machines help. done
+    and total say how far the whole training is, in any unit; total is 0 if the length is not known.
+    Does not block. */
+NEXUS_EXPORT void nexus_count_steps (nexus_group_t *group, uint64_t steps, uint64_t done,
+                                     uint64_t total);
+
+typedef enum {
+    NEXUS_IN_STEPS,     /* it loads data and computes, as it would alone. This is so at first. */
+    NEXUS_IN_EXCHANGE,  /* it works or waits for an exchange */
+    NEXUS_BETWEEN_STEPS /* it does other things, such as a test of the model */
+} nexus_activity_t;
+
+/*  Says what the thread that counts the steps does from now on. Only that thread calls it. Does not
+    block. */
+NEXUS_EXPORT void nexus_set_activity (nexus_group_t *group, nexus_activity_t activity);
+
 /*  Writes a checkpoint of this rank, size bytes, into its checkpoint directory. It is on
     disk, with a checksum, when the call returns. Deletes old ones: the job file says how many are
     kept. */

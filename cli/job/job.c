@@ -11,6 +11,7 @@
 #include "cli/job/job_links.h"
 #include "cli/job/job_memory.h"
 #include "cli/job/job_stack.h"
+#include "cli/job/job_throughput.h"
 #include "cli/common/membership.h"
 #include "cli/common/pages.h"
 #include "cli/common/table.h"
@@ -459,7 +460,7 @@ static void print_cost (const cost_info_t *cost, bool ended)
 }
 
 static void print_job (const job_detail_t *detail, const usage_report_t *usage,
-                       const site_list_t *sites)
+                       const site_list_t *sites, const job_throughput_t *throughput)
 {
     const job_t *job = &detail->job;
     printf ("%-11s%s\n%-11s%s", "Job", job->id, "Phase",
@@ -473,6 +474,7 @@ static void print_job (const job_detail_t *detail, const usage_report_t *usage,
         printable_print (stdout, "%-11s%s\n", "", command);
     if (!job_phase_ended ((job_phase_t)job->phase))
         print_lost_workers (detail);
+    job_throughput_print (throughput);
     print_resizing (job);
     if (job_has_vacancies (&job->spec) && !job_phase_ended ((job_phase_t)job->phase))
         printf ("%-11s%s\n", "Size", membership_name_size (&detail->membership).text);
@@ -532,39 +534,41 @@ static void print_job (const job_detail_t *detail, const usage_report_t *usage,
 }
 
 /*  Only the workers know this. If they cannot be asked, the rest is still worth showing. */
-static void print_waiting_ranks (client_t *client, const char *id, arena_t *arena)
+static job_profile_t fetch_profile (client_t *client, const job_t *job, arena_t *arena)
 {
-    enum { RANKS_SHOWN = 8 };
     nexus_error_t error;
     job_profile_t profile;
-    fflush (stdout);
-    if (!client_fetch (client, client_path (client, "/api/v1/jobs/{}/profile", id), NULL,
-                       &job_profile_record, arena, &profile, &error))
-        waiting_ranks_print (&profile, RANKS_SHOWN);
+    if (job->phase != JOB_RUNNING ||
+        client_fetch (client, client_path (client, "/api/v1/jobs/{}/profile", job->id), NULL,
+                      &job_profile_record, arena, &profile, &error))
+        return (job_profile_t){0};
+    return profile;
 }
 
 static int show_job (client_t *client, const char *path)
 {
-    enum { CHANGES_SHOWN = 12 };
+    enum { CHANGES_SHOWN = 12, RANKS_SHOWN = 8 };
     nexus_error_t error;
     job_detail_t detail;
     arena_t arena;
     arena_init (&arena, 0, NULL, 0);
     int rc = client_fetch (client, path, NULL, &job_detail_record, &arena, &detail, &error);
     usage_report_t usage = {0};
+    job_profile_t profile = {0};
     if (rc == 0 && (detail.job.spec.resources.gpus || detail.job.spec.max_gpus))
         usage = usage_fetch (client, "jobs", detail.job.id, &arena);
     if (rc == 0) {
         const site_list_t sites = job_links_fetch (client, &detail, &arena);
-        print_job (&detail, &usage, &sites);
+        profile = fetch_profile (client, &detail.job, &arena);
+        print_job (&detail, &usage, &sites, &profile.throughput);
     }
     if (rc == 0 && job_has_vacancies (&detail.job.spec)) {
         event_list_t changes = membership_fetch_changes (client, detail.job.id, &arena);
         membership_print_changes (&changes, detail.job.id, CHANGES_SHOWN);
         if (!changes.events.count) /* the masters keep events only for some time */
             print_runs (&detail);
-    } else if (rc == 0 && detail.job.phase == JOB_RUNNING)
-        print_waiting_ranks (client, detail.job.id, &arena);
+    } else if (rc == 0)
+        waiting_ranks_print (&profile, RANKS_SHOWN);
     if (rc == 0 && detail.job.reason && !strcmp (detail.job.reason, REASON_SETUP_FAILED))
         watch_show_failure (client, &detail);
     arena_reset (&arena);

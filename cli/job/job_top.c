@@ -5,6 +5,7 @@
 #include "cli/common/membership.h"
 #include "cli/common/table.h"
 #include "cli/common/usage.h"
+#include "cli/job/job_throughput.h"
 #include "cli/job/waiting_ranks.h"
 
 #include <inttypes.h>
@@ -14,7 +15,7 @@
 
 enum {
     INTERVAL_MS = 2000,
-    OTHER_LINES = 20, /* on the screen, apart from ranks, workers and paths */
+    OTHER_LINES = 22, /* on the screen, apart from ranks, workers and paths */
     TALL_LINES = 48,  /* a lower screen has no room for the tables of rounds and those of use */
     USAGE_TABLES = 3,
     RANKS_MIN = 5,
@@ -158,6 +159,7 @@ static void print_some (const job_profile_t *profile, const event_list_t *change
     if (profile->round_ms > 0)
         printf (", %s rounds a minute", figure_count (60000 / profile->round_ms).text);
     putchar ('\n');
+    job_throughput_print (&profile->throughput);
     if (profile->encoding && *profile->encoding)
         puts (profile->encoding);
     for (size_t i = 0; i < profile->workers.count; i++)
@@ -271,6 +273,8 @@ const command_t command_job_top = {
         "The first line names what a round of the training depends on: a slow rank, a slow\n"
         "link, or the program itself. The tables show what each rank does in a round. Ranks\n"
         "that wait least for others come first. All figures are averages of the last rounds.\n"
+        "For nexus.torch, the lines Steps and Progress say whether further machines help, and\n"
+        "when the training ends. They cover the last five minutes.\n"
         "Communicators, which the backend of torch.distributed uses, have no rounds: for them\n"
         "it shows rates, and which rank waits for whom in which call.\n"
         "For an elastic job it also shows the share of each rank, and who joined and left.\n"

@@ -19,6 +19,9 @@ try {
   await page.shows("2 (min 2, max 200)", ".facts");
   await page.shows("50.0 %", '[aria-label="Shares of the ranks"]');
   await page.shows("2 running, 198 vacant");
+  await page.shows("2 machines do ", ".throughput");
+  await page.shows(" min left (until ", ".throughput");
+  await page.shows("Steps a second", '.chart[data-metric="Steps a second"]');
   const count = (place) => page.run((p) => document.querySelectorAll(p).length, place);
   assert.equal(await count('table[aria-label="Ranks"] tbody tr'), 3);
   assert.equal(await count('select[aria-label="Rank"] option'), 4);

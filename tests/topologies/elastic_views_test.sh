@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `nexus job show`, `nexus job top` and the dashboard show the size of an elastic job, who came and went, and the shares
-# of its ranks. All vacant ranks take one line.
+# and the steps of its ranks. All vacant ranks take one line.
 # shellcheck source=tests/topologies/lib.sh
 . "$(dirname "$0")/lib.sh"
 start_cluster --masters 1 --workers 3 --sites 1 --cpu 1 >/dev/null
@@ -16,8 +16,10 @@ while not (status := coordinator.wait(1)).timeline:
         coordinator.publish_timeline()
 coordinator.train(True)
 coordinator.trained(None, 100 * (group.rank + 1))
+began = time.monotonic()
 while not os.path.exists(sys.argv[1]) and not group.stopping:
     time.sleep(0.1)
+    group.count_steps(1, 1000 + round(time.monotonic() - began), 4000)
     if group.rank == 0 and os.path.exists(sys.argv[1] + "-soon"):
         coordinator.trained(None)
 coordinator.close()

@@ -462,6 +462,20 @@ static void test_measurements_wait_for_a_master (void **state)
     assert_int_equal (read_profiles ("a-1")->profiles.count, 0);
 }
 
+static void test_the_steps_of_a_silent_rank_expire (void **state)
+{
+    (void)state;
+    run_task (40, TASK_RUNNING);
+    from_task (40, &task_metrics_record, &(task_metrics_t){.steps = {.counts = true, .steps = 7}});
+    assert_int_equal (read_profiles ("b-2")->steps.count, 0);
+    const exchange_profiles_t *found = read_profiles ("a-1");
+    assert_int_equal (found->steps.count, 1);
+    assert_int_equal (found->steps.items[0].rank, 3);
+    assert_int_equal (found->steps.items[0].figures.steps, 7);
+    harness_advance (harness, 5000);
+    assert_int_equal (read_profiles ("a-1")->steps.count, 0);
+}
+
 static void test_metric_values_go_to_the_leader (void **state)
 {
     (void)state;
@@ -639,6 +653,7 @@ int main (void)
         cmocka_unit_test_setup_teardown (test_a_task_that_is_not_assigned_must_stop, setup,
                                          teardown),
         cmocka_unit_test_setup_teardown (test_measurements_wait_for_a_master, setup, teardown),
+        cmocka_unit_test_setup_teardown (test_the_steps_of_a_silent_rank_expire, setup, teardown),
         cmocka_unit_test_setup_teardown (test_metric_values_go_to_the_leader, setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_metric_value_without_a_time_gets_one, setup,
                                          teardown),

@@ -441,6 +441,7 @@ static void contributor_timer (void *state, context_t *ctx, uint64_t timer, uint
     open_calls_check (&self->exchange, ctx);
     transfer_watch_tick (&self->metrics.transfer, &self->exchange, ctx);
     rank_metrics_count_batches (&self->metrics, ctx, false);
+    rank_metrics_measure_steps (&self->metrics, ctx);
     if (now - self->metrics.metrics_at >= MS_TO_NS (1000))
         rank_metrics_flush (&self->metrics, ctx);
     if (now - self->metrics.profile_at >= MS_TO_NS (1000))

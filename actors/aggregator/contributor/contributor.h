@@ -27,6 +27,7 @@
 */
 #pragma once
 
+#include "actors/aggregator/contributor/step_counters.h"
 #include "actors/aggregator/cuda/module.h"
 #include "actors/protocol/messages/cluster.h"
 #include "actors/protocol/messages/data.h"
@@ -65,6 +66,7 @@ typedef struct {
     _Atomic int64_t waiters; /* its threads that wait now */
     _Atomic int64_t waits_since_ns;
     _Atomic int64_t waited_ns; /* until waiters was 0 last */
+    step_counters_t steps;     /* written by the program */
 } contributor_shared_t;
 
 /*  Returns whether the job has a rank of an older release than the program requires. */

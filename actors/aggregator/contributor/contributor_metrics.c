@@ -75,6 +75,31 @@ void rank_metrics_count_batches (rank_metrics_t *self, context_t *ctx, bool ends
     self->batches_at = context_now (ctx);
 }
 
+static bool counts_steps (const rank_metrics_t *self)
+{
+    return atomic_load (&self->exchange->args->shared->steps.counts);
+}
+
+void rank_metrics_measure_steps (rank_metrics_t *self, const context_t *ctx)
+{
+    if (!counts_steps (self))
+        return;
+    const contributor_shared_t *shared = self->exchange->args->shared;
+    const int64_t now_ns = context_now (ctx);
+    const step_mark_t mark = {.now_ns = now_ns,
+                              .epoch = atomic_load (&shared->epoch),
+                              .steps = atomic_load (&shared->steps.steps),
+                              .done = atomic_load (&shared->steps.done),
+                              .total = atomic_load (&shared->steps.total),
+                              .between_ns = stopwatch_read (&shared->steps.between_ns, now_ns),
+                              .exchange_ns = stopwatch_read (&shared->steps.exchange_ns, now_ns),
+                              .blocked_ns = exchange_blocked_ns (self->exchange),
+                              .coordinator_ns = atomic_load (&shared->steps.coordinator_ns),
+                              .answered_ns = self->exchange->profiler.all_answered_ns,
+                              .waited_ns = self->exchange->profiler.all_waited_ns};
+    step_meter_tick (&self->steps, &mark);
+}
+
 static uint64_t traffic (const rank_metrics_t *self)
 {
     return atomic_load (&self->exchange->args->shared->pushed) +
@@ -90,13 +115,16 @@ void rank_metrics_flush (rank_metrics_t *self, context_t *ctx)
 {
     const model_transfer_t transfer = transfer_watch_report (&self->transfer, ctx);
     const bool tells_transfer = transfer.bytes_total || self->transfer_told;
-    if (self->metrics_request || (rank_metrics_delivered (self) && !tells_transfer))
+    const bool tells_steps = counts_steps (self);
+    if (self->metrics_request || (rank_metrics_delivered (self) && !tells_transfer && !tells_steps))
         return;
     metric_point_t points[POINTS_MAX];
     task_metrics_t metrics = {.points = {points, self->point_count},
                               .bytes_pushed = atomic_load (&self->exchange->args->shared->pushed),
                               .bytes_pulled = atomic_load (&self->exchange->args->shared->pulled),
                               .transfer = transfer};
+    if (tells_steps)
+        metrics.steps = step_meter_read (&self->steps);
     for (size_t i = 0; i < self->point_count; i++)
         points[i] = (metric_point_t){self->points[i].name, self->points[i].step,
                                      self->points[i].value, self->points[i].time_ms};

@@ -2,6 +2,7 @@
 #pragma once
 
 #include "actors/aggregator/contributor/contributor_transfer.h"
+#include "actors/aggregator/contributor/step_meter.h"
 
 enum { POINTS_MAX = 1024 };
 
@@ -25,6 +26,7 @@ typedef struct {
     exchange_t *exchange; /* what is measured */
     communicator_state_t communicator;
     transfer_watch_t transfer;
+    step_meter_t steps;
     point_t points[POINTS_MAX];
     size_t point_count;
     size_t points_sent;
@@ -45,6 +47,8 @@ void rank_metrics_take_progress (rank_metrics_t *self, context_t *ctx,
                                  const exchange_progress_t *report);
 /*  Reports the batches of an elastic job (batch_counts.h) every few seconds; with ends, at once. */
 void rank_metrics_count_batches (rank_metrics_t *self, context_t *ctx, bool ends);
+/*  Reads what the program has told about its steps. Call it at each tick. */
+void rank_metrics_measure_steps (rank_metrics_t *self, const context_t *ctx);
 void rank_metrics_flush (rank_metrics_t *self, context_t *ctx);
 void rank_metrics_answer (rank_metrics_t *self, const message_t *message);
 bool rank_metrics_delivered (const rank_metrics_t *self);

@@ -221,15 +221,20 @@ static bool is_slow_link (const job_profile_t *profile, const char *worker)
     return slowest > 0 && fastest < INFINITY && fastest > 2 * slowest;
 }
 
+const char *diagnosis_find_slow_link (const job_profile_t *profile)
+{
+    for (size_t i = 0; i < profile->workers.count; i++)
+        if (is_slow_link (profile, profile->workers.items[i].worker))
+            return profile->workers.items[i].worker;
+    return NULL;
+}
+
 static void explain_network (const job_profile_t *profile, const group_t *all,
                              char text[DIAGNOSIS_MAX])
 {
     figure_t blocked = figure_measured (mean (all, all->waiting + all->transfer));
     figure_t round = figure_measured (profile->round_ms);
-    const char *slow = NULL;
-    for (size_t i = 0; i < profile->workers.count && !slow; i++)
-        if (is_slow_link (profile, profile->workers.items[i].worker))
-            slow = profile->workers.items[i].worker;
+    const char *slow = diagnosis_find_slow_link (profile);
     if (slow)
         say (text, "The link of worker %s is the limit: the ranks wait %s of each %s " FOR_DATA,
              slow, blocked.text, round.text);

@@ -12,6 +12,8 @@ enum { DIAGNOSIS_MAX = 300 };
     the job. */
 void diagnosis_write (const job_t *job, const task_t *tasks, size_t count,
                       const job_profile_t *profile, char text[DIAGNOSIS_MAX]);
+/*  Returns the worker whose link explains which paths are slow, or NULL. */
+const char *diagnosis_find_slow_link (const job_profile_t *profile);
 /*  Adds the remedy for a job with tunnels through a master, if the sentence blames the network. */
 void diagnosis_advise_open_worker (char text[DIAGNOSIS_MAX]);
 /*  Writes how gradients are encoded, and why, as the rank or aggregator says that encodes most. */

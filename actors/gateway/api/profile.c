@@ -5,6 +5,7 @@
 #include "actors/gateway/api/diagnosis.h"
 #include "actors/gateway/api/handlers.h"
 #include "actors/gateway/api/membership.h"
+#include "actors/gateway/api/throughput.h"
 #include "transport/door/tunnel_host.h"
 
 #include <math.h>
@@ -213,6 +214,32 @@ static void write_tunnel_limit (const call_t *call, char text[DIAGNOSIS_MAX])
         diagnosis_advise_open_worker (text);
 }
 
+static int write_throughput (call_t *call)
+{
+    const profiled_t *self = call->state;
+    job_profile_t *out = call->output;
+    ARRAY (throughput_report_t) reports = {0};
+    for (size_t i = 0; i < call->answered.count; i++) {
+        const exchange_profiles_t *answer =
+            message_body (call->answered.items[i].reply, exchange_profiles);
+        for (size_t k = 0; answer && k < answer->steps.count; k++)
+            *array_add (&reports) = (throughput_report_t){.key = call->answered.items[i].to.node,
+                                                          .worker = out->workers.items[i].worker,
+                                                          .steps = &answer->steps.items[k]};
+    }
+    const throughput_facts_t facts = {.job = &self->job,
+                                      .tasks = self->tasks,
+                                      .task_count = self->task_count,
+                                      .reports = reports.items,
+                                      .report_count = reports.count,
+                                      .profile = out,
+                                      .now_ms = context_wall_ms (call->ctx)};
+    const int rc = throughput_describe (&facts, &call->arena, &out->throughput);
+    array_free (&reports);
+    return rc ? nexus_error_set (&call->error, NEXUS_EXHAUSTED, "the job does not fit into memory")
+              : 0;
+}
+
 static int show_profile (call_t *call)
 {
     const profiled_t *self = call->state;
@@ -238,7 +265,7 @@ static int show_profile (call_t *call)
     divide_paths (out);
     qsort (out->ranks.items, out->ranks.count, sizeof (*out->ranks.items), compare_ranks);
     out->round_ms = find_round_ms (out);
-    if (write_encoding (call))
+    if (write_encoding (call) || write_throughput (call))
         return -1;
     diagnosis_write (&self->job, self->tasks, self->task_count, out, text);
     write_tunnel_limit (call, text);

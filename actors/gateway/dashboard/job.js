@@ -1,4 +1,5 @@
 // A job: what it does, why it waits, its curves, ranks and output.
+import { useMemo } from "preact/hooks";
 import { post } from "./api.js";
 import { mayLookInside, mayStop, useCaller } from "./caller.js";
 import { Charts } from "./chart.js";
@@ -12,8 +13,9 @@ import { Models, NewestModel } from "./models.js";
 import { isZero, Outputs, storedRuns } from "./outputs.js";
 import { Paths } from "./paths.js";
 import { Profile } from "./profile.js";
+import { Throughput } from "./throughput.js";
 import { Ago, AskButton, Cut, Duration, Empty, Facts, Fault, html, Section, State, Table, Tabs } from "./ui.js";
-import { Usage, useHistory } from "./usage.js";
+import { hasSteps, Steps, Usage, useHistory } from "./usage.js";
 
 export const JobLinks = ({ ids }) => ids.map((id, i) => html`${i ? ", " : ""}<a href=${`#/jobs/${encodeURIComponent(id)}`}>${id}</a>`);
 
@@ -159,7 +161,9 @@ export function Job({ id, part }) {
   const { data, error } = useResource(path, { matches: (event) => event.name === id, every: 3000 });
   const caller = useCaller();
   const phase = data?.job.phase;
-  const curves = useCurves(id, !!phase && !ended(phase));
+  const all = useCurves(id, !!phase && !ended(phase));
+  const isCounted = hasSteps(useHistory(data && path)); // then the speed need not be derived from metrics
+  const curves = useMemo(() => all.filter((curve) => !(isCounted && curve.isDerived)), [all, isCounted]);
   if (!data) return error ? html`<${Fault} error=${error} />` : html`<${Empty}>Loading…<//>`;
   const { job, tasks, membership } = data;
   const { gang } = job.spec;
@@ -177,6 +181,7 @@ export function Job({ id, part }) {
     </div>
     <${Fault} error=${error} />
     ${whyOf(job) && html`<p class=${`why ${phase}`}>${whyOf(job)}</p>`}
+    ${phase === "running" && data.shards.length > 0 && html`<${Throughput} job=${id} />`}
     ${job.purged_ms > 0 && html`<p class="why">This job was purged on ${date(job.purged_ms)}: its files, outputs and models are deleted.</p>`}
     ${tasks.filter(hasRun).map((task) => html`<${Kept} key=${task.rank} task=${task} />`)}
     <${Facts} items=${[
@@ -204,6 +209,7 @@ export function Job({ id, part }) {
     ]} />
     ${tasks.filter((task) => task.hang?.found).slice(0, HANGS_SHOWN).map((task) => html`<${Hang} key=${task.rank} task=${task} />`)}
     ${curves.length > 0 && html`<${Charts} runs=${[curves]} starts=${[job.started_ms]} />`}
+    <${Steps} path=${path} />
     <${Ranks} detail=${data} path=${path} />
     <${Log} job=${id} ranks=${[...tasks, ...(data.retired ?? [])].filter(hasRun).map((task) => task.rank)} />
     ${!over && tasks.some((task) => task.phase === "running") && mayLookInside(caller, job) && html`<${Inside} job=${id} />`}

@@ -51,7 +51,7 @@ function list(curves) {
   named.sort((a, b) => order(a.name) - order(b.name) || a.name.localeCompare(b.name));
   const rate = speed(curves);
   if (rate.steps.length > 1 && !named.some(({ name }) => order(name) === 2))
-    named.push({ name: "steps_per_second", ...rate });
+    named.push({ name: "steps_per_second", isDerived: true, ...rate });
   return named;
 }
 

@@ -15,11 +15,11 @@ const Bar = ({ rank, longest }) => html`
       style=${{ width: `${(100 * rank[name]) / longest}%` }}></i>`)}
   </span>`;
 
+export const useProfile = (job, runs) =>
+  useResource(runs && `/api/v1/jobs/${encodeURIComponent(job)}/profile`, { matches: () => false, every: 2000 });
+
 export function Profile({ job, runs }) {
-  const { data, error } = useResource(runs && `/api/v1/jobs/${encodeURIComponent(job)}/profile`, {
-    matches: () => false,
-    every: 2000,
-  });
+  const { data, error } = useProfile(job, runs);
   if (!runs) return html`<${Empty}>This is measured while the job runs.<//>`;
   if (!data) return html`<${Empty}>${error ? error.message : "Measuring…"}<//>`;
   if (!data.round_ms) return html`<${Empty}>${data.summary || "No round was measured yet."}<//>`;

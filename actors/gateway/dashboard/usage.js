@@ -1,4 +1,4 @@
-// The cores, the memory and the GPUs that a job or a worker uses over time.
+// The cores, the memory and the GPUs that a job or a worker uses over time, and the steps of ranks.
 import { useState } from "preact/hooks";
 import { Chart, Swatch } from "./chart.js";
 import { bytes } from "./format.js";
@@ -14,6 +14,10 @@ const OF_GPUS = {
   "GPU busy": { field: "busy_percent", write: (value) => `${Math.round(value)}%`, top: 100 },
   "GPU memory": memory,
   "GPU temperature": { field: "celsius", write: (value) => `${Math.round(value)} °C`, top: 100 },
+};
+const OF_STEPS = {
+  "Steps a second": { field: "steps_per_s", write: (value) => String(+value.toPrecision(3)), top: 0.001 },
+  "Time for exchanges": { field: "exchange_percent", write: (value) => `${Math.round(value)}%`, top: 10 },
 };
 
 function curveOf({ points }, field) {
@@ -33,16 +37,17 @@ function nameOf({ job_id, rank, worker, gpu_index, of_ranks }) {
 }
 
 export function useHistory(path, rank) {
-  return useResource(`${path}/usage?history=true${rank ? `&from_rank=${rank}` : ""}`, { matches: () => false }).data;
+  const query = `history=true${rank ? `&from_rank=${rank}` : ""}`;
+  return useResource(path && `${path}/usage?${query}`, { matches: () => false }).data;
 }
 
 // Draws the series of one kind, a page at a time. An answer has the points of only some ranks.
-function Group({ path, all, ofGpus }) {
+function Group({ path, all, ofGpus, kinds = ofGpus ? OF_GPUS : OF_HOSTS }) {
   const [first, setFirst] = useState(0);
   const choose = (series) => series.filter(({ gpu }) => gpu >= 0 === ofGpus);
   const own = choose(all);
   const shown = choose(listSeries(useHistory(path, own[first]?.rank))).slice(first, first + COLOURS);
-  const units = Object.entries(ofGpus ? OF_GPUS : OF_HOSTS).filter(([, { field }]) => shown.some(({ mean }) => mean[field] >= 0));
+  const units = Object.entries(kinds).filter(([, { field }]) => shown.some(({ mean }) => mean[field] >= 0));
   return own.length > 0 && html`
     <div class="controls">
       ${shown.map((series, i) => html`<span><${Swatch} index=${i} />${nameOf(series)}</span>`)}
@@ -55,6 +60,19 @@ function Group({ path, all, ofGpus }) {
       ${units.map(([title, unit]) => html`
         <${Chart} key=${title + shown.length} title=${title} unit=${unit} curves=${shown.map((series) => curveOf(series, unit.field))} />`)}
     </div>`;
+}
+
+export const hasSteps = (report) => report?.series.some(({ mean }) => mean.steps_per_s >= 0);
+
+// path is that of a job in the API.
+export function Steps({ path }) {
+  const data = useHistory(path);
+  return hasSteps(data) && html`
+    <${Section} title="Ranks over time">
+      <div class="usage">
+        <${Group} key=${path} path=${path} all=${data.series} ofGpus=${false} kinds=${OF_STEPS} />
+      </div>
+    <//>`;
 }
 
 // path is that of a job or a worker in the API.

@@ -127,6 +127,12 @@ RECORD_DEFINE (worker_profile, 0, 0, "What the aggregators of a worker do in a r
 #define RECORD_SELF path_profile_t
 RECORD_DEFINE (path_profile, 0, 0, "Transfers between two workers.", PATH_PROFILE)
 #undef RECORD_SELF
+#define RECORD_SELF rank_throughput_t
+RECORD_DEFINE (rank_throughput, 0, 0, "The steps of a rank, and the rest of its time.", RANK_THROUGHPUT)
+#undef RECORD_SELF
+#define RECORD_SELF job_throughput_t
+RECORD_DEFINE (job_throughput, 0, 0, "The steps of a training, and its progress.", JOB_THROUGHPUT)
+#undef RECORD_SELF
 #define RECORD_SELF job_profile_t
 RECORD_DEFINE (job_profile, 0, 0, "Where the time of a training goes.", JOB_PROFILE)
 #undef RECORD_SELF

@@ -368,6 +368,27 @@ RECORD_DECLARE (worker_profile, WORKER_PROFILE)
     F (UINT, chunks, _, .doc = "Chunks that were measured.") \
     F (REAL, transfer_ms, _, .unit = "ms", .doc = "Mean time of a chunk on the way there and of its result on the way back.")
 RECORD_DECLARE (path_profile, PATH_PROFILE)
+#define RANK_THROUGHPUT(F) \
+    F (UINT, rank, _, .since = 5, .doc = "Rank.") \
+    F (STRING, worker, _, .since = 5, .max = 63, .doc = "Its worker.") \
+    F (REAL, measured_ms, _, .since = 5, .unit = "ms", .doc = "The time that its figures cover: about five minutes, or since the ranks have changed.") \
+    F (REAL, steps_per_s, _, .since = 5, .doc = "Its steps in a second. Each of its processes counts.") \
+    F (REAL, alone_steps_per_s, _, .since = 5, .doc = "The same without the next four parts of its time.") \
+    F (REAL, waiting_percent, _, .since = 5, .unit = "%", .doc = "It waits for other ranks.") \
+    F (REAL, transfer_percent, _, .since = 5, .unit = "%", .doc = "It waits for its data on the way to the aggregators and back.") \
+    F (REAL, work_percent, _, .since = 5, .unit = "%", .doc = "It copies, checks and saves for Nexus.") \
+    F (REAL, between_percent, _, .since = 5, .unit = "%", .doc = "Its script does other things than steps, such as tests between epochs.")
+RECORD_DECLARE (rank_throughput, RANK_THROUGHPUT)
+#define JOB_THROUGHPUT(F) \
+    F (STRING, statement, _, .since = 5, .max = 600, .doc = "Whether further machines help, and what takes the rest of the time. Empty: the job does not run, or counts no steps.") \
+    F (STRING, progress, _, .since = 5, .max = 100, .doc = "How far it is, and the time that is left. Empty: its length is not known.") \
+    F (UINT, machines, _, .since = 5, .doc = "Workers with measured ranks.") \
+    F (REAL, steps_per_s, _, .since = 5, .doc = "Of all measured ranks.") \
+    F (REAL, factor, _, .since = 5, .doc = "These steps, divided by alone_steps_per_s of the ranks of the fastest machine; 0: the statement has none.") \
+    F (REAL, progress_percent, _, .since = 5, .def = "-1", .min = -1, .max = 100, .unit = "%", .doc = "How far it is; -1: not known.") \
+    F (INT, end_ms, _, .since = 5, .unit = "ms since 1970", .doc = "When it ends at the measured speed; 0: not known.") \
+    F (RECORDS, ranks, rank_throughput, .since = 5, .max = 4096, .doc = "Those that run and are measured, by worker.")
+RECORD_DECLARE (job_throughput, JOB_THROUGHPUT)
 #define JOB_PROFILE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "The job.") \
     F (ENUM, phase, job_phase, .doc = "Its phase.") \
@@ -378,7 +399,8 @@ RECORD_DECLARE (path_profile, PATH_PROFILE)
     F (RECORDS, traffic, hop_traffic, .max = 14, .doc = "What all of them sent, by hop and codec.") \
     F (RECORDS, paths, path_profile, .max = 4096, .doc = "Pairs of workers that exchange data.") \
     F (STRING, encoding, _, .max = 300, .doc = "With aggregation.codec: auto: how gradients are encoded between workers, and why. Empty: they are not.") \
-    F (RECORD, membership, job_membership, .since = 2, .doc = "Of an elastic job.")
+    F (RECORD, membership, job_membership, .since = 2, .doc = "Of an elastic job.") \
+    F (RECORD, throughput, job_throughput, .since = 5, .doc = "Of a training that counts its steps, as nexus.torch does.")
 RECORD_DECLARE (job_profile, JOB_PROFILE)
 
 /*  ---- workers and tokens ------------------------------------------------------- */

@@ -9,6 +9,7 @@
 #include "actors/protocol/messages/job.h"
 #include "actors/protocol/messages/missing_path.h"
 #include "actors/protocol/messages/model_transfer.h"
+#include "actors/protocol/messages/step_figures.h"
 #include "runtime/message.h"
 
 /* clang-format off */
@@ -721,7 +722,8 @@ RECORD_DECLARE (task_join, TASK_JOIN)
     F (RECORDS, points, metric_point, .max = 1024, .doc = "Values.") \
     F (UINT, bytes_pushed, _, .doc = "So far.") \
     F (UINT, bytes_pulled, _, .doc = "So far.") \
-    F (RECORD, transfer, model_transfer, .since = 5, .doc = "Of its model, if that has travelled for a second.")
+    F (RECORD, transfer, model_transfer, .since = 5, .doc = "Of its model, if that has travelled for a second.") \
+    F (RECORD, steps, step_figures, .since = 5, .doc = "If its program counts them, it sends these every second.")
 RECORD_DECLARE (task_metrics, TASK_METRICS)
 /*  Tells a task that its job is being stopped. "agent" sends it. */
 #define TASK_STOP(F) F (UINT, grace_ms, _, .doc = "Until it is killed.")

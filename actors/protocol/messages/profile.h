@@ -7,6 +7,7 @@
 #pragma once
 
 #include "actors/protocol/messages/job.h"
+#include "actors/protocol/messages/step_figures.h"
 
 /* clang-format off */
 
@@ -67,7 +68,8 @@ RECORD_DECLARE (profiles_read, PROFILES_READ)
 #define EXCHANGE_PROFILES(F) \
     F (RECORDS, profiles, exchange_profile, .max = 8192, .doc = "Of its ranks and aggregators.") \
     F (UINT, files_per_s, _, .since = 2, .unit = "bytes", .doc = "Checkpoints and outputs that the worker sends to the masters each second.") \
-    F (UINT, logs_per_s, _, .since = 2, .unit = "bytes", .doc = "The same for logs.")
+    F (UINT, logs_per_s, _, .since = 2, .unit = "bytes", .doc = "The same for logs.") \
+    F (RECORDS, steps, rank_steps, .since = 5, .max = 8192, .doc = "Of its ranks that have reported steps in the last seconds.")
 RECORD_DECLARE (exchange_profiles, EXCHANGE_PROFILES)
 
 /* clang-format on */

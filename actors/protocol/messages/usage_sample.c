@@ -19,7 +19,8 @@ RECORD_DEFINE (usage_sample, 1041, 0, "What is in use on a worker now.", USAGE_S
 #undef RECORD_SELF
 /* clang-format on */
 
-const usage_figures_t usage_unknown = {USAGE_UNKNOWN, USAGE_UNKNOWN, USAGE_UNKNOWN, USAGE_UNKNOWN};
+const usage_figures_t usage_unknown = {USAGE_UNKNOWN, USAGE_UNKNOWN, USAGE_UNKNOWN,
+                                       USAGE_UNKNOWN, USAGE_UNKNOWN, USAGE_UNKNOWN};
 
 const usage_figures_t *usage_sample_find_gpu (const usage_sample_t *self, int64_t index)
 {

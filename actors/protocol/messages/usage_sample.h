@@ -21,7 +21,9 @@ enum {
     F (REAL, cores, _, .def = "-1", .min = -1, .max = 65536, .doc = "Busy CPU cores; -1: unknown, or a GPU.") \
     F (INT, memory, _, .def = "-1", .min = -1, .max = 1e15, .doc = "Bytes of memory in use; -1: unknown.") \
     F (REAL, busy_percent, _, .def = "-1", .min = -1, .max = 100, .doc = "The part of the time in which a GPU has run a kernel; -1: unknown, or no GPU.") \
-    F (REAL, celsius, _, .def = "-1", .min = -1, .max = 1000, .doc = "The temperature of a GPU; -1: unknown, or no GPU.")
+    F (REAL, celsius, _, .def = "-1", .min = -1, .max = 1000, .doc = "The temperature of a GPU; -1: unknown, or no GPU.") \
+    F (REAL, steps_per_s, _, .since = 5, .def = "-1", .min = -1, .max = 1e9, .doc = "Steps that a rank makes in a second; -1: unknown, or no rank.") \
+    F (REAL, exchange_percent, _, .since = 5, .def = "-1", .min = -1, .max = 100, .doc = "The part of its time in which it waits or works for exchanges; -1: unknown, or no rank.")
 RECORD_DECLARE (usage_figures, USAGE_FIGURES)
 
 #define GPU_SAMPLE(F) \

@@ -110,6 +110,8 @@ _PLAIN: tuple[tuple[Any, ...], ...] = (
     ("nexus_link_rate", c.c_uint64, _group),
     ("nexus_measure_link", c.c_uint64, _group, c.c_uint64),
     ("nexus_stopping", c.c_int, _group),
+    ("nexus_count_steps", None, _group, c.c_uint64, c.c_uint64, c.c_uint64),
+    ("nexus_set_activity", None, _group, c.c_int),
     ("nexus_traffic", None, _group, _out_u64, _out_u64),
     ("nexus_tensor_data", c.c_void_p, _tensor),
     ("nexus_tensor_destroy", None, c.POINTER(c.c_void_p)),
@@ -187,7 +189,8 @@ _FAILING: tuple[tuple[Any, ...], ...] = (
     ("nexus_plugin_receive", c.c_void_p, c.c_void_p, c.c_int64),
     ("nexus_plugin_answer", c.c_int, c.c_void_p, c.POINTER(c.c_void_p), c.POINTER(Response)),
 )
-
+#: These keep the lock of the interpreter. To get it back from another thread can take milliseconds.
+_OF_EACH_STEP = ("nexus_count_steps", "nexus_set_activity")
 
 _OF_WORKER = Path("/.nexus/host")
 
@@ -265,6 +268,8 @@ def _bind() -> c.CDLL:
         loaded = _load()
     except Error as error:
         return cast(c.CDLL, _Missing(str(error)))
+    for name in _OF_EACH_STEP:
+        setattr(loaded, name, c.PYFUNCTYPE(None)((name, loaded)))
     for name, result, *arguments in _PLAIN:
         function = getattr(loaded, name)
         function.restype, function.argtypes = result, arguments

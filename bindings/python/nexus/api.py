@@ -1632,6 +1632,10 @@ class UsageFigures(Record):
     """The part of the time in which a GPU has run a kernel; -1: unknown, or no GPU."""
     celsius: float = 0.0
     """The temperature of a GPU; -1: unknown, or no GPU."""
+    steps_per_s: float = 0.0
+    """Steps that a rank makes in a second; -1: unknown, or no rank."""
+    exchange_percent: float = 0.0
+    """The part of its time in which it waits or works for exchanges; -1: unknown, or no rank."""
 
 
 @dataclass
@@ -1793,6 +1797,56 @@ class PathProfile(Record):
 
 
 @dataclass
+class RankThroughput(Record):
+    """The steps of a rank, and the rest of its time."""
+
+    rank: int = 0
+    """Rank."""
+    worker: str = ""
+    """Its worker."""
+    measured_ms: float = 0.0
+    """The time that its figures cover: about five minutes, or since the ranks have changed. (ms)"""
+    steps_per_s: float = 0.0
+    """Its steps in a second. Each of its processes counts."""
+    alone_steps_per_s: float = 0.0
+    """The same without the next four parts of its time."""
+    waiting_percent: float = 0.0
+    """It waits for other ranks. (%)"""
+    transfer_percent: float = 0.0
+    """It waits for its data on the way to the aggregators and back. (%)"""
+    work_percent: float = 0.0
+    """It copies, checks and saves for Nexus. (%)"""
+    between_percent: float = 0.0
+    """Its script does other things than steps, such as tests between epochs. (%)"""
+
+
+@dataclass
+class JobThroughput(Record):
+    """The steps of a training, and its progress."""
+
+    statement: str = ""
+    """Whether further machines help, and what takes the rest of the time. Empty: the job does
+    not run, or counts no steps."""
+    progress: str = ""
+    """How far it is, and the time that is left. Empty: its length is not known."""
+    machines: int = 0
+    """Workers with measured ranks."""
+    steps_per_s: float = 0.0
+    """Of all measured ranks."""
+    factor: float = 0.0
+    """These steps, divided by alone_steps_per_s of the ranks of the fastest machine; 0: the
+    statement has none."""
+    progress_percent: float = 0.0
+    """How far it is; -1: not known. (%)"""
+    end_ms: int = 0
+    """When it ends at the measured speed; 0: not known. (ms since 1970)"""
+    ranks: list[RankThroughput] = field(default_factory=list)
+    """Those that run and are measured, by worker."""
+
+    _converters = dict(ranks=RankThroughput.from_json)
+
+
+@dataclass
 class JobProfile(Record):
     """Where the time of a training goes."""
 
@@ -1817,10 +1871,12 @@ class JobProfile(Record):
     they are not."""
     membership: JobMembership = field(default_factory=JobMembership)
     """Of an elastic job."""
+    throughput: JobThroughput = field(default_factory=JobThroughput)
+    """Of a training that counts its steps, as nexus.torch does."""
 
     _converters = dict(ranks=RankProfile.from_json, workers=WorkerProfile.from_json,
                        traffic=HopTraffic.from_json, paths=PathProfile.from_json,
-                       membership=JobMembership.from_json)
+                       membership=JobMembership.from_json, throughput=JobThroughput.from_json)
 
 
 @dataclass

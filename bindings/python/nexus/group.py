@@ -31,6 +31,7 @@ from nexus.errors import Invalid, NoAggregators, NotFound, Unavailable
 
 #: In the order of ``nexus.h``.
 REDUCTIONS = ("sum", "mean", "max", "or", "min")
+IN_STEPS, IN_EXCHANGE, BETWEEN_STEPS = range(3)  # for Group.set_activity
 CODECS = ("auto", "none", "bfloat16", "float16", "int8", "int4", "top_k", "int2")
 MERGE_CODECS = CODECS
 BASE_BLOCK = 65536  # NEXUS_BASE_BLOCK of nexus.h
@@ -412,6 +413,18 @@ class Group:
         ``report(step, **{"train/loss": 0.3})``. ``nexus job metrics`` shows them."""
         for name, value in values.items():
             _library.call("nexus_report", self._live(), name.encode(), step, float(value))
+
+    def count_steps(self, steps: int = 1, done: int = 0, total: int = 0) -> None:
+        """Counts further steps of this rank, so that ``nexus job show`` says whether further machines help. ``done`` of
+        ``total`` is how far the whole training is, in any unit; 0: not known. ``nexus.torch`` calls it."""
+        if self._handle is not None:
+            _library.library.nexus_count_steps(self._handle, steps, done, total)
+
+    def set_activity(self, activity: int) -> None:
+        """Says what the thread that counts the steps does from now on: ``IN_STEPS``, ``IN_EXCHANGE`` or
+        ``BETWEEN_STEPS`` of this module. ``nexus.torch`` calls it."""
+        if self._handle is not None:
+            _library.library.nexus_set_activity(self._handle, activity)
 
     def save_checkpoint(self, step: int, data: bytearray) -> None:
         """Writes a checkpoint of this rank on the disk of its worker. It is there when the call returns.

@@ -112,6 +112,7 @@ class DiLoCo(Run):
         self._epochs = self._driver.loop if isinstance(self._driver.loop, Epochs) else None
         self._last: tuple[Any, Batches] | None = None  # the data of the last call of ``batches``, and its result
         self._epoch: int | None = None  # that ``epochs`` has given
+        self._epoch_count = 0  # its argument
         self._passed = -1  # the last epoch in which the script has taken batches
         self._open: Generator[Any, None, None] | None = None  # its batches
         self._unstepped = 0  # batches since the last step
@@ -198,6 +199,7 @@ class DiLoCo(Run):
     def epochs(self, count: int) -> Iterator[int]:
         """Yields the numbers below ``count`` of the epochs that have not ended. Each has one loop over ``batches``."""
         self.start()
+        self._epoch_count = count
         try:
             while not self._loop.is_over and (number := self._end_epoch()) < count:
                 self._epoch = number
@@ -237,6 +239,7 @@ class DiLoCo(Run):
         if self._loop.is_over:
             return iter(())
         self._passed = self._end_epoch() if self._epoch is None else self._epoch
+        self._driver.expect(0 if self._epoch is None else self._epoch_count * (length or 0))
         self._open = self._count(self._loop.give(data, length))
         return self._open
 

@@ -24,6 +24,7 @@ from torch.utils.data import DataLoader, Dataset
 from nexus.torch.auto import frames
 from nexus.torch.auto.variables import Values, count_writes, find_copies, is_number, shorten
 from nexus.torch.core.model import differ, sample
+from nexus.torch.core.rank import activity
 from nexus.torch.core.state import Budget, Holders, is_stateful
 
 _SHARE, _FREE_SECONDS = 0.002, 3.0  # of the time
@@ -179,11 +180,15 @@ class Changes:
             return
         self._steps, self._all_steps = self._steps + 1, self._all_steps + 1
         if self._steps <= 2:
-            with self._time.spending():
-                if self._steps == 1:
-                    self._first, self._fleeting = {key: look for key, _, look in self._look()}, set()
-                else:
-                    self._compare(is_next_step=True)
+            self._look_at_step()
+
+    @activity.exchanging
+    def _look_at_step(self) -> None:
+        with self._time.spending():
+            if self._steps == 1:
+                self._first, self._fleeting = {key: look for key, _, look in self._look()}, set()
+            else:
+                self._compare(is_next_step=True)
 
     def find(self) -> list[str]:
         """Returns the names of all that were found so far."""

@@ -20,7 +20,7 @@ from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_
 from nexus.torch.auto.variables import shorten
 from nexus.torch.core.data import division, loaders
 from nexus.torch.core.model import drop_gradients, shards
-from nexus.torch.core.rank import Refusal, log, replica, task_path
+from nexus.torch.core.rank import Refusal, activity, log, replica, task_path
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.elastic.driver import Driver, Loop
 from nexus.torch.elastic.notes import Note
@@ -308,10 +308,12 @@ class FreeLoop(_OwnLoop):
         self._replay.begin_pass()
         if hasattr(stream, "iteration"):  # Accelerate passes it on to data that shuffles itself
             stream.set_epoch(hash((passes.number, driver.rank, driver.attempt)) % 2**31)
+        activity.begin_steps()
         try:
             yield from passes.give(iterate(stream), loaders.find_length(stream))
         except GeneratorExit:
             if frames.left_on_purpose():
                 driver.leave_pass(passes.end_pass)
             raise
+        activity.end_steps()
         passes.end_pass()

@@ -16,7 +16,7 @@ from nexus.torch.auto import frames
 from nexus.torch.auto.changes import Changes
 from nexus.torch.auto.variables import is_number
 from nexus.torch.core.model import shards
-from nexus.torch.core.rank import log
+from nexus.torch.core.rank import activity, log
 from nexus.torch.core.state import Holders, plain
 
 #: What changes in a scheduler. The rest of its attributes tells schedulers of one kind apart.
@@ -106,6 +106,10 @@ class FoundHolders(Holders):
                 return float(shards.local(loss) if isinstance(loss, torch.Tensor) else loss)
         return super().read_loss()
 
+    @property
+    def has_searched(self) -> bool:
+        return self._found is not None
+
     def forget(self) -> None:
         self._found = None
 
@@ -119,6 +123,7 @@ class FoundHolders(Holders):
                 self._found = self._search()
         return self._found
 
+    @activity.exchanging
     def _search(self) -> list[Any]:
         return [thing for thing in _find(self.optimizers, True) if not any(thing is one for one in self.given)]
 

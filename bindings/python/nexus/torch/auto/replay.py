@@ -15,7 +15,7 @@ import torch
 
 from nexus.torch.auto.files import Files
 from nexus.torch.auto.variables import Values, Variables, keep_changed, shorten
-from nexus.torch.core.rank import log, replica
+from nexus.torch.core.rank import activity, log, replica
 from nexus.torch.core.state import SavedVariables
 
 
@@ -39,9 +39,11 @@ class Replay:
         self.variables.begin()
         self._first = self.variables.describe().numbers
 
+    @activity.exchanging
     def begin_pass(self) -> None:
         self._before_pass = {name: value for name, value in self.variables.read().items() if type(value) is int}
 
+    @activity.exchanging
     def read(self) -> SavedVariables:
         """Returns the numbers that the training has changed, and the names of such copies of the model."""
         saved = keep_changed(self.variables.describe())

@@ -10,7 +10,7 @@ from nexus.torch.auto.files import Files
 from nexus.torch.auto.history import History
 from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.auto.variables import Values, Variables
-from nexus.torch.core.rank import log, task_path
+from nexus.torch.core.rank import activity, log, task_path
 from nexus.torch.core.state import SavedScript, SavedVariables
 
 
@@ -35,6 +35,7 @@ class Script:
         self._saved, self._idle = saved.variables, saved.idle
         self.history.receive(saved.history)
 
+    @activity.exchanging
     def begin_pass(self, number: int, last_trained: bool) -> None:
         self._trained = self._trained or number > 0 and last_trained
         if number > 0 and not last_trained and number - 1 not in self._idle:
@@ -50,6 +51,7 @@ class Script:
         skipped = self.variables.count_skipped(self._saved, sum(map(self.has_trained, range(target))))
         return next(islice(filter(self.has_trained, count(number)), skipped, None))
 
+    @activity.exchanging
     def end_pass(self, number: int) -> None:
         self.changes.end()  # a restarted script repeats what follows
         self.history.write(number)

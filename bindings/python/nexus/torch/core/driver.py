@@ -19,8 +19,9 @@ from nexus.errors import Invalid
 from nexus.group import Group
 from nexus.torch.core import start
 from nexus.torch.core.data import Share, Stream, find_length
+from nexus.torch.core.length import Length
 from nexus.torch.core.outcome import SavedModel, ScheduleWatch
-from nexus.torch.core.rank import RESUMED, own_folder, replica
+from nexus.torch.core.rank import RESUMED, activity, own_folder, replica
 from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.state import Holders, State
 
@@ -96,6 +97,7 @@ class Driver:
     def __init__(self, holders: Holders, make_loop: Callable[[Any], Loop]):
         self.holders, self.is_attached = holders, False
         self._steps = self._batches = 0
+        self._expected = 0  # the argument of ``expect``
         self.loop = make_loop(self)
 
     @property
@@ -135,6 +137,10 @@ class Driver:
     def deal(self, loader: Any, together: int, always: bool) -> Stream | None:
         return None
 
+    def expect(self, batches: int) -> None:
+        """The loop tells the length of the training, in batches as a scheduler counts them. Only users see it."""
+        self._expected = batches
+
     def begin_step(self) -> None:
         self._batches += 1
 
@@ -164,6 +170,7 @@ class JobDriver(Driver):
         self.rank, self.world, self.attempt = group.rank, group.world_size, group.attempt + bool(RESUMED)
         self._saved_model, self._schedule = SavedModel(own_folder() / "began"), ScheduleWatch(holders, not self.rank)
         self._total = 0.0  # the steps of the whole training, if a framework tells them
+        self._length = Length(holders)
         self._error: BaseException | None = None  # that the script has not got yet
         self._is_watched = False
         super().__init__(holders, make_loop)
@@ -179,6 +186,11 @@ class JobDriver(Driver):
 
     def _join(self) -> None:
         raise NotImplementedError
+
+    def _report_step(self, done: int) -> None:
+        """done: the batches so far, in the unit of the length."""
+        activity.note_progress(done, self._total or self._expected or self._length.find(done))
+        activity.count_step()
 
     @property
     def stopping(self) -> bool:

@@ -17,7 +17,7 @@ from nexus.errors import Invalid
 from nexus.group import MERGE_CODECS, Group, choose, join
 from nexus.torch.core.exchange import STEADY_STEPS, Wishes
 from nexus.torch.core.model import same_model, shards
-from nexus.torch.core.rank import RESUMED, ending, log, replica, show_log, versions
+from nexus.torch.core.rank import RESUMED, activity, ending, log, replica, show_log, versions
 from nexus.torch.core.state import generators
 
 _joined: list[Group] = []  # a process has one run
@@ -75,6 +75,7 @@ class _Member:
 def _join() -> _Member:
     _joined.append(group := join())
     replica.is_stopping = lambda: group.stopping
+    activity.start(group, replica.size)
     return _Member(group.rank, group.world_size, group.attempt, group.min_ranks, group.quorum, group.job)
 
 

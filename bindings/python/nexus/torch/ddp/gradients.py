@@ -24,7 +24,7 @@ from nexus._call import Call
 from nexus.errors import Cancelled, Invalid
 from nexus.group import Group
 from nexus.torch.core.model import count_floats
-from nexus.torch.core.rank import Hello, disagree, task_path
+from nexus.torch.core.rank import Hello, activity, disagree, task_path
 from nexus.torch.core.state import REMEDY
 from nexus.torch.ddp import buckets
 from nexus.torch.ddp.header import Header, choose_codec
@@ -195,8 +195,11 @@ class Gradients:
                 raise Cancelled("an exchange of gradients was interrupted, so this rank has missed a "
                                 "step: restart the program")
             self._failed = True
+            if self._device.type == "cuda":  # the rest of backward must not count as the time of the exchange
+                torch.cuda.current_stream(self._device).synchronize()
             self._exchange()
             self._failed = False
+            activity.count_step()
         except BaseException as error:
             self._loans.end()
             self._raise_later(error)
@@ -228,6 +231,7 @@ class Gradients:
         self._loans.lend(self._parts[part])
         self._calls.append(self._reduce(str(part), self._parts[part], self._codec))
 
+    @activity.exchanging
     def _exchange(self) -> None:
         """Sends the notes, waits for the results, and writes them into the buckets."""
         if self._rounds:

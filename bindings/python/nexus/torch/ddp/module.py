@@ -23,7 +23,7 @@ from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.auto.passes import SynchronousScript
 from nexus.torch.core import start
 from nexus.torch.core.model import Loads, optimized, same_model
-from nexus.torch.core.rank import Hello, ending, meet, replica, uncompiled
+from nexus.torch.core.rank import Hello, activity, ending, meet, replica, uncompiled
 from nexus.torch.core.state import NamedState, SynchronousSnapshot
 from nexus.torch.ddp import loans
 from nexus.torch.ddp.buckets import Buckets, part_floats
@@ -190,6 +190,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             raise ending.Refusal("DistributedDataParallel needs all ranks in every step, but the job is elastic "
                                  "(gang.elastic, --ranks MIN:MAX): use --ranks N, or nexus.torch.diloco")
         start.greet(group.rank)
+        activity.start(group, 1)
         group.announce_model(sum(parameter.numel() for parameter in trained), merges=False)
         self._loans = loans.Loans(group, 4 * sum(parameter.numel() for parameter in trained) >= loans.BYTES_MIN)
         rounds = _make_rounds(group, module, optimizer, loader, also, state, self._loans)
@@ -210,7 +211,8 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         alone.gradients = self._gradients
         # torch refuses a hook with type hints that are strings.
         register: Any = self.register_comm_hook
-        add = uncompiled(self._gradients.add)
+        on_gpu = any(parameter.is_cuda for parameter in trained)  # there a copy of a bucket waits for backward
+        add = uncompiled(self._gradients.add if on_gpu else activity.exchanging(self._gradients.add))
         register(None, lambda state, bucket: add(bucket))
         if rounds:
             stored = rounds.find_state(self._gradients.send_zeros, common)

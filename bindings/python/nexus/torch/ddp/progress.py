@@ -17,8 +17,9 @@ from nexus.group import Group
 from nexus.torch import release_0_4
 from nexus.torch.core import start
 from nexus.torch.core.data import Data, Owner, Passes, Position, Share, Stream, resize_data
+from nexus.torch.core.length import Length
 from nexus.torch.core.model import ByName, Tensors, read_gradients, tensors_of
-from nexus.torch.core.rank import RESUMED, Feature, Hello, has_past, log
+from nexus.torch.core.rank import RESUMED, Feature, Hello, activity, has_past, log
 from nexus.torch.core.state import (Held, Holders, ModelIndex, SavedRates, SavedScript, State, SynchronousSnapshot, generators, is_stateful,
                                     loading, plain, read_model, schedules, shorten, tell_restored, write_gradients)
 from nexus.torch.core.state.snapshots import Schedule
@@ -76,6 +77,7 @@ class Progress:
         self._given = 0, 0  # the batches of the open pass, in that job and in this one
         self._rates: SavedRates | None = None  # then: those for this job
         self._saved = SynchronousSnapshot()  # of the others, if this rank has restarted
+        self._length = Length(holders)
         self.steps, self.can_save, self.returning = 0, True, False
 
     def agree(self, common: Hello) -> bool:
@@ -162,6 +164,7 @@ class Progress:
     def count(self) -> None:
         """An exchange has counted, and the model has its results."""
         self.steps += 1
+        activity.note_progress(self.steps, self._length.find(self.steps))
         self._keep_buffers()
         self._position, self._gradients, self._exchanged = replace(self._passes.position, pending=0), {}, True
         self._end_of_pass = None
@@ -236,6 +239,7 @@ class Progress:
         return bool(self._saved.is_checkpoint) and self._passes.position.number < 0
 
     def begin_pass(self) -> None:
+        activity.begin_steps()
         self.holders.forget()
         if self._passes.position.number >= 0:
             return
@@ -252,6 +256,7 @@ class Progress:
         if not self.returning:
             self._epochs = epochs
 
+    @activity.exchanging
     def after_batch(self) -> None:
         position = self._passes.position
         self._finished = position.given
@@ -269,16 +274,19 @@ class Progress:
         self._keep_values()
         self.merge()
 
+    @activity.exchanging
     def merge(self) -> None:
         """A pass has ended, or the next one begins and its end was not seen. What the script does after a pass, a
         restarted rank does again, with the holders as they are now. In the second case, the script has done
         that already, so a restarted rank begins with the next pass."""
+        activity.end_steps()
         if self.returning or self._end_of_pass or self._passes.position.number < 0:
             return
         position = self._passes.position
         if self._finished == position.given:
             with self.saving():
                 self._end_of_pass = self._read_holders()
+            self._length.find(self.steps)  # now the holders know their schedulers
             self._position.ended = self._position.number == position.number and position.ended
         else:
             self._keep_values()

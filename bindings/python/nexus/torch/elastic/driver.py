@@ -13,7 +13,7 @@ from nexus.errors import Invalid
 from nexus.group import Group
 from nexus.torch.core import driver, start
 from nexus.torch.core.data import division, loaders, make_whole
-from nexus.torch.core.rank import RESUMED, Refusal, ending, job_ends, log, replica
+from nexus.torch.core.rank import RESUMED, Refusal, activity, ending, job_ends, log, replica
 from nexus.torch.core.state import Holders, SavedVariables, Snapshot
 from nexus.torch.elastic import conversion
 from nexus.torch.elastic.batches import Batches, StreamBatches, Unit, divide_units
@@ -168,6 +168,7 @@ class Driver(driver.JobDriver):
         note, done = conversion.convert(saved, self.holders, self._batches_of_pass, self._total)
         return note, len(self._batches_of_pass or ()), done
 
+    @activity.exchanging
     def lease(self, loader: Any, number: int, size: int, limit: int | None) -> Epoch:
         if not self._leased or self._leased[0] != (loader, size, limit, loaders.find_length(loader)):
             if (batches := self.prepare(loader, size, limit)) is None:
@@ -212,17 +213,23 @@ class Driver(driver.JobDriver):
 
     # ---- steps ----
 
+    @activity.exchanging
     def begin_step(self) -> None:
         self._step.close()
         self.tally.begin_step(self.returning)
+        if not self.tally.is_void:
+            activity.begin_steps()
         self._learner.before_step()
         if self.loop.is_framework:
             self._step.enter_context(self.rates.following())
 
+    @activity.exchanging
     def step(self, is_last: bool = True) -> None:
         if self._learner.after_step(is_last):
             self._saved_model.note_change()
             self._schedule.step()
+            if is_last:
+                self._report_step(self.progress)
         self.loop.note_step()
         self._step.close()
 
@@ -231,6 +238,8 @@ class Driver(driver.JobDriver):
 
     def merge(self) -> None:
         self.raise_postponed()
+        if self.loop.is_framework:  # it merges before it tests or saves the model
+            activity.end_steps()
         if self.is_attached:
             self._learner.merge()
 

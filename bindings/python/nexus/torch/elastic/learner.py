@@ -17,7 +17,7 @@ from nexus.errors import Conflict, Error, Invalid, NoAggregators, NotFound, Unav
 from nexus.group import Group
 from nexus.torch.core.exchange import Layout, LinkWatch, Wishes, copies, count_elements
 from nexus.torch.core.model import UNDONE, Loads, Tensors, Undoing, count_steps_written, differ, explain_drift, same_model, sample
-from nexus.torch.core.rank import RESUMED, Refusal, job_ends, log, replica
+from nexus.torch.core.rank import RESUMED, Refusal, activity, job_ends, log, replica
 from nexus.torch.core.start import Options
 from nexus.torch.core.state import Held, Holders, JointState, Snapshot, has_only_schedulers, loading
 from nexus.torch.elastic.checkpoints import Checkpoint
@@ -118,6 +118,7 @@ class Learner:
         """Returns the position of a fixed job that this rank will continue. It cannot enter before it has its data."""
         return self._timeline.peek() if RESUMED and not self.timeline else None
 
+    @activity.exchanging
     def enter(self) -> bool:
         """Gives the model the parameters of the group, unless it has them. Returns whether that has changed it."""
         if self.timeline:
@@ -171,6 +172,7 @@ class Learner:
             raise Unavailable(f"the group has returned to a checkpoint, and the script of rank {self._group.rank} is further: "
                               "the rank must start again")
 
+    @activity.exchanging
     def wait_until(self, condition: Callable[[Status], bool], reason: str) -> None:
         """Merges until the condition holds, or the timeline changes."""
         wait, timeline = Waiting(self.coordinator, self._group.rank, reason), self.timeline
@@ -247,6 +249,7 @@ class Learner:
                 self.refuse(UNDONE)
         return trains
 
+    @activity.exchanging
     def end_batch(self) -> None:
         """The loop has finished a batch, with its steps and schedulers."""
         if self._tally.end_batch():
@@ -282,6 +285,7 @@ class Learner:
         except (Conflict, NotFound):  # the aggregators have another timeline
             self._enter_again()
 
+    @activity.exchanging
     def serve(self) -> None:
         """Takes results, and sends the fragments of open rounds. It waits only if a round says so."""
         if self._trains:
@@ -320,6 +324,7 @@ class Learner:
             self._merger.wait()
             self._guard(self._merger.collect)
 
+    @activity.exchanging
     def settle(self, request: bool) -> None:
         """Merges all that this rank has trained, and gives the model the common parameters.
 
@@ -351,6 +356,7 @@ class Learner:
         if not self._is_drained:
             self._stop_signal.obey()
 
+    @activity.exchanging
     def write_model(self) -> None:
         self._land()
         self._write_base()

@@ -13,7 +13,7 @@ from typing import Any
 
 from nexus.torch.core.data import GIVE_ALL, Kind
 from nexus.torch.core.model import drop_gradients
-from nexus.torch.core.rank import log, replica
+from nexus.torch.core.rank import activity, log, replica
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.elastic.batches import NO_ORDER, Batches, Leases, StreamBatches, Unit
 from nexus.torch.elastic.member import Member
@@ -51,6 +51,7 @@ class Pass:
             return learner.note.progress
         return min(learner.status.progress, self.origin + len(self._batches))
 
+    @activity.exchanging
     def open(self) -> bool:
         """Enters the pass. Returns whether the model or the data have changed with that."""
         learner, batches = self._learner, self._batches
@@ -140,6 +141,7 @@ class Pass:
         """Yields the batches of each unit that this rank trains, and closes the pass."""
         learner, batches = self._learner, self._batches
         while self._wait_for_lease():
+            activity.begin_steps()
             with closing(batches.load(self._leases)) as units:
                 for _, whole in units:
                     self._tally.begin_batch(self._leases.steps.popleft())
@@ -173,6 +175,7 @@ class Pass:
 
     def _settle(self) -> None:
         learner = self._learner
+        activity.end_steps()
         if not self._is_settled:
             learner.report_trained()
             if not self.is_over:
@@ -182,6 +185,7 @@ class Pass:
             learner.settle(request=False)
             self._is_settled = True
 
+    @activity.exchanging
     def end(self) -> None:
         """Ends the pass for all ranks, unless it is over. The model becomes the common one."""
         learner = self._learner

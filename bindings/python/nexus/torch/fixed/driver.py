@@ -15,7 +15,7 @@ from nexus.group import Group
 from nexus.torch.core import driver, start
 from nexus.torch.core.data import Data, Position, Share, Stream, resize_data
 from nexus.torch.core.model import ByName, shards
-from nexus.torch.core.rank import RELEASE_0_4, ending, log, replica, task_path
+from nexus.torch.core.rank import RELEASE_0_4, activity, ending, log, replica, task_path
 from nexus.torch.core.state import Holders, SavedData, SavedRates, Snapshot, State, generators, schedules, tell_restored, write_gradients
 from nexus.torch.core.state.schedules import Resizing
 from nexus.torch.core.state.snapshots import Schedule
@@ -165,20 +165,25 @@ class Driver(driver.JobDriver):
 
     # ---- steps ----
 
+    @activity.exchanging
     def begin_pass(self) -> None:
+        activity.begin_steps()
         self.raise_postponed()
         self.holders.forget()
         self._resize()
         self._learner.exchange.resume()
         self._has_paused = False
 
+    @activity.exchanging
     def begin_step(self) -> None:
+        activity.begin_steps()
         if self.loop.is_framework:
             self.resume()
         self.raise_postponed()
         if not self.saved:
             self._learner.before_step()
 
+    @activity.exchanging
     def step(self, is_last: bool = True) -> None:
         self._has_stepped = True
         self._saved_model.note_change()
@@ -188,8 +193,10 @@ class Driver(driver.JobDriver):
         if is_last and self.loop.is_framework:
             self.end_batch()
 
+    @activity.exchanging
     def end_batch(self) -> None:
         """The loop has finished a batch, with its steps and schedulers."""
+        activity.begin_steps()  # the script may have merged in this batch
         replica.lead("the next batch", lambda: None)
         if self._data.is_watching:
             self._data.note_batch(self._has_stepped, self.holders.optimizers)
@@ -200,12 +207,18 @@ class Driver(driver.JobDriver):
     def _count_batch(self) -> None:
         self._steps += self._has_stepped
         self._accumulates, self._has_stepped = not self._has_stepped, False
-        if not self.saved:
-            self._learner.count_batch()
+        if self.saved:
+            return
+        if not self._accumulates:
+            self._report_step(self._learner.batches + self._learner.since + 1)
+        self._learner.count_batch()
 
+    @activity.exchanging
     def merge(self) -> None:
         if not self.is_attached:
             return
+        if self.loop.has_passes:
+            activity.end_steps()
         self.raise_postponed()
         self.loop.arrive()
         version, self._has_paused = self.version, True
@@ -230,6 +243,7 @@ class Driver(driver.JobDriver):
         self.restore()
         self.save_state()
 
+    @activity.exchanging
     def save_state(self) -> None:
         if not (self._accumulates and shards.is_in_use()):  # FSDP2 may keep accumulated gradients where nobody can read them
             self._learner.save(True, is_first=not (self._has_saved or self.version or self.steps or self._learner.batches))

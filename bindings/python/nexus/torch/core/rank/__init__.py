@@ -1,5 +1,6 @@
 """A rank in its job: its processes, its log, its files, and its end."""
 
+from nexus.torch.core.rank.activity import activity
 from nexus.torch.core.rank.agreement import gather_durable
 from nexus.torch.core.rank.ending import DifferentWeights, Refusal, disagree, refusing
 from nexus.torch.core.rank.hello import RELEASE_0_4, Feature, Hello, meet
@@ -10,5 +11,5 @@ from nexus.torch.core.rank.task_files import OWN_FOLDER, RESUMED, has_past, job_
 from nexus.torch.core.rank.versions import TORCH_VERSION, uncompiled
 
 __all__ = ["DifferentWeights", "Feature", "HAS_PROCESSES", "Hello", "OWN_FOLDER", "Place", "RELEASE_0_4", "RESUMED",
-           "Refusal", "TORCH_VERSION", "Table", "disagree", "gather_durable", "has_past", "job_ends", "log", "meet",
-           "own_folder", "patience_s", "refusing", "replica", "show_log", "task_path", "uncompiled"]
+           "Refusal", "TORCH_VERSION", "Table", "activity", "disagree", "gather_durable", "has_past", "job_ends", "log",
+           "meet", "own_folder", "patience_s", "refusing", "replica", "show_log", "task_path", "uncompiled"]

@@ -119,6 +119,11 @@ class Holders:
         """Returns the last one that the script has reported."""
         return None if self._loss is None else float(self._loss)
 
+    @property
+    def has_searched(self) -> bool:
+        """Whether ``found`` answers without a search."""
+        return True
+
     def forget(self) -> None:
         """The script may have made more of them."""
 
