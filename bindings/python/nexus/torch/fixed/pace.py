@@ -25,6 +25,7 @@ class _SavedPace(Record):
     recent: list[int] | None = None
     peak_rate: float = 0.0
     skipped: tuple[int, int] = (0, 0)
+    is_slow: bool = False
 
 
 def _encode(choice: Choice) -> tuple[Any, ...]:
@@ -64,6 +65,7 @@ class Pace:
         self._recent: list[int] = []  # the batches of the last cycles
         self._peak_rate = 0.0  # the highest learning rate in any notes
         self._skipped = 0, 0  # an exchange after so many batches is left out: the bounds of a range
+        self._is_slow = False  # in the last notes
 
     @property
     def every(self) -> int:
@@ -77,13 +79,14 @@ class Pace:
     @property
     def state(self) -> dict[str, Any]:
         return _SavedPace(_encode(self.choice), self.batches, self._times, self._recent, self._peak_rate,
-                          self._skipped).to_dict()
+                          self._skipped, self._is_slow).to_dict()
 
     @state.setter
     def state(self, state: dict[str, Any]) -> None:
         saved = _SavedPace.from_dict(state)
         self.choice, self.batches, self._times = Choice(*saved.choice), saved.batches, saved.times
         self._recent, self._peak_rate, self._skipped = saved.recent or [], saved.peak_rate, saved.skipped
+        self._is_slow = saved.is_slow
 
     # ---- before the notes of an exchange ----
 
@@ -102,13 +105,19 @@ class Pace:
 
     @property
     def awaits_notes(self) -> bool:
-        """Whether the notes of an exchange choose its own overlap."""
-        return self._wishes.leave_cycle_open and not (self._has_older_rank and self._times)
+        """Whether the notes of an exchange choose its own overlap: at the start, and on a slow link. Otherwise the
+        overlap of the last choice holds, so that no rank waits for the notes of a later one."""
+        return self._wishes.leave_cycle_open and (self._is_slow or not self._times)
 
     @property
     def may_delay(self) -> bool:
         """Whether a rank may train on before it has the notes of an exchange."""
-        return self._wishes.leave_cycle_open and not self._has_older_rank
+        return self.awaits_notes and not self._has_older_rank
+
+    @property
+    def timing(self) -> Timing:
+        """That of an exchange which does not await its notes."""
+        return Timing(self.choice.overlap, is_eager=self._wishes.leave_cycle_open and not self._has_older_rank)
 
     def tell_seconds(self, situation: Situation) -> float:
         """Returns the seconds of an exchange for this rank's note. Older ranks expect an estimate for a slow link."""
@@ -159,7 +168,7 @@ class Pace:
 
     def find_timing(self, notes: Notes) -> Timing:
         """Returns that of the exchange with these notes. Call it only if ``awaits_notes``."""
-        if not notes.first.release and (self._times or not notes.is_slow):
+        if not (notes.first.release or notes.is_slow):
             return Timing(self.choice.overlap)
         overlap = self._choose(self._describe(notes), notes).overlap
         return Timing(overlap, notes.delay, is_eager=notes.first.release > 0)
@@ -173,5 +182,5 @@ class Pace:
         self._times, self._peak_rate = self._add_times(notes), max(self._peak_rate, notes.first.learning_rate)
         self._recent = [*self._recent, max(notes.first.batches - self.batches, 0)][-policy.RECENT_CYCLES:]
         self._skipped = round(situation.total) - choice.last_steps + 1, round(situation.total) + choice.last_steps
-        self.batches = notes.first.batches
+        self.batches, self._is_slow = notes.first.batches, notes.is_slow
         return self._log.describe(choice, situation)

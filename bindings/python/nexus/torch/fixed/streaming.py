@@ -205,7 +205,7 @@ class Streaming(Exchange):
 
     def _open_window(self, cycle: Cycle, notes: Notes | None = None, result: Result | None = None) -> Window:
         """notes, result: of a cycle that is repeated."""
-        timing = Timing(0 if cycle.is_closing else self._pace.choice.overlap)
+        timing = Timing() if cycle.is_closing else self._pace.timing
         if self._pace.awaits_notes and not cycle.is_closing:
             timing = self._pace.find_timing(notes or self._board.wait())
         return Window(self._base, self._group.rank, timing, self._pace.find_codec, notes or self._board,
