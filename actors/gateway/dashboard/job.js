@@ -162,7 +162,7 @@ export function Job({ id, part }) {
   const caller = useCaller();
   const phase = data?.job.phase;
   const all = useCurves(id, !!phase && !ended(phase));
-  const isCounted = hasSteps(useHistory(data && path)); // then the speed need not be derived from metrics
+  const isCounted = hasSteps(useHistory(!!data && path)); // then the speed need not be derived from metrics
   const curves = useMemo(() => all.filter((curve) => !(isCounted && curve.isDerived)), [all, isCounted]);
   if (!data) return error ? html`<${Fault} error=${error} />` : html`<${Empty}>Loading…<//>`;
   const { job, tasks, membership } = data;

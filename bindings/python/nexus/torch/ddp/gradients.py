@@ -196,7 +196,8 @@ class Gradients:
                                 "step: restart the program")
             self._failed = True
             if self._device.type == "cuda":  # the rest of backward must not count as the time of the exchange
-                torch.cuda.current_stream(self._device).synchronize()
+                stream: Any = torch.cuda.current_stream(self._device)
+                stream.synchronize()
             self._exchange()
             self._failed = False
             activity.count_step()
