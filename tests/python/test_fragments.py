@@ -29,6 +29,10 @@ def test_fragments_cover_the_model(model):
     assert torch.equal(found.base, flat(model))
     assert all(torch.equal(found.find(tensor), tensor.float()) for tensor in model.values())
     assert len(fragments.Fragments({"large": torch.zeros(5000)}, {}).trained) == 16
+    for size, name, sizes in ((4, "fragment 0", [4]), (9, "fine fragment 0", [4, 4, 1]),
+                              (60, "fine fragment 0", [8] * 7 + [4]), (450, "fragment 0", [50] * 9)):
+        trained = fragments.Fragments({"weights": torch.zeros(size)}, {}, grain=4).trained
+        assert (trained[0].name, [len(one.base) for one in trained]) == (name, sizes)
 
 
 def test_a_result_keeps_what_was_learned_meanwhile(model):

@@ -86,6 +86,11 @@ def test_ranks_wait_3_percent_at_most_from_the_first_step(mbit, fragments, is_el
             assert cost - choice.overlap <= 0.03 * choice.every + 1e-9 or choice.every == policy.STEPS_MAX
 
 
+def test_idle_cores_let_the_link_set_the_cycle():
+    situation = Situation(4, 10**9, 16, steps=1, step_seconds=1, link_rate=100 * MBIT)
+    assert [policy.choose(Wishes(), replace(situation, cores=cores)).every for cores in (2, 16)] == [467, 69]
+
+
 def test_one_slow_exchange_does_not_cause_a_long_cycle():
     assert policy.choose(Wishes(), Situation(4, 1000, steps=1, step_seconds=0.01, exchange_seconds=3)).every == 7
     assert policy.choose(Wishes(), replace(slow(10, fragments=16, steps=900), exchange_seconds=600)).every <= 32
@@ -127,10 +132,10 @@ def test_the_last_cycle_of_each_epoch_ends_with_it():
     assert {200, 400, 600} <= set(ends)
 
 
-def test_at_a_constant_rate_the_last_cycle_ends_with_the_training():
+def test_the_long_cycles_of_a_slow_link_begin_with_longer_steps():
     cycles = train(slow(50, total=1000, fragments=16, is_elastic=True), 1000)
     (_, first), (step, last) = cycles[0], cycles[-1]
-    assert (step + last.every, len(cycles), last.last_steps) == (1000, 17, 0)
+    assert (step, len(cycles), last.last_steps) == (950, 17, 0)
     assert [(choice.outer_lr, choice.outer_momentum) for choice in (first, last)] == [(1.3, 0.3), (1, 0.3)]
 
 
@@ -144,8 +149,12 @@ def test_after_a_decayed_rate_the_last_exchange_arrives_with_the_last_step():
     (slow(5, total=1000), {}), (fast(50, total=1000), {}), (slow(50), {}), (slow(50, total=1000), {"every": 80}),
     (slow(50, total=1000), {"overlap": 0}), (slow(900, total=1000), {})])
 def test_the_last_exchange_stays_if_it_is_cheap_or_needed(situation, wishes):
-    step, last = train(situation, 1000, decays=True, **wishes)[-1]
+    step, last = train(replace(situation, fragments=8), 1000, decays=True, **wishes)[-1]
     assert not last.last_steps, step
+
+
+def test_the_last_exchange_of_a_single_fragment_stays():
+    assert not any(choice.last_steps for choice in choices(slow(50, total=1000), 1000, decays=True))
 
 
 # ---- options ----

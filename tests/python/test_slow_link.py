@@ -1,23 +1,28 @@
 """What a rank makes of the rate of its link. The group is a mock, because a test cannot choose what a worker measures."""
 
+import os
 import random
+import re
+import signal
 import threading
+import time
 from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
 import torch
 
+import nexus.torch
 from nexus.torch import release_0_4
-from nexus.torch.core.exchange import Fragments, Situation, Wishes, advice, first_model, momentum, policy
+from nexus.torch.core.exchange import Fragments, Situation, Wishes, advice, first_model, fragments, momentum, policy
 from nexus.torch.elastic.first_offer import FirstOffer
 from nexus.torch.elastic.merger import Merger
 
 
 def judge(rates, round_seconds=()):
     """Returns the codec and the steps of an exchange that an elastic rank finds for each rate."""
-    group, fragments, found = Mock(), Fragments({"weights": torch.ones(40_000)}, {}), []
-    merger = Merger(group, Mock(), fragments, Mock(thawed=[]), Wishes(), Mock(), FirstOffer(fragments))
+    group, parts, found = Mock(), Fragments({"weights": torch.ones(40_000)}, {}), []
+    merger = Merger(group, Mock(), parts, Mock(thawed=[]), Wishes(), Mock(), FirstOffer(parts))
     merger._seconds.extend(round_seconds)
     for _ in range(9):
         merger.count_step()
@@ -127,3 +132,36 @@ def test_an_elastic_rank_waits_for_a_first_model_that_it_lacks():
     offer = FirstOffer(fragments)
     offer.begin([call], first_model.know_all(fragments.trained, False))
     assert call.waits and not offer.is_open
+
+
+def train_with_a_decaying_rate(decay):
+    """The loop adds the learning rate to all weights. The link is fast, so the costs are made up."""
+    nexus.Group.link_rate, fragments.FRAGMENT_ELEMENTS, policy.estimate_cost = 1000, 10_000, lambda *_: 8
+    model = torch.nn.ParameterList([torch.zeros(40_000)])
+    optimizer, loader = torch.optim.SGD(model.parameters(), 1.0), torch.utils.data.DataLoader(range(160))
+    run = nexus.torch.diloco(model, optimizer, loader, outer_lr=1, outer_momentum=0)
+    scheduler = torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, len(loader), eta_min=1 - decay)
+    for _ in loader:
+        model[0].grad = -torch.ones(40_000)
+        time.sleep(0.03)
+        optimizer.step()
+        scheduler.step()
+    if (run.rank, run.attempt) == (1, 0) and not run.is_elastic:
+        os.kill(os.getpid(), signal.SIGKILL)
+    print("weights", model[0].min().item(), model[0].max().item(), flush=True)
+
+
+@pytest.mark.parametrize(("is_elastic", "decay"), [
+    (False, 1), pytest.param(True, 1, marks=pytest.mark.nightly), pytest.param(False, 0, marks=pytest.mark.nightly)])
+def test_the_ranks_leave_out_the_last_exchange_after_a_decayed_rate(cluster, is_elastic, decay):
+    gang = {"min": 2, "max": 2, "elastic": True} if is_elastic else {"min": 2}
+    printed = cluster.run(train_with_a_decaying_rate, decay, gang=gang, restart={"attempts": 1, "delay": "100ms"})
+    (weights,) = {re.findall("weights (.*) (.*)", text)[-1] for text in printed}
+    least, most = map(float, weights)
+    assert ("leave out the last exchange" in "".join(printed)) == bool(decay)
+    if not decay:
+        assert (least, most) == pytest.approx((80, 80), abs=0.3)
+    elif is_elastic:
+        assert least > 33  # if one rank makes more steps, these add more
+    else:
+        assert 39 < least < 40.49 and most < 40.7  # all steps together add 40.5

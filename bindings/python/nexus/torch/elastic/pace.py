@@ -28,7 +28,6 @@ class Pace:
         self._log = ChoiceLog(wishes)
         self.situation: Situation | None = None  # of the last proposal
         self._cycle = -1  # of the last proposal
-        self._peak_rate = 0.0  # the highest learning rate at any proposal
         self._last_batches = 0  # of the group: rounds so near to the end are empty
         self._has_skipped = False
 
@@ -40,14 +39,13 @@ class Pace:
         return self._last_batches > 0 and abs((self._total() or 0) - status.progress) < self._last_batches
 
     def _describe(self, status: Status) -> Situation:
-        ranks, rate = max(status.ranks, 1), self._holders.learning_rate
-        self._peak_rate = max(self._peak_rate, rate)
+        ranks = max(status.ranks, 1)
         processes = ranks * replica.size
         return self._merger.add_costs(Situation(
             ranks, 0, len(self._merger.sends), is_elastic=True,
             steps=status.progress / processes, total=(self._total() or 0) / processes,
             step_seconds=statistics.median(self._tally.seconds or [_UNKNOWN_STEP_S]),
-            rate_share=rate / self._peak_rate if self._peak_rate else 1,
+            rate_share=self._holders.read_rate_share(),
             period=self._tally.period, inner_momentum=self._holders.momentum))
 
     def propose(self, status: Status) -> None:

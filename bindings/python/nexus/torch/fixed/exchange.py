@@ -35,7 +35,7 @@ class Cycle:
     learned: int = 0  # a checksum of the weights; 0: they have not changed, or are not compared this time
     total: float = 0.0  # the batches of the whole training; 0: not known
     until_epoch_end: int = 0  # batches; 0: not known
-    learning_rate: float = 0.0
+    rate_share: float = 1.0  # the learning rate, as a share of the highest one so far
     level: int = 0  # of the frozen parameters that must be exchanged
     inner: tuple[int, float] = (1, 0.9)  # the batches of a step, and the momentum of its optimizer
 

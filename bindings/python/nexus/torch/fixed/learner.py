@@ -123,6 +123,8 @@ class Learner:
 
     def count_batch(self) -> None:
         self.since += 1
+        if is_power_of_two(self.batches + self.since):  # the peak of the rate may lie between two exchanges
+            self._holders.read_rate_share()
         is_last = self._last_model.is_waiting and self._group.world_size == replica.size == 1  # it needs no other rank
         if (self.since >= self.exchange.every or is_last) and not (self._travels or self.is_over or self._skips):
             self._begin(is_closing=False)
@@ -178,7 +180,7 @@ class Learner:
             self.refresh()
         self._frozen.note_thawed()
         cycle.total, cycle.level = self._owner.total or self._found_total, self._frozen.level
-        cycle.until_epoch_end, cycle.learning_rate = self._owner.until_epoch_end, self._holders.learning_rate
+        cycle.until_epoch_end, cycle.rate_share = self._owner.until_epoch_end, self._holders.read_rate_share()
         cycle.inner = round(self.batches / (self._owner.steps or self.batches)), self._holders.momentum
         cycle.is_closing = is_closing or cycle.level > self.exchange.level
         return cycle

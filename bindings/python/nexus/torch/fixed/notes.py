@@ -80,8 +80,9 @@ class Note(NamedTuple):
     # Of a rank that trains.
     release: Byte = 0  # whose policy chooses the cycles; 0: that of 0.4.0
     link_rate: Real = 0.0  # bytes a second; 0: not known
-    learning_rate: Real = 0.0
+    rate_share: Real = 0.0  # as in Cycle
     cores: Word = 0
+    fragments: Byte = 0
 
     def end_with(self, signs: Signs) -> Note:
         return self._replace(frozen=signs.frozen, sketch=_SKETCH.pack(*signs.sketch))

@@ -23,7 +23,6 @@ class _SavedPace(Record):
     batches: int
     times: list[tuple[float, float]]
     recent: list[int] | None = None
-    peak_rate: float = 0.0
     skipped: tuple[int, int] = (0, 0)
     is_slow: bool = False
 
@@ -63,7 +62,6 @@ class Pace:
         self.batches = 0  # before the last exchange
         self._times: list[tuple[float, float]] = []  # of a step and of an exchange, in the last cycles
         self._recent: list[int] = []  # the batches of the last cycles
-        self._peak_rate = 0.0  # the highest learning rate in any notes
         self._skipped = 0, 0  # an exchange after so many batches is left out: the bounds of a range
         self._is_slow = False  # in the last notes
 
@@ -78,15 +76,14 @@ class Pace:
 
     @property
     def state(self) -> dict[str, Any]:
-        return _SavedPace(_encode(self.choice), self.batches, self._times, self._recent, self._peak_rate,
-                          self._skipped, self._is_slow).to_dict()
+        return _SavedPace(_encode(self.choice), self.batches, self._times, self._recent, self._skipped,
+                          self._is_slow).to_dict()
 
     @state.setter
     def state(self, state: dict[str, Any]) -> None:
         saved = _SavedPace.from_dict(state)
         self.choice, self.batches, self._times = Choice(*saved.choice), saved.batches, saved.times
-        self._recent, self._peak_rate, self._skipped = saved.recent or [], saved.peak_rate, saved.skipped
-        self._is_slow = saved.is_slow
+        self._recent, self._skipped, self._is_slow = saved.recent or [], saved.skipped, saved.is_slow
 
     # ---- before the notes of an exchange ----
 
@@ -143,10 +140,12 @@ class Pace:
             step, exchange = (statistics.median(column) for column in zip(*times))
         elif not first.release:
             exchange = min((note.exchange_seconds for note in said if note.is_slow), default=0.0)
-        return replace(self._model(), steps=first.batches + notes.delay, total=first.total, epoch_end=first.epoch_end,
+        model = self._model()
+        return replace(model, fragments=first.fragments or model.fragments,
+                       steps=first.batches + notes.delay, total=first.total, epoch_end=first.epoch_end,
                        step_seconds=step, exchange_seconds=exchange, cores=min(note.cores for note in said),
                        link_rate=min((note.link_rate for note in said if note.link_rate), default=0),
-                       rate_share=min(first.learning_rate / self._peak_rate, 1) if self._peak_rate else 1)
+                       rate_share=max(note.rate_share for note in said) if first.release else 1)
 
     def _choose(self, situation: Situation, notes: Notes | None) -> Choice:
         """Notes in the form of 0.4.0 get the cycles of that release, also if they come from the log."""
@@ -179,7 +178,7 @@ class Pace:
         situation = replace(self._describe(notes), period=period, inner_momentum=inner_momentum)
         choice = self._choose(situation, notes)
         self.choice = replace(choice, every=notes.delay + choice.every)
-        self._times, self._peak_rate = self._add_times(notes), max(self._peak_rate, notes.first.learning_rate)
+        self._times = self._add_times(notes)
         self._recent = [*self._recent, max(notes.first.batches - self.batches, 0)][-policy.RECENT_CYCLES:]
         self._skipped = round(situation.total) - choice.last_steps + 1, round(situation.total) + choice.last_steps
         self.batches, self._is_slow = notes.first.batches, notes.is_slow

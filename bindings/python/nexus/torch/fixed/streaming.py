@@ -15,8 +15,8 @@ from typing import Any
 import torch
 
 from nexus.errors import Corrupt, Deadline
-from nexus.group import Group
-from nexus.torch.core.exchange import Layout, LinkWatch, Situation, Wishes, advice, policy
+from nexus.group import BASE_BLOCK, Group
+from nexus.torch.core.exchange import Layout, LinkWatch, Situation, Wishes, advice, count_elements, policy
 from nexus.torch.core.model import Tensors
 from nexus.torch.core.rank import Refusal, job_ends, log, meet
 from nexus.torch.core.rank.hello import RELEASE_0_5
@@ -49,12 +49,14 @@ class Streaming(Exchange):
     def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes):
         self._group, self._store, self._wishes = group, store, wishes
         self._cores = len(os.sched_getaffinity(0))
-        self._base = Base(group, Layout(tensors))
-        self._fragments = self._base.fragments
-        group.announce_model(len(self._fragments.base), merges=True)
+        group.announce_model(count_elements(tensors.trained), merges=True)
         if wishes.every is not None and wishes.codec not in ("auto", "none"):
             group.pin_aggregators()  # a push to the rank's own worker is not encoded, so a move would change bits
         self._board = Board(group, meet(group))
+        is_fine = wishes.leave_cycle_open and self._board.common.release >= RELEASE_0_5
+        # With this grain, a fragment has as many chunks for each aggregator if each rank has one beside it.
+        self._base = Base(group, Layout(tensors, BASE_BLOCK * group.world_size if is_fine else 0))
+        self._fragments = self._base.fragments
         self._checkpoint, self._tensors = checkpoints.open_checkpoint(group, tensors, self._find_parts), tensors
         self._pace, self._clock = Pace(wishes, self._describe_model, self._board.common.release), Clock()
         self._situation: Situation | None = None  # of rank 0, when its last exchange began
@@ -175,8 +177,8 @@ class Streaming(Exchange):
             epoch_end=batches + cycle.until_epoch_end if cycle.until_epoch_end else 0,
             step_seconds=situation.step_seconds, exchange_seconds=self._pace.tell_seconds(situation),
             is_slow=situation.is_slow and self._wishes.leave_cycle_open, link_rate=self._link_rate,
-            cores=self._cores, outer_lr=rate, outer_momentum=momentum, learning_rate=cycle.learning_rate,
-            release=RELEASE_0_5)
+            cores=self._cores, outer_lr=rate, outer_momentum=momentum, rate_share=cycle.rate_share,
+            fragments=situation.fragments, release=RELEASE_0_5)
 
     def begin(self, cycle: Cycle, check: Check) -> None:
         step_seconds, self._cycle_seconds = self._clock.lap()

@@ -12,6 +12,7 @@ This is Streaming DiLoCo (Douillard et al. 2025). copies.py moves the values.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -27,12 +28,24 @@ from nexus.torch.core.state import SMALL_BYTES, Background, finished, is_power_o
 
 #: A model has one fragment for so many parameters (16 MiB), and at most so many fragments.
 FRAGMENT_ELEMENTS, FRAGMENTS_MAX = 4 << 20, 16
+#: With a grain, a smaller model has up to so many. The result of each then returns sooner.
+_FINE_FRAGMENTS = 8
 _PIECE = 1 << 18  # elements that are converted at once
 _BUFFERS_MAX = 3  # two travel, and a GPU or a follower still reads the third
 
 
 def count_elements(tensors: ByName) -> int:
     return sum(map(count_floats, tensors.values()))
+
+
+def _divide(total: int, grain: int) -> tuple[list[int], bool]:
+    """Returns the bounds of the fragments, and whether the grain has made them finer."""
+    count = min(max(-(-total // FRAGMENT_ELEMENTS), 1), FRAGMENTS_MAX)
+    if grain and total > grain:
+        starts = range(0, total, grain * math.ceil(total / grain / _FINE_FRAGMENTS))
+        if len(starts) > count:
+            return [*starts, total], True
+    return [total * number // count for number in range(count + 1)], False
 
 
 @dataclass(frozen=True, eq=False)
@@ -79,24 +92,26 @@ class Fragments:
     base: of all trained parameters. trained: their fragments, at least one. buffers: a fragment with the buffers of the
     model, which get a plain mean; it may be empty. background: waits for copies, and starts merges, in their order.
     name: of the fragments on the aggregators. beside: other fragments of the model, whose background these share.
+    grain: fragments may be as small as this, and are multiples of it. 0: the division of release 0.4.0.
     """
 
-    def __init__(self, parameters: ByName, buffers: ByName, name: str = "fragment", beside: Fragments | None = None):
+    def __init__(self, parameters: ByName, buffers: ByName, name: str = "fragment", beside: Fragments | None = None,
+                 grain: int = 0):
         is_small = 4 * count_elements(parameters) < SMALL_BYTES and all(one.device.type == "cpu" for one in parameters.values())
         self.background: Background = beside.background if beside else Background("fragments", is_small and replica.size == 1)
-        self._name, self._takes = name, 0
+        self._name, self._grain, self._takes = name, grain, 0
         self.set_buffers(buffers)
         self.set_parameters(parameters)
 
     def set_parameters(self, parameters: ByName) -> None:
         """No buffer may be lent."""
         total = count_elements(parameters)
-        count = min(max(-(-total // FRAGMENT_ELEMENTS), 1), FRAGMENTS_MAX)
-        bounds = [total * number // count for number in range(count + 1)]
+        bounds, is_fine = _divide(total, self._grain)
+        name = f"fine {self._name}" if is_fine else self._name  # the aggregators refuse another size for a name
         self.base = replica.new_array(total)
-        self.trained = [Fragment(f"{self._name} {number}", parameters, start, self.base[start:stop])
+        self.trained = [Fragment(f"{name} {number}", parameters, start, self.base[start:stop])
                         for number, (start, stop) in enumerate(zip(bounds, bounds[1:]))]
-        self._size = -(-total // count)
+        self._size = max(len(fragment.base) for fragment in self.trained)
         self._free: dict[int, list[tuple[torch.Tensor, Future[bool]]]] = {}  # by size; each with its last use
         self._made: dict[int, int] = {}
         for fragment in self.trained:

@@ -27,10 +27,10 @@ class Layout:
 
     entries: the names of those that only the former layout has. Without any, there is only that one.
     checksum: of their values as the script has made them; never 0.
-    level: which frozen parameters have joined a fixed job; see ``Tensors.list_levels``.
+    level: which frozen parameters have joined a fixed job; see ``Tensors.list_levels``. grain: as in Fragments.
     """
 
-    def __init__(self, tensors: Tensors):
+    def __init__(self, tensors: Tensors, grain: int = 0):
         self._tensors = tensors
         entries = {name: tensors.extra[name] for name in tensors.former if name in tensors.extra}
         self.entries, self.is_lean = list(entries), bool(entries)
@@ -41,7 +41,7 @@ class Layout:
         self.checksum = zlib.crc32(self._sample.numpy().tobytes()) | 1
         if entries:
             tensors.averaged[_SAMPLE] = self._sample.clone()
-        self.fragments, self.level = Fragments(tensors.trained, tensors.averaged), 0
+        self.fragments, self.level = Fragments(tensors.trained, tensors.averaged, grain=grain), 0
         self._first_size = len(self.fragments.base)
 
     def set_level(self, level: int) -> None:

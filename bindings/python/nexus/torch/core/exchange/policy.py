@@ -128,9 +128,9 @@ def estimate_cost(wishes: Wishes, situation: Situation) -> float:
 
 
 def _may_skip_last(wishes: Wishes, situation: Situation, cost: float) -> bool:
-    """Whether the wait for a last exchange would matter, and the learning rate falls."""
+    """Whether the wait for a last exchange would matter. A single fragment leaves too early to be the last one."""
     is_costly = situation.is_slow and cost >= WAITING_SHARE * situation.total > 0
-    return is_costly and wishes.leave_cycle_open and situation.rate_share < 1
+    return is_costly and wishes.leave_cycle_open and situation.fragments > 1
 
 
 def _align(wishes: Wishes, situation: Situation, every: int, cost: float) -> int:
@@ -138,7 +138,7 @@ def _align(wishes: Wishes, situation: Situation, every: int, cost: float) -> int
     left out, the one before arrives with the last step."""
     last = situation.total - cost if _may_skip_last(wishes, situation, cost) else situation.total
     rest = min((end for end in (situation.epoch_end, last) if end), default=0) - situation.steps
-    cycles = int(rest / every + 0.1)
+    cycles = int(rest / every + 0.35)
     return round(rest / cycles) if cycles > 0 else every
 
 

@@ -86,6 +86,7 @@ class Holders:
     """
 
     def __init__(self, optimizers: Sequence[Any] = (), also: Sequence[Any] = (), state: dict[str, Any] | None = None):
+        self._peak_rate = 0.0
         for thing in also:
             if not is_stateful(thing):
                 raise Invalid(f"also: expected objects with state_dict and load_state_dict, found a "
@@ -147,10 +148,11 @@ class Holders:
         rates = [f"{float(group.get('lr') or 0):.5g}" for one in self.optimizers for group in one.param_groups]
         return zlib.crc32(" ".join(rates).encode())
 
-    @property
-    def learning_rate(self) -> float:
-        """The sum over all groups of parameters."""
-        return sum(float(group.get("lr") or 0) for one in self.optimizers for group in one.param_groups)
+    def read_rate_share(self) -> float:
+        """Returns the learning rate, as a share of the highest one that this method has seen."""
+        rate = sum(float(group.get("lr") or 0) for one in self.optimizers for group in one.param_groups)
+        self._peak_rate = max(self._peak_rate, rate)
+        return rate / self._peak_rate if self._peak_rate else 1.0
 
     @property
     def momentum(self) -> float:
