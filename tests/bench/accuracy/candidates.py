@@ -1,233 +1,285 @@
-"""Tries ways to use a slow link, in one process of plain PyTorch. No cluster runs.
+"""Tries other rules than those of nexus.torch.core.exchange.policy, in plain PyTorch. No cluster runs.
 
-    candidates.py FOLDER WORKLOAD,SEED,RATIO,CANDIDATE[,FIELD=VALUE...]...
-
-The ranks merge 16 fragments as a fixed job does: what a codec loses stays in the rank's model, and the result is encoded
-too. An exchange in float32 takes RATIO steps. A candidate exchanges as often as its bytes in both directions permit, in the
-background, so all send the same bytes and none waits. All end with one exchange in int4.
+The ranks merge as a fixed job does, in the cycles that the policy chooses. A result arrives as late as the
+link makes it. The speed-up is the steps that one machine needs for the same test loss, divided by the steps and the
+waiting of a rank. FOLDER keeps all results, so a training runs only once.
 """
 
 from __future__ import annotations
 
-import ast
+import argparse
 import json
 import math
-import sys
-import time
+import statistics
+from collections import deque
 from collections.abc import Callable
+from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
 import torch
+from stacked import BLOCK, Stack, Workload
 from torch import Tensor
-from workloads import BATCH, VOCABULARY, WIDTH, WORKLOADS, Data, Pythia, Workload, load, rate_factor
+from workloads import rate_factor
 
-from nexus.torch.core.exchange import recipe
-from nexus.torch.fixed.window import plan
+from nexus.torch.core.exchange import policy
 
-FRAGMENTS, SPARSE_BLOCK = 16, 4096
+SEEDS = [1, 2, 3]
+#: The policy was tuned on the first three.
+WORKLOADS = {"pythia": Workload("pythia", 5e-5), "fine-tuning": Workload("small", 1.5e-3),
+             "random weights": Workload("random", 3e-3), "LoRA": Workload("LoRA", 6e-3),
+             "8 ranks": Workload("small", 1.5e-3, ranks=8), "twice the rate": Workload("random", 6e-3),
+             "SGD on images": Workload("images", 0.02), "3000 steps": Workload("random", 2e-3, steps=3000)}
+#: The policy sees a model of this size, and steps of this length. Round trips and the processor add some steps.
+ELEMENTS, STEP_SECONDS, OVERHEAD_STEPS = 1_500_000, 0.25, 0.4
+
+
+class Link(NamedTuple):
+    """ratio: the steps in which an uplink carries the model in float32. has_hub: the aggregators have a fast link."""
+
+    ratio: float
+    has_hub: bool = False
+    fragments: int = 16  # on real links, only large models have such ratios
+
+
+LINKS = {"fast": Link(0, fragments=1), "80": Link(80), "400": Link(400), "400, hub": Link(400, has_hub=True),
+         "400, one fragment": Link(400, fragments=1)}
 
 
 # ---- codecs: each returns what the receiver decodes ----------------------------------------------------------
 
 def int4(x: Tensor) -> Tensor:
-    blocks = x.view(-1, 64)
+    blocks = x.reshape(-1, 64)
     scale = blocks.abs().amax(1, keepdim=True).clamp(min=1e-30) / 7
     return (blocks / scale).add_(torch.rand_like(blocks)).floor_().mul_(scale).view_as(x)
 
 
-def mean_where(values: Tensor, mask: Tensor) -> Tensor:
-    return (values * mask).sum(1, keepdim=True) / mask.sum(1, keepdim=True).clamp(min=1)
-
-
-def two_bits(x: Tensor, block: int = 128) -> Tensor:
+def int2(x: Tensor, block: int = 128) -> Tensor:
     """A sign, and one of two magnitudes: the means of those above and below the block's root mean square."""
-    sizes = x.view(-1, block).abs()
-    is_large = sizes > sizes.square().mean(1, keepdim=True).sqrt()
-    return torch.where(is_large, mean_where(sizes, is_large), mean_where(sizes, ~is_large)).view_as(x).copysign(x)
+    sizes = x.reshape(-1, block).abs()
+    is_large = (sizes > sizes.square().mean(1, keepdim=True).sqrt()).float()
+    count, large = is_large.sum(1, keepdim=True), (sizes * is_large).sum(1, keepdim=True)
+    small = (sizes.sum(1, keepdim=True) - large) / (block - count).clamp(min=1)
+    return torch.lerp(small, large / count.clamp(min=1), is_large).view_as(x).copysign(x)
 
 
-def one_bit(x: Tensor) -> Tensor:
-    return x.view(-1, 128).abs().mean(1, keepdim=True).expand(-1, 128).reshape_as(x).copysign(x)
+def sparse(x: Tensor) -> Tensor:
+    """The 16 largest elements of a block with 2 bits and their places: 20 bytes."""
+    blocks = x.reshape(-1, BLOCK)
+    places = blocks.abs().topk(16, sorted=False).indices
+    return torch.zeros_like(blocks).scatter_(1, places, int2(blocks.gather(1, places), 16)).view_as(x)
 
 
-def sparse(entries: int, values: Callable[[Tensor], Tensor]) -> Callable[[Tensor], Tensor]:
-    def encode(x: Tensor) -> Tensor:
-        blocks = x.view(-1, SPARSE_BLOCK)
-        places = blocks.abs().topk(entries, sorted=False).indices
-        return torch.zeros_like(blocks).scatter_(1, places, values(blocks.gather(1, places))).view_as(x)
-    return encode
+def top_k(x: Tensor) -> Tensor:
+    places = x.abs().topk(x.shape[-1] // 100, sorted=False).indices
+    return torch.zeros_like(x).scatter_(-1, places, x.gather(-1, places))
 
 
-class Codec(NamedTuple):
-    up: Callable[[Tensor], Tensor]
-    down: Callable[[Tensor], Tensor]
-    bits: float  # for an element: the mean of both directions
+CODECS: dict[str, Callable[[Tensor], Tensor]] = {
+    "none": torch.clone, "int4": int4, "int2": int2, "sparse": sparse, "top_k": top_k}
+SHARES = {**policy.CODEC_SHARES, "sparse": 20 / (4 * BLOCK), "top_k": 0.033 / 4}
 
 
-CODECS = {"none": Codec(torch.clone, torch.clone, 32), "int4": Codec(int4, int4, 4.25), "2 bits": Codec(two_bits, two_bits, 2.25),
-          "1 bit": Codec(one_bit, one_bit, 1.125),
-          "sparse": Codec(sparse(64, lambda kept: two_bits(kept, 64)), sparse(256, int4), (32 / 200 + 32 / 51) / 2)}
+class Rule(NamedTuple):
+    """How a candidate differs from the policy."""
+
+    power: float = 0  # the mean change is multiplied by this power of g: the ranks' lengths, divided by that of the mean
+    spares_embeddings: bool = False  # they do not count for g, and keep their length
+    fades: bool = True  # False: the outer step of release 0.4.0 on a fast link
+    skips_last: bool = True
+    push: str = ""  # another codec than that of the policy
+    result: str = ""  # the same
+    #: SparseLoCo: the codec's error stays outside the model, and is multiplied by this in each cycle. The result has
+    #: all elements that any rank has sent, each as the mean of its senders.
+    fading: float = 0
 
 
-class Candidate(NamedTuple):
-    codec: str = "int4"
-    busy: float = 1.0  # the share of the time in which the link carries exchanges. 0: as the recipe chooses
-    fading: float = 0.0  # the codec's error is kept outside the model, and multiplied by this in each cycle. 0: it is in the model
-    by_senders: bool = False  # an element's mean is over the ranks that have sent it
-    rows: bool = False  # rows of the input embedding travel only if a batch of the cycle has used them
-    early: float = 0.0  # the ranks wait for this share of the training's time, to exchange twice as often at first
-    muon: bool = False
-    momentum: float | None = None  # outer. None: as the recipe chooses
-    rate: float | None = None
-    lr: float | None = None
-    ranks: int = 4
-    steps: int = 300
-
-
-CANDIDATES = {"one machine": Candidate(ranks=1), "synchronous": Candidate(), "recipe": Candidate(busy=0), "int4": Candidate(),
-              "2 bits": Candidate("2 bits"), "1 bit": Candidate("1 bit"), "sparse": Candidate("sparse"),
-              "SparseLoCo": Candidate("sparse", fading=0.95, by_senders=True, momentum=0, rate=1), "rows": Candidate(rows=True),
-              "early": Candidate(early=0.1)}
-
-
-# ---- ranks and their aggregator ----------------------------------------------------------------------------
-
-def orthogonalize(x: Tensor) -> Tensor:
-    """As torch.optim.Muon, whose bfloat16 is slow on a processor."""
-    if len(x) > x.shape[1]:
-        return orthogonalize(x.T).T
-    x = x / x.norm().clamp(min=1e-7)
-    for _ in range(5):
-        gram = x @ x.T
-        x = torch.addmm(x, torch.addmm(gram, gram, gram, beta=-4.775, alpha=2.0315), x, beta=3.4445)
-    return x
-
-
-class Rank:
-    """flat: has the trained parameters."""
-
-    def __init__(self, workload: Workload, data: Data, seed: int, muon: bool):
-        torch.manual_seed(seed)
-        self.model = Pythia(workload, data.weights)
-        named = {name: one for name, one in self.model.named_parameters() if one.requires_grad}
-        self._trained, sizes = list(named.values()), [one.numel() for one in named.values()]
-        self.flat = torch.zeros(math.ceil(sum(sizes) / FRAGMENTS / SPARSE_BLOCK) * FRAGMENTS * SPARSE_BLOCK)
-        for one, place in zip(self._trained, self.flat[:sum(sizes)].split(sizes), strict=True):
-            one.data = place.view_as(one).copy_(one.data)
-        self._velocities = {one: torch.zeros_like(one) for name, one in named.items() if muon and one.dim() == 2 and "embed" not in name}
-        self._adam = torch.optim.AdamW([one for one in self._trained if one not in self._velocities], weight_decay=0, fused=True)
-
-    def step(self, batch: Tensor, lr: float) -> None:
-        self.model.zero_grad()
-        self.model(batch).backward()
-        torch.nn.utils.clip_grad_norm_(self._trained, 1.0, foreach=True)
-        self._adam.param_groups[0]["lr"] = lr
-        self._adam.step()
-        for one, velocity in self._velocities.items():
-            assert one.grad is not None
-            update = orthogonalize(one.grad.lerp(velocity.lerp_(one.grad, 0.05), 0.95))
-            one.data.sub_(update, alpha=0.2 * lr * max(one.shape) ** 0.5)
+RULES = {"policy": Rule(), "no fading": Rule(fades=False), "root of g": Rule(power=0.5),
+         "root of g, no embeddings": Rule(power=0.5, spares_embeddings=True),
+         "last exchange": Rule(skips_last=False), "top_k pushes": Rule(push="top_k"),
+         "top_k both ways": Rule(push="top_k", result="top_k"), "SparseLoCo": Rule(push="sparse", fading=0.95)}
 
 
 class Aggregator:
-    """All its tensors have a row for each fragment."""
+    """Merges one fragment. models: its values, by seed and rank. embedded: how many of them are in embeddings."""
 
-    def __init__(self, ranks: list[Rank], candidate: Candidate):
-        self._candidate = candidate
-        self.models = [rank.flat.view(FRAGMENTS, -1) for rank in ranks]
-        self.base = self.models[0].clone()
+    def __init__(self, models: Tensor, embedded: int, rule: Rule):
+        self._models, self._embedded, self._rule = models, embedded, rule
+        self.base = models[:, 0].clone()
         self._velocity, self._residual = torch.zeros_like(self.base), torch.zeros_like(self.base)
-        self._errors = [torch.zeros_like(self.base) for _ in ranks] if candidate.fading else []
-        self._changes: dict[int, Tensor] = {}
+        self._errors = torch.zeros_like(models)
+        self._result = torch.zeros(())  # what the models get when it arrives
 
-    def leave(self, fragment: int, codec: Codec, rate: float, momentum: float) -> None:
-        learned = torch.stack([model[fragment] for model in self.models]).sub_(self.base[fragment])
-        if self._errors:
-            errors = [error[fragment].mul_(self._candidate.fading).add_(one) for error, one in zip(self._errors, learned, strict=True)]
-            sent = codec.up(torch.stack(errors))
-            for error, one in zip(errors, sent, strict=True):
-                error.sub_(one)
-        else:
-            sent = codec.up(learned)
-        mean = sent.sum(0) / (sent != 0).sum(0).clamp(min=1) if self._candidate.by_senders else sent.mean(0)
-        velocity = self._velocity[fragment].mul_(momentum).add_(mean)
-        wanted = self._residual[fragment].add_(mean.add_(velocity, alpha=momentum), alpha=rate)
-        change = codec.down(wanted)
-        wanted.sub_(change)
-        self.base[fragment] += change
-        self._changes[fragment] = change - (learned if self._errors else sent)
+    def _lengthen(self, mean: Tensor, sent: Tensor) -> None:
+        first = self._embedded if self._rule.spares_embeddings else 0
+        g = sent[..., first:].square().sum(2).mean(1).sqrt() / mean[:, first:].norm(dim=1)
+        mean[:, first:] *= g[:, None] ** self._rule.power
 
-    def arrive(self, fragment: int) -> None:
-        for model, change in zip(self.models, self._changes.pop(fragment), strict=True):
-            model[fragment] += change
+    def merge(self, codec: str, rate: float, momentum: float) -> None:
+        learned = self._models - self.base[:, None]
+        if self._rule.fading:
+            sent = CODECS[self._rule.push](self._errors.mul_(self._rule.fading).add_(learned))
+            self._errors -= sent
+            change = sent.sum(1) / (sent != 0).sum(1).clamp(min=1)
+            self.base += change
+            self._result = change[:, None] - learned
+            return
+        sent = CODECS[self._rule.push or codec](learned)
+        mean = sent.mean(1)
+        if self._rule.power:
+            self._lengthen(mean, sent)
+        self._velocity.mul_(momentum).add_(mean)
+        self._residual.add_(mean.add_(self._velocity, alpha=momentum), alpha=rate)
+        change = CODECS[self._rule.result or codec](self._residual)
+        self._residual -= change
+        self.base += change
+        self._result = change[:, None] - sent
 
-
-def choose(candidate: Candidate, cost: float, step: int) -> recipe.Choice:
-    """cost: the steps of an exchange."""
-    situation = recipe.Situation(step, candidate.steps, candidate.ranks, 1, cost * (step > 1), FRAGMENTS,
-                                 inner_momentum=0.95 if candidate.muon else 0.9)
-    every = None
-    if candidate.busy:
-        every = math.ceil(cost / candidate.busy / (2 if step < candidate.early * candidate.steps else 1))
-    overlap = min(math.ceil(1.5 * cost), every - 1) if every else None
-    return recipe.choose(recipe.Wishes(every, overlap, candidate.rate, candidate.momentum), situation)
+    def deliver(self) -> None:
+        self._models += self._result
 
 
-def train_together(ranks: list[Rank], batches: Tensor, candidate: Candidate, ratio: float, lr: float) -> int:
-    """Leaves the common model in the first rank. Returns the number of exchanges."""
-    aggregator, codec = Aggregator(ranks, candidate), CODECS[candidate.codec]
-    cost, recent = ratio * codec.bits / 32, [0]
-    if candidate.rows:
-        used = batches[:math.ceil(cost), 0].unique().numel() + batches[:math.ceil(cost)].unique().numel()
-        cost *= 1 - (VOCABULARY - used / 2) * WIDTH / len(ranks[0].flat)
-    choice, began, rule, events = choose(candidate, cost, 0), 0, (1.0, 0.0), []
-    for step, parts in enumerate(batches, 1):
-        for rank, part in zip(ranks, parts, strict=True):
-            rank.step(part, lr * rate_factor(step - 1, candidate.steps))
-        is_last, length = step == candidate.steps, step - began
-        if length == choice.every and not is_last:
-            rule, began, recent = (choice.outer_lr, choice.outer_momentum), step, [*recent, length]
-            events, choice = plan(FRAGMENTS, choice.overlap), choose(candidate, cost, step)
-        while events and (events[0].batch <= step - began or is_last):
-            _, leaves, fragment = events.pop(0)
-            if leaves:
-                aggregator.leave(fragment, codec, *rule)
-            else:
-                aggregator.arrive(fragment)
-    wishes = recipe.Wishes(outer_lr=candidate.rate, outer_momentum=candidate.momentum)
-    rule = recipe.fit_to_cycle(wishes, choice.outer_lr, choice.outer_momentum, length, recent[-recipe.RECENT_CYCLES:])
-    for fragment in range(FRAGMENTS):
-        aggregator.leave(fragment, CODECS["int4"], *rule)
-    aggregator.models[0].copy_(aggregator.base)
-    return len(recent)
+def count_cost(link: Link, rule: Rule, codec: str, ranks: int) -> float:
+    """Returns the steps of an exchange. Downlinks are five times as fast. Without a hub, a home is an aggregator too,
+    and sends its share of the result to the other homes and to a second copy."""
+    push = SHARES[rule.push or codec]
+    result = ranks * push if rule.fading else SHARES[rule.result or codec]
+    share = push + result / 5 if link.has_hub else push * (ranks - 1) / ranks + result
+    return OVERHEAD_STEPS + link.ratio * share
 
 
-def run(data: Data, name: str, seed: int, ratio: float, way: str, candidate: Candidate) -> dict[str, float]:
-    workload, is_joint = WORKLOADS[name], way in ("one machine", "synchronous")
-    lr, exchanges = candidate.lr or workload.lr, 0
-    batches = data.draw(seed, candidate.steps * candidate.ranks * BATCH).view(candidate.steps, candidate.ranks, BATCH, -1)
-    ranks = [Rank(workload, data, seed, candidate.muon) for _ in range(1 if is_joint else candidate.ranks)]
-    if is_joint:
-        for step, parts in enumerate(batches):
-            ranks[0].step(parts.flatten(0, 1), lr * rate_factor(step, candidate.steps))
-    else:
-        exchanges = train_together(ranks, batches, candidate, ratio, lr)
-    return {"loss": round(data.judge(ranks[0].model), 4), "exchanges": exchanges}
+def choose(situation: policy.Situation, rule: Rule) -> policy.Choice:
+    choice = policy.choose(policy.Wishes(), situation)
+    if not rule.fades:
+        endless = replace(situation, steps=situation.steps * max(1, 1500 / situation.total), total=1e9, period=1)
+        risen = min(1, situation.steps / choice.every / 12)
+        momentum = min(0.8 * risen, 0.8 * min(1, max(endless.steps - 100, 0) / 600), choice.every / (choice.every + 2))
+        choice = replace(choice, outer_lr=1 - momentum / 4, outer_momentum=momentum)
+    return choice
 
 
-def main(folder: Path, runs: list[str]) -> None:
+class Exchange:
+    """The fragments leave one after the other during the overlap, and share the link. waited: steps of a rank."""
+
+    def __init__(self, stack: Stack, fragments: int, rule: Rule, cost: float):
+        sizes = [len(blocks) * BLOCK for blocks in torch.arange(stack.values.shape[2] // BLOCK).tensor_split(fragments)]
+        self.aggregators = [Aggregator(part, stack.embedded, rule) for part in stack.values.split(sizes, 2)]
+        self._cost = cost
+        self._leaving: deque[tuple[int, Aggregator]] = deque()  # each with its step
+        self._arriving: deque[tuple[float, Aggregator]] = deque()
+        self._terms = "none", 1.0, 0.0
+        self.waited = 0.0
+
+    def begin(self, step: int, overlap: int, codec: str, rate: float, momentum: float) -> None:
+        slots = len(self.aggregators) + 1
+        self._leaving.extend((step + slot * overlap // slots, one) for slot, one in enumerate(self.aggregators))
+        self._terms = codec, rate, momentum
+
+    def advance(self, step: int, hurry: bool) -> None:
+        while self._leaving and (hurry or self._leaving[0][0] <= step):
+            aggregator = self._leaving.popleft()[1]
+            aggregator.merge(*self._terms)
+            is_free_at = max(self._arriving[-1][0], step) if self._arriving else step
+            self._arriving.append((is_free_at + self._cost / len(self.aggregators), aggregator))
+        if hurry and self._arriving:
+            self.waited += max(self._arriving[-1][0] - step, 0)
+        while self._arriving and (hurry or self._arriving[0][0] <= step):
+            self._arriving.popleft()[1].deliver()
+
+
+def train_together(stack: Stack, workload: Workload, link: Link, rule: Rule) -> tuple[Tensor, float]:
+    """Returns the common models, and the steps for which a rank has waited."""
+    link_rate = 4 * ELEMENTS / (link.ratio * STEP_SECONDS) if link.ratio else 0
+    situation = policy.Situation(workload.ranks, ELEMENTS, link.fragments, total=workload.steps,
+                                 step_seconds=STEP_SECONDS, link_rate=link_rate, cores=8)
+    cost = count_cost(link, rule, choose(situation, rule).codec, workload.ranks)
+    situation = replace(situation, exchange_seconds=cost * STEP_SECONDS)
+    exchange, choice = Exchange(stack, link.fragments, rule, cost), policy.Choice(1, 0, 1, 0)
+    began, recent = 0, deque[int](maxlen=policy.RECENT_CYCLES)
+    for step in range(1, workload.steps + 1):
+        stack.step(step - 1)
+        is_last = step == workload.steps
+        is_due = step - began >= choice.every or is_last
+        exchange.advance(step, hurry=is_due)
+        if not is_due or workload.steps - step < choice.last_steps:
+            continue
+        outer = policy.fit_to_cycle(policy.Wishes(), choice.outer_lr, choice.outer_momentum, step - began,
+                                    [min(one, choice.every) for one in recent])
+        rate_share = rate_factor(step, workload.steps) if rule.skips_last and step > workload.steps / 20 else 1
+        choice = choose(replace(situation, steps=step, rate_share=rate_share), rule)
+        recent.append(step - began)
+        began = step
+        exchange.begin(step, choice.overlap, choice.codec, *outer)
+        exchange.advance(step, hurry=is_last or not choice.overlap)
+    return torch.cat([one.base for one in exchange.aggregators], 1), exchange.waited
+
+
+class Results:
+    """The test losses of the seeds, and the steps of waiting."""
+
+    def __init__(self, folder: Path):
+        self._folder, self._path = folder, folder / "candidates.jsonl"
+
+    def _recall(self, key: list[object], train: Callable[[], tuple[list[float], float]]) -> tuple[list[float], float]:
+        for line in self._path.read_text().splitlines() if self._path.exists() else []:
+            if (found := json.loads(line))[0] == key:
+                return found[1], found[2]
+        losses, waited = train()
+        with self._path.open("a") as file:
+            print(json.dumps([key, losses, waited]), file=file)
+        return losses, waited
+
+    def train_alone(self, workload: Workload, length: float, machines: int = 1) -> list[float]:
+        """Several machines train synchronously."""
+        workload = workload._replace(steps=round(length * workload.steps), ranks=1)
+
+        def train() -> tuple[list[float], float]:
+            stack = Stack(workload, SEEDS, self._folder)
+            for step in range(workload.steps):
+                stack.step(step, machines)
+            return stack.judge(stack.values[:, 0]), 0
+
+        return self._recall([*workload, machines], train)[0]
+
+    def train_together(self, workload: Workload, link: str, rule: str) -> tuple[list[float], float]:
+        def train() -> tuple[list[float], float]:
+            stack = Stack(workload, SEEDS, self._folder)
+            models, waited = train_together(stack, workload, LINKS[link], RULES[rule])
+            return stack.judge(models), waited
+
+        return self._recall([*workload, link, rule], train)
+
+    def count_speedup(self, workload: Workload, link: str, rule: str) -> float:
+        """The mean loss of the seeds counts. Between two lengths, it falls with the logarithm of the steps."""
+        losses, waited = (self.train_alone(workload, 1, workload.ranks), 0) if rule == "synchronous" else \
+            self.train_together(workload, link, rule)
+        loss = statistics.mean(losses)
+        for short, long in pairwise((1, 2, 4)):
+            high, low = (statistics.mean(self.train_alone(workload, length)) for length in (short, long))
+            if low <= loss:
+                break
+        length = short * math.pow(2, (high - loss) / (high - low))
+        return length * workload.steps / (workload.steps + waited)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("folder", type=Path, metavar="FOLDER")
+    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(WORKLOADS))
+    parser.add_argument("--links", nargs="+", choices=LINKS, default=["fast"])
+    parser.add_argument("--rules", nargs="+", choices=[*RULES, "synchronous"], default=list(RULES)[:4])
+    options = parser.parse_args()
     torch.set_num_threads(1)
     torch.set_flush_denormal(True)
-    data = load(folder / "pythia.pt")
-    for text in runs:
-        name, seed, ratio, way, *changes = text.split(",")
-        fields = {key: ast.literal_eval(value) for key, value in (change.split("=") for change in changes)}
-        began = time.monotonic()
-        result = run(data, name, int(seed), float(ratio), way, CANDIDATES[way]._replace(**fields))
-        with (folder / "candidates.jsonl").open("a") as file:
-            file.write(json.dumps({"run": text, **result, "seconds": round(time.monotonic() - began)}) + "\n")
+    options.folder.mkdir(parents=True, exist_ok=True)
+    results = Results(options.folder)
+    print("| link | workload |", " | ".join(options.rules), "|\n|" + " --- |" * (2 + len(options.rules)))
+    for link in options.links:
+        for name in options.workloads:
+            cells = [f"{results.count_speedup(WORKLOADS[name], link, rule):.2f}" for rule in options.rules]
+            print(f"| {link} | {name} |", " | ".join(cells), "|", flush=True)
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), sys.argv[2:])
+    main()
