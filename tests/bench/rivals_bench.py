@@ -1,7 +1,7 @@
 """rivals_bench - the same training under Nexus, torchft, torchrun and Ray Train
 
 docs/benchmarks.md describes the method. In rivals/, work.py is the training, systems.py and learn_*.py set the systems up,
-trial.py measures times, and quality.py accuracy.
+trial.py measures times, and judge.py accuracy.
 """
 
 import argparse
@@ -18,37 +18,47 @@ from typing import NamedTuple
 
 from accuracy.cluster import BUILD
 from accuracy.fashion import DATA
-from rivals import quality, trial
+from rivals import trial
 from rivals.systems import SYSTEMS
 
 
 class Variant(NamedTuple):
-    """step: seconds. every: steps of a cycle; None: Nexus chooses. warm_up: cycles. seconds: the least length of the calm scenario."""
+    """Nexus has its defaults, and each rival its best compression and overlap, unless the settings are equal."""
 
     title: str
     systems: tuple[str, ...] = tuple(SYSTEMS)
     scenarios: tuple[str, ...] = ("calm",)
+    is_equal: bool = False  # all systems wait for an exchange of float32, after the same number of steps
     width: int = 1900
-    step: float = 0.15
-    every: int | None = 20
+    nets: int = 1  # side by side in the model
+    step: float = 0.15  # seconds
+    every: int = 20  # steps of a cycle
+    overlap: int = 4  # steps that an exchange of a rival needs
     mbit: int = 0
-    warm_up: int = 1
-    seconds: float = 15
+    warm_up: int = 0  # cycles
+    seconds: float = 60  # the least length of the calm scenario
+    accuracy: float = 0  # in percent: the goal of that scenario
+    judged_steps: int = 400  # for which it trains
 
 
 #: A run has made a scenario if it has this figure.
-SCENARIOS = {"calm": "useful", "slow": "slow", "vanish": "stand"}
+SCENARIOS = {"calm": "useful", "slow": "slow", "vanish": "stand", "accuracy": "accuracy"}
+MERGING = tuple(name for name, system in SYSTEMS.items() if system.merges)
+JUDGED = Variant("time to 80 % accuracy", MERGING, ("accuracy",), width=580, nets=8, accuracy=80)
 VARIANTS = {
-    "base": Variant("10 million parameters", scenarios=tuple(SCENARIOS)),
-    "defaults": Variant("Nexus's defaults", ("fixed", "elastic"), every=None, warm_up=4),
-    "link": Variant("100 Mbit/s", mbit=100, warm_up=2),
-    "large": Variant("100 million parameters", width=6340, step=2, every=10),
-    "accuracy": Variant("accuracy", tuple(quality.METHODS), ()),
+    "base": Variant("10 million parameters"),
+    "link": Variant("100 Mbit/s", mbit=100, overlap=19),
+    "large": Variant("100 million parameters", width=6340, step=2, every=10, seconds=100),
+    "accuracy": JUDGED,
+    "accuracy-link": JUDGED._replace(title="the same at 100 Mbit/s", mbit=100, overlap=19),
+    "equal": Variant("equal settings", scenarios=("calm", "slow", "vanish"), is_equal=True, warm_up=1, seconds=15),
+    "equal-large": Variant("equal settings, 100 million", is_equal=True, width=6340, step=2, every=10, warm_up=1, seconds=15),
 }
 ROWS = (("useful", "useful steps, % of the ideal", 0), ("pause", "pause of an exchange, s", 2),
         ("processor", "processor time of a step, ms", 0), ("between", "loss between exchanges, ms a step", 1),
         ("every", "steps of a cycle", 0), ("sent", "sent in a cycle, MB", 0), ("memory", "memory, GB", 1),
-        ("slow", "one learner 3 times slower: useful steps, %", 0), ("stand", "a machine vanishes: the others stand, s", 1))
+        ("slow", "one learner 3 times slower: useful steps, %", 0), ("stand", "a machine vanishes: the others stand, s", 1),
+        ("accuracy", "until the accuracy, s", 0))
 
 
 def format_range(values, digits, middle=statistics.median, at_least=0.0):
@@ -64,30 +74,12 @@ def describe_times(runs):
     at_least = min((run["at least"] for run in runs if "at least" in run), default=0)
     cells = {title: format_range([run[key] for run in runs if key in run], digits, at_least=at_least) for key, title, digits in ROWS}
     counts = [sum(key in run for run in runs) for key in SCENARIOS.values()]
-    return {**cells, "runs": str(counts[0]) + (f" ({counts[1]} slower, {counts[2]} vanish)" if set(counts) - {0, counts[0]} else "")}
-
-
-def describe_accuracy(runs, plain):
-    """plain: the runs of the plain mean. A seed has the same weights and batches with every method, so the seeds are compared in pairs."""
-    cells = {}
-    for stage in quality.STAGES:
-        key = f"accuracy {stage}"
-        seeds = [statistics.mean(same) for same in zip(*(run[key] for run in runs))]
-        gains = [own - other for own, other in zip(seeds, plain[0][key])] if plain and runs != plain else []
-        cells[f"test accuracy after {stage:,} steps of each, %"] = format_range(seeds, 1, statistics.mean)
-        cells[f"after {stage:,}: beside the plain mean, ± standard error"] = \
-            f"{statistics.mean(gains):+.1f} ± {statistics.stdev(gains) / len(gains)**0.5:.1f}" if gains else ""
-        cells[f"after {stage:,}: steps of all learners"] = format_range([run[f"steps {stage}"] for run in runs], 0)
-    return cells
+    return {**cells, "runs": ", ".join(str(count) for count in counts if count)}
 
 
 def print_table(name, runs):
     found = {system: own for system in VARIANTS[name].systems if (own := select(runs, name, system))}
-    if name == "accuracy":
-        columns = {quality.TITLES.get(system) or SYSTEMS[system].title: describe_accuracy(own, found.get("torchrun"))
-                   for system, own in found.items()}
-    else:
-        columns = {SYSTEMS[system].title: describe_times(own) for system, own in found.items()}
+    columns = {SYSTEMS[system].title: describe_times(own) for system, own in found.items()}
     if columns:
         rows = [[title, *(cells[title] for cells in columns.values())] for title in next(iter(columns.values()))]
         for row in [[VARIANTS[name].title, *columns], ["---"] * (len(columns) + 1), *(row for row in rows if any(row[1:]))]:
@@ -109,12 +101,12 @@ def parse_options():
         return {"type": parse, "default": list(known), "metavar": "NAMES", "help": f"of {','.join(known)}; default: all"}
 
     parser = argparse.ArgumentParser(prog="tests/bench/run rivals", description="""Runs the same training under Nexus and its rivals,
-        and prints tables of all runs in the results. All variants but accuracy need root and a quiet machine.""")
+        and prints tables of all runs in the results. It needs root and a quiet machine.""")
     parser.add_argument("--variants", **names(VARIANTS))
-    parser.add_argument("--systems", **names({**SYSTEMS, **quality.METHODS}))
+    parser.add_argument("--systems", **names(SYSTEMS))
     parser.add_argument("--scenarios", **names(SCENARIOS))
     parser.add_argument("--repeats", type=int, default=3, metavar="N",
-                        help="make runs until the results have so many of each; 0 only prints; default: 3, and 1 for accuracy")
+                        help="make runs until the results have so many of each; 0 only prints; default: 3")
     parser.add_argument("--results", type=Path, default=BUILD / "rivals", metavar="FOLDER",
                         help="keeps each finished run as a line of runs.jsonl, and the newest logs; default: %(default)s")
     parser.add_argument("--again", action="store_true", help="first remove the selected variants of the selected systems from the results")
@@ -122,8 +114,8 @@ def parse_options():
     options = parser.parse_args()
     if options.repeats and not Path(DATA).exists():
         parser.exit(69, f"{parser.prog}: {DATA} is missing: cmake/packages build bench installs it\n")
-    if options.repeats and os.geteuid() and options.variants != ["accuracy"]:
-        parser.exit(77, f"{parser.prog}: the machines are namespaces, which need root: use sudo, or --variants accuracy\n")
+    if options.repeats and os.geteuid():
+        parser.exit(77, f"{parser.prog}: the machines are namespaces, which need root: use sudo\n")
     return options
 
 
@@ -132,12 +124,10 @@ def measure(options, name, system, runs, repeat):
     variant = VARIANTS[name]
     scenarios = [one for one in variant.scenarios if one in options.scenarios and (one != "vanish" or SYSTEMS[system].merges)
                  and sum(SCENARIOS[one] in run for run in runs) <= repeat]
-    if not (scenarios or name == "accuracy" and not runs and not repeat):
+    if not scenarios:
         return {}
     environment = subprocess.check_output([Path(__file__).parents[1] / "pypi", "rivals"], text=True).strip()
     settings = {"environment": environment, "data": str(DATA)}
-    if name == "accuracy":
-        return quality.run(system, settings)
     return trial.run({**settings, **variant._asdict(), "system": system, "scenarios": scenarios, "patience": options.patience},
                      options.results / f"{name}-{system}")
 

@@ -1,9 +1,8 @@
 """A learner of torchft, with the outer optimizer of its example of DiLoCo. The short timeouts follow that too; the defaults are 60 s.
 
-With the argument "streaming", the halves of the model travel in turn, each in the background for a quarter of a cycle.
+Unless the settings are equal, the halves of the model travel in turn, each in the background. Its quantization needs a GPU.
 """
 
-import sys
 from datetime import timedelta
 
 import torch
@@ -13,7 +12,7 @@ from torchft.local_sgd import DiLoCo
 
 learner, every = work.Learner(), work.SETTINGS["every"]
 model, inner = learner.model, learner.optimizer
-parts, delay = (list(model), every // 4) if "streaming" in sys.argv else ([model], 0)
+parts, delay = ([model], 0) if work.SETTINGS["is_equal"] else (list(model), work.SETTINGS["overlap"] // 2)
 
 
 def restore(state):

@@ -26,13 +26,13 @@ def start_nexus(machines, ranks):
     machines.start(0, nexus, "job", "logs", "job-1", "--follow")
 
 
-def start_torchft(machines, *arguments):
+def start_torchft(machines):
     machines.start(0, "torchft_lighthouse", "--min_replicas", "1", "--join_timeout_ms", "10000")
     need("the lighthouse", lambda: machines.find(0, "listening on"))
     machines.environment["TORCHFT_LIGHTHOUSE"] = "http://m0:29510"
     for n in LEARNERS:
         machines.start(n, "torchrun", "--nnodes=1", "--nproc-per-node=1", "--max-restarts=10", f"--master-addr=m{n}",
-                       "--master-port=29600", "learn_torchft.py", *arguments)
+                       "--master-port=29600", "learn_torchft.py")
 
 
 def start_torchrun(machines):
@@ -74,7 +74,6 @@ SYSTEMS = {
     "fixed": System("Nexus, fixed", partial(start_nexus, ranks="3")),
     "elastic": System("Nexus, elastic", partial(start_nexus, ranks="1:3")),
     "torchft": System("torchft", start_torchft),
-    "streaming": System("torchft, streaming", lambda machines: start_torchft(machines, "streaming")),
     "torchrun": System("torchrun", start_torchrun),
     "ray": System("Ray Train", start_ray),
     "tcp": System("limit: bare TCP", lambda machines: start_limit(machines, "tcp"), merges=False),

@@ -103,7 +103,7 @@ class Trial:
         """m3 freezes in the middle of a cycle. Returns the longest pause of the others until they have exchanged newer steps."""
         now, diaries = time.time(), self._diaries
         merged = need("an exchange", lambda: diaries.find_merge(now))
-        time.sleep(max(merged + self._settings["step"] * (self._settings["every"] or 20) / 2 - time.time(), 0))
+        time.sleep(max(merged + self._settings["step"] * self._settings["every"] / 2 - time.time(), 0))
         self._machines.freeze(3)
         began = time.time()
         goes_on = until(lambda: all(diaries.select_useful(diaries.read(n, began)) for n in (1, 2)), self._settings["patience"])
@@ -111,11 +111,22 @@ class Trial:
         lasting = [time.time() - diaries.read(n)[-1]["at"] for n in (1, 2)]
         return {"stand": max(gaps)} if goes_on else {"stand": float("inf"), "at least": max(gaps + lasting)}
 
+    def _reach_accuracy(self):
+        """Lets all learners make some steps, and stops them. Then judge.py tests the models that they have saved."""
+        diaries, began, steps = self._diaries, self._merged, self._settings["judged_steps"]
+        until(lambda: all(len(diaries.read(n)) >= steps for n in LEARNERS), 4 * steps * self._settings["step"])
+        for n in LEARNERS:
+            self._machines.freeze(n)
+        environment = {**self._machines.environment, "RIVALS": json.dumps({**self._settings, "began": began})}
+        return json.loads(subprocess.check_output(["python", "judge.py"], cwd=self._folder, env=environment))
+
     def run(self):
         scenarios, diaries = self._settings["scenarios"], self._diaries
         self._system.start(self._machines)
         need("the first steps", lambda: all(diaries.read(n) for n in LEARNERS))
         self._merged = max(diaries.read(n)[0]["at"] for n in LEARNERS)
+        if "accuracy" in scenarios:
+            return self._reach_accuracy()
         for _ in range(self._settings["warm_up"]):
             self._pass_window(2 * self._settings["step"])
         windows = {}
@@ -131,7 +142,7 @@ class Trial:
 def run(settings, logs):
     """Returns the figures of a trial, or None if it has failed. The folder ``logs`` gets the output and the diary of each machine."""
     with tempfile.TemporaryDirectory(prefix="", dir="/tmp") as folder:  # short, for the paths of Ray's sockets
-        for script in [HERE / "work.py", *HERE.glob("learn_*.py")]:
+        for script in [HERE / "work.py", HERE / "judge.py", *HERE.glob("learn_*.py")]:
             shutil.copy(script, folder)
         try:
             done = subprocess.run(["unshare", "--net", "--pid", "--mount", "--mount-proc", "--kill-child", sys.executable, "-c",
@@ -139,7 +150,7 @@ def run(settings, logs):
                                   input=json.dumps({**settings, "folder": folder}), stdout=subprocess.PIPE, text=True)
         finally:
             logs.mkdir(exist_ok=True)
-            for path in Path(folder).glob("m[0-3].*"):
+            for path in Path(folder).glob("m[0-3].[jl]*"):
                 shutil.copy(path, logs)
     return None if done.returncode else json.loads(done.stdout)
 

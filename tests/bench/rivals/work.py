@@ -12,8 +12,10 @@ import time
 from pathlib import Path
 
 import torch
+from torch.distributed.algorithms.model_averaging.utils import average_parameters
 
 BATCH = 16
+JUDGED_SECONDS = 5  # between two models that judge.py tests
 SLOTS = 8192  # marks of a machine: one for each tenth of a second, so that a restarted learner uses new ones
 SETTINGS = json.loads(os.environ.get("RIVALS", "{}"))
 WILL_VANISH = "vanish" in SETTINGS.get("scenarios", ())  # see will_vanish in systems.py
@@ -30,12 +32,19 @@ def scale(images):
     return (images.float() - 73) / 90
 
 
-def make_net(width, seed=0):
-    """It has two halves, for a system that lets the script choose the fragments."""
-    torch.manual_seed(seed)
+class SideBySide(torch.nn.ModuleList):
+    def forward(self, inputs):
+        return [net(one) for net, one in zip(self, inputs)]
+
+
+def make_model():
+    """It has two halves, for a system that lets the script choose the fragments. Its networks share no weight and no
+    batch, so they learn as trainings with different seeds do."""
+    torch.manual_seed(0)
     linear, relu, chain = torch.nn.Linear, torch.nn.ReLU, torch.nn.Sequential
-    return chain(chain(linear(784, width), relu(), linear(width, width), relu()),
-                 chain(linear(width, width * 26 // 19), relu(), linear(width * 26 // 19, 10)))
+    width, wider, nets = SETTINGS["width"], SETTINGS["width"] * 26 // 19, range(SETTINGS["nets"])
+    return chain(SideBySide(chain(linear(784, width), relu(), linear(width, width), relu()) for _ in nets),
+                 SideBySide(chain(linear(width, wider), relu(), linear(wider, 10)) for _ in nets))
 
 
 def make_optimizer(model):
@@ -47,14 +56,15 @@ class Learner:
 
     def __init__(self):
         self.machine, self.folder = int(socket.gethostname()[1:]), Path(SETTINGS["folder"])
-        self.model = make_net(SETTINGS["width"])
+        self.model = make_model()
         self._marks = self.model[1].marks = torch.nn.Parameter(torch.zeros(3 * SLOTS))
         self.optimizer = make_optimizer(self.model)
         self.optimizer.register_step_post_hook(self._pad)  # runs before the hook in which torchft exchanges
         self.has_exchanged = False
         self._images, self._labels = read_data("train")
-        self._random = torch.Generator().manual_seed(self.machine * 100_000 + os.getpid())
+        self._random = torch.Generator().manual_seed(self.machine * 100_000 + os.getpid() * WILL_VANISH)
         self._known, self._slot, self._note = torch.zeros(3 * SLOTS, dtype=torch.bool), -1, {}
+        self._judged = time.time() + JUDGED_SECONDS
         self._diary = open(self.folder / f"m{self.machine}.jsonl", "a", buffering=1)
 
     def step(self):
@@ -66,26 +76,58 @@ class Learner:
         self._note = {"at": began, "slot": self._slot, "gained": gained, "merged": bool(gained) or self.has_exchanged,
                       "length": SETTINGS["step"] * (3 if self.machine == 3 and (self.folder / "slow").exists() else 1)}
         self.has_exchanged = False
-        batch = torch.randint(len(self._labels), (BATCH,), generator=self._random)
+        batches = torch.randint(len(self._labels), (SETTINGS["nets"], BATCH), generator=self._random)
         self.optimizer.zero_grad()
-        loss = torch.nn.functional.cross_entropy(self.model(scale(self._images[batch])), self._labels[batch])
+        scores = self.model(scale(self._images[batches]))
+        loss = sum(map(torch.nn.functional.cross_entropy, scores, self._labels[batches]))
         (loss - self._marks[self._slot]).backward()
         self.optimizer.step()
 
     def _pad(self, *_):
         self._diary.write(json.dumps(self._note) + "\n")
+        self._save_for_judge()
         time.sleep(max(self._note["at"] + self._note["length"] - time.time(), 0))
+
+    def _save_for_judge(self):
+        moment = int(time.time() / JUDGED_SECONDS) * JUDGED_SECONDS
+        if SETTINGS["accuracy"] and moment > self._judged:
+            self._judged = moment
+            state = {name: one.half() for name, one in self.model.state_dict().items()}
+            torch.save(state, self.folder / f"m{self.machine}.new")
+            (self.folder / f"m{self.machine}.new").replace(self.folder / f"m{self.machine}-{moment}.pt")
+
+    def _average(self):
+        for _ in range(SETTINGS["every"]):
+            self.step()
+        average_parameters(self.model.parameters(), None)
+
+    @torch.no_grad()
+    def _average_in_background(self, base):
+        """Sends the change since the last mean in bfloat16. The steps that follow meanwhile stay in the model."""
+        parameters = list(self.model.parameters())
+        sent = [(one - old).bfloat16() for one, old in zip(parameters, base)]
+        total = torch.cat([one.flatten() for one in sent])
+        summing = torch.distributed.all_reduce(total, async_op=True)
+        for step in range(1, SETTINGS["every"] + 1):
+            with torch.enable_grad():
+                self.step()
+            if step == SETTINGS["overlap"]:
+                summing.wait()
+                means = total.div_(torch.distributed.get_world_size()).split([one.numel() for one in sent])
+                for one, old, own, mean in zip(parameters, base, sent, means):
+                    old.add_(mean.view_as(old))
+                    one.add_(mean.view_as(one)).sub_(own)
 
     def average_forever(self, checkpoint, save):
         """Local SGD over torch.distributed, for launchers that restart all ranks from a checkpoint."""
-        from torch.distributed.algorithms.model_averaging.utils import average_parameters
-
         if checkpoint:
             state = torch.load(checkpoint)
             self.model.load_state_dict(state["model"])
             self.optimizer.load_state_dict(state["optimizer"])
+        base = [] if SETTINGS["is_equal"] else [one.detach().clone() for one in self.model.parameters()]
         while True:
-            for _ in range(SETTINGS["every"]):
-                self.step()
-            average_parameters(self.model.parameters(), None)
+            if base:
+                self._average_in_background(base)
+            else:
+                self._average()
             save({"model": self.model.state_dict(), "optimizer": self.optimizer.state_dict()})

@@ -1,0 +1,38 @@
+"""Prints when the mean of the learners' models has reached the accuracy of the settings. The learners have saved them."""
+
+import json
+from pathlib import Path
+
+import torch
+import work
+
+IMAGES = 2000
+
+
+@torch.no_grad()
+def test(model, states, images, labels):
+    """Returns the mean accuracy of the networks, in percent."""
+    model.load_state_dict({name: sum(state[name].float() for state in states) / len(states) for name in model.state_dict()})
+    scores = model([images] * work.SETTINGS["nets"])
+    return 100 * torch.stack([one.argmax(1) == labels for one in scores]).float().mean().item()
+
+
+def main():
+    torch.set_num_threads(2)
+    model, (images, labels), goal = work.make_model(), work.read_data("t10k"), work.SETTINGS["accuracy"]
+    images, labels = work.scale(images[:IMAGES]), labels[:IMAGES]
+    saved = [{int(path.stem.split("-")[1]): path for path in Path(work.SETTINGS["folder"]).glob(f"m{machine}-*.pt")}
+             for machine in (1, 2, 3)]
+    before, curve, reached = (work.SETTINGS["began"], 10.0), [], float("inf")
+    for moment in sorted(set.intersection(*map(set, saved))):
+        accuracy = test(model, [torch.load(paths[moment]) for paths in saved], images, labels)
+        curve.append([round(moment - work.SETTINGS["began"]), round(accuracy, 2)])
+        if accuracy >= goal:
+            reached = moment - (moment - before[0]) * (accuracy - goal) / (accuracy - before[1]) - work.SETTINGS["began"]
+            break
+        before = moment, accuracy
+    print(json.dumps({"accuracy": reached, "curve": curve, "at least": curve[-1][0]}))
+
+
+if __name__ == "__main__":
+    main()
