@@ -45,15 +45,15 @@ def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
     loader: its batches are divided among the ranks. Without one, the random generators of the ranks get
         different seeds, and the script divides its data itself.
     every: batches between two exchanges; without a loader or with a trainer, steps of the optimizer. None: from 1 to
-        500: few at first, then as the measured times require. Then runs differ in the last bits; with a number they don't.
+        500: few at first, then as the measured times require. Then runs differ; with a number and a codec they don't.
     overlap: how many of these batches the ranks go on to train while an exchange runs in the background. 0: they
         wait for it. None: 0 if ``every`` is given or exchanges are short; otherwise as long as an exchange takes.
     outer_lr, outer_momentum: how far a merged model follows what the ranks have learned. None: a plain mean at first,
         then with momentum. If one is given, both are constant, and the other one is 0.8 or 0.5. The paper uses 0.7 and
         0.9, which let the model overshoot in less than a hundred exchanges.
     codec: how parameters are encoded on the way to other workers: "none", "bfloat16", "float16", "int8", "int4", "int2" or
-        "top_k". What that loses is added to the next exchange. "auto": as the job file says; by default, only slow
-        links are encoded.
+        "top_k". What that loses is added to the next exchange. "auto": as the job file says; by default "int2" on a
+        slow link, "none" for a small model, and otherwise "int4".
     buffers: "mean" averages floating-point buffers, such as those of BatchNorm, in each exchange. "local"
         keeps those of each rank.
     state: what a restarted rank needs, by name, as for :class:`DiLoCo`. Schedulers of the learning rate, a ``GradScaler``,
