@@ -112,7 +112,7 @@ def test_each_choice_is_possible_and_stable(cost, total):
             assert 0 < gain < (1.45 if link is fast else 1.75)
 
 
-@pytest.mark.parametrize(("cost", "fragments", "every"), [(2, 16, 10), (7, 16, 14), (49.9, 16, 56), (49.9, 1, 76), (900, 16, 500)])
+@pytest.mark.parametrize(("cost", "fragments", "every"), [(1.9, 1, 9), (2, 16, 10), (7, 16, 14), (49.9, 16, 56), (49.9, 1, 76), (900, 16, 500)])
 def test_a_slow_link_is_kept_busy_unless_results_would_be_late(cost, fragments, every):
     choice = policy.choose(Wishes(), slow(cost, steps=1, fragments=fragments, is_elastic=True))
     assert (choice.every, choice.outer_lr) == (every, 1) and choice.overlap >= min(cost, every - 1)

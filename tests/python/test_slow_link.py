@@ -34,7 +34,7 @@ def judge(rates, round_seconds=()):
 
 
 def test_an_elastic_job_keeps_its_cycles_while_the_rate_dips():
-    assert judge([0, 10_000, 1000, 100_000], [2.5, 9]) == [("none", 0), ("int2", 2.2), ("int2", 2.5), ("int4", 0.4)]
+    assert judge([0, 10_000, 1000, 100_000], [2.5, 9]) == [("none", 0), ("int2", 2.2), ("int2", 2.5), ("int2", 2.5)]
 
 
 def test_a_leader_on_a_better_link_follows_the_usual_one():

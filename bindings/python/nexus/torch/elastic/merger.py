@@ -103,8 +103,9 @@ class Merger:
                        exchange_seconds=min(self._seconds) * len(self.sends) if len(self._seconds) > 1 else 0.0)
 
     def choose(self, situation: Situation) -> Choice:
-        """Asks the policy. The next rounds get its codec."""
-        wishes = replace(self._wishes, overlap=None)
+        """Asks the policy. The next rounds get its codec. 2 bits stay: at each change of the codec, the aggregators
+        drop the changes that they keep for a rank that catches up."""
+        wishes = replace(self._wishes, overlap=None, codec="int2" if self._codec == "int2" else self._wishes.codec)
         choice = policy.choose(wishes, situation)
         self._codec = choice.codec
         self._slow_seconds = policy.estimate_cost(wishes, situation) * situation.step_seconds if situation.is_slow else 0

@@ -154,7 +154,8 @@ def _choose_cycle(wishes: Wishes, situation: Situation, cost: float) -> tuple[in
     slots = situation.fragments + 1
     for_link = max(1.1 if situation.is_elastic else 1.5, 3 / slots) * cost
     for_fragments = max(slots / 2, min(1.75 * cost, slots))
-    background = max(every, math.ceil(max(for_link, for_fragments)) + 1)
+    for_jitter = min(4 * cost, 10)  # with late results, cycles of fewer steps gain nothing
+    background = max(every, math.ceil(max(for_link, for_fragments, for_jitter)) + 1)
     if cost <= WAITING_SHARE * background:
         return max(every, math.ceil(cost / WAITING_SHARE)), 0
     overlap = max(math.ceil(3 * cost), slots)
