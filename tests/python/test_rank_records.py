@@ -75,8 +75,8 @@ def test_only_an_older_rank_ends_the_wait_for_the_first_record(is_met_later):
 
 def test_notes_have_room_for_later_fields():
     rows = bytearray(NOTES.encode())
-    assert ROW_BYTES == 120 and not any(rows[ROW_BYTES - 24:ROW_BYTES])
-    rows[ROW_BYTES - 24:ROW_BYTES] = b"\xff" * 24
+    assert ROW_BYTES == 120 and not any(rows[ROW_BYTES - 14:ROW_BYTES])
+    rows[ROW_BYTES - 14:ROW_BYTES] = b"\xff" * 14
     assert Notes.decode(bytes(rows)) == NOTES
 
 

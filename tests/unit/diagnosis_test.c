@@ -98,6 +98,12 @@ static void test_no_rank_is_the_slowest (void **state)
     for (size_t i = 0; i < 4; i++)
         spend (i, 10, 10);
     expect ("The ranks compute for 980 ms of each 1000 ms round: the exchange is not the limit.");
+    profile.throughput.ranks.count = 4;
+    expect ("The ranks hardly wait in a round of 1000 ms.");
+    for (size_t i = 0; i < 4; i++)
+        spend (i, 8000, 30);
+    expect ("The ranks wait 1000 ms of each 1000 ms round for each other: another one is the last "
+            "each time.");
 }
 
 static void test_no_round_ends (void **state)

@@ -78,9 +78,9 @@ static void test_unsupported_figures_are_unknown (void **state)
     write_states ("busy ok old mig");
     const gpus_args_t direct = {.program = NULL};
     harness_t *harness = harness_new (&gpus_behaviour, &direct, NULL, NULL);
-    gpu_sample_t expected[] = {{0, {-1, 1 << 29, 90, 70}}, {1, {-1, 0, 0, 30}},
-                               {2, {-1, 16 << 20, -1, -1}}, {4, {-1, 0, -1, 30}},
-                               {5, {-1, 0, -1, 30}}};
+    gpu_sample_t expected[] = {{0, {-1, 1 << 29, 90, 70, -1, -1}}, {1, {-1, 0, 0, 30, -1, -1}},
+                               {2, {-1, 16 << 20, -1, -1, -1, -1}}, {4, {-1, 0, -1, 30, -1, -1}},
+                               {5, {-1, 0, -1, 30, -1, -1}}};
     for (size_t lost = 0; lost < 2; lost++) {
         harness_advance (harness, lost ? 10001 : 1);
         const gpu_samples_t *samples = harness_find (harness, gpu_samples);

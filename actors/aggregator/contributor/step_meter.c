@@ -11,6 +11,7 @@ enum {
     MEASUREMENT_MIN_MS = 3000,
     OVERDUE_MIN_MS = 1000,
     IDLE_MIN_MS = 30000,
+    SETTLING_MS = 60000, /* after a change of the group: a rank reaches its wait for others */
 };
 
 static bool is_overdue (const step_meter_t *self, int64_t now_ns, int64_t least_ms)
@@ -31,8 +32,15 @@ static void add_mark (step_meter_t *self, const step_mark_t *mark)
 void step_meter_tick (step_meter_t *self, const step_mark_t *now)
 {
     const bool has_stepped = now->steps != self->steps;
-    if (self->count && now->epoch != self->end.epoch)
+    if (self->count && now->epoch != self->end.epoch) {
         self->count = 0;
+        self->settled_ns = now->now_ns + MS_TO_NS (SETTLING_MS);
+    }
+    const bool is_settling = self->count && self->stepped_ns < self->settled_ns;
+    if (has_stepped && is_settling && is_overdue (self, now->now_ns, OVERDUE_MIN_MS)) {
+        self->count = 0;
+        self->settled_ns = 0;
+    }
     if (has_stepped) {
         self->gap_ns = self->count ? now->now_ns - self->stepped_ns : 0;
         self->stepped_ns = now->now_ns;

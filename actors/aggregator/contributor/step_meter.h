@@ -3,6 +3,7 @@
     A measurement covers the last five minutes, so that it has several exchanges also on a slow link.
     It begins and ends with a step, so long steps count whole. If the next step is overdue, it ends
     now. A change of the group begins a new measurement, because the old one describes other ranks.
+    So does the first pause after that change, in which the rank has waited for a restarted one.
 
     No I/O, no clock.
 */
@@ -34,6 +35,7 @@ typedef struct {
     uint64_t steps;     /* at the last tick */
     int64_t stepped_ns; /* the last tick with a new step */
     int64_t gap_ns;     /* between the last two such ticks; 0: not known */
+    int64_t settled_ns; /* a pause that begins earlier is due to a change of the group */
 } step_meter_t;
 
 /*  Takes the counters. Call it several times a second. */

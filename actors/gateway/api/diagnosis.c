@@ -339,7 +339,9 @@ static void explain_rounds (const job_profile_t *profile, char text[DIAGNOSIS_MA
     }
     figure_t round = figure_measured (profile->round_ms);
     double least = SHARE_MIN * profile->round_ms;
-    double waiting = mean (&fast, fast.waiting), transfer = mean (&all, all.transfer);
+    /*  The wait for a restarted rank stays in the averages longer than its round does. */
+    double waiting = fmin (mean (&fast, fast.waiting), profile->round_ms);
+    double transfer = mean (&all, all.transfer);
     /*  Others also wait for a rank whose data takes longer. Then it does not compute longer. */
     bool computes = mean (&slow, slow.computing) - mean (&fast, fast.computing) > waiting / 2;
     if (waiting >= least && slow.list.count && computes)
@@ -354,6 +356,8 @@ static void explain_rounds (const job_profile_t *profile, char text[DIAGNOSIS_MA
     else if (transfer >= least)
         say (text, "The exchange of tensors takes %s of each %s round, without a network.",
              figure_measured (transfer).text, round.text);
+    else if (profile->throughput.ranks.count) /* computing includes the work for an exchange */
+        say (text, "The ranks hardly wait in a round of %s.", round.text);
     else
         say (text, "The ranks compute for %s of each %s round: the exchange is not the limit.",
              figure_measured (mean (&all, all.computing)).text, round.text);

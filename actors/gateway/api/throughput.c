@@ -197,7 +197,7 @@ static void append_cause (const causes_t *causes, cause_t cause, const job_profi
 {
     static const char *const names[CAUSES] = {
         [CAUSE_EACH_OTHER] = "waiting for each other",
-        [CAUSE_WORK] = "the exchange's own work",
+        [CAUSE_WORK] = "copying and saving the model",
         [CAUSE_BETWEEN] = "what the script does between its steps",
     };
     if (cause == CAUSE_RANK)

@@ -262,6 +262,7 @@ class Driver(driver.JobDriver):
         if self.is_finished or replica.has_to_stop():
             return
         status = self._learner.stop()
+        activity.note_end()
         if self.returning and status.progress:
             raise ending.explain_unfinished_return(self.rank)
         if self._learner.leave(status):

@@ -140,6 +140,21 @@ static void test_another_group_gets_another_measurement (void **state)
     assert_int_equal (step_meter_read (&rank.meter).time_us, 4000000);
 }
 
+static void test_the_wait_for_a_restarted_rank_is_not_measured (void **state)
+{
+    rank_t rank = {0};
+    (void)state;
+    step (&rank, 10, 1000);
+    rank.now.epoch++;
+    step (&rank, 20, 100); /* until its next exchange */
+    pass (&rank, 20000, &rank.now.exchange_ns, NULL);
+    step (&rank, 41, 100);
+    assert_int_equal (step_meter_read (&rank.meter).time_us, 4000000);
+    pass (&rank, 5000, &rank.now.exchange_ns, NULL);
+    step (&rank, 10, 100);
+    assert_int_equal (step_meter_read (&rank.meter).work_us, 5000000);
+}
+
 static void test_a_training_beyond_its_length_has_none (void **state)
 {
     rank_t rank = {.now.total = 50};
@@ -175,6 +190,7 @@ int main (void)
         cmocka_unit_test (test_old_steps_are_forgotten),
         cmocka_unit_test (test_a_rank_that_stands_still_loses_its_speed),
         cmocka_unit_test (test_another_group_gets_another_measurement),
+        cmocka_unit_test (test_the_wait_for_a_restarted_rank_is_not_measured),
         cmocka_unit_test (test_a_training_beyond_its_length_has_none),
         cmocka_unit_test (test_a_stopwatch_can_be_read_while_it_runs),
     };

@@ -97,7 +97,7 @@ static void test_a_fixed_job_waits_for_its_slowest_rank (void **state)
     assert_string_equal (say (),
                          "4 machines do 2.0 times the steps of the fastest one; 30 % of their "
                          "time goes to waiting for the slower rank 2 on home-3, and 10 % to "
-                         "the exchange's own work.");
+                         "copying and saving the model.");
     spend (2, 39, 0, 10);
     assert_non_null (strstr (say (), "40 % of their time goes to waiting for each other"));
 }
@@ -130,7 +130,7 @@ static void test_one_machine_has_no_factor (void **state)
     profile.workers.count = 1;
     spend (0, 1, 1, 1);
     assert_string_equal (say (), "One rank does 10 steps a second; "
-                                 "3 % of its time goes to the exchange's own work.");
+                                 "3 % of its time goes to copying and saving the model.");
     steps[0].figures.steps = 4;
     assert_non_null (strstr (say (), " 2.4 steps a minute;"));
     steps[0].figures.steps = 1;

@@ -52,11 +52,12 @@ class ChoiceLog:
         self._described = choice
         seconds = situation.exchange_seconds or estimate_cost(self._wishes, situation) * situation.step_seconds
         often = "after each step" if choice.every == 1 else f"every {choice.every} steps"
+        since = "" if self._wishes.every else f"from step {situation.steps:.0f} "
         link = " over a slow link" if situation.is_slow else ""
         share = seconds / (seconds + choice.every * situation.step_seconds)
         waiting = ", in the background" if choice.overlap else f" ({share:.1%} of the time)"
         return (f"a step takes {format_duration(situation.step_seconds)} and an exchange {format_duration(seconds)}; "
-                f"from step {situation.steps:.0f} the ranks exchange {often}{link}{waiting}, with codec {choice.codec}, "
+                f"{since}the ranks exchange {often}{link}{waiting}, with codec {choice.codec}, "
                 f"outer rate {choice.outer_lr:.2g} and momentum {choice.outer_momentum:.2g}")
 
 

@@ -61,6 +61,11 @@ class Activity:
         """Says how far the training is with the next ``count_step``. total: in the same unit; 0: not known."""
         self._done, self._total = done, round(total)
 
+    def note_end(self) -> None:
+        """The group has ended its training. The last step of this rank may not have been the group's last one."""
+        if self._group:
+            self._group.count_steps(0, self._total, self._total)
+
     def count_step(self) -> None:
         if self._group:
             self._group.count_steps(self._processes, self._done, self._total)
