@@ -52,12 +52,14 @@ VARIANTS = {
     "accuracy": JUDGED,
     "accuracy-link": JUDGED._replace(title="the same at 100 Mbit/s", mbit=100, overlap=19),
     "equal": Variant("equal settings", scenarios=("calm", "slow", "vanish"), is_equal=True, warm_up=1, seconds=15),
-    "equal-large": Variant("equal settings, 100 million", is_equal=True, width=6340, step=2, every=10, warm_up=1, seconds=15),
+    "equal-large": Variant("equal settings, 100 million", is_equal=True, width=6340, step=2, every=10, warm_up=1,
+                           seconds=15),
 }
 ROWS = (("useful", "useful steps, % of the ideal", 0), ("pause", "pause of an exchange, s", 2),
         ("processor", "processor time of a step, ms", 0), ("between", "loss between exchanges, ms a step", 1),
         ("every", "steps of a cycle", 0), ("sent", "sent in a cycle, MB", 0), ("memory", "memory, GB", 1),
-        ("slow", "one learner 3 times slower: useful steps, %", 0), ("stand", "a machine vanishes: the others stand, s", 1),
+        ("slow", "one learner 3 times slower: useful steps, %", 0),
+        ("stand", "a machine vanishes: the others stand, s", 1),
         ("accuracy", "until the accuracy, s", 0))
 
 

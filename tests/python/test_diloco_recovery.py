@@ -73,7 +73,8 @@ def train(wishes: Wishes, rank: Rank, on_step: Callable[[int], None] = lambda _:
     weights, mean = torch.arange(8.0) + spread * rank.rank, torch.zeros(1)
     frozen = [torch.zeros(3 ** number) for number in range(len(thaws))]
     exchange = streaming.Streaming(rank, Store(rank.folder, rank.rank),  # type: ignore[arg-type]
-                                   Tensors({"weights": weights}, {"mean": mean}, frozen=dict(enumerate(frozen[::-1]))), wishes)
+                                   Tensors({"weights": weights}, {"mean": mean}, frozen=dict(enumerate(frozen[::-1]))),
+                                   wishes)
     own = exchange.join(lambda: None)
     exchange.write_model()
 

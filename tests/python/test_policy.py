@@ -57,7 +57,8 @@ def test_the_codec_follows_the_time_of_the_bytes(elements, mbit, wishes, codec):
 
 @pytest.mark.parametrize(("steps", "is_slow"), [(1, True), (3, True), (4, False)])
 def test_a_long_first_step_does_not_hide_a_slow_link(steps, is_slow):
-    assert Situation(4, 25_000_000, step_seconds=policy.estimate_step(60, steps), link_rate=20 * MBIT).is_slow == is_slow
+    situation = Situation(4, 25_000_000, step_seconds=policy.estimate_step(60, steps), link_rate=20 * MBIT)
+    assert situation.is_slow == is_slow
 
 
 # ---- cycles ----
@@ -69,7 +70,8 @@ def test_cheap_exchanges_grow_from_a_plain_mean_after_each_step():
     assert (found[-1].every, found[-1].overlap, found[-1].outer_momentum) == (20, 0, 0.8)
 
 
-@pytest.mark.parametrize(("cost", "first", "later"), [(0.2, (2, 1), (20, 0)), (2, (14, 6), (20, 6)), (9, (60, 27), (60, 27))])
+@pytest.mark.parametrize(("cost", "first", "later"), [
+    (0.2, (2, 1), (20, 0)), (2, (14, 6), (20, 6)), (9, (60, 27), (60, 27))])
 def test_on_a_fast_link_the_work_of_an_exchange_sets_the_shortest_cycle(cost, first, later):
     found = choices(fast(cost))
     assert [(choice.every, choice.overlap) for choice in (found[0], found[-1])] == [first, later]
@@ -80,7 +82,8 @@ def test_on_a_fast_link_the_work_of_an_exchange_sets_the_shortest_cycle(cost, fi
 @pytest.mark.parametrize("mbit", [0, 900, 100, 20, 5, 1])
 def test_ranks_wait_3_percent_at_most_from_the_first_step(mbit, fragments, is_elastic):
     for step_seconds in (0.05, 0.5, 5, 50):
-        situation = Situation(4, fragments * 4_000_000, fragments, is_elastic, step_seconds=step_seconds, link_rate=mbit * MBIT)
+        situation = Situation(4, fragments * 4_000_000, fragments, is_elastic, step_seconds=step_seconds,
+                              link_rate=mbit * MBIT)
         cost = policy.estimate_cost(Wishes(), situation)
         for choice in choices(situation, 2000):
             assert cost - choice.overlap <= 0.03 * choice.every + 1e-9 or choice.every == policy.STEPS_MAX
@@ -112,7 +115,8 @@ def test_each_choice_is_possible_and_stable(cost, total):
             assert 0 < gain < (1.45 if link is fast else 1.75)
 
 
-@pytest.mark.parametrize(("cost", "fragments", "every"), [(1.9, 1, 9), (2, 16, 10), (7, 16, 14), (49.9, 16, 56), (49.9, 1, 76), (900, 16, 500)])
+@pytest.mark.parametrize(("cost", "fragments", "every"), [
+    (1.9, 1, 9), (2, 16, 10), (7, 16, 14), (49.9, 16, 56), (49.9, 1, 76), (900, 16, 500)])
 def test_a_slow_link_is_kept_busy_unless_results_would_be_late(cost, fragments, every):
     choice = policy.choose(Wishes(), slow(cost, steps=1, fragments=fragments, is_elastic=True))
     assert (choice.every, choice.outer_lr) == (every, 1) and choice.overlap >= min(cost, every - 1)
@@ -187,7 +191,8 @@ def test_momentum_needs_steps_and_exchanges():
     assert max(choice.outer_momentum for choice in choices(fast(1), every=1)) < 0.4
 
 
-@pytest.mark.parametrize(("period", "inner", "expected"), [(1, 0, 0.8), (1, 0.9, 0.8), (4, 0.9, 2 / 3), (1, 0.95, 2 / 3), (4, 0.95, 1 / 3)])
+@pytest.mark.parametrize(("period", "inner", "expected"), [
+    (1, 0, 0.8), (1, 0.9, 0.8), (4, 0.9, 2 / 3), (1, 0.95, 2 / 3), (4, 0.95, 1 / 3)])
 def test_momentum_is_lower_if_a_cycle_has_few_steps_beside_the_memory_of_the_inner_optimizer(period, inner, expected):
     situation = fast(1, steps=4000, total=5000, period=period, inner_momentum=inner)
     assert policy.choose(Wishes(every=16), situation).outer_momentum == pytest.approx(expected)
@@ -220,7 +225,8 @@ def test_a_short_cycle_moves_the_model_less_and_keeps_the_speed_of_the_training(
 
 
 @pytest.mark.parametrize(("wishes", "momentum", "steps", "recent"), [
-    ({}, 0.8, 20, [20, 2, 20]), ({}, 0.8, 5, [5, 5, 5]), ({}, 0.8, 18, [21]), ({}, 0.8, 1, []), ({}, 0.8, 0, [0]), ({}, 0.0, 1, [20]),
+    ({}, 0.8, 20, [20, 2, 20]), ({}, 0.8, 5, [5, 5, 5]), ({}, 0.8, 18, [21]),
+    ({}, 0.8, 1, []), ({}, 0.8, 0, [0]), ({}, 0.0, 1, [20]),
     ({"outer_lr": 0.8}, 0.5, 1, [20]), ({"outer_momentum": 0.5}, 0.5, 1, [20])])
 def test_usual_cycles_plain_means_and_the_choice_of_the_script_stay(wishes, momentum, steps, recent):
     assert policy.fit_to_cycle(Wishes(**wishes), 0.8, momentum, steps, recent) == (0.8, momentum)

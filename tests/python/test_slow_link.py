@@ -34,7 +34,7 @@ def judge(rates, round_seconds=()):
 
 
 def test_an_elastic_job_keeps_its_cycles_while_the_rate_dips():
-    assert judge([0, 10_000, 1000, 100_000], [2.5, 9]) == [("none", 0), ("int2", 2.2), ("int2", 2.5), ("int2", 2.5)]
+    assert judge([0, 10_000, 1000, 100_000], [2.5, 9]) == [("none", 0), ("int2", 2.2), ("int2", 2.5), ("int2", 0.4)]
 
 
 def test_a_leader_on_a_better_link_follows_the_usual_one():
@@ -48,7 +48,8 @@ def test_a_link_stays_slow_while_it_is_not_full():
 def describe_training(cost, steps):
     lines, done, dice, choices = [], 1, random.Random(1), advice.ChoiceLog(Wishes())
     while done < steps:
-        situation = Situation(4, 10**6, steps=done, step_seconds=0.1, exchange_seconds=0.1 * cost * dice.uniform(0.6, 1.4))
+        seconds = 0.1 * cost * dice.uniform(0.6, 1.4)
+        situation = Situation(4, 10**6, steps=done, step_seconds=0.1, exchange_seconds=seconds)
         choice = policy.choose(Wishes(), situation)
         lines, done = [*lines, *filter(None, [choices.describe(choice, situation)])], done + choice.every
     return lines

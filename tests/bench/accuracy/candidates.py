@@ -84,7 +84,7 @@ SHARES = {**policy.CODEC_SHARES, "sparse": 20 / (4 * BLOCK), "top_k": 0.033 / 4}
 class Rule(NamedTuple):
     """How a candidate differs from the policy."""
 
-    power: float = 0  # the mean change is multiplied by this power of g: the ranks' lengths, divided by that of the mean
+    power: float = 0  # the mean change is multiplied by this power of g: the ranks' lengths over that of the mean
     spares_embeddings: bool = False  # they do not count for g, and keep their length
     fades: bool = True  # False: the outer step of release 0.4.0 on a fast link
     skips_last: bool = True

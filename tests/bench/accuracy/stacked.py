@@ -1,4 +1,4 @@
-"""Small trainings in which one call computes many models, such as all ranks of three seeds. Each model is a row of one array."""
+"""Small trainings in which one call computes many models, such as all ranks of three seeds. Each model is a row."""
 
 from __future__ import annotations
 
@@ -165,7 +165,8 @@ class Stack:
     def step(self, number: int, batches: int = 1) -> None:
         """Each rank makes a step on so many batches."""
         shape = self._workload.ranks, batches * self._batch
-        samples = self.samples[torch.cat([torch.randint(len(self.samples), shape, generator=one) for one in self._dice])]
+        drawn = [torch.randint(len(self.samples), shape, generator=one) for one in self._dice]
+        samples = self.samples[torch.cat(drawn)]
         loss = self._compute(self._trained, samples).sum()
         torch._foreach_copy_(self._gradients, torch.autograd.grad(loss, list(self._trained.values())))
         gradients = self.values.grad

@@ -1,4 +1,4 @@
-"""Prints when the mean of the learners' models has reached the accuracy of the settings. The learners have saved them."""
+"""Prints when the mean of the learners' saved models has reached the accuracy of the settings."""
 
 import json
 from pathlib import Path
@@ -12,7 +12,8 @@ IMAGES = 2000
 @torch.no_grad()
 def test(model, states, images, labels):
     """Returns the mean accuracy of the networks, in percent."""
-    model.load_state_dict({name: sum(state[name].float() for state in states) / len(states) for name in model.state_dict()})
+    mean = {name: sum(state[name].float() for state in states) / len(states) for name in model.state_dict()}
+    model.load_state_dict(mean)
     scores = model([images] * work.SETTINGS["nets"])
     return 100 * torch.stack([one.argmax(1) == labels for one in scores]).float().mean().item()
 
@@ -28,7 +29,8 @@ def main():
         accuracy = test(model, [torch.load(paths[moment]) for paths in saved], images, labels)
         curve.append([round(moment - work.SETTINGS["began"]), round(accuracy, 2)])
         if accuracy >= goal:
-            reached = moment - (moment - before[0]) * (accuracy - goal) / (accuracy - before[1]) - work.SETTINGS["began"]
+            earlier = (moment - before[0]) * (accuracy - goal) / (accuracy - before[1])
+            reached = moment - earlier - work.SETTINGS["began"]
             break
         before = moment, accuracy
     print(json.dumps({"accuracy": reached, "curve": curve, "at least": curve[-1][0]}))

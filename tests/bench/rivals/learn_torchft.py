@@ -1,6 +1,7 @@
 """A learner of torchft, with the outer optimizer of its example of DiLoCo. The short timeouts follow that too; the defaults are 60 s.
 
-Unless the settings are equal, the halves of the model travel in turn, each in the background. Its quantization needs a GPU.
+Unless the settings are equal, the halves of the model travel in turn, each in the background.
+Its quantization needs a GPU.
 """
 
 from datetime import timedelta

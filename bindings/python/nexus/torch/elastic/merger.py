@@ -108,7 +108,8 @@ class Merger:
         wishes = replace(self._wishes, overlap=None, codec="int2" if self._codec == "int2" else self._wishes.codec)
         choice = policy.choose(wishes, situation)
         self._codec = choice.codec
-        self._slow_seconds = policy.estimate_cost(wishes, situation) * situation.step_seconds if situation.is_slow else 0
+        seconds = policy.estimate_cost(wishes, situation) * situation.step_seconds
+        self._slow_seconds = seconds if situation.is_slow else 0
         return choice
 
     def start(self, is_empty: bool = False) -> None:

@@ -83,7 +83,8 @@ def explain_slow_link(wishes: Wishes, situation: Situation) -> str | None:
     remedy = _REMEDIES if count_delay(Wishes()) >= 1 else "remove every and overlap from the call of diloco"
     length = f", and the training has {situation.total:,.0f}" if situation.total else ""
     return ("the link is too slow to gain from further machines: an exchange takes "
-            f"{format_duration(situation.exchange_seconds)}, as long as {cost:,.0f} steps{length}. What helps: {remedy}")
+            f"{format_duration(situation.exchange_seconds)}, as long as {cost:,.0f} steps{length}. "
+            f"What helps: {remedy}")
 
 
 @contextmanager
@@ -107,7 +108,7 @@ def giving_model(group: Group, elements: int) -> Iterator[None]:
 
 
 class LinkWatch:
-    """situation: returns the present one; its ``exchange_seconds`` are not used. None: another rank does the telling."""
+    """situation: returns the present one; its ``exchange_seconds`` are not used. None: another rank warns."""
 
     def __init__(self, wishes: Wishes, situation: Callable[[], Situation | None]):
         self._wishes, self._situation = wishes, situation

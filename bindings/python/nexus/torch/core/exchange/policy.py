@@ -11,7 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 #: The bytes of each codec, as a share of those of float32.
-CODEC_SHARES = {"none": 1, "bfloat16": 1 / 2, "float16": 1 / 2, "int8": 0.254, "int4": 0.133, "int2": 0.07, "top_k": 0.07}
+CODEC_SHARES = {"none": 1, "bfloat16": 1 / 2, "float16": 1 / 2, "int8": 0.254, "int4": 0.133, "int2": 0.07,
+                "top_k": 0.07}
 #: Bytes a second of a link that was never full.
 FAST_LINK = 125e6
 #: The processor time of an exchange: in any case, and for each parameter.
