@@ -147,7 +147,7 @@ class Learner:
 
     @property
     def _skips(self) -> bool:
-        """Whether the exchange that would begin now is left out. It is not if it has more than steps to carry."""
+        """Whether the exchange that would begin now is left out. New or thawed weights always need one."""
         if self.since not in self.exchange.skipped:
             return False
         return not (self._watch.is_set or self._watch.loads or self._frozen.level > self.exchange.level)

@@ -113,7 +113,7 @@ class Pace:
 
     @property
     def timing(self) -> Timing:
-        """That of an exchange which does not await its notes."""
+        """The timing of an exchange that does not wait for its notes."""
         return Timing(self.choice.overlap, is_eager=self._wishes.leave_cycle_open and not self._has_older_rank)
 
     def tell_seconds(self, situation: Situation) -> float:

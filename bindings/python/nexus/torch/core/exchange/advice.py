@@ -62,8 +62,8 @@ class ChoiceLog:
 
 
 def tell_of_skipped_exchange() -> None:
-    log.info("the ranks leave out the last exchange: the learning rate has decayed, so the last steps would gain less "
-             "than their exchange takes. The result is the common model of the exchange before")
+    log.info("the ranks leave out the last exchange, because the link is slow and the learning rate has decayed. "
+             "The final model is that of the previous exchange")
 
 
 def explain_slow_link(wishes: Wishes, situation: Situation) -> str | None:

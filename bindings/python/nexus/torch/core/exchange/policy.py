@@ -26,7 +26,7 @@ WORK_SHARE, WAITING_SHARE = 0.15, 0.03
 #: Later exchanges do not repair what ranks lose by drifting apart early. So a cycle has one step for so many steps so
 #: far, up to STEADY_STEPS. Only its cost makes a cycle longer.
 GROWTH, STEADY_STEPS, STEPS_MAX = 50, 20, 500
-#: The steps after the last exchange hardly count if the learning rate has fallen to this share of its peak.
+#: The last steps change the model little if the learning rate has fallen to this share of its peak.
 DECAYED = 1 / 3
 #: These steps allocate memory, and may compile kernels for a minute.
 WARM_UP_STEPS = 3
@@ -129,7 +129,7 @@ def estimate_cost(wishes: Wishes, situation: Situation) -> float:
 
 
 def _may_skip_last(wishes: Wishes, situation: Situation, cost: float) -> bool:
-    """Whether the wait for a last exchange would matter. A single fragment leaves too early to be the last one."""
+    """Whether the last exchange takes long. With a single fragment, too many steps would be lost without it."""
     is_costly = situation.is_slow and cost >= WAITING_SHARE * situation.total > 0
     return is_costly and wishes.leave_cycle_open and situation.fragments > 1
 
