@@ -15,6 +15,7 @@ import torch
 import nexus.torch
 from nexus.torch import release_0_4
 from nexus.torch.core.exchange import Fragments, Situation, Wishes, advice, first_model, fragments, momentum, policy
+from nexus.torch.core.exchange.unsent import Common, Unsent
 from nexus.torch.elastic.first_offer import FirstOffer
 from nexus.torch.elastic.merger import Merger
 
@@ -166,3 +167,51 @@ def test_the_ranks_leave_out_the_last_exchange_after_a_decayed_rate(cluster, is_
         assert least > 33  # if one rank makes more steps, these add more
     else:
         assert 39 < least < 40.49 and most < 40.7  # all steps together add 40.5
+
+
+def test_a_rank_gets_its_steps_back_after_a_test(tmp_path, monkeypatch):
+    monkeypatch.setattr(momentum, "own_folder", lambda: tmp_path)
+    weights = torch.arange(4.0, dtype=torch.bfloat16)
+    parts = Fragments({"weights": weights}, {})
+    parts.base += 0.001  # too small for the model
+    weights += 0.5
+    unsent = Unsent([Common(parts, one, one.base) for one in parts])
+    assert weights.tolist() == pytest.approx([0, 1, 2, 3], abs=0.002)
+    weights[3] = 1  # the script clips a weight
+    unsent.give_back()
+    assert weights.tolist() == [0.5, 1.5, 2.5, 1.5]
+
+
+def train_with_tests(stops_early):
+    """Each step adds 1 to all weights. The link is fast, so the costs are made up."""
+    nexus.Group.link_rate, policy.estimate_cost = 1000, lambda *_: 4
+    model = torch.nn.ParameterList([torch.zeros(40_000)])
+    optimizer, loader = torch.optim.SGD(model.parameters(), 1.0), torch.utils.data.DataLoader(range(80))
+    run = nexus.torch.diloco(model, optimizer, loader, outer_lr=1, outer_momentum=0, codec="none")
+    scheduler = torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, 3 * len(loader), eta_min=1)
+    for epoch in range(3):
+        for _ in loader:
+            model[0].grad = -torch.ones(40_000)
+            time.sleep(0.03)
+            optimizer.step()
+            scheduler.step()
+        if (run.rank, run.attempt, epoch) == (1, 0, 1) and not run.is_elastic:
+            os.kill(os.getpid(), signal.SIGKILL)
+        print("epoch", epoch, round(model[0].mean().item(), 2), flush=True)
+        if stops_early and epoch == 1:
+            break
+
+
+@pytest.mark.parametrize(("is_elastic", "stops_early"), [
+    (False, False), pytest.param(True, False, marks=pytest.mark.nightly),
+    pytest.param(False, True, marks=pytest.mark.nightly), pytest.param(True, True, marks=pytest.mark.nightly)])
+def test_the_ranks_do_not_wait_at_the_end_of_a_short_epoch(cluster, is_elastic, stops_early):
+    gang = {"min": 2, "max": 2, "elastic": True} if is_elastic else {"min": 2}
+    printed = cluster.run(train_with_tests, stops_early, gang=gang, restart={"attempts": 1, "delay": "100ms"})
+    first, second = ([float(mean) for mean in dict(re.findall(r"epoch (.) (.*)", text)).values()] for text in printed)
+    assert "do not wait for an exchange before a test" in printed[0]
+    assert ("has ended before its schedule" in printed[0]) == stops_early
+    if not is_elastic:
+        assert first == second and 20 < first[0] < 40 < first[1] < 80
+    if not stops_early:  # in an elastic job, a faster rank counts more
+        assert first[2] == second[2] and 119.9 < first[2] < (135 if is_elastic else 120.1)

@@ -35,8 +35,9 @@ class LoaderLoop(Loop):
     def __init__(self, loader: Any, run: DiLoCo, driver: Driver):
         super().__init__(driver)
         self._loader, self._run, self._has_begun = loader, run, False
-        self.begin_pass, self.restore_model, self.merge = driver.begin_pass, driver.load_model, run.merge
-        self.leave_pass = partial(driver.leave_pass, run.merge)
+        self.begin_pass, self.restore_model = driver.begin_pass, driver.load_model
+        self.merge = partial(run.merge, may_lag=True)
+        self.leave_pass = partial(driver.leave_pass, self.merge)
 
     def start(self) -> None:
         run, holders, saved = self._run, cast(FoundHolders, self._driver.holders), self._driver.saved

@@ -148,7 +148,7 @@ class Driver:
         """is_last: of several optimizers."""
         self._steps += is_last
 
-    def merge(self) -> None:
+    def merge(self, may_lag: bool = False) -> None:
         pass
 
     def finish(self) -> None:

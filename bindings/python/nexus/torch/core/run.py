@@ -83,11 +83,15 @@ class Run:
     def step(self) -> None:
         """Counts a step. Call it after each update in a loop without an optimizer object."""
 
-    def merge(self) -> None:
+    def merge(self, *, may_lag: bool = False) -> None:
         """Exchanges now what the ranks have learned since the last exchange. Every rank must call it at
         the same step. It happens by itself at the end of each pass over the data; call it after a
-        loop without a loader."""
-        self._driver.merge()
+        loop without a loader.
+
+        may_lag: the script only tests or saves the model, and then trains on. On a slow link it may get the common
+            model of the last exchange instead, and the rank's later steps return with its next step.
+        """
+        self._driver.merge(may_lag)
 
     def finish(self) -> None:
         """Ends the training: merges, and compares the models of all ranks. Raises :class:`Invalid` if they differ.

@@ -236,12 +236,12 @@ class Driver(driver.JobDriver):
     def end_batch(self) -> None:
         self._learner.end_batch()
 
-    def merge(self) -> None:
+    def merge(self, may_lag: bool = False) -> None:
         self.raise_postponed()
         if self.loop.is_framework:  # it merges before it tests or saves the model
             activity.end_steps()
         if self.is_attached:
-            self._learner.merge()
+            self._learner.merge(may_lag)
 
     # ---- the end ----
 

@@ -15,7 +15,7 @@ import torch
 from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, Error, Invalid, NoAggregators, NotFound, Unavailable
 from nexus.group import Group
-from nexus.torch.core.exchange import Layout, LinkWatch, Wishes, copies, count_elements
+from nexus.torch.core.exchange import Layout, LinkWatch, Wishes, advice, copies, count_elements
 from nexus.torch.core.model import UNDONE, Loads, Tensors, Undoing, count_steps_written, differ, explain_drift, same_model, sample
 from nexus.torch.core.rank import RESUMED, Refusal, activity, job_ends, log, replica
 from nexus.torch.core.start import Options
@@ -85,6 +85,7 @@ class Learner:
         self._trains = self._is_drained = False  # it takes part in the rounds; it has sent all because it must stop
         self._is_last = False  # the job ends, so a checkpoint also has the optimizers, for a job that resumes it
         self.is_unmerged = False  # the model has batches that the group lacks
+        self._lags = False  # these batches are set aside, and the model is the base
         self.is_finished = False  # the script may do with its model what it wants
 
     def _meet(self) -> tuple[Coordinator, Merger, Timeline]:
@@ -161,6 +162,7 @@ class Learner:
 
     def _enter_again(self) -> None:
         log.warning("the group returns to a checkpoint, so rank %d gives up its model", self._group.rank)
+        self._end_lag(gives_back=False)
         self._merger.abandon()
         self.enter()
         self._tally.make_void()
@@ -230,6 +232,8 @@ class Learner:
     def before_step(self) -> None:
         if not self._tally.is_void and self._loads and self.timeline:
             self._refuse_weights()
+        if not self._tally.is_void:
+            self._end_lag()
         self._tensors.joined = self._merger.joined
         if self.timeline and (thawed := self._tensors.find_thawed()):
             self._guard(lambda: self._merger.thaw(thawed))
@@ -288,6 +292,7 @@ class Learner:
     @activity.exchanging
     def serve(self) -> None:
         """Takes results, and sends the fragments of open rounds. It waits only if a round says so."""
+        self._end_lag()
         if self._trains:
             self._guard(self._serve)
         if replica.has_to_stop() and not self._is_drained:
@@ -325,6 +330,28 @@ class Learner:
             self._guard(self._merger.collect)
 
     @activity.exchanging
+    def show_common(self, request: bool, may_lag: bool) -> None:
+        """Gives the model common parameters. may_lag: those of the last rounds may suffice. Open rounds then wait for
+        the next step. request: as for ``settle``."""
+        if may_lag and not self._lags and self.is_unmerged and not self._loads:
+            self._land()
+            if not replica.has_to_stop() and replica.lead("a test", lambda: self._pace.may_lag(self.status)):
+                self._lags = self._merger.show_common()
+            if self._lags:
+                self._write_base()
+                self._tally.stop_clock()
+            if self._lags and self.status.is_leader and not replica.process:
+                advice.tell_of_lag()
+        if not (may_lag and self._lags):
+            self.settle(request)
+        self._pace.note_test(self.status)
+
+    def _end_lag(self, gives_back: bool = True) -> None:
+        if self._lags:
+            self._lags, self._common = False, None
+            self._merger.end_lag(gives_back)
+
+    @activity.exchanging
     def settle(self, request: bool) -> None:
         """Merges all that this rank has trained, and gives the model the common parameters.
 
@@ -332,6 +359,7 @@ class Learner:
         """
         if self._loads and self.is_unmerged:
             self._refuse_weights()
+        self._end_lag()
         if self._tensors.frozen:
             self._guard(self._merger.follow_late)
         if request or not self._trains:
@@ -389,11 +417,21 @@ class Learner:
             with suppress(Error):
                 self._drain()
 
-    def merge(self) -> None:
+    def merge(self, may_lag: bool = False) -> None:
+        if self._lags and self._loads and not may_lag:  # the script has chosen its final model
+            self._give_up_batches()
         if self.is_unmerged and not self.is_finished:
-            self.settle(request=True)
+            self.show_common(request=True, may_lag=may_lag)
+
+    def _give_up_batches(self) -> None:
+        self._end_lag(gives_back=False)
+        self.is_unmerged = False
+        if not self._group.rank and not replica.process:
+            advice.tell_of_lagging_end()
 
     def merge_at_exit(self) -> None:
+        if self._lags:
+            self._give_up_batches()
         if self.is_unmerged and not self.is_finished and not self._loads:
             log.warning("the script has ended between two exchanges, so the model that it has saved lacks the last steps "
                         "of other ranks: call run.merge() before the model is saved")

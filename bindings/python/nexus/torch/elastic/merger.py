@@ -14,8 +14,8 @@ import torch
 from nexus.elastic import Coordinator, Round
 from nexus.errors import Error
 from nexus.group import Group
-from nexus.torch.core.exchange import Choice, Fragment, Fragments, LinkWatch, Push, Rule, Situation, Wishes
-from nexus.torch.core.exchange import outliers, policy
+from nexus.torch.core.exchange import Choice, Common, Fragment, Fragments, LinkWatch, Push, Rule, Situation, Unsent
+from nexus.torch.core.exchange import Wishes, outliers, policy
 from nexus.torch.elastic.first_offer import FirstOffer
 from nexus.torch.elastic.late import Late
 
@@ -54,6 +54,7 @@ class Merger:
         self._group, self._coordinator, self._fragments = group, coordinator, fragments
         self._flights: list[_Flight] = []
         self._offer = offer
+        self._unsent: Unsent | None = None
         self._seconds: deque[float] = deque(maxlen=5)
         self._wishes, self._watch, self._steps = wishes, watch, 0
         self._sent_at = [deque([0], maxlen=policy.RECENT_CYCLES + 1) for _ in fragments.trained]  # steps, for each
@@ -185,6 +186,19 @@ class Merger:
             self._fragments.write(fragment, fragment.base)
         for fragments in self._late.thawed:
             fragments.write_model()
+
+    def show_common(self) -> bool:
+        """Gives the model the base until ``end_lag``. Returns False if the disk has no room for the rank's own values.
+        No merge may be on its way."""
+        lots = self._fragments, *self._late.thawed
+        with suppress(OSError):
+            self._unsent = Unsent([Common(lot, one, one.base) for lot in lots for one in lot])
+        return self._unsent is not None
+
+    def end_lag(self, gives_back: bool) -> None:
+        if self._unsent and gives_back:
+            self._unsent.give_back()
+        self._unsent = None
 
     def abandon(self) -> None:
         """Ends the calls of a timeline that is over."""

@@ -30,6 +30,8 @@ class Pace:
         self._cycle = -1  # of the last proposal
         self._last_batches = 0  # of the group: rounds so near to the end are empty
         self._has_skipped = False
+        self._lag_batches = 0  # of the group; see ``policy.may_lag``
+        self._seen: tuple[int, list[int]] = 0, list(merger.sends)  # when the script last had a common model
 
     def forget(self) -> None:
         """A timeline begins."""
@@ -37,6 +39,17 @@ class Pace:
 
     def _is_at_end(self, status: Status) -> bool:
         return self._last_batches > 0 and abs((self._total() or 0) - status.progress) < self._last_batches
+
+    def may_lag(self, status: Status) -> bool:
+        """Whether the model of the last rounds suffices for a test."""
+        progress, sends = self._seen
+        is_new = all(now > then for now, then in zip(self._merger.sends, sends))
+        rest = (self._total() or 0) - status.progress
+        return is_new and policy.may_lag(self._lag_batches, status.progress - progress, rest)
+
+    def note_test(self, status: Status) -> None:
+        """The script has got a common model."""
+        self._seen = status.progress, list(self._merger.sends)
 
     def _describe(self, status: Status) -> Situation:
         ranks = max(status.ranks, 1)
@@ -57,6 +70,7 @@ class Pace:
         choice = self._merger.choose(situation)
         if status.cycle != self._cycle:  # the rate at the last exchange counts
             self._cycle, self._last_batches = status.cycle, choice.last_steps * situation.ranks * replica.size
+        self._lag_batches = choice.lag_steps * situation.ranks * replica.size
         # In longer cycles, a result that is one step late costs less than the wait for a slower rank.
         waits = self._wishes.every is None and not choice.overlap and choice.every < STEADY_STEPS
         self._coordinator.propose(elastic.Pace(choice.every, waits, choice.outer_lr, choice.outer_momentum))

@@ -182,7 +182,7 @@ class Pass:
                 learner.coordinator.end_pass(self.number)
             learner.wait_until(lambda _: self.is_over, "the coordinator has not ended the epoch")
             learner.require_timeline(self._timeline)
-            learner.settle(request=False)
+            learner.show_common(request=False, may_lag=True)
             self._is_settled = True
 
     @activity.exchanging

@@ -178,6 +178,7 @@ class Driver(driver.JobDriver):
     def begin_step(self) -> None:
         activity.begin_steps()
         if self.loop.is_framework:
+            self._learner.end_lag()  # the saved state needs these batches
             self.resume()
         self.raise_postponed()
         if not self.saved:
@@ -214,7 +215,7 @@ class Driver(driver.JobDriver):
         self._learner.count_batch()
 
     @activity.exchanging
-    def merge(self) -> None:
+    def merge(self, may_lag: bool = False) -> None:
         if not self.is_attached:
             return
         if self.loop.has_passes:
@@ -225,7 +226,7 @@ class Driver(driver.JobDriver):
         if self._has_stepped:  # the loop was left in this batch
             self._count_batch()
         if not self.saved:
-            self._learner.merge()
+            self._learner.merge(may_lag)
         self._note_exchange(version)
 
     def _note_exchange(self, before: int) -> None:

@@ -110,6 +110,14 @@ class Exchange:
     def skip(self, batches: int) -> None:
         """The model has given up so many batches, because their exchange is left out."""
 
+    def show_common(self, batches: int, may_lag: bool) -> bool:
+        """The script needs a common model, so many batches after the last exchange has begun. Returns True if the model
+        has got that of the last exchange, until ``end_lag``. Otherwise these batches need an exchange."""
+        return False
+
+    def end_lag(self, gives_back: bool) -> None:
+        """gives_back: the model gets these batches again."""
+
     @property
     def pace_state(self) -> Any:
         """Belongs into the saved state. None: that has none."""

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Protocol
 
 from nexus.group import Group
-from nexus.torch.core.exchange import copies, count_elements
+from nexus.torch.core.exchange import advice, copies, count_elements
 from nexus.torch.core.model import UNDONE, ByName, Tensors, Undoing, Watch, sketch
 from nexus.torch.core.rank import RELEASE_0_4, Refusal, log, replica, task_path
 from nexus.torch.core.rank.last_model import LastModel
@@ -74,6 +74,7 @@ class Learner:
         self._has_learned = False  # there were steps since the last exchange began
         self._travels = False  # that exchange runs in the background
         self._has_unsent = False  # it has left something in the model
+        self._lags = False  # the model is that of the last exchange, and the later batches are set aside
         self.is_unsaved = False  # it has ended, and wants a call of ``save``
         self.is_over = False  # the training has ended, or an exchange has failed
         self._has_warned = self._is_saving = self._has_stopped = False
@@ -112,6 +113,7 @@ class Learner:
             self.refresh()
         self._frozen.note_thawed()
         self._holders.untrained.begin()
+        self.end_lag()
         self._watch.before_step()
         self._undoing.before_step()
 
@@ -122,6 +124,7 @@ class Learner:
             raise Refusal(UNDONE)
 
     def count_batch(self) -> None:
+        self.end_lag()
         self.since += 1
         if is_power_of_two(self.batches + self.since):  # the peak of the rate may lie between two exchanges
             self._holders.read_rate_share()
@@ -130,13 +133,31 @@ class Learner:
             self._begin(is_closing=False)
         self._advance(hurry=False)
 
-    def merge(self) -> None:
+    def end_lag(self) -> None:
+        """Weights that the script has loaded replace the batches that were set aside."""
+        if self._lags:
+            self._lags = False
+            with self._watch.overlooking():
+                self.exchange.end_lag(gives_back=not self._watch.loads)
+
+    def _drop_batches(self) -> None:
+        self.exchange.skip(self.since)
+        self.batches, self.since, self._has_learned = self.batches + self.since, 0, False
+
+    def merge(self, may_lag: bool) -> None:
         self._advance(hurry=True)
-        if self.is_over:
+        if self.is_over or self._lags and may_lag:
+            return
+        self.end_lag()
+        if self.exchange.show_common(self.since, may_lag and not self._needs_exchange):
+            self._lags = True
+            self._watch.begin(True)
             return
         if self.since and self._skips:
-            self.exchange.skip(self.since)
-            self.batches, self.since, self._has_learned, self._has_unsent = self.batches + self.since, 0, False, True
+            self._drop_batches()
+            self._has_unsent = True
+            if not self._group.rank and not replica.process:
+                advice.tell_of_skipped_exchange()
         if self.since:
             self._begin(is_closing=True)
             self._advance(hurry=True)
@@ -146,11 +167,14 @@ class Learner:
             self._has_unsent = False
 
     @property
+    def _needs_exchange(self) -> bool:
+        """Whether the model has new or thawed weights."""
+        return self._watch.is_set or self._frozen.level > self.exchange.level
+
+    @property
     def _skips(self) -> bool:
-        """Whether the exchange that would begin now is left out. New or thawed weights always need one."""
-        if self.since not in self.exchange.skipped:
-            return False
-        return not (self._watch.is_set or self._watch.loads or self._frozen.level > self.exchange.level)
+        """Whether the exchange that would begin now is left out."""
+        return self.since in self.exchange.skipped and not self._needs_exchange
 
     @contextmanager
     def _exchanging(self) -> Iterator[None]:
@@ -235,7 +259,7 @@ class Learner:
 
     def save(self, can_continue: bool, is_first: bool = False) -> None:
         """can_continue: a restarted loop could continue at this moment. is_first: no step has been made yet."""
-        if self.is_unsaved or is_first:
+        if (self.is_unsaved or is_first) and not self._lags:
             self.is_unsaved, self._is_saving = False, True
             self.exchange.save(self._state.read, can_continue)
             self._is_saving = False
@@ -273,6 +297,12 @@ class Learner:
 
     def stop(self) -> bool:
         """Ends the exchanges. Returns whether the model has batches that are not merged."""
+        if self._lags:
+            self._lags = self._has_unsent = False
+            self.exchange.end_lag(gives_back=False)
+            self._drop_batches()
+            if not self._group.rank and not replica.process:
+                advice.tell_of_lagging_end()
         has_unmerged, self.is_over = bool(self.since or self._travels), True
         self._advance(hurry=True)
         return has_unmerged

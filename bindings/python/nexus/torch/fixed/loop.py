@@ -107,7 +107,7 @@ class Epochs(Loop, EpochsAlone):
             return
         self._reach_target()
         position.number, position.ended, self.epoch = number, True, number + 1
-        self._driver.merge()
+        self._driver.merge(may_lag=True)
         self._driver.save_state()
 
     def give(self, data: Iterable[Any], length: int | None) -> Generator[Any, None, None]:
@@ -129,7 +129,7 @@ class Epochs(Loop, EpochsAlone):
             passes.end_batch(position)
             if position.given != length:
                 driver.save_state()
-        driver.merge()
+        driver.merge(may_lag=True)
 
     def finish(self) -> None:
         self._reach_target()

@@ -25,6 +25,7 @@ class _SavedPace(Record):
     recent: list[int] | None = None
     skipped: tuple[int, int] = (0, 0)
     is_slow: bool = False
+    lag: tuple[int, float, int] = (0, 0.0, 0)  # lag_steps, total and seen, as in Pace
 
 
 def _encode(choice: Choice) -> tuple[Any, ...]:
@@ -64,6 +65,8 @@ class Pace:
         self._recent: list[int] = []  # the batches of the last cycles
         self._skipped = 0, 0  # an exchange after so many batches is left out: the bounds of a range
         self._is_slow = False  # in the last notes
+        self._lag_steps, self._total = 0, 0.0  # of the last choice
+        self._seen = 0  # the batches after which the script last had a common model
 
     @property
     def every(self) -> int:
@@ -77,13 +80,22 @@ class Pace:
     @property
     def state(self) -> dict[str, Any]:
         return _SavedPace(_encode(self.choice), self.batches, self._times, self._recent, self._skipped,
-                          self._is_slow).to_dict()
+                          self._is_slow, (self._lag_steps, self._total, self._seen)).to_dict()
 
     @state.setter
     def state(self, state: dict[str, Any]) -> None:
         saved = _SavedPace.from_dict(state)
         self.choice, self.batches, self._times = Choice(*saved.choice), saved.batches, saved.times
         self._recent, self._skipped, self._is_slow = saved.recent or [], saved.skipped, saved.is_slow
+        self._lag_steps, self._total, self._seen = saved.lag
+
+    def note_test(self, since: int) -> bool:
+        """The script gets a common model, so many batches after the last exchange has begun. Returns whether the model
+        of that exchange suffices. A restarted rank may ask again, and gets the same answer."""
+        now, seen = self.batches + since, self._seen
+        self._seen = now
+        is_new = self.batches > seen
+        return now == seen or is_new and policy.may_lag(self._lag_steps, now - seen, self._total - now)
 
     # ---- before the notes of an exchange ----
 
@@ -181,5 +193,6 @@ class Pace:
         self._times = self._add_times(notes)
         self._recent = [*self._recent, max(notes.first.batches - self.batches, 0)][-policy.RECENT_CYCLES:]
         self._skipped = round(situation.total) - choice.last_steps + 1, round(situation.total) + choice.last_steps
+        self._lag_steps, self._total = choice.lag_steps, situation.total
         self.batches, self._is_slow = notes.first.batches, notes.is_slow
         return self._log.describe(choice, situation)

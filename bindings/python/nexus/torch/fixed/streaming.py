@@ -16,7 +16,18 @@ import torch
 
 from nexus.errors import Corrupt, Deadline
 from nexus.group import BASE_BLOCK, Group
-from nexus.torch.core.exchange import Layout, LinkWatch, Situation, Wishes, advice, count_elements, policy
+from nexus.torch.core.exchange import (
+    Common,
+    Fragment,
+    Layout,
+    LinkWatch,
+    Situation,
+    Unsent,
+    Wishes,
+    advice,
+    count_elements,
+    policy,
+)
 from nexus.torch.core.model import Tensors
 from nexus.torch.core.rank import Refusal, job_ends, log, meet
 from nexus.torch.core.rank.hello import RELEASE_0_5
@@ -66,6 +77,7 @@ class Streaming(Exchange):
         self._ahead: Notes | None = None  # of the cycle after it, if the group has begun that
         self._replayed: Result | None = None  # the result of this version, while the base may have later ones
         self._window: Window | None = None
+        self._unsent: Unsent | None = None
         self._cycle: Cycle | None = None  # the last one that has begun
         self._check_notes: Callable[[Notes], None] = lambda _: None  # of that cycle
         self._delay = 0  # its window opens after so many batches
@@ -103,9 +115,12 @@ class Streaming(Exchange):
 
     # ---- the common parameters ---------------------------------------------------------------------------
 
+    def _find_base(self, fragment: Fragment) -> torch.Tensor:
+        return self._base.select(self._replayed, fragment) if self._replayed else fragment.base
+
     def write_model(self) -> None:
         for fragment in self._base.travelling:
-            self._fragments.write(fragment, self._base.select(self._replayed, fragment) if self._replayed else fragment.base)
+            self._fragments.write(fragment, self._find_base(fragment))
 
     def find(self, tensor: torch.Tensor) -> torch.Tensor | None:
         if self._window:
@@ -135,8 +150,24 @@ class Streaming(Exchange):
 
     def skip(self, batches: int) -> None:
         self._pace.batches += batches
+
+    def show_common(self, batches: int, may_lag: bool) -> bool:
+        if not (self._pace.note_test(batches) and batches and may_lag):
+            return False
+        try:
+            self._unsent = Unsent([Common(self._fragments, one, self._find_base(one)) for one in self._base.travelling])
+        except OSError as error:  # the other ranks make no exchange here
+            log.warning("rank %d gives up its last %d batches, because it cannot keep them on its disk: %s",
+                        self._group.rank, batches, error.strerror or error)
+            self.write_model()
         if not self._group.rank:
-            advice.tell_of_skipped_exchange()
+            advice.tell_of_lag()
+        return True
+
+    def end_lag(self, gives_back: bool) -> None:
+        if self._unsent and gives_back:
+            self._unsent.give_back()
+        self._unsent = None
 
     def _describe_model(self) -> Situation:
         return Situation(self._group.world_size, len(self._fragments.base), len(self._fragments.trained),

@@ -100,7 +100,7 @@ class _Hooks:
     def _prepare(self, args: Any, control: Any) -> None:
         """Tests, checkpoints and the result get the common model."""
         if control.should_evaluate or control.should_save or control.should_training_stop:
-            self._run.merge()
+            self._run.merge(may_lag=not control.should_training_stop)
         if self._run.rank and not args.load_best_model_at_end:
             control.should_save = False
 

@@ -76,7 +76,7 @@ class _Hooks:
     def on_validation_start(self, trainer: Any, module: Any) -> None:
         """Tests, checkpoints and the result get the common model."""
         if not self._accumulates:
-            self._run.merge()
+            self._run.merge(may_lag=True)
 
     def on_validation_end(self, trainer: Any, module: Any) -> None:
         if not trainer.sanity_checking:
@@ -232,7 +232,7 @@ class _Fixed(_Hooks):
         if trainer.log_every_n_steps and self._run.steps % trainer.log_every_n_steps == 0:
             self._report(trainer)
         if any(trainer.global_step % steps == 0 for steps in self._find_intervals()):
-            self._run.merge()
+            self._run.merge(may_lag=True)
 
     def on_exception(self, trainer: Any, module: Any, error: BaseException) -> None:
         """After the stop signal the trainer ends between two batches. The run saves its state there."""
@@ -241,7 +241,7 @@ class _Fixed(_Hooks):
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
         self._accumulates = False
-        self._run.merge()
+        self._run.merge(may_lag=True)
 
 
 class _Leased:
@@ -359,7 +359,7 @@ class _Elastic(_Hooks):
         if self._has_trained and trainer.log_every_n_steps and trainer.global_step % trainer.log_every_n_steps == 0:
             self._report(trainer)
         if trainer.global_step > before and any(trainer.global_step % steps == 0 for steps in intervals):
-            self._run.merge()
+            self._run.merge(may_lag=True)
 
     def _to_steps(self, progress: int) -> int:
         return progress * self._steps // self._units

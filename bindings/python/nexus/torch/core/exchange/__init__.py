@@ -6,6 +6,7 @@ from nexus.torch.core.exchange.layout import Layout
 from nexus.torch.core.exchange.outliers import largest
 from nexus.torch.core.exchange.policy import STEADY_STEPS, Choice, Situation, Wishes
 from nexus.torch.core.exchange.push import Push, Rule
+from nexus.torch.core.exchange.unsent import Common, Unsent
 
-__all__ = ["Choice", "ChoiceLog", "Fragment", "Fragments", "Layout", "LinkWatch", "Push", "Rule", "STEADY_STEPS",
-           "Situation", "Wishes", "count_elements", "largest"]
+__all__ = ["Choice", "ChoiceLog", "Common", "Fragment", "Fragments", "Layout", "LinkWatch", "Push", "Rule",
+           "STEADY_STEPS", "Situation", "Unsent", "Wishes", "count_elements", "largest"]

@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import cache
 
 from nexus.group import Group
 from nexus.torch.core.exchange.policy import CODEC_SHARES, Choice, Situation, Wishes, choose, estimate_cost
@@ -64,6 +65,17 @@ class ChoiceLog:
 def tell_of_skipped_exchange() -> None:
     log.info("the ranks leave out the last exchange, because the link is slow and the learning rate has decayed. "
              "The final model is that of the previous exchange")
+
+
+@cache
+def tell_of_lag() -> None:
+    log.info("the link is slow, so the ranks do not wait for an exchange before a test. The test sees the model of the "
+             "last exchange, and the later steps return with the next step")
+
+
+def tell_of_lagging_end() -> None:
+    log.info("the script has ended before its schedule. The final model is the one that the script has last seen: that "
+             "of the last exchange, without the later steps")
 
 
 def explain_slow_link(wishes: Wishes, situation: Situation) -> str | None:

@@ -96,6 +96,7 @@ class Choice:
     outer_momentum: float
     codec: str = "auto"
     last_steps: int = 0  # the ranks leave out an exchange that is due less than so many steps from the end
+    lag_steps: int = 0  # see ``may_lag``
 
 
 def _choose_codec(wishes: Wishes, situation: Situation) -> str:
@@ -134,11 +135,27 @@ def _may_skip_last(wishes: Wishes, situation: Situation, cost: float) -> bool:
     return is_costly and wishes.leave_cycle_open and situation.fragments > 1
 
 
+def _count_lag_steps(wishes: Wishes, situation: Situation, cost: float) -> int:
+    """Returns the longest epoch for which the wait for an exchange is too costly."""
+    return int(cost / WAITING_SHARE) if situation.is_slow and wishes.leave_cycle_open and situation.total else 0
+
+
+def may_lag(lag_steps: int, unseen: float, rest: float) -> bool:
+    """Whether a test may see the model of the last exchange. Ask only if the script has not seen that model yet.
+
+    unseen: the steps since the script last had a common model. rest: the steps until the end of the training.
+    """
+    return unseen <= min(lag_steps, 2 * rest)
+
+
 def _align(wishes: Wishes, situation: Situation, every: int, cost: float) -> int:
-    """Lets a cycle end with the epoch, so that the ranks wait there for only one exchange. If the last exchange may be
-    left out, the one before arrives with the last step."""
+    """Lets a cycle end with the epoch, so that no exchange is on its way there. If the last exchange may be left out,
+    the one before arrives with the last step."""
     last = situation.total - cost if _may_skip_last(wishes, situation, cost) else situation.total
-    rest = min((end for end in (situation.epoch_end, last) if end), default=0) - situation.steps
+    epoch_end = situation.epoch_end
+    if epoch_end and _count_lag_steps(wishes, situation, cost):
+        epoch_end += 1  # the exchange begins after the test
+    rest = min((end for end in (epoch_end, last) if end), default=0) - situation.steps
     cycles = int(rest / every + 0.35)
     return round(rest / cycles) if cycles > 0 else every
 
@@ -206,7 +223,7 @@ def choose(wishes: Wishes, situation: Situation) -> Choice:
     if not (has_decayed and _may_skip_last(wishes, situation, cost)):
         last_steps = 0
     return Choice(every, min(overlap, every - 1), *choose_outer_step(wishes, situation, every),
-                  _choose_codec(wishes, situation), last_steps)
+                  _choose_codec(wishes, situation), last_steps, _count_lag_steps(wishes, situation, cost))
 
 
 def fit_to_cycle(wishes: Wishes, rate: float, momentum: float, steps: int,

@@ -10,7 +10,8 @@ import math
 import operator
 import random
 import zlib
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from itertools import groupby
 from typing import Any
@@ -171,6 +172,13 @@ class Watch:
             self._first = now
             if self.loads and replica.lead("loaded weights", self._compare):
                 self.loads.clear()  # they are the same
+
+    @contextmanager
+    def overlooking(self) -> Iterator[None]:
+        """Surrounds a change that Nexus makes before the first step."""
+        self.before_step()
+        yield
+        self._first = self._sample = Sample(self._tensors.values())
 
     def after_step(self) -> None:
         self._steps += 1
