@@ -1,6 +1,7 @@
 /*  job_resume - what a job with the field resume takes from the former job */
 #include "actors/protocol/tables/job_resume.h"
 
+#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/job_input.h"
 #include "actors/protocol/tables/purge.h"
 #include "actors/protocol/rules/sizing.h"
@@ -65,21 +66,24 @@ static int refuse_progress (const job_models_t *row, int64_t progress, arena_t *
 }
 
 static int choose_model (const job_t *former, const job_models_t *row, const job_spec_t *spec,
-                         arena_t *arena, resume_plan_t *plan, nexus_error_t *error)
+                         uint64_t version, arena_t *arena, resume_plan_t *plan,
+                         nexus_error_t *error)
 {
     const saved_model_t *newest = job_models_find (row->models.items, row->models.count, -1);
     plan->model = job_models_find (row->models.items, row->models.count, spec->resume_at);
     if (!plan->model && spec->resume_at >= 0)
         return refuse_progress (row, spec->resume_at, arena, error);
-    if (former->phase == JOB_SUCCEEDED && row->models.count < 2)
+    if (former->phase == JOB_SUCCEEDED && !plan->model)
         return nexus_error_set (error, NEXUS_CONFLICT,
-                                "job %s has succeeded, so nothing is left to do. To run it again, "
-                                "submit it",
+                                "job %s has succeeded, and has left no model to train on from. To "
+                                "run it again, submit it",
                                 former->id);
-    if (former->phase == JOB_SUCCEEDED && plan->model == newest)
+    /*  A master of 0.4.0 refuses this, and all masters must apply the command alike. */
+    if (former->phase == JOB_SUCCEEDED && plan->model == newest && version < CLUSTER_VERSION_0_5)
         return nexus_error_set (error, NEXUS_CONFLICT,
-                                "job %s has succeeded, so nothing is left to do. To go back, name "
-                                "an earlier model with --at: nexus job model %s --list",
+                                "job %s has succeeded. It can train on from its final model when "
+                                "all masters have release 0.5.0. Until then, name an earlier "
+                                "model with --at: nexus job model %s --list",
                                 former->id, former->id);
     if (plan->model && job_has_vacancies (spec) && strcmp (plan->model->kind, "synchronous") == 0)
         return nexus_error_set (error, NEXUS_CONFLICT,
@@ -97,9 +101,8 @@ bool job_resume_needs_last_rank (const job_t *job, const task_t *tasks, size_t c
     return false;
 }
 
-/*  Lists the copies of the former job after those with which it has begun. Its own are newer than an earlier
-    model, so they stay behind then. */
-static int list_copies (const job_state_t *former, bool goes_back, arena_t *arena,
+/*  Lists the copies of the former job after those with which it has begun. Without has_own, only the latter. */
+static int list_copies (const job_state_t *former, bool has_own, arena_t *arena,
                         job_origin_t *origin, nexus_error_t *error)
 {
     const job_origin_t *before = &former->job.origin;
@@ -111,10 +114,10 @@ static int list_copies (const job_state_t *former, bool goes_back, arena_t *aren
         origin->copies.items[i] = before->copies.items[i];
         origin->copies.items[origin->copies.count++].age++;
     }
-    if (!goes_back && job_resume_needs_last_rank (&former->job, former->tasks, former->task_count))
+    if (has_own && job_resume_needs_last_rank (&former->job, former->tasks, former->task_count))
         origin->copies.items[origin->copies.count++] =
             (former_copy_t){.rank = former->task_count - 1, .age = 1};
-    for (size_t i = 0; !goes_back && i < former->task_count; i++) {
+    for (size_t i = 0; has_own && i < former->task_count; i++) {
         const checkpoint_copy_t *copy = &former->tasks[i].checkpoint;
         if (!copy->saved_ms)
             continue;
@@ -180,8 +183,9 @@ int job_resume_plan (tables_txn_t *txn, const job_spec_t *spec, arena_t *arena,
     if (!found)
         return nexus_error_set (error, NEXUS_NOT_FOUND, "there is no job \"%s\"", spec->resume);
     const int kept = found < 0 ? -1 : job_models_get (txn, spec->resume, arena, &row, error);
+    const uint64_t version = ledger_number (txn, LEDGER_CLUSTER_VERSION);
     if (kept < 0 || check_former (&former.job, &row, arena, error) ||
-        choose_model (&former.job, &row, spec, arena, &plan, error))
+        choose_model (&former.job, &row, spec, version, arena, &plan, error))
         return -1;
     if (!kept)
         return nexus_error_set (error, NEXUS_NOT_FOUND, "job %s has nothing to continue from: %s",
@@ -192,7 +196,9 @@ int job_resume_plan (tables_txn_t *txn, const job_spec_t *spec, arena_t *arena,
                                     : "the masters of release 0.3.0 and earlier ones delete the "
                                       "checkpoints of a job when it ends");
     const bool goes_back = plan.model && plan.model != &row.models.items[row.models.count - 1];
-    if (list_copies (&former, goes_back, arena, &plan.origin, error))
+    /*  Its own copies are newer than an earlier model, and the masters delete them after a success. */
+    const bool has_own = !goes_back && former.job.phase != JOB_SUCCEEDED;
+    if (list_copies (&former, has_own, arena, &plan.origin, error))
         return -1;
     if (plan.model) {
         plan.origin.progress = (int64_t)plan.model->progress;
