@@ -18,6 +18,7 @@ from nexus.torch.core.exchange import Fragments, Situation, Wishes, advice, firs
 from nexus.torch.core.exchange.unsent import Common, Unsent
 from nexus.torch.elastic.first_offer import FirstOffer
 from nexus.torch.elastic.merger import Merger
+from nexus.torch.fixed.exchange import Clock
 
 
 def judge(rates, round_seconds=()):
@@ -180,6 +181,19 @@ def test_a_rank_gets_its_steps_back_after_a_test(tmp_path, monkeypatch):
     weights[3] = 1  # the script clips a weight
     unsent.give_back()
     assert weights.tolist() == [0.5, 1.5, 2.5, 1.5]
+
+
+def test_the_steps_before_a_test_count_for_the_time_of_a_step(monkeypatch):
+    now = [0]
+    monkeypatch.setattr(time, "perf_counter", lambda: now[0])
+    clock = Clock()
+    for seconds, event in ((3, clock.keep), (50, clock.resume)):
+        now[0] += seconds
+        event()
+    now[0] += 1
+    assert clock.lap() == (4, 54)
+    clock.resume()
+    assert clock.peek() == 0
 
 
 def train_with_tests(stops_early):

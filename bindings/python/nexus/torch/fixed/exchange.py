@@ -46,6 +46,7 @@ class Clock:
     def __init__(self) -> None:
         self.waited_seconds = 0.0
         self._steps_began = self._lap_began = self._read()
+        self._kept = 0.0  # seconds of steps in this lap, before the last test
 
     def _read(self) -> float:
         return time.perf_counter() - self.waited_seconds
@@ -58,9 +59,13 @@ class Clock:
         finally:
             self.waited_seconds += time.perf_counter() - began
 
+    def keep(self) -> None:
+        """A test begins within a lap. The steps before it still count after ``resume``."""
+        self._kept = self.peek()
+
     def resume(self) -> None:
-        """What the script has done since the last exchange is no part of a step."""
-        self._steps_began = self._read()
+        """What the script has done since the last exchange, or since ``keep``, is no part of a step."""
+        self._steps_began = self._read() - self._kept
 
     def peek(self) -> float:
         """Returns the seconds of steps since the last call of ``lap``."""
@@ -70,6 +75,7 @@ class Clock:
         """Returns the seconds of steps since the last call, and those of all that the script has done."""
         now, steps_began, lap_began = self._read(), self._steps_began, self._lap_began
         self._steps_began = self._lap_began = now
+        self._kept = 0.0
         return now - steps_began, now - lap_began
 
 

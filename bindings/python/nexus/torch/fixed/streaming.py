@@ -154,6 +154,7 @@ class Streaming(Exchange):
     def show_common(self, batches: int, may_lag: bool) -> bool:
         if not (self._pace.note_test(batches) and batches and may_lag):
             return False
+        self._clock.keep()
         try:
             self._unsent = Unsent([Common(self._fragments, one, self._find_base(one)) for one in self._base.travelling])
         except OSError as error:  # the other ranks make no exchange here
