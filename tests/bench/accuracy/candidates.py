@@ -88,6 +88,7 @@ class Rule(NamedTuple):
     spares_embeddings: bool = False  # they do not count for g, and keep their length
     fades: bool = True  # False: the outer step of release 0.4.0 on a fast link
     skips_last: bool = True
+    epochs: int = 1  # the ranks wait for an exchange at the end of each
     push: str = ""  # another codec than that of the policy
     result: str = ""  # the same
     #: SparseLoCo: the codec's error stays outside the model, and is multiplied by this in each cycle. The result has
@@ -97,6 +98,7 @@ class Rule(NamedTuple):
 
 RULES = {"policy": Rule(), "no fading": Rule(fades=False), "root of g": Rule(power=0.5),
          "root of g, no embeddings": Rule(power=0.5, spares_embeddings=True),
+         "waits in 3 epochs": Rule(epochs=3), "waits in 10 epochs": Rule(epochs=10),
          "last exchange": Rule(skips_last=False), "top_k pushes": Rule(push="top_k"),
          "top_k both ways": Rule(push="top_k", result="top_k"), "SparseLoCo": Rule(push="sparse", fading=0.95)}
 
@@ -197,21 +199,23 @@ def train_together(stack: Stack, workload: Workload, link: Link, rule: Rule) -> 
     situation = replace(situation, exchange_seconds=cost * STEP_SECONDS)
     exchange, choice = Exchange(stack, link.fragments, rule, cost), policy.Choice(1, 0, 1, 0)
     began, recent = 0, deque[int](maxlen=policy.RECENT_CYCLES)
+    epoch = workload.steps // rule.epochs
     for step in range(1, workload.steps + 1):
         stack.step(step - 1)
-        is_last = step == workload.steps
-        is_due = step - began >= choice.every or is_last
+        is_closing = step % epoch == 0
+        is_due = step - began >= choice.every or is_closing
         exchange.advance(step, hurry=is_due)
         if not is_due or workload.steps - step < choice.last_steps:
             continue
         outer = policy.fit_to_cycle(policy.Wishes(), choice.outer_lr, choice.outer_momentum, step - began,
                                     [min(one, choice.every) for one in recent])
         rate_share = rate_factor(step, workload.steps) if rule.skips_last and step > workload.steps / 20 else 1
-        choice = choose(replace(situation, steps=step, rate_share=rate_share), rule)
+        epoch_end = step + epoch - step % epoch
+        choice = choose(replace(situation, steps=step, rate_share=rate_share, epoch_end=epoch_end), rule)
         recent.append(step - began)
         began = step
         exchange.begin(step, choice.overlap, choice.codec, *outer)
-        exchange.advance(step, hurry=is_last or not choice.overlap)
+        exchange.advance(step, hurry=is_closing or not choice.overlap)
     return torch.cat([one.base for one in exchange.aggregators], 1), exchange.waited
 
 

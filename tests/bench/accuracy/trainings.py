@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import json
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -65,7 +66,10 @@ class Results:
         selected = needed or not self._only or training.way in self._only
         if not selected or training.seed in self.find(row, training.way):
             return
+        began = time.monotonic()
         result = {"row": row, "way": training.way, "seed": training.seed, **run(training)}
+        result["job seconds"] = round(time.monotonic() - began)
         with self._path.open("a") as file:
             file.write(json.dumps(result) + "\n")
-        print(f"{row}, {training.way}, seed {training.seed}: {result['loss']:.3f}", file=sys.stderr, flush=True)
+        print(f"{row}, {training.way}, seed {training.seed}: {result['loss']:.3f} after {result['job seconds']} s",
+              file=sys.stderr, flush=True)

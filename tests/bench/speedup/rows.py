@@ -30,6 +30,7 @@ class Row:
     ratio: float  # the steps in which an uplink carries the trained parameters in float32
     has_fast_worker: bool = False
     steps: int = STEPS
+    epochs: int = 1  # into which the steps are divided
     step_seconds: float = STEP_SECONDS
     speeds: tuple[float, ...] = EQUAL  # of each home, as a share of that of the one machine
     uplink_factors: tuple[float, ...] = EQUAL
@@ -89,6 +90,8 @@ MORE_ROWS = (
     Row("elastic-80", is_elastic=True, ratio=80, aim=3),
     Row("elastic-400-hub", is_elastic=True, ratio=400, has_fast_worker=True, aim=2),
     Row("fixed-400", is_elastic=False, ratio=400, aim=2),
+    Row("fixed-80-epochs", is_elastic=False, ratio=80, epochs=5, aim=3),
+    Row("elastic-80-epochs", is_elastic=True, ratio=80, epochs=5, aim=3),
 )
 
 _PROMPT = Bounds(first_step=15, after_last_step=30, total=180)

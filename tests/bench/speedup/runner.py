@@ -102,6 +102,7 @@ class Runner:
         else:
             script = "tuning_rank.py"
             arguments = [f"--data={self.data}", f"--workload={self.workload}", f"--seed={seed}"]
+            arguments.append(f"--epochs={row.epochs}")
         arguments += [f"--batches={row.batches}", f"--records={records}"]
         arguments += ["--step-seconds", *(str(row.step_seconds / speed) for speed in row.speeds)]
         return [*options, str(HERE / script), "--", *arguments]

@@ -7,7 +7,21 @@ from dataclasses import dataclass
 import torch
 from accuracy.workloads import BATCH, WORKLOADS, Data, Pythia
 from torch.optim.lr_scheduler import OneCycleLR
-from torch.utils.data import DataLoader
+from torch.utils.data import DataLoader, Dataset
+
+
+class Samples(Dataset[torch.Tensor]):
+    """Each epoch has other samples, so the number of epochs does not change what there is to learn."""
+
+    def __init__(self, samples: torch.Tensor, epochs: int):
+        self.parts = samples.chunk(epochs)
+        self.epoch = 0
+
+    def __len__(self) -> int:
+        return len(self.parts[0])
+
+    def __getitem__(self, index: int) -> torch.Tensor:
+        return self.parts[self.epoch][index]
 
 
 @dataclass
@@ -16,14 +30,15 @@ class Training:
 
     model: Pythia
     optimizer: torch.optim.Optimizer
+    samples: Samples
     loader: DataLoader[torch.Tensor]
 
     def make_scheduler(self) -> OneCycleLR:
-        """The rate rises for a twentieth of the loader's batches, and then falls to nearly 0."""
+        """The rate rises for a twentieth of all batches, and then falls to nearly 0."""
         return OneCycleLR(
             self.optimizer,
             max_lr=self.optimizer.defaults["lr"],
-            total_steps=len(self.loader),
+            total_steps=len(self.samples.parts) * len(self.loader),
             pct_start=0.05,
             anneal_strategy="linear",
             div_factor=15,
@@ -37,7 +52,7 @@ class Training:
 
 
 def make_training(
-    data: Data, workload: str, seed: int, steps: int, machines: int = 1, rate_factor: float = 1
+    data: Data, workload: str, seed: int, steps: int, machines: int = 1, rate_factor: float = 1, epochs: int = 1
 ) -> Training:
     """Returns a training in which each step has the batches of so many machines. No sample occurs twice."""
     torch.set_num_threads(1)
@@ -49,4 +64,5 @@ def make_training(
     count = steps * machines * BATCH
     if count > len(data.samples):
         raise ValueError(f"the training needs {count} samples, and the text has {len(data.samples)}: use fewer steps")
-    return Training(model, optimizer, DataLoader(data.draw(seed, count), machines * BATCH))
+    samples = Samples(data.draw(seed, count), epochs)
+    return Training(model, optimizer, samples, DataLoader(samples, machines * BATCH))

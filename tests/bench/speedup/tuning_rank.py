@@ -14,15 +14,18 @@ parser.add_argument("--data", type=Path, required=True)
 parser.add_argument("--workload", required=True)
 parser.add_argument("--seed", type=int, required=True)
 parser.add_argument("--batches", type=int, required=True, help="of all ranks")
+parser.add_argument("--epochs", type=int, default=1)
 pacing.add_arguments(parser)
 options = parser.parse_args()
 
-training = make_training(load(options.data), options.workload, options.seed, options.batches)
+training = make_training(load(options.data), options.workload, options.seed, options.batches, epochs=options.epochs)
 pacer = pacing.Pacer(options, training.optimizer)
 nexus.torch.diloco(training.model, training.optimizer, training.loader)
 scheduler = training.make_scheduler()
-for batch in training.loader:
-    with pacer.pad():
-        training.compute_gradients(batch)
-    training.optimizer.step()
-    scheduler.step()
+for epoch in range(options.epochs):
+    training.samples.epoch = epoch
+    for batch in training.loader:
+        with pacer.pad():
+            training.compute_gradients(batch)
+        training.optimizer.step()
+        scheduler.step()
