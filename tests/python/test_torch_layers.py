@@ -26,7 +26,8 @@ HOMES = {
 }
 #: The keys of the dicts of PyTorch, and the files that turn records into dicts.
 KEYS_OF_TORCH = {"lr", "momentum", "betas", "params", "param_groups", "state", "best", "last_epoch", "_schedulers", "dataset", "is_mapped", "__deepcopy__",
-                 "__class__", "__name__", "is_refusal", "_stream", "self", "loss"}
+                 "__class__", "__name__", "is_refusal", "_stream", "self", "loss",
+                 "initial_lr", "base_lrs", "_last_lr", "step"}
 FORMATS = ("core/rank/hello.py", "core/state/snapshots.py", "core/state/model_index.py", "core/state/joint_state.py", "core/state/generators.py", "auto/accelerator.py")
 
 

@@ -169,6 +169,7 @@ class DiLoCo(Run):
         self._has_started = True
         if in_job() and not self.rank and (unsaved := self._driver.holders.find_unsaved()):
             log.warning("a restarted rank would lose %s: %s", ", ".join(unsaved), REMEDY)
+        self._driver.note_start()
         self._driver.loop.start()
         self._first = self._sample() if self._epochs and not self.attempt else None
 
@@ -200,6 +201,8 @@ class DiLoCo(Run):
         """Yields the numbers below ``count`` of the epochs that have not ended. Each has one loop over ``batches``."""
         self.start()
         self._epoch_count = count
+        self._driver.note_length(0, count)
+        self._loop.expect_epochs()
         try:
             while not self._loop.is_over and (number := self._end_epoch()) < count:
                 self._epoch = number
@@ -284,22 +287,26 @@ class DiLoCo(Run):
     def attach(self, model: torch.nn.Module | Sequence[torch.nn.Module],
                optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None, *, total: float = 0,
                read_loop: Callable[[], dict[str, Any]] | None = None,
-               others: dict[str, torch.nn.Module] | None = None) -> dict[str, Any]:
+               others: dict[str, torch.nn.Module] | None = None, epochs: float = 0) -> dict[str, Any]:
         """Does what the constructor does with a model. Call it again with an optimizer that is made later.
 
         total: the steps of the whole training, if they are known. They help to choose ``every``.
         read_loop: returns a dict of plain values and tensors that say where the loop is, at a call of ``begin_step``.
         others: modules that no optimizer trains, such as a reference model, by name. They are saved if they change.
+        epochs: of the whole training, if they decide about ``total``.
 
         Returns nothing but to a restarted rank of a fixed job: that dict, and under "ended" whether ``finish`` was called.
         In a job that resumes one of another size, "resized" says how many times its former batches a rank has in an epoch, and
         "steps" at which step it continues. That follows from ``total``.
+        In any job that resumes another, "resumed" is true. There "ended" says whether nothing is left of ``total``, and
+        "reopened" that a finished training goes on.
         """
         models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
         if not models and not optimizers:
             raise Refusal("run.attach: expected a model, found none")
         self._require_framework("attach", needs_model=False)
         self._driver.holders.untrained.others.update(others or {})
+        self._driver.note_length(total, epochs)
         self._driver.attach(models, optimizers, total)
         return self._driver.loop.exchange_position(read_loop)
 

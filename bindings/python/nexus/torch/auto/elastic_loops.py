@@ -101,6 +101,7 @@ class _OwnLoop(ReplayLoop):
         if driver.is_finished:
             return
         driver.raise_postponed()
+        driver.revision.complete()
         self._open_step()
         self._run.begin_step()
         if driver.tally.steps_outside > STEPS_OUTSIDE_MAX * max(len(self._holders.optimizers), 1):
@@ -180,6 +181,7 @@ class LoaderLoop(_OwnLoop):
     def _iterate(self) -> Iterator[Any]:
         driver, line = self._driver, self._find_line()
         driver.raise_postponed()
+        driver.note_loop()
         if not self._pass:
             self._replay.begin()
         self._replay.begin_pass()
@@ -240,6 +242,7 @@ class FreeLoop(_OwnLoop):
 
     def join(self) -> None:
         super().join()
+        self._driver.revision.look()
         self._passes = self._driver.make_free_passes(self._replay.read, self._repeat_pass)
 
     def read_progress(self) -> int:
@@ -266,6 +269,10 @@ class FreeLoop(_OwnLoop):
                             if type(value) is type(before.get(name)) is int and value > before[name]}
             if not numbers:
                 self._warn_of_beginning()
+
+    def note_merge(self) -> None:
+        if not self._has_loader:
+            self._passes.note_position()
 
     def _check_counts(self) -> None:
         """A for loop gives its variable the next value, whatever that was set to. The loop has begun anew if it will
@@ -299,6 +306,7 @@ class FreeLoop(_OwnLoop):
     def _iterate(self, iterate: Callable[[Any], Iterator[Any]], stream: Any) -> Iterator[Any]:
         driver, passes = self._driver, self._passes
         driver.raise_postponed()
+        driver.note_loop()
         if driver.is_finished or passes.is_in_pass and not torch.is_grad_enabled():  # the second: a test within the pass
             yield from iterate(stream)
             return

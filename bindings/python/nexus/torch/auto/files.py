@@ -9,6 +9,7 @@ from typing import Any
 import torch
 
 from nexus.torch.core.outcome import File, list_files
+from nexus.torch.core.rank import RESUMED, log
 
 
 class Files:
@@ -17,6 +18,7 @@ class Files:
     def __init__(self) -> None:
         self.has_spared = False
         self._written: set[str] = set()
+        self._told: set[str] = set()
         self._before: set[File] | None = None
         self._save: Any = None  # while it is replaced
         self._spare: Any = None
@@ -36,6 +38,9 @@ class Files:
 
     def is_spared(self, path: str | os.PathLike[str]) -> bool:
         if os.path.isfile(path) and os.path.abspath(path) not in self._written:
+            if RESUMED and (name := os.path.relpath(path)) not in self._told:  # the file may have come with the job
+                self._told.add(name)
+                log.warning("the script is on its way to the place of the checkpoint, so it does not replace %r", name)
             self.has_spared = True
             return True
         self._written.add(os.path.abspath(path))

@@ -13,6 +13,7 @@ import torch
 from nexus.errors import Invalid
 from nexus.torch.auto.changes import Look
 from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
+from nexus.torch.auto.last_pass import LastPass
 from nexus.torch.auto.passes import ScriptPasses
 from nexus.torch.auto.script import Script
 from nexus.torch.auto.steps import call_after_skipped_step, call_after_step
@@ -21,7 +22,7 @@ from nexus.torch.core import start
 from nexus.torch.core.data import Position, can_divide
 from nexus.torch.core.model import ByName, read_gradients
 from nexus.torch.core.rank import RESUMED, log, uncompiled
-from nexus.torch.core.state import AtStep, SavedScript, Snapshot, State, generators
+from nexus.torch.core.state import AtStep, SavedScript, Snapshot, State, generators, has_only_schedulers
 from nexus.torch.explicit import DiLoCo
 from nexus.torch.fixed.driver import Driver, Loop
 
@@ -51,6 +52,8 @@ class LoaderLoop(Loop):
         self._script.expect(saved and saved.script or SavedScript())
         self._passes = ScriptPasses(loader, share, self, Position(*saved.position) if saved else None, self._script, stream,
                                     self._driver.drop_saved)
+        self._last_pass = LastPass(holders, self._script.variables)
+        self._script.on_end_of_pass = lambda: self._last_pass.keep(self._passes.position)
         for optimizer in holders.optimizers:
             call_after_step(optimizer, self.count_step, self._before_step)
         if saved:
@@ -81,8 +84,11 @@ class LoaderLoop(Loop):
     def count_step(self) -> None:
         self._passes.count_step(max(len(self._driver.holders.optimizers), 1))
         self._driver.step()
+        self._last_pass.forget()
+        self._script.check_counts(self._passes.position.number)
 
     def after_batch(self) -> None:
+        self._last_pass.forget()
         self._begin()
         self._driver.end_batch()
         self._driver.save_state()
@@ -92,8 +98,8 @@ class LoaderLoop(Loop):
             self._driver.save_state()
 
     def describe(self, snapshot: Snapshot, for_others: bool) -> None:
-        position = self._passes.position
-        snapshot.position, snapshot.script = position.encode(), self._script.describe(for_others=for_others)
+        position, values = self._last_pass.rewind(snapshot) or (self._passes.position, None)
+        snapshot.position, snapshot.script = position.encode(), self._script.describe(values, for_others)
         snapshot.gradients = read_gradients(self._driver.holders.optimizers) if position.pending else {}
 
     def restore(self) -> None:
@@ -104,6 +110,7 @@ class LoaderLoop(Loop):
                 self._begin()
             return
         position = self._passes.position = Position(*saved.position)
+        self._script.watch_counts((saved.script or SavedScript()).variables, position.number, saved.steps)
         self._driver.restore()
         if position.ended or self._passes.share and position.given >= self._batches:
             position.ended = True
@@ -158,11 +165,14 @@ class StepLoop(Loop):
             call_after_step(optimizer, partial(self.count_step, is_last), self._before_step)
             if is_last:
                 call_after_skipped_step(optimizer, self._skip_step)
+        self._driver.revision.look()
+        if any(map(has_only_schedulers, self._run.state.values())):  # they are restored now
+            self._driver.revision.close()
         if not saved:
             return self._driver.resume()
         self._driver.load_model()
         self._driver.set_steps(saved.steps)
-        for name, value in {**saved.named, **(saved.early or {})}.items():
+        for name, value in {**holders.leave_out_replaced(saved).named, **(saved.early or {})}.items():
             with suppress(Invalid):  # the script names that object later
                 holders.named.write({name: value})
         generators.set(saved.generators)

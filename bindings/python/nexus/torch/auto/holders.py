@@ -18,10 +18,8 @@ from nexus.torch.auto.variables import is_number
 from nexus.torch.core.model import shards
 from nexus.torch.core.rank import activity, log
 from nexus.torch.core.state import Holders, plain
+from nexus.torch.core.state.differences import CHANGING
 
-#: What changes in a scheduler. The rest of its attributes tells schedulers of one kind apart.
-_CHANGING = {"last_epoch", "_step_count", "_last_lr", "best", "num_bad_epochs", "cooldown_counter",
-             "T_cur", "T_i", "_is_initial", "_get_lr_called_within_step"}
 #: Names of classes that have a state, but no reference to the optimizer.
 _OTHERS = re.compile(r"GradScaler|AveragedModel|ExponentialMovingAverage|EMA(Model)?$|Ema(V\d)?$")
 
@@ -41,7 +39,7 @@ def _with_state() -> Iterable[Any]:
 
 def _order(thing: Any) -> str:
     constants = {name: value for name, value in getattr(thing, "__dict__", {}).items()
-                 if name not in _CHANGING and isinstance(value, (int, float, str, list, tuple))}
+                 if name not in CHANGING and isinstance(value, (int, float, str, list, tuple))}
     return f"{type(thing).__name__} {sorted(plain(constants).items()) if _is_scheduler(thing) else ''}"
 
 

@@ -18,7 +18,7 @@ from nexus.errors import Invalid
 from nexus.torch.auto import frames
 from nexus.torch.auto.script import Script
 from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step, replace_iteration
-from nexus.torch.auto.variables import Values, find_epochs
+from nexus.torch.auto.variables import Values, find_present_epochs
 from nexus.torch.core.data import Owner, Passes, Position, Share, Stream
 
 #: So many steps may happen with a single batch.
@@ -66,10 +66,10 @@ class ScriptPasses(Passes):
                 loader.set_epoch(number)
             if number < target.number or target.ended or self.share and target.given >= len(loader):
                 self.position.trains = self._script.has_trained(number)
-                return self._give_one(start, number >= target.number)
+                return self._give_one(start, target.number)
         return self._give(*self.open(start, target))
 
-    def _give_one(self, start: Callable[[], Iterator[Any]], last: bool) -> Iterator[Any]:
+    def _give_one(self, start: Callable[[], Iterator[Any]], target: int) -> Iterator[Any]:
         """A pass that was finished before gives one batch: scripts use the loop's variables after it."""
         if divider := self.share or self.stream:
             divider.begin(self.position.number)
@@ -80,11 +80,11 @@ class ScriptPasses(Passes):
                 yield batch
         finally:
             self._open = False
-            if self.owner.returning and last:
+            if self.owner.returning and position.number >= target:
                 self._restore()
                 self._end_pass()
             elif self.owner.returning and position.trains:
-                self._script.repeat_pass(position.number, self.owner.restore_model)
+                self._script.repeat_pass(position.number, target, self.owner.restore_model)
 
     def _restore(self) -> None:
         if self.owner.returning:
@@ -148,7 +148,7 @@ class SynchronousScript(Script):
         return self.variables.read()
 
     def find_epochs(self) -> dict[str, int]:
-        return find_epochs(self.variables.read())
+        return find_present_epochs(self.variables.read())
 
     def follow(self, loader: Any, optimizers: list[Any], share: Share | None, stream: Stream | None, owner: Owner,
                target: Position | None) -> Passes:

@@ -9,9 +9,11 @@ from nexus.group import Group
 from nexus.torch.auto.files import Files
 from nexus.torch.auto.history import History
 from nexus.torch.auto.holders import FoundHolders
-from nexus.torch.auto.variables import Values, Variables
-from nexus.torch.core.rank import activity, log, task_path
+from nexus.torch.auto.variables import Values, Variables, shorten
+from nexus.torch.core.rank import RESUMED, activity, log, task_path
 from nexus.torch.core.state import SavedScript, SavedVariables
+
+_STEPS_TO_CHECK = 2  # after a restore
 
 
 class Script:
@@ -25,6 +27,9 @@ class Script:
         self.files = Files()
         self._trained = self._warned = False
         self._warns_of_test = not group.rank and group.world_size > 1
+        self._before_pass: Values = {}
+        self._counts: tuple[int, int, dict[str, int]] | None = None  # the pass, steps until the check, restored counts
+        self.on_end_of_pass: Callable[[], None] = lambda: None
 
     def describe(self, values: Values | None = None, for_others: bool = False) -> SavedScript:
         """values: of the variables; None: the present ones."""
@@ -43,6 +48,8 @@ class Script:
         if not self._trained:
             self.variables.begin()
             self._untrained.begin()
+        if RESUMED and self._saved.first:
+            self._before_pass = {name: value for name, value in self.variables.read().items() if type(value) is int}
 
     def find_first_pass(self, number: int, target: int) -> int:
         """Returns the pass that the restarted script begins with: a later one if it skips epochs. target: that of the state."""
@@ -55,6 +62,7 @@ class Script:
     def end_pass(self, number: int) -> None:
         self.changes.end()  # a restarted script repeats what follows
         self.history.write(number)
+        self.on_end_of_pass()
 
     def warn_of_test(self) -> None:
         if self._warns_of_test:
@@ -65,17 +73,50 @@ class Script:
     def has_trained(self, number: int) -> bool:
         return number not in self._idle
 
-    def repeat_pass(self, number: int, restore_model: Callable[[], None]) -> None:
-        """The restarted script has finished a pass again. restore_model: gives it the newest model."""
+    def repeat_pass(self, number: int, target: int, restore_model: Callable[[], None]) -> None:
+        """The restarted script has finished a pass again, on its way to the target.
+        restore_model: gives it the newest model."""
         self.files.spare()
         if self.history.load(number):
             return
         restore_model()
         self.variables.write(self._saved, integers=False)  # the script keeps its best model; it counts the passes
+        self._reset_patience(sum(map(self.has_trained, range(target))))
         if not self._warned:
             self._warned = True
             log.warning("the model after epoch %d was not kept, so the script sees a later one there. It may "
                         "stop early or save a wrong checkpoint: guard that code with \"if not run.replaying\"", number + 1)
+
+    def _reset_patience(self, passes: int) -> None:
+        """The script tests the same model after each pass, and must not stop because that does not improve. An integer
+        that has grown by less than one in a pass counts such passes. One that the pass itself has set stays."""
+        saved, present, first = self._saved, self.variables.read(), self.variables.first
+        numbers = {name: first[name] for name, before in self._before_pass.items()
+                   if type(first.get(name)) is type(saved.numbers.get(name)) is int and name in saved.first
+                   and present.get(name) is before != first[name]
+                   and 0 <= saved.numbers[name] - saved.first[name] < passes}
+        if numbers:
+            self.variables.write(SavedVariables(numbers, list(numbers)))
+
+    def watch_counts(self, saved: SavedVariables, number: int, steps: int) -> None:
+        """The script has got its variables in this pass, after so many steps."""
+        counts = {name: saved.numbers[name] for name, first in saved.first.items()
+                  if type(saved.numbers.get(name)) is int and abs(saved.numbers[name] - first - steps) <= 2}
+        self._counts = (number, _STEPS_TO_CHECK, counts) if steps > 2 * (number + _STEPS_TO_CHECK + 1) else None
+
+    def check_counts(self, number: int) -> None:
+        """Follows each step. A ``for`` loop gives its variable the next value, whatever that was set to."""
+        if not self._counts:
+            return
+        saved_pass, left, counts = self._counts
+        self._counts = (saved_pass, left - 1, counts) if left > 1 else None
+        if self._counts or number > saved_pass == 0:  # in the first pass they may count the batches of a pass
+            return
+        present = self.variables.read()
+        if names := [name for name in counts if type(present.get(name)) is int and present[name] < counts[name]]:
+            log.warning("the loop over %s has begun anew, so the training repeats its steps and its schedule. Count "
+                        "the steps in a while loop; or give diloco no loader, and begin the range at run.steps",
+                        ", ".join(shorten(names)))
 
     def restore(self) -> None:
         self.files.release()

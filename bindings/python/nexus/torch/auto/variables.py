@@ -16,11 +16,14 @@ import torch
 
 from nexus.torch.auto import frames, process
 from nexus.torch.core.model import sample, shards
-from nexus.torch.core.rank import log
+from nexus.torch.core.rank import RESUMED, log
 from nexus.torch.core.state import SavedVariables, loading
 
 Values = dict[str, Any]
 _NUMBERS = (bool, int, float)
+#: A resumed script may have changed other variables with "epoch" in their names, such as ``num_epochs``.
+_PRESENT_EPOCH = re.compile(r"_?((start|first|begin|init|cur|resum|i_)\w*)?epoch(_(start|i\w*))?"
+                            r"|epochs_(run|done|trained)")
 
 
 def is_number(value: Any) -> bool:
@@ -71,6 +74,11 @@ class Variables:
         self._first_descriptors: dict[int, str] = {}
         self._restored: set[str] = set()  # by the last call of ``write``
         self._left: set[str] = set()
+
+    @property
+    def first(self) -> Values:
+        """The numbers before the training."""
+        return self._first
 
     def read(self) -> Values:
         """Returns the present numbers and modules. That is cheap enough for each step."""
@@ -163,8 +171,14 @@ def find_epochs(variables: Values) -> dict[str, int]:
             if type(value) is int and "epoch" in name.rpartition(":")[2].lower()}
 
 
+def find_present_epochs(variables: Values) -> dict[str, int]:
+    """Returns those of them that a script changes only if it resumes by itself."""
+    return {name: value for name, value in find_epochs(variables).items()
+            if not RESUMED or _PRESENT_EPOCH.fullmatch(name.rpartition(":")[2])}
+
+
 def find_counters(saved: SavedVariables, passes: int) -> dict[str, int]:
     """Returns the first values of the variables that have grown by one in each of so many passes. Before the second pass,
     only a name tells such a variable."""
     counters = {name: first for name, first in saved.first.items() if saved.numbers.get(name, first) == first + passes}
-    return find_epochs(counters) or (counters if passes > 1 else {})
+    return (find_epochs if passes else find_present_epochs)(counters) or (counters if passes > 1 else {})

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 import threading
 from collections.abc import Callable, Generator, Sequence
 from itertools import repeat
@@ -21,9 +22,11 @@ from nexus.torch.core import start
 from nexus.torch.core.data import Share, Stream, find_length
 from nexus.torch.core.length import Length
 from nexus.torch.core.outcome import SavedModel, ScheduleWatch
-from nexus.torch.core.rank import RESUMED, activity, own_folder, replica
+from nexus.torch.core.rank import RESUMED, activity, ending, log, own_folder, replica
+from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.state import Holders, State
+from nexus.torch.core.state.revision import Revision
 
 
 class Loop:
@@ -76,6 +79,9 @@ class Epochs(Loop):
     def open(self, data: Any) -> tuple[Any, int | None]:
         """Returns the arguments of ``give``: the data, and the batches that a scheduler must count in an epoch."""
         return data, data if isinstance(data, int) else find_length(data)
+
+    def expect_epochs(self) -> None:
+        """The script takes the numbers of its epochs from the run."""
 
     def end_epoch(self, number: int) -> None:
         """The script has done all that belongs to the epochs up to this one."""
@@ -141,6 +147,15 @@ class Driver:
         """The loop tells the length of the training, in batches as a scheduler counts them. Only users see it."""
         self._expected = batches
 
+    def note_length(self, total: float, epochs: float) -> None:
+        """The loop tells its steps or its epochs, for a job that resumes this one."""
+
+    def note_start(self) -> None:
+        """The script has made its run."""
+
+    def note_loop(self) -> None:
+        """The script asks where its loop must begin."""
+
     def begin_step(self) -> None:
         self._batches += 1
 
@@ -173,7 +188,27 @@ class JobDriver(Driver):
         self._length = Length(holders)
         self._error: BaseException | None = None  # that the script has not got yet
         self._is_watched = False
+        is_new = not RESUMED or replica.lead("the release", lambda: group.oldest_release >= RELEASE_0_5)
+        self.revision = Revision(holders, is_new)
+        if RESUMED:
+            ending.call_at_any_exit(self._warn_if_unused)
         super().__init__(holders, make_loop)
+
+    def _warn_if_unused(self) -> None:
+        if not self.is_attached and not self.rank and getattr(sys, "last_value", None) is None:
+            log.warning("the trainer gets the model of %s when it begins to train, and the script has not let it "
+                        "train. So it has worked with the model that it has made: call train or fit first", RESUMED)
+
+    def note_length(self, total: float, epochs: float) -> None:
+        self.revision.note_length(total, epochs)
+
+    def note_start(self) -> None:
+        if not self.loop.is_guessed:  # the two lines note the settings when their loop begins
+            self.revision.complete()
+
+    def note_loop(self) -> None:
+        if self.is_attached and self.loop.is_guessed:
+            self.revision.begin_loop()
 
     def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
         self._total = total or self._total

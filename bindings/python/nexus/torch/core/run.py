@@ -41,6 +41,7 @@ class Run:
 
     @property
     def steps(self) -> int:
+        self._driver.note_loop()
         return self._driver.loop.read_steps()
 
     @steps.setter
@@ -50,6 +51,7 @@ class Run:
     @property
     def progress(self) -> int:
         """How many batches all ranks have trained together; without a loader or with a trainer, how many steps."""
+        self._driver.note_loop()
         return self._driver.loop.read_progress()
 
     @property

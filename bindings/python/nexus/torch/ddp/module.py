@@ -25,6 +25,7 @@ from nexus.torch.core import start
 from nexus.torch.core.model import Loads, optimized, same_model
 from nexus.torch.core.rank import Hello, activity, ending, meet, replica, uncompiled
 from nexus.torch.core.state import NamedState, SynchronousSnapshot
+from nexus.torch.core.state.revision import tell_of_early_end
 from nexus.torch.ddp import loans
 from nexus.torch.ddp.buckets import Buckets, part_floats
 from nexus.torch.ddp.gradients import Gradients
@@ -266,6 +267,10 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         if group is None or self not in _compared:
             return
         _compared.clear()
+        if rounds and rounds.progress.is_resuming:
+            if not rounds.progress.skips_all:
+                rounds.progress.restore_model()
+            return tell_of_early_end(group.rank, "model")
         if rounds and rounds.progress.skips_all:
             return
         if rounds and rounds.progress.returning:

@@ -20,8 +20,11 @@ from nexus.torch.core.data import Data, Owner, Passes, Position, Share, Stream, 
 from nexus.torch.core.length import Length
 from nexus.torch.core.model import ByName, Tensors, read_gradients, tensors_of
 from nexus.torch.core.rank import RESUMED, Feature, Hello, activity, has_past, log
-from nexus.torch.core.state import (Held, Holders, ModelIndex, SavedRates, SavedScript, State, SynchronousSnapshot, generators, is_stateful,
-                                    loading, plain, read_model, schedules, shorten, tell_restored, write_gradients)
+from nexus.torch.core.rank.hello import RELEASE_0_5
+from nexus.torch.core.state import (Held, Holders, ModelIndex, SavedScript, State, SynchronousSnapshot, generators,
+                                    is_stateful, loading, plain, read_model, schedules, shorten, tell_restored,
+                                    write_gradients)
+from nexus.torch.core.state.revision import Revision
 from nexus.torch.core.state.snapshots import Schedule
 from nexus.torch.ddp.diary import Diary
 from nexus.torch.ddp.frozen import Frozen
@@ -75,7 +78,9 @@ class Progress:
         self._finished = 0  # batches of this pass, with all that the loop does with them
         self._former: Schedule | None = None  # of a job of another size, until the first pass begins
         self._given = 0, 0  # the batches of the open pass, in that job and in this one
-        self._rates: SavedRates | None = None  # then: those for this job
+        self._counts: list[int] | None = None  # then: the steps of the schedulers in this job
+        self._revision = Revision(holders, not RESUMED or group.oldest_release >= RELEASE_0_5)
+        self._made: ByName = {}  # in a resumed job, until the first pass: the model as the script has made it
         self._saved = SynchronousSnapshot()  # of the others, if this rank has restarted
         self._length = Length(holders)
         self.steps, self.can_save, self.returning = 0, True, False
@@ -116,7 +121,9 @@ class Progress:
             self._epochs, self._frozen.sums = saved.epochs, dict(saved.frozen)
             self.returning = saved.steps > 0  # if all ranks have failed before a checkpoint, they share the state of one that begins
             self._script.expect(saved.script)
-            if not saved.is_checkpoint:  # otherwise the script may have loaded one of its own
+            if RESUMED and saved.is_checkpoint:
+                self._made = {name: one.detach().to("cpu", copy=True) for name, one in self._list_saved().items()}
+            if RESUMED or not saved.is_checkpoint:  # otherwise the script may have loaded one of its own
                 self.restore_model()
             if not self.returning:
                 self._frozen.check(self._group.rank)
@@ -136,12 +143,22 @@ class Progress:
         position.start = self._starts.read(position.number) or position.start
         return position
 
+    def _list_saved(self) -> ByName:
+        return {name: tensor for name, tensor in tensors_of(self._model).items() if name not in self._frozen.sums}
+
     def restore_model(self) -> None:
-        for name, tensor in tensors_of(self._model).items():
-            if name not in self._frozen.sums:
-                loading.copy(tensor, self._saved.model[name])
+        self._write_model(self._saved.model)
+
+    def _write_model(self, values: ByName) -> None:
+        for name, tensor in self._list_saved().items():
+            loading.copy(tensor, values[name])
         self._keep_buffers()
         self._on_restored()
+
+    @property
+    def is_resuming(self) -> bool:
+        """Whether the script is on its way to the state of a former job."""
+        return self.returning and self._revision.is_former(self._saved.settings)
 
     # ---- for the exchange of gradients ----
 
@@ -242,15 +259,24 @@ class Progress:
         activity.begin_steps()
         self.holders.forget()
         if self._passes.position.number >= 0:
+            if not self._passes.position.trains:
+                self._revision.find_schedulers()
+            else:
+                self._revision.close()
             return
+        self._revision.begin_loop()
+        made, self._made = self._made, {}
         if former := self._former:
             resizing = schedules.Resizing(self.holders, former, self._saved.position[0], former.width / self._group.world_size)
             resizing.align(self._saved.steps, *self._given)
             resizing.move_counters(self._saved.script.variables, self._saved.steps)
-            self._former, self._rates = None, resizing.move_rates()
+            self._former, self._counts = None, resizing.move_counts()
         epochs = self._script.find_epochs()
         if self._saved.is_checkpoint and any(epochs.get(name, first) != first for name, first in self._epochs.items()):
             log.info("the script of rank %d resumes by itself, so the checkpoint of Nexus is not used", self._group.rank)
+            present = self._list_saved()  # the script may also load its model after the constructor
+            if made and all(torch.equal(one.cpu(), self._saved.model[name]) for name, one in present.items()):
+                self._write_model(made)
             self.steps, self._saved, self.returning = self._saved.steps, SynchronousSnapshot(), False
             self._script.expect(SavedScript())
         if not self.returning:
@@ -301,9 +327,7 @@ class Progress:
         self.restore_model()
         self._position = self._target()
         saved, self._saved, self.returning = self._saved, SynchronousSnapshot(), False
-        self.holders.write(saved)
-        if self._rates:
-            schedules.write_rates(self.holders, self._rates)
+        self._revision.write(saved, counts=self._counts)
         self.steps, self._gradients = saved.steps, saved.gradients
         write_gradients(self.holders.optimizers, self._gradients)
         self._passes.position = replace(self._position)

@@ -15,6 +15,7 @@ from nexus.torch.core import driver, start
 from nexus.torch.core.data import division, loaders, make_whole
 from nexus.torch.core.rank import RESUMED, Refusal, activity, ending, job_ends, log, replica
 from nexus.torch.core.state import Holders, SavedVariables, Snapshot
+from nexus.torch.core.state.revision import tell_of_early_end
 from nexus.torch.elastic import conversion
 from nexus.torch.elastic.batches import Batches, StreamBatches, Unit, divide_units
 from nexus.torch.elastic.first_step import FirstStep
@@ -46,6 +47,9 @@ class Loop(driver.Loop):
     def note_step(self) -> None:
         """An optimizer has made a step."""
 
+    def note_merge(self) -> None:
+        """The script wants the common model, and may not train on."""
+
     def arrive(self, note: Note | None) -> None:
         """The script is where the group is. note: whose state it gets."""
 
@@ -75,7 +79,10 @@ class Driver(driver.JobDriver):
 
     def _join(self) -> None:
         self._learner = Learner(self.group, self._options, self.holders, self)
-        self._member = Member(self._learner, self.tally, self.rates, self.holders, self.rank, self.attempt > 0, self._arrive)
+        self._member = Member(self._learner, self.tally, self.rates, self.holders, self.rank, self.attempt > 0,
+                              self._arrive, self.revision)
+        if RESUMED:
+            self._learner.show_checkpoint()
         start.seed_attempt(self._script_seed, self.rank, self.attempt)
         ending.call_at_exit(self.group, lambda: self._end_script(self._finish_at_exit), lambda: self._learner.is_unmerged or self.tally.has_batch)
         if replica.size == 1:
@@ -165,7 +172,7 @@ class Driver(driver.JobDriver):
         return self._batches_of_pass
 
     def convert(self, saved: Snapshot) -> tuple[Note, int, int]:
-        note, done = conversion.convert(saved, self.holders, self._batches_of_pass, self._total)
+        note, done = conversion.convert(saved, self.holders, self._batches_of_pass, self._total, self.revision)
         return note, len(self._batches_of_pass or ()), done
 
     @activity.exchanging
@@ -241,6 +248,8 @@ class Driver(driver.JobDriver):
         if self.loop.is_framework:  # it merges before it tests or saves the model
             activity.end_steps()
         if self.is_attached:
+            if not (may_lag or self.is_finished):
+                self.loop.note_merge()
             self._learner.merge(may_lag)
 
     # ---- the end ----
@@ -258,12 +267,25 @@ class Driver(driver.JobDriver):
         self._learner.coordinator.close()
         return self._learner.count_parameters()
 
+    def _ends_early(self) -> bool:
+        """Returns whether the script has fewer epochs than a former job has trained."""
+        if not (RESUMED and self.returning):
+            return False
+        self._learner.update()
+        note = self._learner.note
+        return not note or note.rank < 0 or self.revision.is_former(note.settings)
+
     def _leave(self) -> None:
         if self.is_finished or replica.has_to_stop():
             return
+        if ends_early := self._ends_early():
+            if self.has_entered and self._learner.note:
+                self._member.load(self._learner.note)  # for the final checkpoint
+                self._learner.settle(request=True)
+            tell_of_early_end(self.rank)
         status = self._learner.stop()
         activity.note_end()
-        if self.returning and status.progress:
+        if self.returning and status.progress and not ends_early:
             raise ending.explain_unfinished_return(self.rank)
         if self._learner.leave(status):
             self._schedule.end()

@@ -98,7 +98,7 @@ class FreePasses:
         arrives = is_first or self._member.returning
         self._rates.search()
         if note:
-            self._rates.write(note.rates)
+            self._member.take_rates(note)
             if arrives and not self._claims and note.rank == self._member.rank and note.order == self._first_batch != 0:
                 self._skipped = max(note.given - self._given, 0)  # the stream repeats what an earlier attempt has trained
             self._tally.set_steps(note.steps)
@@ -133,11 +133,21 @@ class FreePasses:
         learner.require_timeline(self._timeline)
         note = learner.note
         if self._find_sharing() and note:
-            self._rates.write(note.rates)
+            self._member.take_rates(note)
             self._rates.follow(note.progress)
-        is_ahead = not self._claims and (not note or (note.number, note.steps) < (self.number, self._tally.steps))
-        if is_ahead and not self._is_over and replica.lead("a note", lambda: time.monotonic() >= self._due):
+        if self._is_ahead and replica.lead("a note", lambda: time.monotonic() >= self._due):
             self._write_note(self._given, None)
+
+    @property
+    def _is_ahead(self) -> bool:
+        note = self._learner.note
+        is_further = not note or (note.number, note.steps) < (self.number, self._tally.steps)
+        return is_further and not self._claims and not self._is_over
+
+    def note_position(self) -> None:
+        """The loop may have ended. A rank or a job that comes later must not repeat its last steps."""
+        if self.is_in_pass and self._learner.update().timeline == self._timeline and self._is_ahead:
+            self._write_claims(self._given, None)
 
     def give(self, batches: Iterable[Any], length: int | None) -> Generator[Any, None, None]:
         self._given = self._skipped = self._read = 0

@@ -20,6 +20,7 @@ from nexus.torch.core.model import UNDONE, Loads, Tensors, Undoing, count_steps_
 from nexus.torch.core.rank import RESUMED, Refusal, activity, job_ends, log, replica
 from nexus.torch.core.start import Options
 from nexus.torch.core.state import Held, Holders, JointState, Snapshot, has_only_schedulers, loading
+from nexus.torch.core.state.revision import load_model
 from nexus.torch.elastic.checkpoints import Checkpoint
 from nexus.torch.elastic.conversion import FixedCheckpoint
 from nexus.torch.elastic.first_offer import FirstOffer
@@ -119,6 +120,11 @@ class Learner:
         """Returns the position of a fixed job that this rank will continue. It cannot enter before it has its data."""
         return self._timeline.peek() if RESUMED and not self.timeline else None
 
+    def show_checkpoint(self) -> None:
+        """Gives the model the values of the newest checkpoint, for the script. The rank enters only with its data."""
+        if path := self._timeline.find_newest():
+            load_model(path, self._tensors)
+
     @activity.exchanging
     def enter(self) -> bool:
         """Gives the model the parameters of the group, unless it has them. Returns whether that has changed it."""
@@ -205,7 +211,8 @@ class Learner:
         """Returns what checkpoints have beside the model. Schedulers travel in notes, because each rank takes them at each pass."""
         named, self._tensors.joined = self._holders.named, self._merger.joined
         return Held(named={name: saved for name, saved in named.read().items() if not has_only_schedulers(named.values[name])},
-                    untrained=self._holders.untrained.read(), optimizers=self._holders.read_common_optimizers() if self._is_last else None)
+                    untrained=self._holders.untrained.read(), settings=self._holders.settings,
+                    optimizers=self._holders.read_common_optimizers() if self._is_last else None)
 
     def fetch_state(self, note: Note) -> Held | None:
         """Returns that of the newest checkpoint, if the note may lack a part of it."""
@@ -218,7 +225,7 @@ class Learner:
             return Checkpoint.from_dict(stored).state
         saved = FixedCheckpoint.from_dict(stored).state
         return Held(saved.holders[:len(self._holders.optimizers)],
-                    named=saved.named, untrained=saved.untrained)
+                    named=saved.named, untrained=saved.untrained, settings=saved.settings)
 
     def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
         if not self.timeline:

@@ -8,8 +8,8 @@ from typing import Any
 
 from nexus.torch.core.model import shards
 from nexus.torch.core.rank import log
-from nexus.torch.core.state import Held, Holders, SavedRates, count_bytes, flatten, tell_restored
-from nexus.torch.core.state.schedules import write_rates
+from nexus.torch.core.state import Held, Holders, count_bytes, flatten, tell_restored
+from nexus.torch.core.state.revision import Revision
 from nexus.torch.elastic.learner import Learner
 from nexus.torch.elastic.notes import Note
 from nexus.torch.elastic.rates import Rates
@@ -26,10 +26,10 @@ class Member:
     """
 
     def __init__(self, learner: Learner, tally: Tally, rates: Rates, holders: Holders, rank: int, is_restarted: bool,
-                 on_arrival: Callable[[Note | None], None]):
+                 on_arrival: Callable[[Note | None], None], revision: Revision):
         self.learner, self.tally, self.rates, self.holders, self.rank = learner, tally, rates, holders, rank
         self.returning, self.replayed = is_restarted or learner.status.note_pass > 0, 0
-        self._on_arrival = on_arrival
+        self._on_arrival, self._revision = on_arrival, revision
         self._fetched: list[Held | None] = []  # the state in the checkpoint, once it is asked for
 
     def make_note(self, number: int, progress: int, **fields: Any) -> Note:
@@ -37,9 +37,15 @@ class Member:
         small = {name: saved for name, saved in held.named.items()
                  if count_bytes(saved) <= _NOTED_BYTES_MAX and not any(map(shards.is_distributed, flatten(saved)))}
         return Note(number, progress, self.tally.steps, self.rates.read(), named=small, unsaved=self.holders.find_unsaved(),
-                    thawed=self.holders.read_thawed(), has_more=len(small) < len(held.named) or bool(held.untrained), **fields)
+                    thawed=self.holders.read_thawed(), has_more=len(small) < len(held.named) or bool(held.untrained),
+                    settings=self.holders.settings, **fields)
 
-    def _load(self, note: Note) -> Held:
+    def take_rates(self, note: Note) -> None:
+        """Those in the note of a former job get the changes of the script."""
+        self.rates.write(self._revision.revise(note.settings, note.rates))
+
+    def load(self, note: Note) -> Held:
+        """Gives the script the named state, and what its model has beside the trained weights."""
         self._fetched = self._fetched or [self.learner.fetch_state(note)]
         large = self._fetched[0] or Held()
         held = replace(large, named={**large.named, **note.named})
@@ -55,8 +61,8 @@ class Member:
         self.returning = bool(note and progress)
         if not (note and progress):
             return 0
-        self._load(note)  # and again at the first batch: the note follows the beginning of the epoch
-        self.rates.write(note.rates)
+        self.load(note)  # and again at the first batch: the note follows the beginning of the epoch
+        self.take_rates(note)
         return note.number
 
     def replay(self, progress: int) -> None:
@@ -71,11 +77,9 @@ class Member:
         if not note:
             return
         self.holders.write_thawed(note.thawed)
-        held = self._load(note)
-        if held.optimizers and self.holders.read_common_optimizers():
-            groups = SavedRates(self.rates.read().groups)
-            self.holders.write_optimizers(held.optimizers, bool(note.thawed))
-            write_rates(self.holders, groups)
+        held = self.load(note)
+        has_optimizers = held.optimizers and self.holders.read_common_optimizers()
+        if has_optimizers and self._revision.write_optimizers(held, bool(note.thawed)):
             self.rates.end_warm_up()
         if self.learner.status.progress:
             tell_restored(self.rank, replace(held, kinds=[type(one).__name__ for one in self.rates.schedulers],

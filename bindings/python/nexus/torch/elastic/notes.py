@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from nexus.torch.core.rank import Refusal
 from nexus.torch.core.state import Record, SavedRates, SavedVariables, State, Thawed, pack, unpack
+from nexus.torch.core.state.snapshots import Settings
 
 _BYTES_MAX = 64 << 10
 
@@ -32,6 +33,7 @@ class Note(Record):
     fingerprint: list[int] = field(default_factory=list)  # of the data; a rank that finds none compares ``data``
     thawed: Thawed | None = None
     claims: dict[int, int] | None = None  # if the ranks share a stream: the first batch that each has taken last
+    settings: Settings | None = None  # with which the script of the rates has begun
 
     def encode(self) -> bytes:
         data = zlib.compress(pack(self.to_dict()))
@@ -41,6 +43,8 @@ class Note(Record):
             return replace(self, variables=None).encode()
         if self.named:
             return replace(self, named={}, has_more=True).encode()
+        if self.settings and self.settings.rates:
+            return replace(self, settings=Settings(self.settings.job)).encode()
         raise Refusal(f"the states of the schedulers take {len(data)} bytes, and the ranks of an elastic job share at most "
                       f"{_BYTES_MAX}: compute the rates with a function instead of a table, or remove gang.elastic")
 

@@ -105,7 +105,7 @@ class Pass:
         self.origin = note.progress
         self._compare_data(note)
         self._member.arrive(note if self._member.returning else None)
-        self._rates.write(note.rates)
+        self._member.take_rates(note)
         self._rates.follow(note.progress)
         if self._own and self._own.order != note.order != NO_ORDER and self.number < 2:
             log.warning("the %s gives rank %d another order than other ranks, so an epoch repeats some samples and "

@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
+from pathlib import Path
 from typing import Any, Protocol
 
 from nexus._call import Call
@@ -226,6 +227,10 @@ class Timeline:
             self._saver.saved,
         )
         return number
+
+    def find_newest(self) -> Path | None:
+        """Returns the file of the newest checkpoint."""
+        return self._checkpoint.path if self._checkpoint.newest() else None
 
     def read_newest(self) -> dict[str, Any]:
         """Returns the content of the newest checkpoint, or nothing."""

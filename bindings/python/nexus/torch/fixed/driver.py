@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from functools import cache
 from typing import Any
 
 import torch
@@ -15,10 +14,12 @@ from nexus.group import Group
 from nexus.torch.core import driver, start
 from nexus.torch.core.data import Data, Position, Share, Stream, resize_data
 from nexus.torch.core.model import ByName, shards
-from nexus.torch.core.rank import RELEASE_0_4, activity, ending, log, replica, task_path
-from nexus.torch.core.state import Holders, SavedData, SavedRates, Snapshot, State, generators, schedules, tell_restored, write_gradients
+from nexus.torch.core.rank import RELEASE_0_4, RESUMED, activity, ending, log, replica, task_path
+from nexus.torch.core.state import (Holders, SavedData, Snapshot, State, generators, schedules, tell_restored,
+                                    write_gradients)
+from nexus.torch.core.state.revision import tell_of_early_end
 from nexus.torch.core.state.schedules import Resizing
-from nexus.torch.core.state.snapshots import Schedule
+from nexus.torch.core.state.snapshots import Schedule, Settings
 from nexus.torch.fixed.learner import Learner
 from nexus.torch.fixed.pace import resize_pace
 
@@ -59,13 +60,17 @@ class Driver(driver.JobDriver):
         self._has_saved, self._width = False, group.world_size * replica.size
         self._former: Schedule | None = None  # of a job of another size, until ``saved`` is converted
         self._given = 0, 0  # the batches of the open pass, in that job and in this one
-        self._move_rates: Callable[[], SavedRates] | None = None  # then: returns those for this job
+        self._counts: list[int] | None = None  # then: the steps of the schedulers in this job
+        self._scale = 1.0  # and its steps for each former one
+        self._inherited: tuple[int, Snapshot] | None = None  # the version and state of a former job, until a step
         super().__init__(group, options, holders, make_loop)
 
     def _join(self) -> None:
         learner = self._learner = Learner(self.group, self._options, self.holders, self)
         saved = learner.join()
         data: SavedData | None = saved
+        if saved and learner.exchange.version and self.revision.is_former(saved.settings):
+            self._inherited = learner.exchange.version, Snapshot.from_dict(saved.to_dict())
         if saved and saved.schedule and saved.schedule.width != self._width:
             self._former, data = saved.schedule, resize_data(saved)
             if saved.position:
@@ -79,6 +84,8 @@ class Driver(driver.JobDriver):
             log.warning("rank %d was restarted, but finds no saved state: it begins anew", self.rank)
         elif self.attempt and not self.saved:
             log.info("rank %d continues at step 0", self.rank)
+        if RESUMED:
+            self.load_model()
         ending.call_at_exit(self.group, lambda: self._end_script(self._finish_at_exit), lambda: bool(learner.since or self._has_stepped))
 
     def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
@@ -93,6 +100,18 @@ class Driver(driver.JobDriver):
         schedule = self.saved and self.saved.schedule
         return schedule.width if schedule and schedule.width != self._width else None
 
+    @property
+    def is_resuming(self) -> bool:
+        """Whether the saved state is that of a former job."""
+        return bool(self.saved and self._inherited)
+
+    def has_more_to_do(self, has_ended: bool) -> bool:
+        """Returns whether a framework trains on from that state. has_ended: it has finished there, perhaps early."""
+        assert self.saved
+        former = self.saved.settings or Settings(total=self.saved.schedule.total if self.saved.schedule else 0)
+        is_left = not self._total or self.saved.steps < self._total
+        return is_left and (not has_ended or self.revision.is_longer(former, self._scale))
+
     def _resize(self) -> None:
         """Converts the counts of a job of another size. The script has made its schedulers."""
         saved, former, self._former = self.saved, self._former, None
@@ -100,10 +119,12 @@ class Driver(driver.JobDriver):
             return
         ratio, steps, batches = former.width / self._width, saved.steps, (saved.batches or 0) + saved.since
         has_data = bool(saved.position) or saved.framework is not None
-        resizing = Resizing(self.holders, former, saved.position[0] if saved.position else 0, ratio if has_data else 1, self._total)
+        resizing = Resizing(self.holders, former, saved.position[0] if saved.position else 0,
+                            ratio if has_data else 1, self._total, ratio, self.revision.find_stretch(saved.settings))
         if saved.position:
             resizing.align(batches, *self._given)
-        self._move_rates, saved.steps, saved.same_rates, saved.total = cache(resizing.move_rates), round(steps * resizing.scale), False, 0.0
+        self._counts, self._scale = resizing.move_counts(), resizing.scale
+        saved.steps, saved.same_rates, saved.total = round(steps * resizing.scale), False, 0.0
         saved.batches = saved.steps if saved.framework is not None else round(batches * ratio) - saved.since
         saved.pace = resize_pace(saved.pace, saved.batches)
         for variables in [one.variables for one in (saved.script, saved.at_step) if one]:
@@ -170,6 +191,7 @@ class Driver(driver.JobDriver):
         activity.begin_steps()
         self.raise_postponed()
         self.holders.forget()
+        self.note_loop()
         self._resize()
         self._learner.exchange.resume()
         self._has_paused = False
@@ -181,6 +203,7 @@ class Driver(driver.JobDriver):
             self._learner.end_lag()  # the saved state needs these batches
             self.resume()
         self.raise_postponed()
+        self.revision.complete(searches=not self.loop.has_passes)
         if not self.saved:
             self._learner.before_step()
 
@@ -189,6 +212,7 @@ class Driver(driver.JobDriver):
         self._has_stepped = True
         self._saved_model.note_change()
         if not self.saved:
+            self._inherited = None
             self._schedule.step()
             self._learner.after_step()
         if is_last and self.loop.is_framework:
@@ -251,6 +275,8 @@ class Driver(driver.JobDriver):
             self._has_saved = True
 
     def read_state(self) -> State:
+        if self._inherited and self._inherited[0] == self.version:  # the next script continues where the former one was
+            return self._inherited[1].to_dict()
         held = self.holders.read()
         snapshot = Snapshot(**vars(replace(held, optimizers=None, found=None, also=None)), **vars(self._data.save()), steps=self.steps,
                             holders=[*(held.optimizers or ()), *(held.found or ()), *(held.also or ())], generators=generators.get(),
@@ -267,11 +293,11 @@ class Driver(driver.JobDriver):
     def load(self, saved: Snapshot) -> None:
         """Gives the script a state. Only ``restore`` thaws parameters, because the script may still do that."""
         self._resize()
-        rates = self._move_rates and self._move_rates()
         self._learner.load_model(saved)
-        self.holders.write(saved.find_held(len(self.holders.optimizers), len(self.holders.also)))
-        if rates:
-            schedules.write_rates(self.holders, rates)
+        self.revision.write(saved.find_held(len(self.holders.optimizers), len(self.holders.also)),
+                            saved.schedule.rates if saved.schedule else None, self._counts)
+        if self._inherited:  # the script may have changed the schedule
+            saved = replace(saved, total=0.0, same_rates=False)
         if saved.gradients is not None or not self.loop.is_framework:
             write_gradients(self.holders.optimizers, saved.gradients)
         self._learner.load_counts(saved)
@@ -299,7 +325,7 @@ class Driver(driver.JobDriver):
                               "and takes the state of another rank. To prevent that, remove the code that resumes")
         log.info("the script resumes by itself, so the state that Nexus has saved is not used")
         self._learner.load_counts(self.saved)
-        self._steps, self.saved = self.saved.steps, None
+        self._steps, self.saved, self._inherited = self.saved.steps, None, None
 
     # ---- the end ----
 
@@ -314,10 +340,19 @@ class Driver(driver.JobDriver):
         self._meet()
         return self._learner.count_parameters()
 
+    def _end_early(self, saved: Snapshot) -> None:
+        """The script has fewer epochs than the former job has trained. Its objects may be gone, and are not needed."""
+        self._learner.load_model(replace(saved, since=0, has_unsent=False))
+        self._learner.load_counts(saved)
+        self._steps, self._has_stepped, self.saved = saved.steps, False, None
+        tell_of_early_end(self.rank)
+
     def _meet(self) -> None:
         learner = self._learner
         if learner.is_over:
             return
+        if self.saved and self._inherited:
+            self._end_early(self.saved)
         has_unmerged = (learner.stop() or self._has_stepped) and self.world > 1
         if self.saved:
             raise ending.explain_unfinished_return(self.rank)

@@ -17,6 +17,8 @@ from nexus.torch.fixed.driver import Driver, Loop
 
 #: The keys of a position that are fields of a snapshot.
 _FIELDS = ("trainer", "callbacks", "loop", "objects")
+#: The keys that hold only for one start.
+_ONCE = ("resumed", "reopened")
 
 
 class Framework(Loop):
@@ -24,6 +26,7 @@ class Framework(Loop):
 
     _read: Callable[[], State] | None = None
     _has_ended = False
+    _had_ended: bool | None = None  # in the former job
 
     def join(self) -> None:
         self._driver.load_model()
@@ -32,13 +35,18 @@ class Framework(Loop):
         self._read, saved = read or self._read, self._driver.saved
         if not saved:
             return {}
+        if is_resuming := self._driver.is_resuming:
+            self._had_ended = bool(saved.ended) if self._had_ended is None else self._had_ended
+            saved.ended = not self._driver.has_more_to_do(self._had_ended)
         found = {**(saved.framework or {}), **{key: value for key in (*_FIELDS, "ended") if (value := getattr(saved, key)) is not None}}
+        if is_resuming:
+            found.update(resumed=True, reopened=self._had_ended and not saved.ended)
         if width := self._driver.former_width:
             found.update(resized=width / self._driver.world / replica.size, steps=saved.steps)
         return found
 
     def describe(self, snapshot: Snapshot, for_others: bool) -> None:
-        position = dict(self._read()) if self._read else {}
+        position = {key: value for key, value in (self._read() if self._read else {}).items() if key not in _ONCE}
         snapshot.__dict__.update({key: position.pop(key) for key in _FIELDS if position.get(key) is not None})
         snapshot.framework, snapshot.ended = position, self._has_ended
 
@@ -61,6 +69,7 @@ class Epochs(Loop, EpochsAlone):
         self._passes = Passes()
         self._passes.position.ended = True
         self._target: Position | None = None  # in the middle of a pass
+        self._is_reopened = False  # that is the last one of a former job that has finished
         self._dividers: dict[int, Any] = {}  # the share and the stream of each result of ``open``
 
     @property
@@ -90,12 +99,18 @@ class Epochs(Loop, EpochsAlone):
         if not (saved := self._driver.saved):
             return
         position = self._passes.position = Position(*saved.position)
+        if saved.is_over and self._driver.is_resuming:  # the loop may have more batches now
+            self._is_reopened, position.ended, saved.is_over = True, False, False
         self.epoch, self.is_over = position.number + position.ended, bool(saved.is_over)
         if position.ended:
             self._driver.restore()
         else:
             self._driver.load(saved)  # and again at the first batch: the beginning of the epoch runs a second time
             self._target = position
+
+    def expect_epochs(self) -> None:
+        if self._is_reopened and self._target:
+            self._is_reopened, self.epoch = False, self._target.number + 1
 
     def _reach_target(self) -> None:
         self._target = None

@@ -20,6 +20,7 @@ from nexus.torch.explicit import DiLoCo, Refusal, Share, Stream, find_length
 from nexus.torch.trainers.common import SCALER, SCHEDULERS, Meter, find_step, refuse_resuming, wrap
 
 _BEST = ("best_metric", "best_model_checkpoint", "best_global_step", "log_history")
+_VALUES = "set_initial_training_values"
 log = logging.getLogger("nexus")
 
 
@@ -58,6 +59,11 @@ class _Hooks:
         return int((getattr(args, "steps_per_generation", 1) or 1) * getattr(args, "num_iterations", 1))
 
     @property
+    def _epochs(self) -> float:
+        args = self._trainer.args
+        return 0 if args.max_steps > 0 else float(args.num_train_epochs)
+
+    @property
     def _sync_steps(self) -> int:
         """Between two updates of TRL's reference model; 0: there are none."""
         args = self._trainer.args
@@ -77,7 +83,8 @@ class _Hooks:
 
     def _start(self, state: Any, objects: dict[str, Any]) -> None:
         run, scheduler = self._run, objects["lr_scheduler"]
-        run.attach(self._trainer.model, objects["optimizer"], total=state.max_steps, others=self._find_others())
+        run.attach(self._trainer.model, objects["optimizer"], total=state.max_steps, others=self._find_others(),
+                   epochs=self._epochs)
         run.state.update({SCHEDULERS: [scheduler] if scheduler else [], SCALER: self._trainer.accelerator.scaler})
         run.start()
 
@@ -129,18 +136,19 @@ class _Fixed(_Hooks):
         if not saved:
             return train(checkpoint)
         state = json.loads(saved["trainer"])
-        if "resized" in saved:
+        if "resized" in saved or "resumed" in saved:
             args, length = trainer.args, find_length(trainer.get_train_dataloader()) or 0
             total = args.max_steps if args.max_steps > 0 else math.ceil(args.num_train_epochs * -(-length // args.gradient_accumulation_steps))
-            state["global_step"] = self._run.attach(trainer.model, trainer.optimizer, total=total)["steps"]
-            if total == state["max_steps"] and not self._run.rank:
+            saved.update(self._run.attach(trainer.model, trainer.optimizer, total=total, epochs=self._epochs))
+            state["global_step"] = saved.get("steps", state["global_step"])
+            if "resized" in saved and total == state["max_steps"] and not self._run.rank:
                 log.warning("max_steps counts the steps of one rank, and the trainer finds its place in the data by its step. So at "
                             "this size it %s samples", "repeats some" if saved["resized"] > 1 else "leaves out some")
         if state.get("best_model_checkpoint") and not Path(state["best_model_checkpoint"]).is_dir():
             self._warn_of_best(trainer.args)
         if saved.get("stream"):  # the trainer takes each epoch of a stream without a length for max_steps long
             self._number, self._began = saved["stream"]
-            state["global_step"] += self._number * state["max_steps"] - self._began
+            state["global_step"] += self._number * trainer.args.max_steps - self._began
         if saved["ended"]:  # the trainer makes a step even if it resumes at its last one
             state["global_step"] = sys.maxsize * (state["max_steps"] + 1)
         with tempfile.TemporaryDirectory(dir=Path(os.environ["NEXUS_TASK_FILE"]).parent) as folder:
@@ -175,6 +183,8 @@ class _Fixed(_Hooks):
         if self._saved:
             state.global_step = self._trainer._globalstep_last_logged = self._trainer._initial_global_step = self._run.steps
             self._load_callbacks()
+            if "resumed" in self._saved and hasattr(state, "compute_steps"):  # the intervals of the script count
+                state.compute_steps(args, state.max_steps)
         self._run.steps = state.global_step
         if length := find_length(objects["train_dataloader"]):
             self._number = state.global_step // -(-length // args.gradient_accumulation_steps)
@@ -216,7 +226,14 @@ class _Elastic(_Hooks):
     def _train(self, train: Any, checkpoint: Any) -> Any:
         if checkpoint:
             refuse_resuming(self._run, "resume_from_checkpoint")
+        if os.environ.get("NEXUS_RESUMED") and not self._epochs and hasattr(self._trainer, _VALUES):
+            wrap(self._trainer, _VALUES, self._allow_epochs)
         return train(None)
+
+    def _allow_epochs(self, find: Any, *arguments: Any, **options: Any) -> Any:
+        """The former job may have ended within an epoch, so ``max_steps`` may need more of them."""
+        _, *others = find(*arguments, **options)
+        return sys.maxsize, *others
 
     def get_train_dataloader(self, make: Any) -> Any:
         """Each process gets all batches, so the trainer counts the same steps on ranks of any size."""

@@ -25,6 +25,7 @@ class _Hooks:
         self._run, self._trainer, self._meter = run, trainer, Meter(run)
         self._called = self._accumulates = False
         self._global_step = 0  # before the present step
+        self._first_schedulers: list[Any] = []
         wrap(trainer.strategy, "process_dataloader", self.process_dataloader)
 
     def __reduce__(self) -> Any:
@@ -44,10 +45,12 @@ class _Hooks:
         """Callbacks may replace them."""
         self._run.state[SCHEDULERS] = [config.scheduler for config in self._trainer.lr_scheduler_configs]
 
-    def _attach(self, trainer: Any, module: Any) -> None:
-        total = trainer.estimated_stepping_batches
-        self._run.attach(module, trainer.optimizers, total=total if 0 < total < math.inf else 0)
+    def _attach(self, trainer: Any, module: Any) -> dict[str, Any]:
+        total, epochs = trainer.estimated_stepping_batches, max(trainer.max_epochs or 0, 0) * (trainer.max_steps < 0)
+        saved = self._run.attach(module, trainer.optimizers, total=total if 0 < total < math.inf else 0, epochs=epochs)
         self._name_schedulers()
+        self._first_schedulers = self._run.state[SCHEDULERS][:]
+        return saved
 
     def on_train_batch_start(self, trainer: Any, module: Any, batch: Any, index: int) -> None:
         """Here the trainer has done all that belongs to the last step, also its tests and its checkpoint."""
@@ -87,7 +90,9 @@ class _Hooks:
     def on_train_end(self, trainer: Any, module: Any) -> None:
         self._meter.report_loss(now=True)
         self._report(trainer)
-        self._called, self._run.state[SCHEDULERS] = True, []  # a restarted trainer would not make the last ones again
+        self._called = True
+        if self._run.state[SCHEDULERS] != self._first_schedulers:  # a restarted trainer would not make them again
+            self._run.state[SCHEDULERS] = []
         self._run.finish()
 
 
@@ -172,6 +177,8 @@ class _Fixed(_Hooks):
         for thing, state in zip(self._stateful(), self._saved.get("objects", ())):
             if state.get("dirpath") and "best_k_models" in state:
                 _follow_folder(thing, state)
+            if "patience" in state and hasattr(thing, "patience"):  # a resumed script may have changed it
+                state = {**state, "patience": thing.patience}
             if state:
                 thing.load_state_dict(state)
 
@@ -203,10 +210,12 @@ class _Fixed(_Hooks):
         self._load_objects()  # callbacks expect their state before this event
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
-        self._attach(trainer, module)
+        self._saved.update(self._attach(trainer, module))
         self._run.start()
         if self._saved:
             trainer.fit_loop.load_state_dict(self._saved["loop"])
+            if self._saved.get("reopened"):  # the trainer has counted its last epoch
+                trainer.fit_loop.epoch_loop.batch_progress.reset_on_run()
             if "resized" in self._saved:
                 self._resize(self._saved["resized"])
             if self._saved["ended"]:

@@ -14,9 +14,9 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.core.rank import log
-from nexus.torch.core.state import loading
-from nexus.torch.core.state.named_state import NamedState, flatten, is_stateful
-from nexus.torch.core.state.snapshots import Held, Thawed
+from nexus.torch.core.state import differences, loading
+from nexus.torch.core.state.named_state import NamedState, flatten, holds_objects, is_stateful
+from nexus.torch.core.state.snapshots import Held, Settings, Thawed
 from nexus.torch.core.state.state_file import convert, plain
 from nexus.torch.core.state.untrained import Untrained
 
@@ -83,6 +83,7 @@ class Holders:
     """The objects that have the state.
 
     also: objects without a name. libraries: those of libraries that the script uses, by the name of the library.
+    settings: with which the script has begun; a :class:`Revision` notes them.
     """
 
     def __init__(self, optimizers: Sequence[Any] = (), also: Sequence[Any] = (), state: dict[str, Any] | None = None):
@@ -94,6 +95,7 @@ class Holders:
         self.optimizers, self.also = list(optimizers), list(also)
         self.named, self.untrained = NamedState({} if state is None else state), Untrained([])
         self.libraries: dict[str, Any] = {}
+        self.settings: Settings | None = None
         self._loss: Any = None
 
     def take(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
@@ -191,7 +193,7 @@ class Holders:
     def read_objects(self) -> Held:
         """Returns what a script can see between two passes: not the optimizers."""
         return Held([], [plain(thing.state_dict()) for thing in self.found], self.kinds, [one.state_dict() for one in self.also],
-                    self.named.read(), self.untrained.read())
+                    self.named.read(), self.untrained.read(), settings=self.settings)
 
     def read(self) -> Held:
         """Returns plain values and the tensors themselves."""
@@ -211,8 +213,26 @@ class Holders:
         """Returns the objects for so many saved states of ``found``."""
         return []
 
+    def leave_out_replaced(self, held: Held) -> Held:
+        """The script of a resumed job may have other optimizers and schedulers than the one that has saved a state."""
+        if held.optimizers and differences.has_other_optimizers(held.settings, self.settings):
+            held = replace(held, optimizers=[{**_read_optimizer(one), "state": None} for one in self.optimizers])
+        rates = held.settings.rates if held.settings else None
+        if not (rates and differences.has_other_schedulers(held.settings, self.settings)):
+            return held
+        former, values = rates.kinds, self.named.values
+        found = [(kind, state) for kind, state in zip(held.kinds or (), held.found or ()) if kind not in former]
+        also = [one.state_dict() if is_scheduler(one) else state for one, state in zip(self.also, held.also or ())]
+        others = {name for name in values
+                  if any(one is not None and not is_scheduler(one) for one in flatten(values[name]))}
+        named = {name: saved for name, saved in held.named.items()
+                 if name in others or not (holds_objects(saved) or has_only_schedulers(values.get(name)))}
+        return replace(held, kinds=[kind for kind, _ in found], found=[state for _, state in found], named=named,
+                       also=also if len(also) == len(held.also or ()) else held.also)
+
     def write(self, held: Held) -> None:
         """Takes a result of ``read``, also one of an earlier release."""
+        held = self.leave_out_replaced(held)
         found, also = held.found or [], held.also or []
         if len(also) != len(self.also):
             raise Invalid(f"also: the saved state has {len(also)} objects, but the restarted script has {len(self.also)}")

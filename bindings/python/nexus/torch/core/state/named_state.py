@@ -53,6 +53,12 @@ def flatten(value: Any) -> list[Any]:
     return [item for one in (value.values() if isinstance(value, dict) else value) for item in flatten(one)]
 
 
+def holds_objects(saved: Any) -> bool:
+    """Returns whether a saved value is the state of an object, or a list of such states."""
+    kind, value, *_ = saved if isinstance(saved, tuple) else (None, None)
+    return kind == "object" or kind in _CONTAINERS and all(map(holds_objects, value))
+
+
 def _checksum(value: Any) -> int:
     return zlib.crc32(repr(value).encode())
 

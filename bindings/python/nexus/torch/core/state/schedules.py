@@ -8,13 +8,18 @@ from __future__ import annotations
 
 import re
 import warnings
+from collections.abc import Sequence
 from copy import deepcopy
 from dataclasses import replace
 from typing import Any
 
+import torch
+
 from nexus.torch.core.state.holders import Holders, last_step
 from nexus.torch.core.state.snapshots import SavedRates, SavedVariables, Schedule
 from nexus.torch.core.state.state_file import plain
+
+_FRAMEWORK_SLACK = 0.1
 
 
 def count_steps(state: dict[str, Any]) -> int:
@@ -26,9 +31,15 @@ def _list_groups(holders: Holders) -> list[dict[str, Any]]:
     return [group for optimizer in holders.optimizers for group in optimizer.param_groups]
 
 
+def read_groups(holders: Holders) -> list[dict[str, Any]]:
+    """Returns the settings that schedulers change."""
+    names = ("lr", "momentum", "betas")
+    return [plain({name: deepcopy(group[name]) for name in names if name in group}) for group in _list_groups(holders)]
+
+
 def read_rates(holders: Holders) -> SavedRates:
-    names, schedulers = ("lr", "momentum", "betas"), holders.schedulers
-    return SavedRates([plain({name: deepcopy(group[name]) for name in names if name in group}) for group in _list_groups(holders)],
+    schedulers = holders.schedulers
+    return SavedRates(read_groups(holders),
                       [type(one).__name__ for one in schedulers], [plain(one.state_dict()) for one in schedulers])
 
 
@@ -41,6 +52,35 @@ def write_rates(holders: Holders, rates: SavedRates) -> None:
                 group[name].fill_(float(value))
             else:
                 group[name] = value
+
+
+def replay(holders: Holders, first: SavedRates, counts: Sequence[int]) -> SavedRates | None:
+    """Returns the rates after so many steps of each scheduler, from these first ones. The holders stay as they are.
+    None: a scheduler needs arguments."""
+    schedulers, groups = holders.schedulers, _list_groups(holders)
+    present, settings = deepcopy(read_rates(holders)), [dict(group) for group in groups]
+    inner = [id(one) for scheduler in schedulers for one in getattr(scheduler, "_schedulers", ())]
+    events = sorted((step / count, number) for number, (one, count) in enumerate(zip(schedulers, counts))
+                    if id(one) not in inner and not hasattr(one, "patience")
+                    for step in range(count_steps(first.states[number]),
+                                      min(count, getattr(one, "total_steps", 0) or count)))
+    try:
+        for group, values in zip(groups, first.groups):
+            group.update({name: torch.full_like(group[name], value) if torch.is_tensor(group.get(name)) else value
+                          for name, value in values.items() if value is not None})
+        write_rates(holders, replace(first, groups=[]))
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")  # no optimizer has made these steps
+            for _, number in events:
+                schedulers[number].step()
+        return deepcopy(read_rates(holders))
+    except TypeError:
+        return None
+    finally:
+        for group, values in zip(groups, settings):
+            group.clear()
+            group.update(values)
+        write_rates(holders, present)
 
 
 def _find_end(scheduler: Any) -> int:
@@ -60,15 +100,25 @@ class Resizing:
     """saved: of the former job, after so many passes. total: the steps that a framework tells now.
 
     scale: the steps of this job for each one of that. default: the same, if nothing tells it.
+    ratio: the former processes for each one of now. stretch: the epochs of this job for each one of that; 0: not known.
     """
 
-    def __init__(self, holders: Holders, saved: Schedule, passes: int, default: float, total: float = 0):
+    def __init__(self, holders: Holders, saved: Schedule, passes: int, default: float, total: float = 0,
+                 ratio: float = 0, stretch: float = 0):
         holders.forget()
-        self._holders, self._saved, self._passes = holders, saved, passes
+        self._passes = passes
         self._counts = list(map(count_steps, saved.rates.states))
-        ends = [(total, saved.total), *((_find_end(one), end) for one, end, count in zip(holders.schedulers, saved.ends, self._counts)
-                                        if end >= count > passes + 1)]
-        self.scale: float = next((now / then for now, then in ends if now and then), default)
+        ratio = ratio or default
+        # The batches of a pass are rounded, so the ratio of two ends is inexact by that slack.
+        ends = [(total, saved.total, _FRAMEWORK_SLACK),
+                *((_find_end(one), end, (passes + 1) / count * (1 + 1 / ratio))
+                  for one, end, count in zip(holders.schedulers, saved.ends, self._counts)
+                  if end >= count > passes + 1)]
+        scale, slack = next(((now / then, slack) for now, then, slack in ends if now and then), (default, 0))
+        if stretch and total and saved.total:
+            self.scale: float = scale / stretch
+        else:  # any other ratio comes from a new number of epochs
+            self.scale = scale if scale == 1 or abs(scale / ratio - 1) <= slack else default
 
     def align(self, batches: int, given: int, moved: int) -> None:
         """Lets the steps fit the position in the open pass, which was rounded: a scheduler may refuse a step beyond its end.
@@ -76,29 +126,17 @@ class Resizing:
         if self.scale != 1 and batches:
             self.scale = (round((batches - given) * self.scale) + moved) / batches
 
-    def move_rates(self, back: float = 0) -> SavedRates:
-        """Returns the saved ones for the schedulers of this job. These stay as they are, and must not be restored yet.
+    def move_counts(self, back: float = 0) -> list[int] | None:
+        """Returns the steps of each scheduler in this job; None: the saved ones.
         back: the schedulers that step within passes stay behind by this share of their former steps."""
-        holders, saved, fresh = self._holders, self._saved.rates, read_rates(self._holders)
-        if fresh.kinds != saved.kinds or self.scale == 1 and not back or max(self._counts, default=0) <= self._passes + 1:
-            return saved
-        inner = [id(one) for scheduler in holders.schedulers for one in getattr(scheduler, "_schedulers", ())]
-        events = sorted((step / target, number) for number, (one, count) in enumerate(zip(holders.schedulers, self._counts))
-                        if id(one) not in inner and not hasattr(one, "patience")
-                        for target in [round(count * (self.scale - back)) if count > self._passes + 1 else count]
-                        for step in range(count_steps(fresh.states[number]), target))
-        schedulers, fresh = holders.schedulers, deepcopy(fresh)
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # no optimizer has made these steps
-            for _, number in events:
-                schedulers[number].step()
-        moved = deepcopy(read_rates(holders))
-        write_rates(holders, fresh)
-        return replace(moved, states=[old if hasattr(one, "patience") else new for one, old, new in zip(schedulers, saved.states, moved.states)])
+        if self.scale == 1 and not back or max(self._counts, default=0) <= self._passes + 1:
+            return None
+        return [round(count * (self.scale - back)) if count > self._passes + 1 else count for count in self._counts]
 
     def move_counters(self, variables: SavedVariables, *counts: int) -> None:
         """Changes the variables of a script that have counted one of these: its steps, and its batches. In the first pass only
         the name tells them from a count of that pass."""
+        variables.numbers = dict(variables.numbers)
         for name, first in variables.first.items():
             if not self._passes and not re.search("step|iter", name.rpartition(":")[2]):
                 continue

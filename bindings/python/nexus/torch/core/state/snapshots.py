@@ -60,6 +60,26 @@ class Thawed(Record):
 
 
 @dataclass
+class SavedRates(Record):
+    groups: list[State] = field(default_factory=list)  # of the optimizers; some schedulers also change the momentum
+    kinds: list[str] = field(default_factory=list)  # the classes of the schedulers
+    states: list[State] = field(default_factory=list)
+
+
+@dataclass
+class Settings(Record):
+    """What a script has made before its training. A job that resumes it compares its own: see differences.py."""
+
+    job: str = ""
+    rates: SavedRates | None = None  # with all settings of the groups
+    optimizers: list[tuple[str, list[int]]] = field(default_factory=list)  # the class, and the tensors in each group
+    functions: list[State] = field(default_factory=list)  # the numbers that those of each scheduler use
+    is_loaded: bool = False  # the script has loaded the state of an optimizer or a scheduler
+    total: float = 0  # the steps and the epochs, if the loop tells them
+    epochs: float = 0
+
+
+@dataclass
 class Held(Record):
     """The state of the :class:`Holders`. Each kind of training saves all of it, or a part."""
 
@@ -74,6 +94,7 @@ class Held(Record):
     unsaved: list[str] | None = None  # what the training changes, and no holder has
     thawed: Thawed | None = None
     libraries: State | None = None
+    settings: Settings | None = None
 
 
 @dataclass
@@ -115,13 +136,6 @@ class AtStep(Record):
 
     variables: SavedVariables
     generators: State
-
-
-@dataclass
-class SavedRates(Record):
-    groups: list[State] = field(default_factory=list)  # of the optimizers; some schedulers also change the momentum
-    kinds: list[str] = field(default_factory=list)  # the classes of the schedulers
-    states: list[State] = field(default_factory=list)
 
 
 @dataclass
