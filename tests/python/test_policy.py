@@ -80,13 +80,13 @@ def test_on_a_fast_link_the_work_of_an_exchange_sets_the_shortest_cycle(cost, fi
 @pytest.mark.parametrize("is_elastic", [False, True])
 @pytest.mark.parametrize("fragments", [1, 3, 16])
 @pytest.mark.parametrize("mbit", [0, 900, 100, 20, 5, 1])
-def test_ranks_wait_3_percent_at_most_from_the_first_step(mbit, fragments, is_elastic):
+def test_ranks_wait_8_percent_at_most_from_the_first_step(mbit, fragments, is_elastic):
     for step_seconds in (0.05, 0.5, 5, 50):
         situation = Situation(4, fragments * 4_000_000, fragments, is_elastic, step_seconds=step_seconds,
                               link_rate=mbit * MBIT)
         cost = policy.estimate_cost(Wishes(), situation)
         for choice in choices(situation, 2000):
-            assert cost - choice.overlap <= 0.03 * choice.every + 1e-9 or choice.every == policy.STEPS_MAX
+            assert cost - choice.overlap <= 0.08 * choice.every + 1e-9 or choice.every == policy.STEPS_MAX
 
 
 def test_idle_cores_let_the_link_set_the_cycle():

@@ -22,7 +22,9 @@ ELEMENTS_MIN = 1 << 14
 #: A link is slow if it needs so many steps to carry the model in float32.
 SLOW_RATIO = 8
 #: The shares of a cycle: for the work of its exchange, and for waiting that costs less than a late result.
-WORK_SHARE, WAITING_SHARE = 0.15, 0.03
+WORK_SHARE, LATENESS_SHARE = 0.15, 0.08
+#: A single wait is costly if it takes this share of its epoch, or of the training.
+WAITING_SHARE = 0.03
 #: Later exchanges do not repair what ranks lose by drifting apart early. So a cycle has one step for so many steps so
 #: far, up to STEADY_STEPS. Only its cost makes a cycle longer.
 GROWTH, STEADY_STEPS, STEPS_MAX = 50, 20, 500
@@ -174,8 +176,8 @@ def _choose_cycle(wishes: Wishes, situation: Situation, cost: float) -> tuple[in
     for_fragments = max(slots / 2, min(1.75 * cost, slots))
     for_jitter = min(4 * cost, 10)  # with late results, cycles of fewer steps gain nothing
     background = max(every, math.ceil(max(for_link, for_fragments, for_jitter)) + 1)
-    if cost <= WAITING_SHARE * background:
-        return max(every, math.ceil(cost / WAITING_SHARE)), 0
+    if cost <= LATENESS_SHARE * background:
+        return max(every, math.ceil(cost / LATENESS_SHARE)), 0
     overlap = max(math.ceil(3 * cost), slots)
     if situation.total > situation.steps:
         overlap = min(overlap, math.ceil(situation.total - situation.steps))
