@@ -113,6 +113,7 @@ static int run_down (options_t *options)
                          dir, pid);
         return command_fail (&error);
     }
+    (void)signal_supervisor (file, pid, SIGCONT); /* Ctrl-Z may have suspended it */
     await_supervisor (file, pid, dir);
     fclose (stream);
     printf ("The cluster in %s is stopped. To start it again: nexus up --dir %s\n", dir, dir);

@@ -14,7 +14,8 @@ find "$dir/w1" -mindepth 1 -delete
 expect 0 "3 masters, 2 workers" "$nexus" up --detach
 
 # Both have had work in their former run: now they get new work at once, a rank each.
-"$nexus" down >/dev/null
+kill -STOP "$(cat "$dir/supervisor.pid")" # as Ctrl-Z does
+expect 0 "is stopped" timeout 60 "$nexus" down
 "$nexus" up --detach >/dev/null
 printf 'name: two\ncommand: ["true"]\ngang: {min: 2}\nplacement: spread\n' >"$work/two.yaml"
 expect 0 "succeeded" "$nexus" job submit "$work/two.yaml" --wait
