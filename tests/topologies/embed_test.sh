@@ -22,3 +22,11 @@ fi
 "${checker[@]}" "$build/nexus-embed" "$work/cluster" >"$work/out" 2>"$work/err" ||
     { echo "exit status $?"; cat "$work/out" "$work/err"; exit 1; }
 grep -q '^hello-1 succeeded: Hello from rank 0 of job hello-1$' "$work/out" || { cat "$work/out"; exit 1; }
+
+# The worker cannot make its directory. The example must end its actors before it exits.
+mkdir "$work/broken" && touch "$work/broken/worker"
+code=0
+ASAN_OPTIONS=detect_leaks=0 "$build/nexus-embed" "$work/broken" 2>"$work/err" || code=$?
+if [ "$code" != 1 ] || ! grep -q '^embed: ' "$work/err"; then
+    echo "after an error: exit status $code"; cat "$work/err"; exit 1
+fi

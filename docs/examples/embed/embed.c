@@ -13,10 +13,26 @@
 #include <czmq.h>
 
 static char directory[4096];
+static bool temporary;
+static zactor_t *master, *worker;
+
+/*  CZMQ aborts a process that exits while actors run. */
+static void clean_up (void)
+{
+    zactor_destroy (&worker);
+    zactor_destroy (&master);
+    zdir_t *dir = temporary ? zdir_new (directory, NULL) : NULL;
+    if (dir) {
+        zdir_remove (dir, true);
+        zdir_destroy (&dir);
+        rmdir (directory);
+    }
+}
 
 static void fail (const char *what, const char *why)
 {
     fprintf (stderr, "embed: %s: %s\n", what, why);
+    clean_up ();
     exit (1);
 }
 
@@ -37,7 +53,7 @@ static char *path_of (const char *name)
     return zsys_sprintf ("%s/%s", directory, name);
 }
 
-static zactor_t *start_master (char key[65])
+static void start_master (char key[65])
 {
     nexus_error_t error;
     char *dir = path_of ("master"), *key_file = path_of ("master/node.key");
@@ -55,15 +71,14 @@ static zactor_t *start_master (char key[65])
                                "  - {name: m1, key: %s, endpoint: \"tcp://127.0.0.1:17400\"}\n",
                                dir, root_file, key);
     nexus_node_t node = {.text = text};
-    zactor_t *master = zactor_new (nexus_master, &node);
+    master = zactor_new (nexus_master, &node);
     zstr_free (&text);
     zstr_free (&dir);
     zstr_free (&key_file);
     zstr_free (&root_file);
-    return master;
 }
 
-static zactor_t *start_worker (zactor_t *master, const char *master_key)
+static void start_worker (const char *master_key)
 {
     char *dir = path_of ("worker"), *token_file = path_of ("token");
     char *token = ask (master, "TOKEN", "home", "1");
@@ -79,26 +94,25 @@ static zactor_t *start_worker (zactor_t *master, const char *master_key)
                                "  - {name: m1, key: %s, endpoint: \"tcp://127.0.0.1:17400\"}\n",
                                dir, token_file, master_key);
     nexus_node_t node = {.text = text};
-    zactor_t *worker = zactor_new (nexus_worker, &node);
+    worker = zactor_new (nexus_worker, &node);
     free (ask (worker, "STATUS", NULL, NULL)); /* says why if it could not start */
     zstr_free (&text);
     zstr_free (&token);
     zstr_free (&dir);
     zstr_free (&token_file);
-    return worker;
 }
 
 int main (int argc, char *argv[])
 {
-    bool temporary = argc < 2;
+    temporary = argc < 2;
     snprintf (directory, sizeof (directory), "%s", temporary ? "/tmp/nexus-embed-XXXXXX" : argv[1]);
     if (temporary && !mkdtemp (directory))
         fail (directory, strerror (errno));
     zsys_init ();
 
     char key[65];
-    zactor_t *master = start_master (key);
-    zactor_t *worker = start_worker (master, key);
+    start_master (key);
+    start_worker (key);
     char *job =
         ask (master, "SUBMIT",
              "name: hello\n"
@@ -112,13 +126,6 @@ int main (int argc, char *argv[])
     zstr_free (&phase);
     zstr_free (&output);
 
-    zactor_destroy (&worker);
-    zactor_destroy (&master);
-    if (temporary) {
-        zdir_t *dir = zdir_new (directory, NULL);
-        zdir_remove (dir, true);
-        zdir_destroy (&dir);
-        rmdir (directory);
-    }
+    clean_up ();
     return status;
 }
