@@ -11,7 +11,19 @@ reader=$(create reader)
 endpoints=$(grep -o 'https://[0-9.:]*' "$dir/client.yaml" | sort -u)
 [ "$(wc -l <<<"$endpoints")" = 3 ] || fail "three endpoints: $endpoints"
 await_token() { for endpoint in $endpoints; do until_true 30 "the token on $endpoint" as "$1" status --endpoint "$endpoint"; done; }
-await_token "$reader"
+
+# A follower that has stood still catches up before it judges a new token.
+address() { echo "https://127.0.0.1:$(sed -n 's/^  port: //p' "$dir/$1/master.yaml")"; }
+first=$(leader)
+[ "$first" = m1 ] && follower=m2 || follower=m1
+kill -STOP "$(pid_of "$follower")"
+for key in $(seq 40); do "$nexus" kv put "k$key" "$(printf '%60000s' x)" --endpoint "$(address "$first")" >/dev/null; done
+late=$(create late --endpoint "$(address "$first")")
+as "$late" job list --endpoint "$(address "$follower")" >"$work/late" 2>&1 &
+sleep 0.1
+kill -CONT "$(pid_of "$follower")"
+wait $! || fail "the follower refuses a new token: $(cat "$work/late")"
+"$nexus" token revoke late >/dev/null
 
 submit() { printf 'name: %s\ncommand: [sleep, "60"]\n' "$2" | as "$1" job submit -; }
 

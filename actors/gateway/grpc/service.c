@@ -28,6 +28,7 @@ struct grpc_call {
     int64_t client_ns; /* by when the client must act; 0: it need not */
     int64_t end_ns;    /* the deadline of the client; 0: none */
     bool has_message, finished;
+    bool catches_up; /* its token was refused, and is checked again after the next reply */
     health_t health; /* the status that was sent last, or that is to be sent */
     grpc_exchange_t exchange;
 };
@@ -99,6 +100,16 @@ static void send_messages (grpc_service_t *self, grpc_call_t *call, buffer_t *me
 
 /*  ---- calls of the gateway --------------------------------------------------------------- */
 
+static void begin_waiting (grpc_service_t *self, grpc_call_t *call)
+{
+    call->prev = NULL;
+    call->next = self->waiting;
+    if (self->waiting)
+        self->waiting->prev = call;
+    self->waiting = call;
+    call->client->working++;
+}
+
 static void stop_waiting (grpc_service_t *self, grpc_call_t *call)
 {
     if (!call->correlation)
@@ -130,12 +141,7 @@ static void call_gateway (grpc_service_t *self, grpc_call_t *call)
     call->client_ns = 0;
     call->correlation = context_request (self->server->ctx, &to, &api_call_record,
                                          &call->exchange.call, timeout_ms);
-    call->prev = NULL;
-    call->next = self->waiting;
-    if (self->waiting)
-        self->waiting->prev = call;
-    self->waiting = call;
-    call->client->working++;
+    begin_waiting (self, call);
     if (!call->exchange.method.follow)
         grpc_exchange_free (&call->exchange); /* the message to "gateway" has a copy */
 }
@@ -238,7 +244,8 @@ static grpc_code_t authenticate (const grpc_service_t *self, grpc_call_t *call,
     access_caller_t *caller = &call->exchange.caller;
     const operation_t *operation = call->exchange.method.operation;
     int rc = api_server_identify (self->server, &call->client->base,
-                                  call->stream->metadata[GRPC_AUTHORIZATION], false, caller, error);
+                                  call->stream->metadata[GRPC_AUTHORIZATION], false,
+                                  call->catches_up, caller, error);
     if (operation ? operation->role == API_NO_ROLE : call->kind != CALL_REFLECTION)
         return GRPC_OK;
     if (caller->role == API_NO_ROLE) {
@@ -253,6 +260,39 @@ static grpc_code_t authenticate (const grpc_service_t *self, grpc_call_t *call,
                : GRPC_OK;
 }
 
+static void deny (grpc_service_t *self, grpc_call_t *call, grpc_code_t code, const char *text)
+{
+    const operation_t *operation = call->exchange.method.operation;
+    access_report_refusal (self->server->ctx, &call->exchange.caller, call->exchange.address,
+                           operation ? operation->name : "", text);
+    refuse (self, call, code, text);
+}
+
+/*  Lets a call with a refused token wait until this master has caught up. Returns false if that cannot help. */
+static bool catch_up (grpc_service_t *self, grpc_call_t *call)
+{
+    if (self->calls > CALLS_MAX || call->client->working >= ANONYMOUS_CALLS_MAX)
+        return false;
+    call->correlation =
+        api_server_catch_up (self->server, call->stream->metadata[GRPC_AUTHORIZATION]);
+    if (!call->correlation)
+        return false;
+    call->catches_up = true;
+    call->stream->message_max = API_ANONYMOUS_BYTES_MAX;
+    begin_waiting (self, call);
+    return true;
+}
+
+/*  The message of the call was dropped meanwhile, so a client with a valid token must send it again. */
+static void check_again (grpc_service_t *self, grpc_call_t *call, bool has_caught_up)
+{
+    nexus_error_t error;
+    if (authenticate (self, call, &error) == GRPC_UNAUTHENTICATED && has_caught_up)
+        deny (self, call, GRPC_UNAUTHENTICATED, error.text);
+    else
+        refuse (self, call, GRPC_UNAVAILABLE, API_BEHIND);
+}
+
 static void admit (grpc_service_t *self, grpc_call_t *call)
 {
     nexus_error_t error;
@@ -263,12 +303,11 @@ static void admit (grpc_service_t *self, grpc_call_t *call)
     const char *peer = call->client->base.peer;
     snprintf (call->exchange.address, sizeof (call->exchange.address), "%.*s",
               (int)strcspn (peer, " "), peer);
-    if (code != GRPC_OK) {
-        const operation_t *operation = call->exchange.method.operation;
-        access_report_refusal (self->server->ctx, &call->exchange.caller, call->exchange.address,
-                               operation ? operation->name : "", error.text);
-        refuse (self, call, code, error.text);
-    } else if (!found)
+    if (code == GRPC_UNAUTHENTICATED && catch_up (self, call))
+        return;
+    if (code != GRPC_OK)
+        deny (self, call, code, error.text);
+    else if (!found)
         refuse (self, call, GRPC_UNIMPLEMENTED,
                 "there is no such method: nexus reference --proto lists them");
     else if (role != API_NO_ROLE &&
@@ -311,6 +350,8 @@ static void on_message (void *owner, grpc_stream_t *stream, const uint8_t *data,
     grpc_service_t *self = ((grpc_client_t *)owner)->service;
     grpc_call_t *call = stream->call;
     buffer_t message = {0};
+    if (call->catches_up)
+        return;
     if (call->kind == CALL_REFLECTION) {
         size_t start = grpc_message_open (&message);
         reflection_answer (data, size, &message);
@@ -332,6 +373,8 @@ static void on_complete (void *owner, grpc_stream_t *stream)
 {
     grpc_service_t *self = ((grpc_client_t *)owner)->service;
     grpc_call_t *call = stream->call;
+    if (call->catches_up)
+        return;
     if (call->kind == CALL_REFLECTION)
         finish_well (self, call);
     else if (!call->has_message)
@@ -389,6 +432,10 @@ static grpc_client_t *take_answer (grpc_service_t *self, const message_t *reply)
     if (!call->stream) {
         free_call (call);
         return NULL;
+    }
+    if (call->catches_up) {
+        check_again (self, call, !message_body (reply, failure));
+        return call->client;
     }
     grpc_exchange_end (&call->exchange, reply);
     send_result (self, call);

@@ -59,6 +59,7 @@ struct request {
     size_t reserved; /* the part of http_t.reserved that this request uses */
     bool streams;    /* the first piece of its response is sent */
     bool upgrades;   /* after its response, the connection is a WebSocket */
+    bool catches_up; /* only its head is read, and its token is checked again after the next reply */
     arena_t arena;
 };
 
@@ -265,9 +266,9 @@ static int authenticate (const http_t *self, request_t *request, const http_head
     bool from_page = *http_head_header (head, "origin") || (*site && strcmp (site, "none") != 0);
     const operation_t *operation = request->operation;
     access_caller_t *caller = &request->caller;
-    int rc =
-        api_server_identify (&self->server, &request->client->base,
-                             http_head_header (head, "authorization"), from_page, caller, error);
+    int rc = api_server_identify (&self->server, &request->client->base,
+                                  http_head_header (head, "authorization"), from_page,
+                                  request->catches_up, caller, error);
     request->http.user = caller->name;
     request->http.role = caller->role;
     request->http.token = caller->token;
@@ -336,6 +337,31 @@ static void upgrade (http_t *self, request_t *request)
         respond (self, request, &(http_answer_t){.status = 101}, NULL, &found.headers);
 }
 
+/*  Lets a request with a refused token wait until this master has caught up. Returns false if that cannot help. */
+static bool catch_up (http_t *self, request_t *request, const http_head_t *head)
+{
+    request->correlation =
+        api_server_catch_up (&self->server, http_head_header (head, "authorization"));
+    request->catches_up = request->correlation != 0;
+    if (request->catches_up)
+        enter_list (waiting_list (self, request->correlation), request);
+    return request->catches_up;
+}
+
+static void check_again (http_t *self, request_t *request, bool has_caught_up)
+{
+    const http_head_t *head = &request->client->connection.head;
+    nexus_error_t error;
+    const int rc = authenticate (self, request, head, &error);
+    request->catches_up = false;
+    if (!rc)
+        admit (self, request, head);
+    else if (has_caught_up)
+        refuse (self, request, 401, "denied", error.text);
+    else
+        refuse (self, request, 503, "unavailable", API_BEHIND);
+}
+
 /*  Checks the head of a request before the body is read. */
 static void take_head (http_t *self, http_client_t *client)
 {
@@ -359,10 +385,10 @@ static void take_head (http_t *self, http_client_t *client)
     else {
         request->operation = routes_find (http->method, http->path, NULL, NULL);
         request->page = pages_find (http->method, http->path);
-        if (authenticate (self, request, head, &error))
-            refuse (self, request, 401, "denied", error.text);
-        else
+        if (!authenticate (self, request, head, &error))
             admit (self, request, head);
+        else if (!catch_up (self, request, head))
+            refuse (self, request, 401, "denied", error.text);
     }
 }
 
@@ -456,7 +482,10 @@ static void serve (http_t *self, http_client_t *client)
             return;
         case HTTP_HEAD:
             take_head (self, client);
-            break;
+            if (client->base.gone || !client->request->catches_up)
+                break;
+            clients_watch (&self->server.clients, &client->base, 0);
+            return;
         case HTTP_REQUEST:
             dispatch (self, client);
             break;
@@ -488,7 +517,12 @@ static void serve (http_t *self, http_client_t *client)
 
 static void serve_ready (void *state, client_t *client)
 {
-    serve (state, (http_client_t *)client);
+    http_t *self = state;
+    const request_t *request = ((http_client_t *)client)->request;
+    if (request && request->catches_up) /* it watches for nothing, so its connection has broken */
+        clients_drop (&self->server.clients, client);
+    else
+        serve (self, (http_client_t *)client);
 }
 
 static void http_timer (void *state, context_t *ctx, uint64_t timer, uint64_t data)
@@ -564,7 +598,10 @@ static void http_receive (void *state, context_t *ctx, const message_t *message)
     if (!request)
         return;
     leave_list (request);
-    if (message->size <= API_BRIEF_BYTES_MAX || request->http.role == API_ADMIN)
+    if (request->catches_up) {
+        check_again (self, request, !message_body (message, failure));
+        serve (self, request->client);
+    } else if (message->size <= API_BRIEF_BYTES_MAX || request->http.role == API_ADMIN)
         end_call (self, request, message);
     else
         postpone (self, request, message);
@@ -578,6 +615,7 @@ static void refuse_all (http_t *self, request_list_t *list)
     while (list->first) {
         request_t *request = list->first;
         leave_list (request);
+        request->catches_up = false;
         refuse (self, request, 503, "unavailable", "this master is shutting down: ask another one");
         serve (self, request->client);
     }

@@ -1,6 +1,7 @@
 /*  api_server - what the HTTPS server and the gRPC server have in common */
 #include "actors/gateway/server/api_server.h"
 
+#include "actors/protocol/messages/consensus.h"
 #include "transport/door/door.h"
 #include "transport/door/tunnel_host.h"
 #include "transport/handover.h"
@@ -145,13 +146,24 @@ static int identify (const api_server_t *self, const client_t *client, const cha
 }
 
 int api_server_identify (const api_server_t *self, const client_t *client,
-                         const char *authorization, bool from_page, access_caller_t *ret_caller,
-                         nexus_error_t *error)
+                         const char *authorization, bool from_page, bool is_repeated,
+                         access_caller_t *ret_caller, nexus_error_t *error)
 {
     int rc = identify (self, client, authorization, from_page, ret_caller, error);
-    if (rc)
+    if (rc && !is_repeated)
         refusal_report_token (self->ctx, client->peer);
     return rc;
+}
+
+uint64_t api_server_catch_up (const api_server_t *self, const char *authorization)
+{
+    const address_t election = address_local ("election", 0);
+    const char *token = access_bearer (authorization);
+    char name[64];
+    if (!token || !self->args->tables || !api_token_read_name (token, name))
+        return 0;
+    return context_request (self->ctx, &election, &read_barrier_record, &(read_barrier_t){0},
+                            API_CATCH_UP_MS);
 }
 
 static void take_connection (api_server_t *self, const message_t *message)

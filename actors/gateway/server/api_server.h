@@ -35,6 +35,7 @@ enum {
     API_CLIENT_MS = 30000,            /* for the client to send a request, or to read an answer; */
     API_SLOWEST_BYTES_PER_MS = 16,    /* a long one gets more time */
     API_ANSWER_MS = 45000,            /* for the gateway to answer */
+    API_CATCH_UP_MS = 3000,           /* for the ledger to learn a new token */
     API_TICK_MS = 1000
 };
 
@@ -64,10 +65,16 @@ void api_server_stop (api_server_t *self);
 
     from_page: a browser sends the request for a web page. It shows its certificate for any site's
     page, so then the certificate counts only with API_TOKEN_CERTIFICATE: other sites cannot set
-    that header. */
+    that header. is_repeated: this request was refused before, and that has been counted. */
 int api_server_identify (const api_server_t *self, const client_t *client,
-                         const char *authorization, bool from_page, access_caller_t *ret_caller,
-                         nexus_error_t *error);
+                         const char *authorization, bool from_page, bool is_repeated,
+                         access_caller_t *ret_caller, nexus_error_t *error);
+
+/*  A follower may not have a new token yet. So call this after api_server_identify has refused one. If
+    the token is of the ledger's kind, this asks the master to catch up, and returns the correlation of the reply: a
+    done, or a failure. Otherwise it returns 0. */
+uint64_t api_server_catch_up (const api_server_t *self, const char *authorization);
+#define API_BEHIND "this master is behind the others, and cannot check the token now: retry"
 
 /*  Returns the value of the header X-Nexus-Authorities; "": none. The certificate of new connections
     agrees with it from now on. */
