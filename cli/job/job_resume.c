@@ -1,4 +1,5 @@
 /*  job_resume - nexus job resume: continues an ended job as a new one */
+#include "actors/protocol/tables/job_resume.h"
 #include "cli/client/download.h"
 #include "cli/client/printable.h"
 #include "cli/client/upload.h"
@@ -85,11 +86,8 @@ static int read_former_files (client_t *client, const job_spec_t *former, job_dr
         return 0;
     if (error->code != NEXUS_NOT_FOUND || !former->files.count)
         return -1;
-    for (size_t i = 0; i < former->files.count; i++)
-        if (!record_strings_has (&draft->spec.files, former->files.items[i]))
-            return nexus_error_prefix (error, "the former files are gone; --files lacks %.100s: ",
-                                       former->files.items[i]);
-    return 0;
+    const char *unsent = job_resume_list_unsent (former, &draft->spec.files, arena);
+    return *unsent ? nexus_error_prefix (error, "the former files are gone, so add%s: ", unsent) : 0;
 }
 
 static record_strings_t join_names (const record_strings_t *former, const record_strings_t *added,
@@ -159,7 +157,7 @@ static int run_resume (options_t *options)
 const command_t command_job_resume = {
     .name = "job resume",
     .arguments = "ID [ARGUMENT...]",
-    .summary = "Continue a stopped or failed job as a new one",
+    .summary = "Continue an ended job as a new one",
     .details =
         "The new job has the fields and the files of the former one, and begins with its newest "
         "model and its checkpoints. Its metrics begin with those of the former job. The options "

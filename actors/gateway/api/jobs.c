@@ -8,6 +8,7 @@
 #include "actors/gateway/api/storage.h"
 #include "actors/gateway/api/users.h"
 #include "actors/gateway/api/wait_causes.h"
+#include "actors/protocol/tables/job_resume.h"
 #include "actors/protocol/messages/batch_counts.h"
 #include "actors/protocol/messages/bundle.h"
 #include "actors/protocol/rules/consent.h"
@@ -58,9 +59,12 @@ static int when_files_checked (call_t *call)
         !call_find_job (call, spec->resume, &former))
         return nexus_error_set (&call->error, NEXUS_CONFLICT,
                                 "the masters no longer have all files of job %s, which give way "
-                                "when they are full: send them again, with --files for %s",
+                                "when they are full: send them again, with%s",
                                 former.id,
-                                former.spec.files.count ? former.spec.files.items[0] : "each");
+                                former.spec.files.count
+                                    ? job_resume_list_unsent (&former.spec, &(record_strings_t){0},
+                                                              &call->arena)
+                                    : " --files for each");
     return call_reply (call, done) ? propose_job (call) : call_reply_failed (call);
 }
 

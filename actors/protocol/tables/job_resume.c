@@ -47,6 +47,25 @@ void job_resume_complete (job_spec_t *spec, const job_spec_t *former, arena_t *a
         job_input_add_aggregators (spec, arena);
 }
 
+const char *job_resume_list_unsent (const job_spec_t *former, const record_strings_t *sent,
+                                    arena_t *arena)
+{
+    enum { TEXT_MAX = 250 };
+    const char *text = "";
+    size_t more = 0;
+    for (size_t i = 0; i < former->files.count; i++) {
+        const char *name = former->files.items[i];
+        if (record_strings_has (sent, name))
+            continue;
+        if (strlen (text) + strlen (name) > TEXT_MAX)
+            more++;
+        else
+            text = arena_printf (arena, "%s --files %s", text, name);
+    }
+    return more ? arena_printf (arena, "%s and %zu more, which nexus job show --json lists", text, more)
+                : text;
+}
+
 /*  ---- the plan ------------------------------------------------------------------------------ */
 
 static int refuse_progress (const job_models_t *row, int64_t progress, arena_t *arena,

@@ -19,6 +19,11 @@ job_spec_t job_resume_spec (const job_t *former);
     and an elastic gang. If Nexus has chosen the number of aggregators, it chooses again. */
 void job_resume_complete (job_spec_t *spec, const job_spec_t *former, arena_t *arena);
 
+/*  Returns the options that send the former files which `sent` lacks, each after a space; "" if there are none.
+    The text is in the arena, and fits into an error. */
+const char *job_resume_list_unsent (const job_spec_t *former, const record_strings_t *sent,
+                                    arena_t *arena);
+
 /*  Returns true if a job that has not ended can be resumed after a stop, from the checkpoints that the masters have. */
 bool job_resume_will_work (const job_t *job, const task_t *tasks, size_t count);
 
