@@ -573,9 +573,13 @@ int nexus_report (nexus_group_t *group, const char *name, uint64_t step, double 
         return nexus_error_set (error, NEXUS_INVALID,
                                 "metric name \"%.64s\": expected one line of 1 to 63 bytes",
                                 name ? name : "");
-    if (!isfinite (value))
-        return nexus_error_set (error, NEXUS_INVALID,
-                                "metric %s: expected a finite value, found %g", name, value);
+    if (!isfinite (value)) { /* one bad batch must not end a training */
+        if (!atomic_exchange (&group->has_left_out_value, true))
+            log_warning (group->args.notices,
+                         "a reported value is not finite; the curves leave out all such values",
+                         LOG_TEXT ("metric", name), LOG_UINT ("step", step));
+        return 0;
+    }
     contributor_report_t report = {.name = name, .step = step, .value = value};
     group_tell (group, "contributor", &contributor_report_record, &report);
     return 0;

@@ -33,6 +33,7 @@ struct nexus_group {
     int ended_fd;            /* an eventfd: counts calls that have ended */
     char name[64];
     int64_t join_ms;
+    atomic_bool has_left_out_value; /* nexus_report has warned of that */
 };
 
 /*  Returns -1 with an error if this process can't use the group. */
