@@ -51,6 +51,8 @@ typedef struct {
     model_transfer_t transfer;
     step_figures_t steps;
     int64_t steps_ns; /* when they came */
+    trained_t trained;
+    int64_t trained_ns; /* when its progress changed last */
     bool stop_sent;
     bool has_joined;
     bool follows_keys;        /* as in its task_join */
@@ -182,6 +184,9 @@ static void list_tasks (agent_t *self, int64_t now_ns, worker_report_t *out)
             task->bytes_pushed = client->pushed;
             task->bytes_pulled = client->pulled;
             task->transfer = client->transfer;
+            task->trained = client->trained;
+            task->trained.step_ms =
+                client->trained.progress ? NS_TO_MS (now_ns - client->trained_ns) : 0;
             task->model = client->model;
             task->release = client->release;
             rank_progress_report (&client->progress, now_ns, task);
@@ -508,6 +513,9 @@ static void take_metrics (agent_t *self, context_t *ctx, const message_t *messag
     client->transfer = metrics->transfer;
     client->steps = metrics->steps;
     client->steps_ns = context_now (ctx);
+    if (metrics->trained.progress != client->trained.progress)
+        client->trained_ns = context_now (ctx);
+    client->trained = metrics->trained;
     size_t count = self->points.count + metrics->points.count;
     if (count > POINTS_MAX)
         drop_points (self, count - POINTS_MAX);

@@ -58,6 +58,7 @@ void models_note_start (application_t *self, const char *job_id, const resume_pl
     saved_model_t model = *plan->model;
     model.from_job = *model.from_job ? model.from_job : job.spec.resume;
     model.held_clock_ms = 0;
+    model.final &= !application_has_version (self, CLUSTER_VERSION_0_5); /* this job trains on */
     job_models_t row;
     (void)get_row (self, job_id, &row); /* a failed dependency has ended the job already */
     if (job_phase_ended ((job_phase_t)job.phase))

@@ -332,6 +332,7 @@ static bool take_task (application_t *self, const update_tasks_t *command, job_s
         application_put_task (self, task);
         return task->preparing || task->prepared || was_preparing || fixes_image;
     }
+    trained_take (&state->job.trained, &report->trained, clock_ms);
     task->exit_code = report->exit_code;
     task->outputs_lost = report->outputs_lost;
     if (report->phase != TASK_RUNNING) {

@@ -227,6 +227,7 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
         order->restarts = (job_restarts_together (&job->job) || task->leaving || task->strikes) &&
                           job->job.phase != JOB_STOPPING;
         order->job_ends = job->job.phase == JOB_STOPPING && job->job.ending != JOB_SUCCEEDED;
+        order->is_preempted = job_is_preempted (&job->job) && !sizing_restarts (&job->job);
         order->keeps_last = true;
         order->last_attempt = task->failures >= job->job.spec.restart.attempts;
         order->model_wanted = job->job.model_wanted;

@@ -170,6 +170,7 @@ static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
                !standstill_equal (&task->standstill, &state->standstill) ||
                (!record_key_is_zero (&task->suspect) && task_has_run_long (task, clock_ms)) ||
                model_size_has_news (&job->job.model, &state->model) ||
+               trained_is_due (&job->job.trained, &state->trained, clock_ms) ||
                (state->release && state->release < job->job.oldest_release) ||
                (task->runs.count &&
                 (state->memory_peak > task_memory_peak (task) ||
@@ -249,6 +250,8 @@ static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
     for (size_t i = 0; i < report->tasks.count && news.tasks.count < NEWS_MAX; i++) {
         task_state_t state = report->tasks.items[i];
         state.model.is_pinned &= cluster->version >= CLUSTER_VERSION_0_5; /* an older master drops it */
+        if (cluster->version < CLUSTER_VERSION_0_5)
+            state.trained = (trained_t){0};
         const cluster_job_t *job = find_job_of (worker, state.job_id);
         if (!is_new_task_state (job, peer, &state, clock_ms))
             continue;

@@ -480,9 +480,9 @@ NEXUS_EXPORT int nexus_barrier (nexus_group_t *group, uint64_t step, nexus_error
 /*  ---- metrics, checkpoints, stopping ---------------------------------------------------- */
 
 /*  Reports a measured value of this rank, for example "train/loss". `nexus job metrics` and the
-    dashboard show it. name is one line of UTF-8 text, 1 to 63 bytes; value is finite. Does not
-    block. If a name is reported more than once a second, some values may be dropped, but never the
-    newest. */
+    dashboard show it. name is one line of UTF-8 text, 1 to 63 bytes. A value that is not finite is
+    left out, and the log warns once. Does not block. If a name is reported more than once a second,
+    some values may be dropped, but never the newest. */
 NEXUS_EXPORT int nexus_report (nexus_group_t *group, const char *name, uint64_t step, double value,
                                nexus_error_t *error);
 
@@ -491,6 +491,15 @@ NEXUS_EXPORT int nexus_report (nexus_group_t *group, const char *name, uint64_t 
     Does not block. */
 NEXUS_EXPORT void nexus_count_steps (nexus_group_t *group, uint64_t steps, uint64_t done,
                                      uint64_t total);
+
+/*  Says how far the training is, in the unit of its models' progress. common: the model of the last
+    exchange has at least this progress; 0: not known. Then Nexus warns of a model that is further
+    behind. Does not block. */
+NEXUS_EXPORT void nexus_note_progress (nexus_group_t *group, uint64_t progress, uint64_t common);
+
+/*  Waits for at most a second until the worker has all values and counts of this rank. Call it
+    before the process ends without nexus_leave. */
+NEXUS_EXPORT void nexus_deliver_reports (nexus_group_t *group);
 
 typedef enum {
     NEXUS_IN_STEPS,     /* it loads data and computes, as it would alone. This is so at first. */

@@ -18,3 +18,18 @@ void nexus_count_steps (nexus_group_t *group, uint64_t steps, uint64_t done, uin
     atomic_fetch_add (&counters->steps, steps);
     atomic_store (&counters->counts, true);
 }
+
+void nexus_note_progress (nexus_group_t *group, uint64_t progress, uint64_t common)
+{
+    step_counters_t *counters = &group->shared.steps;
+    atomic_store (&counters->progress, progress < TRAINED_MAX ? progress : TRAINED_MAX);
+    atomic_store (&counters->common, common < TRAINED_MAX ? common : TRAINED_MAX);
+}
+
+void nexus_deliver_reports (nexus_group_t *group)
+{
+    nexus_error_t ignored;
+    if (!group_check (group, &ignored))
+        (void)group_ask (group, "contributor", &contributor_leave_record,
+                         &(contributor_leave_t){.stays = true}, NULL, &ignored);
+}

@@ -255,6 +255,8 @@ static void print_models (const job_detail_t *detail)
         const saved_model_t *model = &list->models.items[list->models.count - 1];
         const int64_t age_ms = clock_wall_ms () - model->saved_ms;
         printf ("%-11s%sprogress %" PRIu64, "Model", model->final ? "final, " : "", model->progress);
+        if (!list->ended && !model->final && job->trained.progress > model->progress)
+            printf (" (the training is at %" PRIu64 ")", job->trained.progress);
         if (model->has_loss)
             printf (", loss %.4g", model->loss);
         printf (", %s, saved %s ago", figure_bytes (model->bytes).text,
@@ -263,12 +265,15 @@ static void print_models (const job_detail_t *detail)
             printf ("; %zu earlier", list->models.count - 1);
         printable_print (stdout, " (to get it: nexus job model %s FILE)\n", job->id);
     }
+    if (list->is_behind)
+        printable_print (stdout, "%-11s%s%s\n", list->models.count ? "Warning" : "Model",
+                         list->models.count ? "no newer model: " : "none: ", list->note);
     if (*list->why_dropped)
         printable_print (stdout, "%-11s%s %s\n", "Dropped",
                          list->models.count ? "earlier models were" : "its models and checkpoints were",
                          list->why_dropped);
-    else if (!list->models.count && *list->note && list->ended && job->started_ms &&
-             job->spec.aggregation.shards)
+    else if (!list->models.count && !list->is_behind && *list->note && list->ended &&
+             job->started_ms && job->spec.aggregation.shards)
         printable_print (stdout, "%-11snone: %s\n", "Model", list->note);
 }
 

@@ -479,6 +479,9 @@ static int take_job (watch_t *self)
         kept_print (detail);
     if (detail->job.phase == JOB_SUCCEEDED)
         missing_outputs_print (detail);
+    if (detail->models.is_behind)
+        printable_print (stderr, "nexus: warning: job %s has no %smodel: %s\n", detail->job.id,
+                         detail->models.models.count ? "newer " : "", detail->models.note);
     return exit_code (&detail->job);
 }
 

@@ -311,6 +311,7 @@ static void check_leave (contributor_t *self, context_t *ctx)
     }
     context_reply (ctx, self->leave, &done_record, &(done_t){0});
     message_release (&self->leave);
+    self->leave_flushes = false;
 }
 
 /*  Called when the final barrier has ended, with or without success. */
@@ -326,11 +327,16 @@ static void flush (contributor_call_t *call, context_t *ctx)
 static void receive_leave (contributor_t *self, context_t *ctx, const message_t *message,
                            const contributor_leave_t *with)
 {
-    if (self->leave || self->exchange.open.count) {
+    if (self->leave || (self->exchange.open.count && !with->stays)) {
         context_reply_failure (ctx, message, NEXUS_INVALID, "a call is open: wait for it first");
         return;
     }
     self->leave = message_retain ((message_t *)message);
+    if (with->stays) {
+        self->leave_flushes = true;
+        self->leave_until = context_now (ctx) + MS_TO_NS (1000);
+        return;
+    }
     self->leaving = (contributor_call_t){
         .terms = {.operation = OPERATION_BARRIER, .tensor = "", .step = LEAVE_STEP},
         .ended = flush,
@@ -412,6 +418,8 @@ static void contributor_receive (void *state, context_t *ctx, const message_t *m
         open_calls_pump (&self->exchange, ctx);
     } else if (message_body (message, task_stop) && agent) {
         atomic_store (&self->exchange.args->shared->stopping, 1);
+        rank_metrics_count_batches (&self->metrics, ctx, true); /* it may be killed soon */
+        rank_metrics_flush (&self->metrics, ctx);
     } else if (message->flags & MESSAGE_REPLY) {
         rank_metrics_answer (&self->metrics, message);
     } else if (message->role == ROLE_LOCAL) {

@@ -167,7 +167,9 @@ RECORD_DECLARE (call_start, CALL_START)
 RECORD_DECLARE (contributor_join, CONTRIBUTOR_JOIN)
 /*  As a request: wait until no other rank needs this one and all metrics are delivered. The reply
     is a done. */
-#define CONTRIBUTOR_LEAVE(F) F (BOOL, at_once, _, .doc = "Do not wait for the other ranks.")
+#define CONTRIBUTOR_LEAVE(F) \
+    F (BOOL, at_once, _, .doc = "Do not wait for the other ranks.") \
+    F (BOOL, stays, _, .doc = "Only deliver the metrics, for at most a second. Calls may be open.")
 RECORD_DECLARE (contributor_leave, CONTRIBUTOR_LEAVE)
 /*  A metric value; no reply. */
 #define CONTRIBUTOR_REPORT(F) \

@@ -108,7 +108,10 @@ static uint64_t traffic (const rank_metrics_t *self)
 
 bool rank_metrics_delivered (const rank_metrics_t *self)
 {
-    return self->point_count == 0 && !self->metrics_request && self->traffic_told == traffic (self);
+    const step_counters_t *counters = &self->exchange->args->shared->steps;
+    return self->point_count == 0 && !self->metrics_request &&
+           self->traffic_told == traffic (self) &&
+           self->progress_told == atomic_load (&counters->progress);
 }
 
 void rank_metrics_flush (rank_metrics_t *self, context_t *ctx)
@@ -125,6 +128,9 @@ void rank_metrics_flush (rank_metrics_t *self, context_t *ctx)
                               .transfer = transfer};
     if (tells_steps)
         metrics.steps = step_meter_read (&self->steps);
+    metrics.trained.common = atomic_load (&self->exchange->args->shared->steps.common);
+    metrics.trained.progress = atomic_load (&self->exchange->args->shared->steps.progress);
+    self->progress_told = metrics.trained.progress;
     for (size_t i = 0; i < self->point_count; i++)
         points[i] = (metric_point_t){self->points[i].name, self->points[i].step,
                                      self->points[i].value, self->points[i].time_ms};
@@ -146,7 +152,7 @@ void rank_metrics_answer (rank_metrics_t *self, const message_t *message)
         memmove (self->points, self->points + self->points_sent,
                  self->point_count * sizeof (point_t));
     } else {
-        self->traffic_told = 0;
+        self->traffic_told = self->progress_told = 0;
     }
     self->points_sent = 0;
 }

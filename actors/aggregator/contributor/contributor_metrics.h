@@ -32,7 +32,7 @@ typedef struct {
     size_t points_sent;
     uint64_t metrics_request; /* 0: none */
     int64_t metrics_at;
-    uint64_t traffic_told;
+    uint64_t traffic_told, progress_told;
     bool transfer_told; /* the agent may show one */
     uint64_t profile_told; /* the last measurement that the agent has */
     bool stall_told;

@@ -21,10 +21,11 @@ static inline void stopwatch_set (stopwatch_t *self, bool runs, int64_t now_ns)
     atomic_store (self, stopwatch_read (self, now_ns) - (runs ? now_ns : 0));
 }
 
-/*  The fields mean what those of a step_mark_t do. */
+/*  The other fields mean what those of a step_mark_t do. */
 typedef struct {
     _Atomic bool counts; /* the program has called nexus_count_steps */
     _Atomic uint64_t steps, done, total;
+    _Atomic uint64_t progress, common; /* as in a trained_t */
     stopwatch_t between_ns, exchange_ns;
     _Atomic int64_t coordinator_ns;
 } step_counters_t;

@@ -73,6 +73,7 @@ static save_look_t make_look (checkpoints_t *self, int64_t now_ms)
                          .ended = request->ended,
                          .awaited = self->is_awaited || request->final,
                          .is_last = request->final && !request->only_model,
+                         .has_failed = request->has_failed,
                          .bytes_per_second = (uint64_t)rate,
                          .now_ms = now_ms,
                          .memory = &self->memory,

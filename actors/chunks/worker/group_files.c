@@ -121,6 +121,8 @@ static bool is_due (const save_look_t *look)
     const task_memory_t *memory = look->memory;
     if (look->awaited)
         return true;
+    if (look->has_failed && find_hold_ms (look) > 0) /* the uplink is slow */
+        return false;
     if (look->ended)
         return memory->group_busy_ms < LAST_COPY_MS && !memory->group_refused;
     if (find_hold_ms (look) > 0)
@@ -143,14 +145,14 @@ static bool is_postponed (const save_look_t *look, const group_plan_t *plan)
 static bool travels (const save_look_t *look, const bundle_file_t *file, const bundle_file_t *copied)
 {
     const bool is_copied = copied && copied->mtime_ms == file->mtime_ms && copied->size <= file->size;
-    if (is_copied && !look->is_last)
+    if (is_copied && !look->is_last && !look->has_failed)
         return false;
     const int fd = listing_open (look->dir, file->path);
     if (fd < 0)
         return false; /* the rank has replaced it */
     const group_plan_t plan = group_plan_make (look, file, fd);
     close (fd);
-    return is_copied ? copied->size < file->size || plan.source == BASE_NEWER
+    return is_copied ? (look->is_last && copied->size < file->size) || plan.source == BASE_NEWER
                      : !is_postponed (look, &plan);
 }
 

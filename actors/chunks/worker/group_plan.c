@@ -90,13 +90,14 @@ static void take_newer (group_plan_t *self, const exchange_t *exchange, int64_t 
     self->newer.loss = self->newer.has_loss ? exchange->loss : 0;
 }
 
-/*  The aggregators of a fixed job keep two versions. A rank that restarts does not wait for them,
-    because their workers may be stopping too. */
+/*  The aggregators of a fixed job keep two versions. A rank that was stopped for a restart does not wait
+    for them, because their workers may be stopping too. In an elastic job, the others train on after a failure. */
 static void choose_source (group_plan_t *self, const save_look_t *look)
 {
     exchange_t exchange;
     const bool is_large = self->base_bytes >= SHARED_BYTES, is_elastic = self->base.timeline;
-    if (!self->base.count || (look->ended && !look->awaited))
+    const bool is_last = look->is_last || (look->has_failed && !is_elastic);
+    if (!self->base.count || (look->ended && !look->awaited && !is_last))
         return;
     if (self->model.final) {
         self->source = is_large ? BASE_SAME : BASE_FROM_RANK;
@@ -106,8 +107,8 @@ static void choose_source (group_plan_t *self, const save_look_t *look)
         exchange.progress < self->model.progress)
         return;
     const bool is_newer = exchange.progress > self->model.progress;
-    self->is_behind = is_large && !is_elastic && is_newer;
-    if ((look->is_last && is_newer) || (is_elastic && is_large))
+    self->is_behind = is_large && !is_elastic && is_newer && !is_last;
+    if ((is_last && is_newer) || (is_elastic && is_large))
         take_newer (self, &exchange, look->now_ms);
     else if (is_large && exchange.step <= self->base.step + 1)
         self->source = BASE_SAME;

@@ -9,8 +9,9 @@
       the model in a second copy, if the uplink has room.
 
     After each exchange the rank notes in GROUP_EXCHANGE how far the training is. With that note, a
-    copy can have a newer base than the file: when a job ends without success, and always for a large
-    elastic model, whose aggregators keep only the newest version.
+    copy can have a newer base than the file: when a job ends without success or is preempted, when
+    the rank of a fixed job fails, and always for a large elastic model, whose aggregators keep only the
+    newest version.
 */
 #pragma once
 

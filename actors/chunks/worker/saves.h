@@ -22,7 +22,8 @@ typedef struct {
     bool no_snapshots;
     bool ended;   /* the rank writes no more */
     bool awaited; /* its newest file of group_files.h must not be skipped */
-    bool is_last; /* the rank has ended for good, and has not succeeded: a later job may resume */
+    bool is_last; /* the rank has ended for good without success, or was preempted: a later job may resume */
+    bool has_failed; /* the rank has ended, and will start again unless its job is stopped first */
     uint64_t bytes_per_second; /* of the uplink; 0: not known */
     int64_t now_ms;
     const task_memory_t *memory;

@@ -11,6 +11,7 @@
 
 enum {
     LAST_COPY_TIMEOUT_MS = 600000, /* other ranks wait for it */
+    FAILED_TIMEOUT_MS = 10000,     /* the rank could start again meanwhile */
     ENDING_TIMEOUT_MS = 30000,     /* the worker waits, and the masters may be gone */
     COPY_PERIOD_MS = 3000,         /* between two looks for a new checkpoint */
     ANNOUNCE_MS = 300,             /* before the first one: see bundle_pack.announce */
@@ -100,6 +101,15 @@ static bool is_final (const run_t *self)
                                              self->state.exit_code == GANG_EXIT_REFUSED));
 }
 
+/*  Returns true if a training stops for a while. Its job may end before the rank runs again. */
+static bool is_interrupted (const run_t *self)
+{
+    const task_order_t *order = self->facts.order;
+    return order && order->keeps_last && order->attempt == self->state.attempt &&
+           order->spec.aggregation.shards && !self->facts.ending &&
+           (order->is_preempted || self->outcome == TASK_FAILED);
+}
+
 /*  Copies what a rank has left, if it or a later job may start with that. */
 void run_finish (run_t *self)
 {
@@ -107,25 +117,35 @@ void run_finish (run_t *self)
     const bool succeeded = self->outcome == TASK_SUCCEEDED;
     const bool restarts =
         !succeeded && order && (order->restarts || (self->facts.ending && !order->stop));
-    const bool final = is_final (self);
+    const bool interrupted = is_interrupted (self);
+    const bool final = is_final (self) || (interrupted && order->is_preempted);
     self->copy.is_open = false;
     if (!self->copies.paths.count || self->facts.ending == WORKER_ENDS_NOW ||
-        (!restarts && !final)) {
+        (!restarts && !final && !interrupted)) {
         run_store_outputs (self);
         return;
     }
     self->copies.ended = true;
     self->copies.final = final;
-    self->copies.only_model = succeeded && !order->job_ends;
+    self->copies.has_failed = interrupted && !final;
+    self->copies.only_model = succeeded ? !order->job_ends && !interrupted : !restarts && !final;
     run_copy_last (self);
+}
+
+/*  Returns 0 if nothing waits for the copy. */
+static int64_t choose_timeout_ms (const run_t *self)
+{
+    if (self->facts.ending)
+        return ENDING_TIMEOUT_MS;
+    if (self->copies.final)
+        return self->facts.order && self->facts.order->is_preempted ? LAST_COPY_TIMEOUT_MS : 0;
+    return self->copies.only_model ? FAILED_TIMEOUT_MS : LAST_COPY_TIMEOUT_MS;
 }
 
 void run_copy_last (run_t *self)
 {
     run_enter (self, RUN_COPYING);
-    run_act (self, RUN_COPY_LAST, NULL)->timeout_ms = self->facts.ending   ? ENDING_TIMEOUT_MS
-                                                      : self->copies.final ? 0
-                                                                           : LAST_COPY_TIMEOUT_MS;
+    run_act (self, RUN_COPY_LAST, NULL)->timeout_ms = choose_timeout_ms (self);
 }
 
 void run_take_last_copied (run_t *self, const run_event_t *reply)

@@ -261,9 +261,10 @@ RECORD_DECLARE (bundle_unpacked, BUNDLE_UNPACKED)
     F (BOOL, announce, _, .since = 2, .doc = "With checkpoints: record a bundle even if it is empty. A drain waits only for ranks that have one.") \
     F (BOOL, resumes, _, .since = 2, .doc = "With outputs: this worker began to send them before its restart. NEXUS_CORRUPT: the files may be incomplete.") \
     F (BOOL, final, _, .since = 4, .doc = "With ended: the rank will not start again, so its newest model is copied however long that takes.") \
-    F (BOOL, only_model, _, .since = 4, .doc = "With final: nothing is copied unless there is a new model.") \
+    F (BOOL, only_model, _, .since = 4, .doc = "With ended: nothing is copied unless there is a new model.") \
     F (UINT, model_wanted, _, .since = 4, .doc = "With checkpoints: the last request for a fresh model that the rank has got ...") \
-    F (INT, wanted_ms, _, .since = 4, .unit = "ms since 1970", .doc = "... and when.")
+    F (INT, wanted_ms, _, .since = 4, .unit = "ms since 1970", .doc = "... and when.") \
+    F (BOOL, has_failed, _, .since = 5, .doc = "With ended: the rank starts again, unless its job is stopped first. So the newest model is copied if that is quick.")
 RECORD_DECLARE (bundle_pack, BUNDLE_PACK)
 
 #define BUNDLE_PACKED(F) \

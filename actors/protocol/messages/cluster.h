@@ -367,7 +367,8 @@ RECORD_DECLARE (join_reply, JOIN_REPLY)
     F (RECORD, standstill, standstill, .since = 3, .doc = "With running: whether it waits, or does nothing.") \
     F (STRING, gpu_fault, _, .since = 4, .max = 200, .doc = "As of a task_run.") \
     F (UINT, release, _, .since = 5, .def = "4", .doc = "With running: as in its task_join; 0: it has not joined.") \
-    F (RECORD, transfer, model_transfer, .since = 5, .doc = "With running: as in its last task_metrics.")
+    F (RECORD, transfer, model_transfer, .since = 5, .doc = "With running: as in its last task_metrics.") \
+    F (RECORD, trained, trained, .since = 5, .doc = "As in its last task_metrics.")
 RECORD_DECLARE (task_state, TASK_STATE)
 #define SHARD_STATE(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
@@ -517,7 +518,8 @@ RECORD_DECLARE (rank_place, RANK_PLACE)
     F (BOOL, job_ends, _, .since = 4, .doc = "With stop: the job ends without success. The rank is told so, and its last checkpoint is copied.") \
     F (BOOL, keeps_last, _, .since = 4, .doc = "The masters keep checkpoints after the end of the job, so those of a rank that ends for good are copied.") \
     F (BOOL, last_attempt, _, .since = 4, .doc = "If it fails, it has no restart left.") \
-    F (UINT, model_wanted, _, .since = 4, .doc = "As of the job.")
+    F (UINT, model_wanted, _, .since = 4, .doc = "As of the job.") \
+    F (BOOL, is_preempted, _, .since = 5, .doc = "With stop: the job returns to the queue. It may end there, so the last checkpoint is copied as at an end.")
 RECORD_DECLARE (task_order, TASK_ORDER)
 #define SHARD_ORDER(F) \
     F (STRING, job_id, _, .max = 63, .doc = "Job.") \
@@ -723,7 +725,8 @@ RECORD_DECLARE (task_join, TASK_JOIN)
     F (UINT, bytes_pushed, _, .doc = "So far.") \
     F (UINT, bytes_pulled, _, .doc = "So far.") \
     F (RECORD, transfer, model_transfer, .since = 5, .doc = "Of its model, if that has travelled for a second.") \
-    F (RECORD, steps, step_figures, .since = 5, .doc = "If its program counts them, it sends these every second.")
+    F (RECORD, steps, step_figures, .since = 5, .doc = "If its program counts them, it sends these every second.") \
+    F (RECORD, trained, trained, .since = 5, .doc = "If its program notes that. The worker sets the time.")
 RECORD_DECLARE (task_metrics, TASK_METRICS)
 /*  Tells a task that its job is being stopped. "agent" sends it. */
 #define TASK_STOP(F) F (UINT, grace_ms, _, .doc = "Until it is killed.")

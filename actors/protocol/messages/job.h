@@ -5,6 +5,7 @@
 #pragma once
 
 #include "actors/protocol/messages/data_types.h"
+#include "actors/protocol/messages/trained.h"
 #include "runtime/record/record.h"
 
 /* clang-format off */
@@ -305,7 +306,8 @@ RECORD_DECLARE (job_resizing, JOB_RESIZING)
     F (UINT, model_wanted, _, .since = 4, .doc = "Number of the request for a fresh model that waits; 0: none does.") \
     F (RECORD, origin, job_origin, .since = 4, .doc = "With resume, or after a change of its size: what it begins with.") \
     F (RECORD, resizing, job_resizing, .since = 4, .doc = "With launch: torchrun and gang.elastic: its size.") \
-    F (UINT, oldest_release, _, .since = 5, .def = "4", .doc = "With several ranks and aggregators: the oldest release of the workers at its start, and of its ranks since then. 5 is 0.5.0; 4 also stands for earlier ones.")
+    F (UINT, oldest_release, _, .since = 5, .def = "4", .doc = "With several ranks and aggregators: the oldest release of the workers at its start, and of its ranks since then. 5 is 0.5.0; 4 also stands for earlier ones.") \
+    F (RECORD, trained, trained, .since = 5, .doc = "As its ranks have reported last. While they run, it lags by some seconds.")
 RECORD_DECLARE (job, JOB)
 /*  Returns true if the job waits for the network. */
 bool job_is_stalled (const job_t *job);

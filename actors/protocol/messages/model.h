@@ -44,7 +44,8 @@ RECORD_DECLARE (saved_model, SAVED_MODEL)
     F (BOOL, ended, _, .since = 4, .doc = "The job has ended, so no model follows.") \
     F (UINT, requested, _, .since = 4, .doc = "Number of the last request for a fresh model; 0: there was none.") \
     F (UINT, answered, _, .since = 4, .doc = "The newest model was saved after the requests up to this number.") \
-    F (UINT, index, _, .since = 4, .doc = "Log index of this state.")
+    F (UINT, index, _, .since = 4, .doc = "Log index of this state.") \
+    F (BOOL, is_behind, _, .since = 5, .doc = "The training has got further than any model, and none is on its way. The note says how far, and why.")
 RECORD_DECLARE (model_list, MODEL_LIST)
 
 /* clang-format on */

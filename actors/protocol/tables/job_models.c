@@ -1,7 +1,7 @@
 /*  job_models - the list of a job's models in the ledger, and the rules that shorten it */
 #include "actors/protocol/tables/job_models.h"
 
-#include "actors/protocol/tables/purge.h"
+#include "actors/protocol/tables/model_note.h"
 
 #include <math.h>
 #include <stdlib.h>
@@ -209,44 +209,6 @@ uint64_t job_models_count_spare (const job_models_t *rows, size_t count)
 
 /*  ---- for users ----------------------------------------------------------------------------- */
 
-/*  Returns why the masters have refused the newest checkpoint of a rank, or NULL. */
-static const char *explain_refusal (const task_t *task, arena_t *arena)
-{
-    const char *refusal = strstr (task->reason, "checkpoint is not copied: ");
-    if (refusal)
-        return arena_printf (arena, "the newest checkpoint is not on the masters:%s",
-                             strchr (refusal, ':') + 1);
-    return strstr (task->checkpoint.left_out, GROUP_FOLDER)
-               ? "the masters have no room for the newest checkpoint: raise files.checkpoints"
-               : NULL;
-}
-
-/*  Returns why no model can come as the job runs now, or NULL. */
-static const char *explain_obstacle (const job_t *job, const job_models_t *row, arena_t *arena)
-{
-    if (*job->spec.checkpoint.dir)
-        return arena_printf (arena,
-                             "its checkpoints are in %.200s/%s (checkpoint.dir), and are not "
-                             "copied to the masters",
-                             job->spec.checkpoint.dir, job->id);
-    if (row->unindexed)
-        return "its ranks have the package nexus of release 0.3.0 or an earlier one, whose "
-               "checkpoints do not say where the model is";
-    return NULL;
-}
-
-static const char *explain_none (const job_t *job)
-{
-    if (!job->started_ms)
-        return "it has not started";
-    if (!job->keeps_models)
-        return "it was submitted while a master had release 0.3.0 or an earlier one, which keeps "
-               "no models";
-    if (job_phase_ended ((job_phase_t)job->phase))
-        return "it has saved no checkpoint of a training with nexus.torch or --diloco";
-    return "it has not saved a checkpoint of a training with nexus.torch or --diloco yet";
-}
-
 static int read_job (tables_txn_t *txn, const job_t *job, arena_t *arena, job_state_t *ret_state,
                      job_models_t *ret_row, nexus_error_t *error)
 {
@@ -264,7 +226,7 @@ int job_models_check_fresh (tables_txn_t *txn, const job_t *job, arena_t *arena,
     job_models_t row;
     if (job_models_get (txn, job->id, arena, &row, error) < 0)
         return -1;
-    const char *why = explain_obstacle (job, &row, arena);
+    const char *why = model_note_find_obstacle (job, &row, arena);
     return why ? nexus_error_set (error, NEXUS_NOT_FOUND, "job %s has no model: %s", job->id, why)
                : 0;
 }
@@ -276,20 +238,12 @@ int job_models_describe (tables_txn_t *txn, const job_t *job, arena_t *arena,
     job_state_t state;
     if (read_job (txn, job, arena, &state, &row, error))
         return -1;
-    const char *note = job->purged_ms ? purge_describe (job, arena) : NULL;
-    if (!note && row.emptied)
-        note = arena_printf (arena, "its models and checkpoints were %s", row.why_dropped);
-    note = note ? note : explain_obstacle (job, &row, arena);
-    for (size_t i = 0; !note && i < state.task_count; i++)
-        note = explain_refusal (&state.tasks[i], arena);
-    if (!note && job->phase == JOB_STOPPING && job->keeps_models && job->started_ms)
-        note = "it is stopping, and may still save one. Use --fresh to wait for it";
-    if (!note)
-        note = row.models.count ? "" : explain_none (job);
+    const model_note_t note = model_note_write (&state, &row, arena);
     *ret_list = (model_list_t){.models = {row.models.items, job->purged_ms ? 0 : row.models.count},
                                .dropped = {row.dropped.items, row.dropped.count},
                                .why_dropped = row.why_dropped,
-                               .note = note,
+                               .note = note.text,
+                               .is_behind = note.is_behind,
                                .ended = job_phase_ended ((job_phase_t)job->phase),
                                .requested = job->model_wanted ? job->model_wanted : row.answered,
                                .answered = row.answered,

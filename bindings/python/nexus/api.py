@@ -837,6 +837,18 @@ class JobResizing(Record):
 
 
 @dataclass
+class Trained(Record):
+    """How far a training has got."""
+
+    progress: int = 0
+    """As run.progress counts; 0: not known."""
+    common: int = 0
+    """The model of the last exchange has at least this progress; 0: not known."""
+    step_ms: int = 0
+    """When that step was: in a job on the cluster clock, in a report the time since then. (ms)"""
+
+
+@dataclass
 class JobInfo(Record):
     """A job as the cluster keeps it."""
 
@@ -928,9 +940,12 @@ class JobInfo(Record):
     oldest_release: int = 0
     """With several ranks and aggregators: the oldest release of the workers at its start, and of
     its ranks since then. 5 is 0.5.0; 4 also stands for earlier ones."""
+    trained: Trained = field(default_factory=Trained)
+    """As its ranks have reported last. While they run, it lags by some seconds."""
 
     _converters = dict(spec=JobSpec.from_json, stall=JobStall.from_json, model=ModelSize.from_json,
-                       origin=JobOrigin.from_json, resizing=JobResizing.from_json)
+                       origin=JobOrigin.from_json, resizing=JobResizing.from_json,
+                       trained=Trained.from_json)
 
 
 @dataclass
@@ -1395,6 +1410,9 @@ class ModelList(Record):
     """The newest model was saved after the requests up to this number."""
     index: int = 0
     """Log index of this state."""
+    is_behind: bool = False
+    """The training has got further than any model, and none is on its way. The note says how
+    far, and why."""
 
     _converters = dict(models=SavedModel.from_json, dropped=SavedModel.from_json)
 

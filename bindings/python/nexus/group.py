@@ -410,7 +410,8 @@ class Group:
 
     def report(self, step: int, **values: float) -> None:
         """Reports measured values, for example ``report(step, loss=0.3)`` or
-        ``report(step, **{"train/loss": 0.3})``. ``nexus job metrics`` shows them."""
+        ``report(step, **{"train/loss": 0.3})``. ``nexus job metrics`` shows them.
+        Values that are not finite are left out, and the log warns once."""
         for name, value in values.items():
             _library.call("nexus_report", self._live(), name.encode(), step, float(value))
 
@@ -419,6 +420,18 @@ class Group:
         ``total`` is how far the whole training is, in any unit; 0: not known. ``nexus.torch`` calls it."""
         if self._handle is not None:
             _library.library.nexus_count_steps(self._handle, steps, done, total)
+
+    def note_progress(self, progress: int, common: int) -> None:
+        """Says how far the training is, and the least progress of the model of its last exchange; 0: not known.
+        Then Nexus warns of a model that is further behind. ``nexus.torch`` calls it."""
+        if self._handle is not None:
+            _library.library.nexus_note_progress(self._handle, progress, common)
+
+    def deliver_reports(self) -> None:
+        """Waits for at most a second until the worker has all values and counts of this rank. Call it before the
+        process ends without :meth:`leave`."""
+        if self._handle is not None:
+            _library.library.nexus_deliver_reports(self._handle)
 
     def set_activity(self, activity: int) -> None:
         """Says what the thread that counts the steps does from now on: ``IN_STEPS``, ``IN_EXCHANGE`` or
@@ -572,7 +585,9 @@ def _leave_at_exit(group: Group, program: FrameType | None) -> None:
     if getattr(sys, "last_value", None) is None and (
             _has_returned(program) or all(each._flush_while_data_moves() for each in list(group._communicators))):
         group.leave()
-    elif group._watcher.open:
-        group._abandon()
+    else:
+        group.deliver_reports()
+        if group._watcher.open:
+            group._abandon()
     for name in list(group._bases):
         group.release_base(name)

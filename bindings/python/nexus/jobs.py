@@ -466,6 +466,9 @@ class AsyncSubmittedJob:
             told = told or await self._explain_retry(detail)
             for line in kept.describe(detail) if detail.job.phase in ENDED else ():
                 logger.warning("%s", line)
+            if detail.job.phase in ENDED and detail.models.is_behind:
+                newer = "newer " if detail.models.models else ""
+                logger.warning("job %s has no %smodel: %s", self.id, newer, detail.models.note)
             if detail.job.phase == "succeeded":
                 if missing := missing_outputs.describe(detail):
                     logger.warning("%s%s", missing, missing_outputs.describe_place(detail))

@@ -225,6 +225,7 @@ class JobDriver(Driver):
     def _report_step(self, done: int) -> None:
         """done: the batches so far, in the unit of the length."""
         activity.note_progress(done, self._total or self._expected or self._length.find(done))
+        activity.note_model(self.progress, self.version)
         activity.count_step()
 
     @property

@@ -182,6 +182,7 @@ class Progress:
         """An exchange has counted, and the model has its results."""
         self.steps += 1
         activity.note_progress(self.steps, self._length.find(self.steps))
+        activity.note_model(self.steps * self._group.world_size, self.steps)
         self._keep_buffers()
         self._position, self._gradients, self._exchanged = replace(self._passes.position, pending=0), {}, True
         self._end_of_pass = None

@@ -82,6 +82,7 @@ static void test_the_source_of_the_base (void **state)
     (void)state;
     static const char elastic[] = ",\"timeline\":3", final[] = ",\"final\":true";
     const save_look_t runs = {0}, restarts = {.ended = true},
+                      fails = {.ended = true, .has_failed = true},
                       ends = {.ended = true, .awaited = true, .is_last = true};
     const struct {
         const save_look_t *look;
@@ -97,6 +98,8 @@ static void test_the_source_of_the_base (void **state)
         {&runs, elastic, SERIES, 0, LARGE, BASE_NEWER},
         {&runs, elastic, SERIES, 2, SMALL, BASE_FROM_RANK},
         {&restarts, "", SERIES, 0, LARGE, BASE_FROM_RANK},
+        {&fails, "", SERIES, 9, SMALL, BASE_NEWER},
+        {&fails, elastic, SERIES, 9, SMALL, BASE_FROM_RANK}, /* the other ranks train on */
         {&ends, "", SERIES, 0, LARGE, BASE_SAME},
         {&ends, "", SERIES, 9, SMALL, BASE_NEWER},
         {&ends, "", SERIES + 1, 9, LARGE, BASE_FROM_RANK}, /* of other fragments */

@@ -21,6 +21,9 @@ class Activity:
         self._is_exchanging = False
         self._of_script = IN_STEPS  # what the thread does outside an exchange
         self._done = self._total = 0
+        self._version: int | None = None
+        self._progress = 0
+        self._begun = self._common = 0  # the progress before the last exchange ended, and before the one before it
 
     def start(self, group: Group, processes: int) -> None:
         """processes: those of this rank. Each one trains a batch of its own, so the step of each counts."""
@@ -60,6 +63,20 @@ class Activity:
     def note_progress(self, done: int, total: float) -> None:
         """Says how far the training is with the next ``count_step``. total: in the same unit; 0: not known."""
         self._done, self._total = done, round(total)
+
+    def note_model(self, progress: int, version: int) -> None:
+        """progress: as ``run.progress``. version: grows when an exchange ends. An exchange may take a whole cycle, so
+        its model is only sure to have the steps before the former one ended."""
+        if self._version not in (None, version):
+            self._common, self._begun = self._begun, self._progress
+        self._progress, self._version = progress, version
+        if self._group:
+            self._group.note_progress(progress, min(self._common, progress))
+
+    def deliver(self) -> None:
+        """The process is about to end by a signal."""
+        if self._group:
+            self._group.deliver_reports()
 
     def note_end(self) -> None:
         """The group has ended its training. The last step of this rank may not have been the group's last one."""
