@@ -137,7 +137,29 @@ async function stopJob(page) {
   await page.click("Stop", ".title button");
   await page.shows(`Stop ${job}?`, "dialog");
   await confirm(page, "Stop the job");
-  await page.shows("cancelled", ".title .state");
+  await page.shows("stopped", ".title .state");
+}
+
+// The job of this test saves no model, so the page gets one in a changed answer. The master then refuses.
+async function offerResume(page) {
+  const TEXT = "<img src=x onerror=alert(4)>";
+  await page.run((id, note) => {
+    const real = window.fetch;
+    window.fetch = async (address, options) => {
+      const response = await real(address, options);
+      if (!String(address).endsWith(`/jobs/${id}`) || !response.ok) return response;
+      const answer = await response.json();
+      Object.assign(answer.models, { note, is_behind: true, models: [{ progress: 32, bytes: 8, saved_ms: 1 }] });
+      return new Response(JSON.stringify(answer), { headers: response.headers });
+    };
+  }, job, TEXT);
+  await page.shows(`No newer model: ${TEXT}`, ".why");
+  await page.shows(`nexus job resume ${job}`, ".resume code");
+  await page.click("Resume", ".resume button");
+  await page.click("Start a new job", "dialog[open] button");
+  await page.shows("nothing to continue from", "dialog .fault");
+  await confirm(page, "Cancel");
+  page.faults.splice(page.faults.findIndex((fault) => /404/.test(fault)), 1); // the browser logs the refusal
 }
 
 // From the answer to a change until the page shows it.
@@ -252,6 +274,7 @@ try {
   await seeUse(page);
   await seeHang(page);
   await stopJob(page);
+  await offerResume(page);
   await measureDelay(page);
   await drainWorker(page);
   const running = await killMaster(page);

@@ -12,4 +12,6 @@ const covers = ({ sites }, names) => !sites.length || (names.length > 0 && names
 export const mayManage = (caller, { site }) => may(caller, "drainWorker") && covers(caller, [site]);
 export const mayStop = (caller, { owner, spec }) =>
   may(caller, "stopJob") && (owner === caller.name || (caller.role !== "submitter" && covers(caller, spec.sites)));
+export const mayResume = (caller, { owner }) =>
+  may(caller, "resumeJob") && (owner === caller.name || caller.role === "admin");
 export const mayLookInside = (caller, { owner }) => may(caller, "readJobStacks") && (owner === caller.name || caller.role === "admin");

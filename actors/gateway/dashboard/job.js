@@ -13,6 +13,7 @@ import { Models, NewestModel } from "./models.js";
 import { isZero, Outputs, storedRuns } from "./outputs.js";
 import { Paths } from "./paths.js";
 import { Profile } from "./profile.js";
+import { Behind, Resume } from "./resume.js";
 import { Throughput } from "./throughput.js";
 import { Ago, AskButton, Cut, Duration, Empty, Facts, Fault, html, Section, State, Table, Tabs } from "./ui.js";
 import { hasSteps, Steps, Usage, useHistory } from "./usage.js";
@@ -47,7 +48,7 @@ function StopButton({ job }) {
     <${AskButton} label="Stop" title=${`Stop ${job.id}?`} action="Stop the job" keep="Keep it running"
       act=${() => post(`/api/v1/jobs/${encodeURIComponent(job.id)}/stop`)}>
       <p>${gang.elastic ? "Its ranks are" : gang.min === 1 ? "Its rank is" : `Its ${gang.min} ranks are`} asked to end (SIG${stop.signal}), and killed after ${duration(stop.grace)}.
-         A stopped job does not start again.</p>
+         A training can be resumed later, as a new job.</p>
     <//>`;
 }
 
@@ -181,6 +182,8 @@ export function Job({ id, part }) {
     </div>
     <${Fault} error=${error} />
     ${whyOf(job) && html`<p class=${`why ${phase}`}>${whyOf(job)}</p>`}
+    <${Behind} list=${data.models} />
+    ${over && !!model && html`<${Resume} job=${job} model=${model} caller=${caller} />`}
     ${phase === "running" && data.shards.length > 0 && html`<${Throughput} job=${id} />`}
     ${job.purged_ms > 0 && html`<p class="why">This job was purged on ${date(job.purged_ms)}: its files, outputs and models are deleted.</p>`}
     ${tasks.filter(hasRun).map((task) => html`<${Kept} key=${task.rank} task=${task} />`)}
@@ -201,7 +204,7 @@ export function Job({ id, part }) {
           "Aggregators",
           `${data.shards.filter((shard) => shard.phase === "ready").length} of ${data.shards.length} ready`,
         ],
-      data.bytes_pushed > 0 && ["Gradients", `${bytes(data.bytes_pushed)} out, ${bytes(data.bytes_pulled)} in`],
+      data.bytes_pushed > 0 && ["Exchanged", `${bytes(data.bytes_pushed)} out, ${bytes(data.bytes_pulled)} in`],
       data.cost.bytes > 0 && ["Between sites", bytes(data.cost.bytes)],
       data.cost.priced && [over ? "Cost" : "Cost so far", describeCost(data.cost, over)],
       !!model && ["Model", html`<${NewestModel} job=${id} model=${model} />`],

@@ -9,7 +9,7 @@ const endedArrays = new Map(); // they do not change
 
 export const arrayPath = (id) => `/api/v1/job-arrays/${encodeURIComponent(id)}`;
 export const describeMembers = ({ running, queued, array: { succeeded, failed, cancelled } }) =>
-  Object.entries({ running, queued, succeeded, failed, cancelled })
+  Object.entries({ running, queued, succeeded, failed, stopped: cancelled })
     .filter(([, amount]) => amount)
     .map(([phase, amount]) => `${count(amount)} ${phase}`)
     .join(", ");

@@ -144,7 +144,7 @@ export function Log({ job, ranks }) {
           </label>`
         }
         ${!follows && html`<button onClick=${stick}>Follow</button>`}
-        <button onClick=${() => save(job, rank)}>Download</button>
+        <button onClick=${() => save(job, rank)}>Download the log</button>
       </header>
       <div class="log" ref=${box} onScroll=${scrolled} tabindex="0" role="log" aria-label="Output"></div>
       ${note && html`<footer class="note">${note}</footer>`}

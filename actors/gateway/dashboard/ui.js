@@ -36,7 +36,9 @@ const TONES = {
 };
 const toneOf = (state) => Object.keys(TONES).find((tone) => TONES[tone].includes(state)) ?? "calm";
 
-export const State = ({ is, tone }) => html`<span class=${`state ${tone ?? toneOf(is)}`}>${words(is)}</span>`;
+// The API calls a stopped job "cancelled", and its ranks "stopped".
+export const State = ({ is, tone }) =>
+  html`<span class=${`state ${tone ?? toneOf(is)}`}>${is === "cancelled" ? "stopped" : words(is)}</span>`;
 
 export function Ago({ at }) {
   const now = useNow();
