@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from nexus.errors import Error
+from nexus.torch.core.rank.activity import activity
 from nexus.torch.core.rank.ending import call_at_any_exit
 from nexus.torch.core.rank.task_files import job_ends
 
@@ -18,6 +19,7 @@ def die() -> None:
     """Ends the process as the stop signal would have done."""
     try:
         sys.stdout.flush()
+        activity.deliver()
     finally:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         os.kill(os.getpid(), signal.SIGTERM)
