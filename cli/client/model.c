@@ -1,47 +1,39 @@
-/*  model - chooses a model of a job, and downloads it into a file */
+/*  model - chooses a model of a job, and downloads it into a file or a folder */
 #include "cli/client/model.h"
 
-#include "actors/gateway/api/model_file.h"
 #include "actors/protocol/tables/job_models.h"
-#include "actors/protocol/messages/model_download.h"
+#include "cli/client/model_fetch.h"
 #include "cli/client/printable.h"
-#include "cli/client/progress.h"
-#include "cli/client/transfer.h"
 #include "runtime/behaviour.h"
 #include "runtime/clock.h"
-#include "runtime/durable_file.h"
 #include "runtime/record/units.h"
-#include "storage/chunk_name.h"
-#include "storage/little_endian.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <inttypes.h>
 #include <sodium.h>
-#include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #define USUAL_WAIT "a rank saves it at its next exchange, and its worker copies it to the masters"
 
 enum {
-    LENGTH_BYTES = 8, /* before the header of a file */
-    ID_OFFSET = LENGTH_BYTES + sizeof (MODEL_FILE_START) - 1,
     WAIT_MS = 20000,
     REMIND_MS = 60000, /* between two lines about the same wait */
-    ATTEMPTS = 5,      /* if the model is replaced just before a master holds it */
-    /*  A download that has stopped so recently goes on, although the running job has a newer model now.
-        Otherwise a model that takes longer than the time between two breaks would never arrive. */
-    RECENT_S = 600
+    ATTEMPTS = 5       /* if the model is replaced just before a master holds it */
 };
 
+/*  The file or the folder. Its parts stay locked until the end. */
 typedef struct {
     const char *path;
-    int fd;
-    uint64_t size;
-    char id[MODEL_ID_MAX + 1]; /* of the model that it begins with; "": none */
-    bool recent;
-} part_t;
+    bool is_folder;
+    bool is_new; /* this call has made the folder */
+    struct {
+        const char *name; /* in the folder; "" for a file */
+        model_part_file_t part;
+    } files[2 * MODEL_FILES_MAX];
+    size_t count;
+    arena_t *arena;
+} target_t;
 
 /*  ---- choosing -------------------------------------------------------------------------------- */
 
@@ -110,174 +102,196 @@ static int wait_for_fresh (client_t *client, const model_order_t *order, nexus_e
     return rc;
 }
 
-static bool has_id (const saved_model_t *model, const char *id)
-{
-    char own[MODEL_ID_MAX + 1];
-    sodium_bin2hex (own, sizeof (own), model->bundle.bytes, sizeof (model->bundle));
-    return memcmp (own, id, MODEL_ID_MAX) == 0;
-}
+typedef struct {
+    char text[MODEL_ID_MAX + 1];
+} model_id_t;
 
-static const saved_model_t *choose (const model_list_t *list, const model_order_t *order,
-                                    const part_t *part)
+static model_id_t find_id (const saved_model_t *model)
 {
-    const saved_model_t *models = list->models.items;
-    const bool continues = order->at < 0 && !order->fresh && !list->ended && part->recent;
-    for (size_t i = 0; continues && i + 1 < list->models.count; i++)
-        if (has_id (&models[i], part->id)) {
-            printable_print (stderr,
-                             "nexus: continuing with the model in %s, although the job has a "
-                             "newer one\n",
-                             part->path);
-            return &models[i];
-        }
-    return job_models_find (models, list->models.count, order->at);
-}
-
-/*  ---- the file -------------------------------------------------------------------------------- */
-
-static int fail_write (const char *path, nexus_error_t *error)
-{
-    return nexus_error_set (error, NEXUS_IO, "cannot write %s: %s", path, strerror (errno));
+    model_id_t id;
+    sodium_bin2hex (id.text, sizeof (id.text), model->bundle.bytes, sizeof (model->bundle));
+    return id;
 }
 
 bool model_is_in_file (const saved_model_t *model, const char *path)
 {
-    char start[ID_OFFSET + MODEL_ID_MAX];
-    struct stat status;
-    const int fd = open (path, O_RDONLY | O_NONBLOCK | O_CLOEXEC);
-    if (fd < 0)
-        return false;
-    const bool same =
-        read (fd, start, sizeof (start)) == sizeof (start) && !fstat (fd, &status) &&
-        has_id (model, start + ID_OFFSET) &&
-        (uint64_t)status.st_size == LENGTH_BYTES + get_u64 ((uint8_t *)start) + model->bytes;
-    close (fd);
-    return same;
+    return model_part_is_whole (path, find_id (model).text, model->bytes);
 }
 
-static int open_part (part_t *self, const char *path, nexus_error_t *error)
+static const saved_model_t *choose (const model_list_t *list, const model_order_t *order,
+                                    const target_t *target)
 {
-    struct stat status;
-    struct stat named;
-    if (stat (path, &status) == 0 && !S_ISREG (status.st_mode))
-        return nexus_error_set (error, NEXUS_INVALID,
-                                "%s is not a regular file; choose another name", path);
-    const int fd = open (self->path, O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0666);
-    if (fd < 0)
-        return fail_write (self->path, error);
-    /*  Some file systems have no locks. Another download may have renamed the part since it was opened. */
-    if ((flock (fd, LOCK_EX | LOCK_NB) && errno == EWOULDBLOCK) || fstat (fd, &status) ||
-        stat (self->path, &named) || named.st_ino != status.st_ino) {
-        close (fd);
-        return nexus_error_set (error, NEXUS_CONFLICT,
-                                "another download writes %s; wait for it, or choose another name",
-                                path);
+    const saved_model_t *models = list->models.items;
+    const bool continues = order->at < 0 && !order->fresh && !list->ended;
+    for (size_t file = 0; continues && file < target->count; file++) {
+        const model_part_file_t *part = &target->files[file].part;
+        for (size_t i = 0; part->recent && i + 1 < list->models.count; i++)
+            if (strcmp (find_id (&models[i]).text, part->id) == 0) {
+                printable_print (stderr,
+                                 "nexus: continuing with the model in %s, although the job has a "
+                                 "newer one\n",
+                                 part->path);
+                return &models[i];
+            }
     }
-    self->fd = fd;
-    self->size = (uint64_t)status.st_size;
-    self->recent = clock_wall_ms () / 1000 - status.st_mtime < RECENT_S;
-    if (pread (fd, self->id, MODEL_ID_MAX, ID_OFFSET) != MODEL_ID_MAX)
-        *self->id = 0;
-    return 0;
+    return job_models_find (models, list->models.count, order->at);
 }
 
-static int append (part_t *self, const buffer_t *data, nexus_error_t *error)
+/*  ---- the target ------------------------------------------------------------------------------ */
+
+static bool ends_with (const char *text, const char *end)
 {
-    for (size_t at = 0; at < data->size;) {
-        const ssize_t size = pwrite (self->fd, data->data + at, data->size - at, (off_t)self->size);
-        if (size < 0)
-            return fail_write (self->path, error);
-        at += (size_t)size;
-        self->size += (uint64_t)size;
+    return strlen (text) >= strlen (end) && strcmp (text + strlen (text) - strlen (end), end) == 0;
+}
+
+static const char *join (const target_t *self, const char *name)
+{
+    const bool needs_slash = self->is_folder && !ends_with (self->path, "/");
+    return arena_printf (self->arena, "%s%s%s", self->path, needs_slash ? "/" : "", name);
+}
+
+/*  Opens the part of a file, unless it is open. */
+static model_part_file_t *find_part (target_t *self, const char *name, nexus_error_t *error)
+{
+    for (size_t i = 0; i < self->count; i++)
+        if (strcmp (self->files[i].name, name) == 0)
+            return &self->files[i].part;
+    if (self->is_folder && (!model_file_name_is_safe (name) ||
+                            self->count == sizeof (self->files) / sizeof (*self->files))) {
+        nexus_error_set (error, NEXUS_CORRUPT, "the model names a file that a folder cannot get");
+        return NULL;
     }
-    /*  The disk writes while the next range arrives, so the flush at the end is short. */
-    (void)sync_file_range (self->fd, 0, 0, SYNC_FILE_RANGE_WRITE);
-    return 0;
+    if (model_part_open (&self->files[self->count].part, join (self, name), self->arena, error))
+        return NULL;
+    self->files[self->count].name = name;
+    return &self->files[self->count++].part;
+}
+
+/*  The parts with tensors tell which model an earlier call has begun. */
+static int open_target (target_t *self, nexus_error_t *error)
+{
+    struct stat status;
+    self->is_folder =
+        ends_with (self->path, "/") || (!stat (self->path, &status) && S_ISDIR (status.st_mode));
+    if (!self->is_folder)
+        return find_part (self, "", error) ? 0 : -1;
+    self->is_new = mkdir (self->path, 0777) == 0;
+    if (!self->is_new && errno != EEXIST)
+        return nexus_error_set (error, NEXUS_IO, "cannot make the folder %s: %s", self->path,
+                                strerror (errno));
+    return find_part (self, MODEL_WEIGHTS, error) && find_part (self, MODEL_ADAPTER_WEIGHTS, error)
+               ? 0
+               : -1;
+}
+
+static void close_target (target_t *self)
+{
+    for (size_t i = 0; i < self->count; i++)
+        model_part_close (&self->files[i].part);
+    if (self->is_new)
+        (void)rmdir (self->path); /* only if it is empty */
+}
+
+/*  ---- warnings -------------------------------------------------------------------------------- */
+
+static void warn_of_ending (const char *path)
+{
+    static const char *const endings[] = {".pt", ".pth", ".bin", ".ckpt"};
+    for (size_t i = 0; i < sizeof (endings) / sizeof (*endings); i++)
+        if (ends_with (path, endings[i]))
+            printable_print (stderr,
+                             "nexus: warning: %s is in the format safetensors: read it with "
+                             "safetensors.torch.load_file, not with torch.load\n",
+                             path);
+}
+
+/*  Transformers decides by these files what a folder is. */
+static void warn_of_other_model (const target_t *target, const record_strings_t *names)
+{
+    static const char *const signs[] = {"config.json", "adapter_config.json"};
+    for (size_t i = 0; i < sizeof (signs) / sizeof (*signs); i++) {
+        bool is_own = false;
+        for (size_t name = 0; name < names->count; name++)
+            is_own = is_own || strcmp (names->items[name], signs[i]) == 0;
+        if (!is_own && access (join (target, signs[i]), F_OK) == 0)
+            printable_print (stderr,
+                             "nexus: warning: %s is not of this model, and Transformers would use "
+                             "it: delete it, or choose an empty folder\n",
+                             join (target, signs[i]));
+    }
+}
+
+static void tell (const model_order_t *order, const target_t *target,
+                  const model_contents_t *contents)
+{
+    if (*contents->left_out)
+        printable_print (stderr, "nexus: %s\n", contents->left_out);
+    if (*contents->average && !order->average)
+        printable_print (stderr, "nexus: the model also has the moving average %s, which job model "
+                                 "--average takes\n",
+                         contents->average);
+    if (!target->is_folder) {
+        warn_of_ending (target->path);
+        return;
+    }
+    if (*contents->folder_note)
+        printable_print (stderr, "nexus: warning: %s: %s\n", target->path, contents->folder_note);
+    warn_of_other_model (target, &contents->files);
 }
 
 /*  ---- downloading ----------------------------------------------------------------------------- */
 
-static int get_range (client_t *client, const char *job_id, const char *id, uint64_t offset,
-                      size_t length, client_response_t *response, nexus_error_t *error)
+/*  No file gets its name before all are whole. */
+static int download (client_t *client, const model_order_t *order, const saved_model_t *model,
+                     target_t *target, nexus_error_t *error)
 {
-    char range[2][24];
-    (void)snprintf (range[0], sizeof (*range), "%" PRIu64, offset);
-    (void)snprintf (range[1], sizeof (*range), "%zu", length);
-    const client_request_t request = {
-        .path = client_path (client, "/api/v1/jobs/{}/model?model={}&offset={}&length={}", job_id,
-                             id, range[0], range[1]),
-        .takes_part = offset > 0};
-    return client_send (client, &request, response, error);
-}
-
-/*  Empties the part unless it begins as this file does. Two jobs can have the same model, and their files
-    differ in the header. */
-static int compare_start (part_t *part, const client_response_t *start, nexus_error_t *error)
-{
-    const size_t size = start->body.size;
-    uint8_t *own = memory_new (size + 1);
-    const bool same = part->size <= start->size &&
-                      pread (part->fd, own, size, 0) == (ssize_t)size &&
-                      memcmp (own, start->body.data, size) == 0;
-    free (own);
-    if (same)
-        return 0;
-    part->size = 0;
-    return ftruncate (part->fd, 0) ? fail_write (part->path, error)
-                                   : append (part, &start->body, error);
-}
-
-/*  The ranges grow while they arrive quickly, as the window of a transfer does. */
-static int download (client_t *client, const char *job_id, const saved_model_t *model, part_t *part,
-                     nexus_error_t *error)
-{
-    enum { START_BYTES = 4096 };
-    client_response_t response;
-    sodium_bin2hex (part->id, sizeof (part->id), model->bundle.bytes, sizeof (model->bundle));
-    if (get_range (client, job_id, part->id, 0, START_BYTES, &response, error))
+    const model_id_t id = find_id (model);
+    model_file_query_t query = {
+        .job_id = order->job_id, .model = id.text, .file = "", .average = order->average};
+    model_contents_t contents;
+    if (model_fetch_contents (client, &query, target->arena, &contents, error))
         return -1;
-    const uint64_t size = response.size;
-    const uint64_t had = part->size;
-    int rc = size ? compare_start (part, &response, error)
-                  : nexus_error_set (error, NEXUS_CORRUPT, "the answer lacks X-Nexus-Size");
-    client_response_free (&response);
-    progress_t *progress = progress_new ("fetching", size);
-    if (part->size == had)
-        progress_skip (progress, (int64_t)had);
-    else
-        progress_add (progress, part->size);
-    for (size_t length = CHUNK_BYTES_MAX; !rc && part->size < size;) {
-        const int64_t begun_ns = clock_now_ns ();
-        rc = get_range (client, job_id, part->id, part->size, length, &response, error);
-        if (!rc && (!response.body.size || response.size != size))
-            rc = nexus_error_set (error, NEXUS_CORRUPT,
-                                  "the masters disagree about the size of the model");
-        rc = rc ? rc : append (part, &response.body, error);
-        progress_add (progress, response.body.size);
-        client_response_free (&response);
-        length = transfer_adapt (length, length, NS_TO_MS (clock_now_ns () - begun_ns),
-                                 client_round_trip_ms (client));
+    const bool is_known = contents.files.count > 0;
+    if (order->average && !*contents.average)
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "the model of job %s at progress %" PRIu64 " has no moving "
+                                "average: %s",
+                                order->job_id, model->progress,
+                                is_known ? "its script had none, or must name it, as in "
+                                           "state={\"ema\": ema}"
+                                         : "the master has release 0.4.0");
+    const char *single = target->is_folder ? MODEL_WEIGHTS : "";
+    if (!target->is_folder || !is_known)
+        contents.files = (record_strings_t){&single, 1};
+    if (!is_known)
+        contents.folder_note = "the master has release 0.4.0, so the folder gets only the tensors";
+    for (size_t i = 0; i < contents.files.count; i++) {
+        model_part_file_t *part = find_part (target, contents.files.items[i], error);
+        query.file = is_known ? contents.files.items[i] : "";
+        if (!part || model_fetch_file (client, &query, part, error))
+            return -1;
     }
-    progress_destroy (&progress, rc ? NULL : "fetched");
-    if (rc)
-        transfer_explain (error);
-    return rc;
+    for (size_t i = 0; i < contents.files.count; i++)
+        if (model_part_finish (find_part (target, contents.files.items[i], error), error))
+            return -1;
+    tell (order, target, &contents);
+    return 0;
 }
 
-static int take_into (client_t *client, const model_order_t *order, part_t *part, arena_t *arena,
+static int take_into (client_t *client, const model_order_t *order, target_t *target,
                       saved_model_t *ret_model, nexus_error_t *error)
 {
     for (int attempt = 1;; attempt++) {
         model_list_t list;
-        if (model_read_list (client, order->job_id, arena, &list, error))
+        if (model_read_list (client, order->job_id, target->arena, &list, error))
             return -1;
-        const saved_model_t *model = choose (&list, order, part);
+        const saved_model_t *model = choose (&list, order, target);
         if (!model)
             return explain_missing (&list, order->job_id, order->at, error);
         if (*list.note && attempt == 1 && order->at < 0)
             printable_print (stderr, "nexus: warning: job %s has no newer model: %s\n",
                              order->job_id, list.note);
-        if (!download (client, order->job_id, model, part, error)) {
+        if (!download (client, order, model, target, error)) {
             *ret_model = *model;
             return 0;
         }
@@ -289,26 +303,22 @@ static int take_into (client_t *client, const model_order_t *order, part_t *part
 int model_take (client_t *client, const model_order_t *order, arena_t *arena,
                 saved_model_t *ret_model, nexus_error_t *error)
 {
-    part_t part = {.path = arena_printf (arena, "%s.part", order->path)};
+    target_t target = {.path = order->path, .arena = arena};
     model_list_t list;
     /*  The first request fails quickly if the cluster is not there. The later ones outlast a master. */
-    if (model_read_list (client, order->job_id, arena, &list, error) ||
-        open_part (&part, order->path, error))
+    if (model_read_list (client, order->job_id, arena, &list, error))
         return -1;
-    client_t *patient = client_new_patient (client, NULL, error);
+    client_t *patient =
+        open_target (&target, error) ? NULL : client_new_patient (client, NULL, error);
     if (patient) {
         client_swap_connections (patient, client);
         client_set_stale (patient, order->stale);
     }
-    int rc = !patient || (order->fresh && !list.ended && wait_for_fresh (patient, order, error))
-                 ? -1
-                 : take_into (patient, order, &part, arena, ret_model, error);
+    const int rc =
+        !patient || (order->fresh && !list.ended && wait_for_fresh (patient, order, error))
+            ? -1
+            : take_into (patient, order, &target, ret_model, error);
     client_destroy (&patient);
-    if (!rc &&
-        (fsync (part.fd) || rename (part.path, order->path) || file_flush_directory (order->path)))
-        rc = fail_write (order->path, error);
-    else if (rc && !part.size)
-        (void)unlink (part.path);
-    close (part.fd);
+    close_target (&target);
     return rc;
 }

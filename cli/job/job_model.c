@@ -14,6 +14,7 @@ static const option_t model_options[] = {
      .doc = "With --fresh: fail if that model has not come after this time."},
     {"at", 0, "PROGRESS", .max = INT64_MAX, .refuses_empty = true,
      .doc = "Take the earlier model that --list shows with this progress."},
+    {"average", 0, .doc = "Take the moving average that the script keeps of its model."},
     {"list", 'l', .doc = "List the models that the masters keep, and download none."},
     JSON_OPTION,
     STALE_OPTION,
@@ -85,6 +86,7 @@ static int take_model (client_t *client, const options_t *options, arena_t *aren
         .fresh = options_flag (options, "fresh"),
         .timeout_ms = options_time_ms (options, "timeout"),
         .stale = options_flag (options, "stale"),
+        .average = options_flag (options, "average"),
         .path = path ? path : arena_printf (arena, "%s.safetensors", job_id)};
     saved_model_t model;
     if (model_take (client, &order, arena, &model, error))
@@ -96,8 +98,9 @@ static int take_model (client_t *client, const options_t *options, arena_t *aren
         return 0;
     }
     printable_print (
-        stdout, "%s: %s of %s at progress %" PRIu64 ", saved %s ago%s%s, %s\n", order.path,
-        model.final ? "final model" : "model", *model.from_job ? model.from_job : job_id,
+        stdout, "%s: %s%s of %s at progress %" PRIu64 ", saved %s ago%s%s, %s\n", order.path,
+        order.average ? "moving average of the " : "", model.final ? "final model" : "model",
+        *model.from_job ? model.from_job : job_id,
         model.progress, describe_age (&model).text, model.has_loss ? ", loss " : "",
         model.has_loss ? figure_real (model.loss).text : "", figure_bytes (model.bytes).text);
     return 0;
@@ -108,8 +111,9 @@ static const char *check_usage (const options_t *options)
 {
     const char *path = options_argument (options, 1);
     const bool fresh = options_flag (options, "fresh");
-    if (options_flag (options, "list") && (path || fresh || options_text (options, "at")))
-        return "--list downloads nothing: leave out FILE, --fresh and --at";
+    if (options_flag (options, "list") &&
+        (path || fresh || options_text (options, "at") || options_flag (options, "average")))
+        return "--list downloads nothing: leave out FILE, --fresh, --at and --average";
     if (fresh && options_text (options, "at"))
         return "give either --fresh or --at";
     if (!fresh && options_text (options, "timeout"))
@@ -142,11 +146,12 @@ const command_t command_job_model = {
     .summary = "Download the model of a training",
     .details =
         "This writes the newest model that the masters have of a job, whether it runs or has "
-        "ended, as a safetensors file. FILE is ID.safetensors by default. It is written or "
-        "replaced only when the download is whole. Until then the bytes are in FILE.part, "
-        "and the same command continues there.",
+        "ended, as a safetensors file. FILE is ID.safetensors by default. If it is a folder, or ends "
+        "with a slash, a model of Transformers or PEFT gets what save_pretrained would write. A file "
+        "is written only when the download is whole and checked. Until then the bytes are in "
+        "FILE.part, and the same command continues there.",
     .example = "nexus job model train-1 model.safetensors\n"
-               "nexus job model train-1 --fresh\n"
+               "nexus job model train-1 tuned/ --fresh\n"
                "nexus job model train-1 --list\n"
                "nexus job model train-1 --at 1200",
     .options = model_options,

@@ -63,6 +63,8 @@ CASES: list[tuple[str, Callable[[Answers], dict[str, Any]], Callable[[Any, Answe
     ("list_job_models", lambda seen: dict(job_id=seen["talk"]), lambda a, _: a.models == [] and "nexus.torch" in a.note),
     ("refresh_job_model", lambda seen: dict(job_id=seen["submit_job"].id), lambda a, _: a.ended and "not started" in a.note),
     ("read_model_file", lambda seen: dict(job_id=seen["talk"], length=100), nexus.NotFound),
+    ("read_model_contents", lambda seen: dict(job_id=seen["talk"]), nexus.NotFound),
+    ("read_model_checksum", lambda seen: dict(job_id=seen["talk"]), nexus.NotFound),
     ("resume_job", lambda seen: dict(job_id=seen["talk"], ranks=3), nexus.Conflict),
     ("purge_jobs", lambda seen: dict(jobs=[seen["submit_job"].id]), lambda a, seen: a.jobs == [seen["submit_job"].id]),
     ("get_storage", lambda _: dict(owner="nobody"), lambda a, _: a.users == [] and a.files.room > 0),

@@ -70,6 +70,18 @@ class Training:
         if not fresh:
             until(lambda: progress in [model.progress for model in self.job.models()])
 
+    def save_folder(self, progress):
+        """An adapter with its configuration, a moving average, and a tensor that no folder gets."""
+        tensor = {"dtype": "U8", "stored": "U8", "shape": [4]}
+        index = json.dumps({"progress": progress, "saved_ms": 1, "kind": "fixed", "ranks": 1, "processes": 1,
+                            "files": [{"name": "adapter_config.json", "offset": 12, "size": 2}], "average": "ema",
+                            "left_out": "the model leaves out w", "folder_note": "it has no tokenizer",
+                            "tensors": [{**tensor, "name": "a.default", "offset": 0, "adapter": "a", "average": 8},
+                                        {**tensor, "name": "b", "offset": 4}]}).encode()
+        Path("new").write_bytes(b"lastrestmean{}" + index + struct.pack("<Q8s", len(index), b"NXMODEL\n"))
+        Path("new").rename(self.folder / f"{progress}-0.state")
+        until(lambda: progress in [model.progress for model in self.job.models()])
+
     def save_random(self, progress, size, **options):
         values = random.Random(progress).randbytes(size)
         self.save(progress, [("weight", "U8", "U8", [size], values)], **options)
@@ -192,6 +204,54 @@ def test_a_broken_download_continues_with_its_model(cluster, training, monkeypat
         assert read(Path("a").read_bytes())[1] == newer and not part.exists()
     finally:
         link.close()
+
+
+def run(client, *arguments):
+    """Returns the warnings."""
+    done = subprocess.run([*CLIENTS[client], *arguments], capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stderr
+
+
+def test_a_download_is_checked_and_treats_its_target_as_cp_does(training):
+    training.save_random(1, 17 * MIB)
+    assert "safetensors.torch.load_file" in run("command", training.id, "whole.pt")
+    whole = Path("whole.pt").read_bytes()
+    for client in CLIENTS:
+        served, link = Path(client, "served"), Path(client, "link.pt")
+        served.parent.mkdir()
+        served.touch(0o640)
+        link.symlink_to("served")
+        Path(f"{served}.part").write_bytes(whole[:16 * MIB + 9] + bytes(100))
+        said = run(client, training.id, link)
+        assert "served.part was damaged, and is repaired" in said and "safetensors.torch.load_file" in said
+        assert link.is_symlink() and served.read_bytes() == whole and served.stat().st_mode & 0o777 == 0o640
+    small = training.save_random(2, 10)
+    for client in CLIENTS:
+        os.link(f"{client}/served", f"{client}/twin")
+        run(client, training.id, f"{client}/served")
+        assert read(Path(client, "twin").read_bytes())[1] == small and len(os.listdir(client)) == 3
+
+
+def test_a_folder_gets_the_files_of_the_model(training):
+    training.save_random(1, 10)
+    assert "has no moving average" in take(training.id, "none/", "--average").stderr and not Path("none").exists()
+    run("command", training.id, "plain/")
+    assert os.listdir("plain") == ["model.safetensors"]
+    training.save_folder(2)
+    for client in CLIENTS:
+        said = run(client, training.id, f"{client}/")
+        assert "the model leaves out w" in said and "it has no tokenizer" in said
+        assert sorted(os.listdir(client)) == ["adapter_config.json", "adapter_model.safetensors"]
+        data = Path(client, "adapter_model.safetensors").read_bytes()
+        assert read(data)[1] == b"last" and b'"a":' in data and Path(client, "adapter_config.json").read_text() == "{}"
+        Path(client, "config.json").touch()
+        assert "config.json is not of this model" in run(client, training.id, client)
+    run("command", training.id, "command", "--average")
+    assert read(Path("command/adapter_model.safetensors").read_bytes())[1] == b"mean"
+    training.job.model("all", average=True)
+    metadata, values = read(Path("all").read_bytes())
+    assert metadata["average"] == "ema" and values == b"restmean"
 
 
 def test_safetensors_reads_what_pytorch_would_have_saved(training):

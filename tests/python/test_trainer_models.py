@@ -55,15 +55,16 @@ def test_the_manual_leads_from_a_running_job_to_from_pretrained(cluster, tmp_pat
         assert time.monotonic() < began + 400 and cluster.phase(job) != "failed", cluster.logs(job, 0)
         time.sleep(1)
     monkeypatch.chdir(tmp_path)
-    tensors = take(cluster, job, "model.safetensors", "--fresh")
+    cluster.nexus("job", "model", job, "tuned/", "--fresh")
     cluster.nexus("job", "stop", job)
-    assert all("lora_" in name for name in tensors) == is_lora
+    tensors = take(cluster, job, "model.safetensors")
+    assert all("lora_" in name for name in tensors) == is_lora == Path("tuned/adapter_config.json").exists()
 
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/use/models.md").read_text(), re.DOTALL)
-    (code,) = (block for block in blocks if "from_pretrained" in block and ("peft" in block) == is_lora)
-    exec(code.replace("distilbert/distilgpt2", source), found := {})  # noqa: S102
-    sample = transformers.AutoTokenizer.from_pretrained(source)(TEXT, return_tensors="pt")["input_ids"]
-    before, after = (one.eval()(sample, labels=sample).loss for one in (transformers.AutoModelForCausalLM.from_pretrained(source), found["model"]))
+    (code,) = re.findall(r"```python\n(from transformers.*?)```", (ROOT / "docs/use/models.md").read_text(), re.DOTALL)
+    exec(code, found := {})  # noqa: S102
+    sample = transformers.AutoTokenizer.from_pretrained("tuned")(TEXT, return_tensors="pt")["input_ids"]
+    models = transformers.AutoModelForCausalLM.from_pretrained(source), found["generate"].model
+    before, after = (one.eval()(sample, labels=sample).loss for one in models)
     assert after < before - 1
     cluster.wait(job)
 

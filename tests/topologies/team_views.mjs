@@ -136,9 +136,15 @@ async function searchAndDownload() {
   await page.click("Models", ".tabs a");
   await page.hasRow("Models", { Progress: 7, Loss: 0.5, Size: "2.9 MiB" });
   await fitsPhone();
-  await page.click("Download", ".facts button");
+  await page.click("Tensors", "td button");
   const model = await readDownload("write-1-7.safetensors");
   assert(model.replace(/^.*\]\}\} */s, "") === "abc".repeat(1000000), "the model differs");
+  await page.shows("at progress 7", ".facts");
+  await page.click("Download the model", ".facts button");
+  await readDownload("write-1-7.tar");
+  execFileSync("tar", ["-xf", "write-1-7.tar"], { cwd: folder });
+  assert((await readDownload("write-1-7/model.safetensors")) === model, "the model in the archive differs");
+  assert((await readDownload("write-1-7/vocab.txt")) === "bcab", "the small file differs");
 }
 
 async function seePurge() {

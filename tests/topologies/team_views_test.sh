@@ -16,6 +16,7 @@ command: |
   mkdir out; cd out; seq 200000 >0.txt; touch '1<img src=x>'; seq -f 'z%0240g' 1100 | xargs touch
   cd ..; mkdir -p .nexus-group; python3 -c 'import json, struct
   index = json.dumps(dict(progress=7, saved_ms=1, loss=0.5, kind="fixed", ranks=1, processes=1,
+                          files=[dict(name="vocab.txt", offset=1, size=4)],
                           tensors=[dict(name="w", dtype="U8", stored="U8", shape=[3000000], offset=0)])).encode()
   open(".nexus-group/7-0.state", "wb").write(b"abc" * 1000000 + index + struct.pack("<Q", len(index)) + b"NXMODEL\n")'
   cd .nexus-group; touch send; while [ -e send ] || [ -e sending ]; do sleep 0.1; done

@@ -62,6 +62,10 @@ static void write_metadata (buffer_t *out, const model_index_t *index, const cha
         (void)strftime (time, sizeof (time), "%Y-%m-%dT%H:%M:%SZ", &fields);
     buffer_printf (out, MODEL_FILE_START "%s\",\"format\":\"pt\",\"job\":", model_id);
     write_text (out, job_id);
+    if (*index->average) {
+        buffer_printf (out, ",\"average\":");
+        write_text (out, index->average);
+    }
     buffer_printf (out, ",\"progress\":\"%" PRIu64 "\",\"time\":\"%s\"}", index->progress, time);
 }
 
@@ -110,6 +114,13 @@ model_file_t *model_file_new (const model_index_t *index, const char *job_id, co
         model_file_destroy (&self);
     } else
         put_u64 (header->data, header->size - LENGTH_BYTES);
+    return self;
+}
+
+model_file_t *model_file_new_small (const model_small_file_t *small)
+{
+    model_file_t *self = memory_new (sizeof (*self));
+    *array_add (&self->extents) = (extent_t){.end = small->size, .source = small->offset};
     return self;
 }
 

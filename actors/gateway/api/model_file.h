@@ -24,9 +24,12 @@ typedef struct {
     size_t size;  /* bytes of the file; at least 1 */
 } model_span_t;
 
-/*  Lays out the file. Nothing is borrowed. Returns NULL if memory runs out. */
+/*  Lays out the file. Its metadata names index->average, unless that is empty. Nothing is borrowed.
+    Returns NULL if memory runs out. */
 model_file_t *model_file_new (const model_index_t *index, const char *job_id, const char *model_id,
                               nexus_error_t *error);
+/*  Does the same with a file that has no tensors, and so no header. */
+model_file_t *model_file_new_small (const model_small_file_t *small);
 void model_file_destroy (model_file_t **self_p);
 
 /*  Return the size of the file, and the memory that *self takes, in bytes. */

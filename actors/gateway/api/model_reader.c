@@ -1,7 +1,7 @@
-/*  model_reader - the operation that reads the safetensors file of a model, piece by piece */
+/*  model_reader - the operations that read the files of a model, piece by piece */
 #include "actors/gateway/api/model_reader.h"
 
-#include "actors/gateway/api/model_file.h"
+#include "actors/gateway/api/model_folder.h"
 #include "actors/gateway/api/models.h"
 #include "actors/protocol/messages/bundle.h"
 #include "actors/protocol/messages/model_download.h"
@@ -11,6 +11,7 @@
 
 enum {
     CHUNK_MS = 30000,
+    CHECKSUM_MS = 1000, /* then a checksum ends with the present piece */
     CHUNKS_AT_ONCE = 8,
     OPEN_MS = 60000, /* after a model was last read */
     HOLD_MS = 5000,  /* between two requests to keep it */
@@ -21,6 +22,8 @@ enum {
 typedef struct open_model {
     char job_id[64];
     record_key_t bundle;
+    char name[MODEL_FILE_NAME_MAX + 1];
+    bool average;
     bundle_file_t checkpoint; /* only size and chunks, which belong to this struct */
     model_file_t *file;
     int64_t read_ns, held_ns;
@@ -28,6 +31,7 @@ typedef struct open_model {
 
 /*  The state of a call. */
 typedef struct {
+    model_file_query_t query; /* its range is what is left to read */
     saved_model_t model;
     char id[MODEL_ID_MAX + 1];
     /*  While it is opened: the chunks that are being read, their bytes so far, and what follows. */
@@ -40,9 +44,14 @@ typedef struct {
     bundle_file_t checkpoint;
     uint64_t index_offset;
     size_t index_size;
+    bool wants_contents; /* and no file */
     /*  The piece: its size, and the chunks of the checkpoint that it needs. */
     size_t piece_bytes;
     size_t chunks[CHUNKS_AT_ONCE], chunk_count;
+    uint8_t *piece;
+    /*  Only for a checksum, which may cover several pieces. */
+    crypto_generichash_state *hash;
+    int64_t begun_ns;
 } reading_t;
 
 /*  ---- open models ----------------------------------------------------------------------------- */
@@ -82,12 +91,13 @@ void open_models_free (open_models_t *self)
 /*  Returns the call's model if it is open, and notes its use. */
 static open_model_t *find_open (call_t *call)
 {
-    const model_file_query_t *query = call->input;
     const reading_t *reading = call->state;
+    const model_file_query_t *query = &reading->query;
     for (size_t i = call->open_models->count; i-- > 0;) {
         open_model_t *open = call->open_models->items[i];
         if (!record_key_equal (&open->bundle, &reading->model.bundle) ||
-            strcmp (open->job_id, query->job_id) != 0)
+            strcmp (open->job_id, query->job_id) != 0 || strcmp (open->name, query->file) != 0 ||
+            open->average != query->average)
             continue;
         open->read_ns = context_now (call->ctx);
         array_remove (call->open_models, i);
@@ -109,7 +119,7 @@ static int fail_damaged (call_t *call, const char *why)
                             "the model at progress %" PRIu64 " of job %s is damaged: %s; take "
                             "another one",
                             ((const reading_t *)call->state)->model.progress,
-                            ((const model_file_query_t *)call->input)->job_id, why);
+                            ((const reading_t *)call->state)->query.job_id, why);
 }
 
 static int explain_missing (call_t *call, const job_t *job, const char *id)
@@ -131,7 +141,7 @@ static int find_model (call_t *call, const char *id)
     reading_t *reading = call->state;
     job_t job;
     job_models_t row;
-    if (call_find_job (call, ((const model_file_query_t *)call->input)->job_id, &job) ||
+    if (call_find_job (call, reading->query.job_id, &job) ||
         job_models_get (call->txn, job.id, &call->arena, &row, &call->error) < 0)
         return -1;
     for (size_t i = job.purged_ms ? 0 : row.models.count; i-- > 0;) {
@@ -180,13 +190,14 @@ static size_t find_chunk (const reading_t *reading, size_t chunk)
 }
 
 /*  Where it can, a piece ends with a chunk, so that the next one need not read that again. */
-static void plan_piece (reading_t *reading, const model_file_t *file,
-                        const model_file_query_t *query)
+static void plan_piece (reading_t *reading, const model_file_t *file)
 {
+    const model_file_query_t *query = &reading->query;
     const uint64_t size = model_file_size (file);
     const size_t most = query->length && query->length < MODEL_PIECE_BYTES_MAX
                             ? (size_t)query->length
                             : MODEL_PIECE_BYTES_MAX;
+    reading->piece_bytes = reading->chunk_count = 0;
     while (reading->piece_bytes < most && query->offset + reading->piece_bytes < size) {
         const model_span_t span = model_file_find (file, query->offset + reading->piece_bytes,
                                                    most - reading->piece_bytes);
@@ -201,10 +212,27 @@ static void plan_piece (reading_t *reading, const model_file_t *file,
     }
 }
 
+static int read_piece (call_t *call, const open_model_t *open);
+
+static int add_to_checksum (call_t *call, const open_model_t *open)
+{
+    reading_t *reading = call->state;
+    model_checksum_t *output = call->output;
+    crypto_generichash_update (reading->hash, reading->piece, reading->piece_bytes);
+    output->length += reading->piece_bytes;
+    reading->query.offset += reading->piece_bytes;
+    reading->query.length -= reading->piece_bytes;
+    if (reading->query.length && reading->query.offset < model_file_size (open->file) &&
+        context_now (call->ctx) - reading->begun_ns < MS_TO_NS (CHECKSUM_MS))
+        return read_piece (call, open);
+    crypto_generichash_final (reading->hash, output->checksum.bytes, sizeof (record_key_t));
+    return 0;
+}
+
 static int show_piece (call_t *call)
 {
-    const model_file_query_t *query = call->input;
-    const reading_t *reading = call->state;
+    reading_t *reading = call->state;
+    const model_file_query_t *query = &reading->query;
     const open_model_t *open = find_open (call);
     const uint8_t *chunks[CHUNKS_AT_ONCE + 1] = {0}; /* the last one is for the header */
     if (!open)
@@ -218,7 +246,10 @@ static int show_piece (call_t *call)
             return fail_damaged (call, "a chunk has the wrong size");
         chunks[i] = chunk->data;
     }
-    uint8_t *data = arena_alloc (&call->arena, reading->piece_bytes + 1);
+    if (!reading->piece)
+        reading->piece = arena_alloc (&call->arena, reading->hash ? MODEL_PIECE_BYTES_MAX
+                                                                  : reading->piece_bytes + 1);
+    uint8_t *data = reading->piece;
     if (!data)
         return fail_memory (call);
     for (size_t at = 0; at < reading->piece_bytes;) {
@@ -228,6 +259,8 @@ static int show_piece (call_t *call)
                          chunks[find_chunk (reading, span.chunk)], data + at);
         at += span.size;
     }
+    if (reading->hash)
+        return add_to_checksum (call, open);
     *(model_file_piece_t *)call->output = (model_file_piece_t){
         {data, reading->piece_bytes}, reading->id, model_file_size (open->file)};
     return 0;
@@ -236,7 +269,7 @@ static int show_piece (call_t *call)
 static int read_piece (call_t *call, const open_model_t *open)
 {
     reading_t *reading = call->state;
-    plan_piece (reading, open->file, call->input);
+    plan_piece (reading, open->file);
     for (size_t i = 0; i < reading->chunk_count; i++)
         if (ask_chunk (call, bundle_file_chunk (&open->checkpoint, reading->chunks[i]),
                        show_piece) < 0)
@@ -304,12 +337,16 @@ static const uint8_t *take_tail (call_t *call, uint64_t offset)
 
 static open_model_t *add_open (call_t *call, const model_index_t *index)
 {
-    const model_file_query_t *query = call->input;
     const reading_t *reading = call->state;
+    const model_file_query_t *query = &reading->query;
     const record_bytes_t *names = &reading->checkpoint.chunks;
-    model_file_t *file = model_file_new (index, query->job_id, reading->id, &call->error);
-    void *copy = file ? memory_try (NULL, names->size) : NULL;
+    model_file_t *file = model_folder_open (index, query->file, query->average, query->job_id,
+                                            reading->id, &call->error);
+    if (!file)
+        return NULL;
+    void *copy = memory_try (NULL, names->size);
     if (!copy) {
+        fail_memory (call);
         model_file_destroy (&file);
         return NULL;
     }
@@ -317,12 +354,14 @@ static open_model_t *add_open (call_t *call, const model_index_t *index)
     open_model_t *open = *array_add (call->open_models) = memory_new (sizeof (*open));
     *open = (open_model_t){
         .bundle = reading->model.bundle,
+        .average = query->average,
         .checkpoint = {.size = reading->checkpoint.size,
                        .chunks = {memcpy (copy, names->data, names->size), names->size}},
         .file = file,
         .read_ns = context_now (call->ctx),
         .held_ns = context_now (call->ctx)};
     (void)snprintf (open->job_id, sizeof (open->job_id), "%s", query->job_id);
+    (void)snprintf (open->name, sizeof (open->name), "%s", query->file);
     return open;
 }
 
@@ -334,12 +373,18 @@ static int take_index (call_t *call)
     if (!json || model_index_parse (json, reading->index_size, reading->index_offset, &call->arena,
                                     &index, &call->error))
         return -1;
+    if (reading->wants_contents) {
+        *(model_contents_t *)call->output =
+            (model_contents_t){reading->id, model_folder_list (&index, &call->arena),
+                               index.left_out, index.folder_note, index.average};
+        return call->arena.failed ? fail_memory (call) : 0;
+    }
     /*  The aggregators may have given the copy a newer base than its rank has described. */
     index.progress = reading->model.progress;
     index.saved_ms = reading->model.saved_ms;
     const open_model_t *open = find_open (call); /* another call may have been quicker */
     open = open ? open : add_open (call, &index);
-    return open ? read_piece (call, open) : fail_memory (call);
+    return open ? read_piece (call, open) : -1;
 }
 
 static int take_end (call_t *call)
@@ -375,18 +420,22 @@ static int take_list (call_t *call)
     return read_tail (call, file->size - MODEL_INDEX_END_BYTES, take_end);
 }
 
-int api_read_model_file (call_t *call)
+/*  ---- the operations -------------------------------------------------------------------------- */
+
+static int begin (call_t *call, const reading_t *first)
 {
-    const model_file_query_t *query = call->input;
-    reading_t *reading = call->state = arena_alloc (&call->arena, sizeof (*reading));
+    reading_t *reading = call->state = arena_copy (&call->arena, first, sizeof (*first));
     if (!reading)
         return fail_memory (call);
+    const model_file_query_t *query = &reading->query;
     if (query->offset && !*query->model)
         return nexus_error_set (&call->error, NEXUS_INVALID,
                                 "to continue a download, name its model, because the newest may be "
                                 "another one by now: add ?model=ID, with the ID of X-Nexus-Model");
     if (find_model (call, query->model))
         return -1;
+    if (reading->wants_contents) /* that is no download, so it keeps no model */
+        return read_chunks (call, &reading->model.bundle, 1, take_list);
     open_model_t *open = find_open (call);
     if (!open || context_now (call->ctx) - open->held_ns > MS_TO_NS (HOLD_MS)) {
         api_hold_model (call, query->job_id, &reading->model);
@@ -395,4 +444,36 @@ int api_read_model_file (call_t *call)
     }
     return open ? read_piece (call, open)
                 : read_chunks (call, &reading->model.bundle, 1, take_list);
+}
+
+int api_read_model_file (call_t *call)
+{
+    return begin (call, &(reading_t){.query = *(const model_file_query_t *)call->input});
+}
+
+int api_read_model_checksum (call_t *call)
+{
+    const size_t alignment = _Alignof (crypto_generichash_state); /* more than an arena's */
+    uint8_t *room = arena_alloc (&call->arena, sizeof (crypto_generichash_state) + alignment);
+    if (!room)
+        return fail_memory (call);
+    const model_checksum_query_t *query = call->input;
+    const reading_t reading = {.query = {.job_id = query->job_id,
+                                         .model = query->model,
+                                         .offset = query->offset,
+                                         .length = MODEL_CHECKSUM_BYTES_MAX,
+                                         .file = query->file,
+                                         .average = query->average},
+                               .hash = (void *)(room + alignment - (uintptr_t)room % alignment),
+                               .begun_ns = context_now (call->ctx)};
+    crypto_generichash_init (reading.hash, NULL, 0, sizeof (record_key_t));
+    *(model_checksum_t *)call->output = (model_checksum_t){.length = 0};
+    return begin (call, &reading);
+}
+
+int api_read_model_contents (call_t *call)
+{
+    const model_contents_query_t *query = call->input;
+    return begin (call, &(reading_t){.query = {.job_id = query->job_id, .model = query->model},
+                                     .wants_contents = true});
 }

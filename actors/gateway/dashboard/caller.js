@@ -10,6 +10,7 @@ export const may = (caller, operation) => !!caller && !caller.forbidden.includes
 const covers = ({ sites }, names) => !sites.length || (names.length > 0 && names.every((name) => sites.includes(name)));
 
 export const mayManage = (caller, { site }) => may(caller, "drainWorker") && covers(caller, [site]);
+export const mayRefresh = (caller, job) => may(caller, "refreshJobModel") && mayStop(caller, job);
 export const mayStop = (caller, { owner, spec }) =>
   may(caller, "stopJob") && (owner === caller.name || (caller.role !== "submitter" && covers(caller, spec.sites)));
 export const mayResume = (caller, { owner }) =>

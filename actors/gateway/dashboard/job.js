@@ -207,7 +207,7 @@ export function Job({ id, part }) {
       data.bytes_pushed > 0 && ["Exchanged", `${bytes(data.bytes_pushed)} out, ${bytes(data.bytes_pulled)} in`],
       data.cost.bytes > 0 && ["Between sites", bytes(data.cost.bytes)],
       data.cost.priced && [over ? "Cost" : "Cost so far", describeCost(data.cost, over)],
-      !!model && ["Model", html`<${NewestModel} job=${id} model=${model} />`],
+      !!model && ["Model", html`<${NewestModel} detail=${data} />`],
       job.restarts > 0 && ["Restarts", job.restarts],
     ]} />
     ${tasks.filter((task) => task.hang?.found).slice(0, HANGS_SHOWN).map((task) => html`<${Hang} key=${task.rank} task=${task} />`)}

@@ -5,6 +5,7 @@
 */
 #include "actors/protocol/messages/model_index.h"
 
+#include "actors/protocol/messages/model_download.h"
 #include "runtime/array.h"
 #include "storage/chunk_name.h"
 #include "storage/little_endian.h"
@@ -119,12 +120,43 @@ static int read_shape (parser_t *self, const json_t *shape, model_tensor_t *tens
     return 0;
 }
 
+static bool is_tensor_name (const char *name)
+{
+    return *name && strlen (name) <= NAME_BYTES_MAX && record_text_valid (name, strlen (name)) &&
+           strcmp (name, "__metadata__") != 0;
+}
+
+/*  Returns whether so many elements at this offset are aligned, and end before the index. */
+static bool is_inside (const parser_t *self, const json_t *offset, uint64_t count, size_t bytes)
+{
+    const uint64_t first = (uint64_t)json_integer_value (offset);
+    return is_count (offset) && first <= self->data_bytes && first % bytes == 0 &&
+           count <= (self->data_bytes - first) / bytes;
+}
+
+static int read_variants (parser_t *self, const json_t *json, model_tensor_t *tensor)
+{
+    static const char *const keys[MODEL_ALIASES] = {
+        [MODEL_ALIAS_WHOLE] = "whole", [MODEL_ALIAS_ADAPTER] = "adapter"};
+    for (size_t i = 0; i < MODEL_ALIASES; i++) {
+        const json_t *alias = json_object_get (json, keys[i]);
+        if (alias && !is_tensor_name (text_of (alias)))
+            return fail (self, "the name of a tensor for whole and adapter");
+        tensor->aliases[i] = alias ? arena_strdup (self->arena, text_of (alias)) : NULL;
+    }
+    const json_t *average = json_object_get (json, "average");
+    tensor->has_average = average != NULL;
+    tensor->average = (uint64_t)json_integer_value (average);
+    if (average && !is_inside (self, average, tensor->count, tensor->dtype->bytes))
+        return fail (self, "an aligned average that lies before the index");
+    return 0;
+}
+
 static int read_tensor (parser_t *self, const json_t *json, model_tensor_t *tensor)
 {
     const char *name = text_of (json_object_get (json, "name"));
     const json_t *offset = json_object_get (json, "offset");
-    if (!*name || strlen (name) > NAME_BYTES_MAX || !record_text_valid (name, strlen (name)) ||
-        strcmp (name, "__metadata__") == 0)
+    if (!is_tensor_name (name))
         return fail (self, "an object with a name of 1 to 1024 bytes, other than __metadata__");
     tensor->name = arena_strdup (self->arena, name);
     tensor->dtype = find_dtype (json_object_get (json, "dtype"));
@@ -137,15 +169,13 @@ static int read_tensor (parser_t *self, const json_t *json, model_tensor_t *tens
     if (read_shape (self, json_object_get (json, "shape"), tensor))
         return -1;
     tensor->offset = (uint64_t)json_integer_value (offset);
-    if (!is_count (offset) || tensor->offset > self->data_bytes ||
-        tensor->offset % tensor->stored->bytes ||
-        tensor->count > (self->data_bytes - tensor->offset) / tensor->stored->bytes)
+    if (!is_inside (self, offset, tensor->count, tensor->stored->bytes))
         return fail (self, "aligned values that lie before the index");
     uint64_t bytes = tensor->count * tensor->dtype->bytes;
     if (bytes > MODEL_BYTES_MAX - self->model_bytes)
         return fail (self, "a model of at most 4 TiB");
     self->model_bytes += bytes;
-    return 0;
+    return read_variants (self, json, tensor);
 }
 
 static int take_tensors (parser_t *self)
@@ -171,6 +201,15 @@ static int compare_names (const void *a, const void *b)
     return strcmp (((const model_tensor_t *)a)->name, ((const model_tensor_t *)b)->name);
 }
 
+bool model_tensors_sort (model_tensor_t *tensors, size_t count)
+{
+    qsort (tensors, count, sizeof (*tensors), compare_names);
+    for (size_t i = 1; i < count; i++)
+        if (compare_names (&tensors[i - 1], &tensors[i]) == 0)
+            return false;
+    return true;
+}
+
 static int keep_tensors (parser_t *self, model_index_t *index)
 {
     size_t count = index->tensor_count = self->tensors.count;
@@ -179,10 +218,8 @@ static int keep_tensors (parser_t *self, model_index_t *index)
     index->tensors = arena_copy (self->arena, self->tensors.items, count * sizeof (model_tensor_t));
     if (self->arena->failed)
         return nexus_error_set (self->error, NEXUS_EXHAUSTED, "no memory for %zu tensors", count);
-    qsort (index->tensors, count, sizeof (model_tensor_t), compare_names);
-    for (size_t i = 1; i < count; i++)
-        if (compare_names (&index->tensors[i - 1], &index->tensors[i]) == 0)
-            return fail (self, "each name of a tensor once");
+    if (!model_tensors_sort (index->tensors, count))
+        return fail (self, "each name of a tensor once");
     return 0;
 }
 
@@ -259,6 +296,59 @@ uint64_t model_base_locate (const model_base_t *self, uint64_t offset, uint64_t 
     return offset;
 }
 
+/*  ---- the folder ------------------------------------------------------------------------------ */
+
+static int add_small_file (parser_t *self, const json_t *json, model_index_t *index)
+{
+    const char *name = text_of (json_object_get (json, "name"));
+    const json_t *offset = json_object_get (json, "offset");
+    const json_int_t size = json_integer_value (json_object_get (json, "size"));
+    if (!model_file_name_is_safe (name) || strstr (name, ".safetensors"))
+        return fail (self, "files with plain names, such as config.json");
+    if (size < 1 || !is_inside (self, offset, (uint64_t)size, 1))
+        return fail (self, "files that are not empty, and lie before the index");
+    for (size_t i = 0; i < index->file_count; i++)
+        if (strcmp (name, index->files[i].name) == 0)
+            return fail (self, "each name of a file once");
+    const char *copy = arena_strdup (self->arena, name);
+    if (self->arena->failed)
+        return nexus_error_set (self->error, NEXUS_EXHAUSTED, "no memory for the name of a file");
+    index->files[index->file_count++] =
+        (model_small_file_t){copy, (uint64_t)json_integer_value (offset), (uint64_t)size};
+    return 0;
+}
+
+static int read_note (parser_t *self, const char *key, const char **ret_text)
+{
+    const char *text = text_of (json_object_get (self->facts, key));
+    if (strlen (text) > MODEL_NOTE_MAX || !record_text_valid (text, strlen (text)))
+        return fail (self, "notes of at most 1000 bytes without control characters");
+    *ret_text = arena_strdup (self->arena, text);
+    return 0;
+}
+
+static int read_folder (parser_t *self, model_index_t *index)
+{
+    const json_t *files = json_object_get (self->facts, "files");
+    const size_t count = json_array_size (files);
+    if (count > MODEL_FILES_MAX - MODEL_ALIASES)
+        return fail (self, "at most 30 files");
+    index->files = arena_alloc (self->arena, (count + 1) * sizeof (model_small_file_t));
+    if (!index->files)
+        return nexus_error_set (self->error, NEXUS_EXHAUSTED, "no memory for %zu files", count);
+    for (size_t i = 0; i < count; i++)
+        if (add_small_file (self, json_array_get (files, i), index))
+            return -1;
+    if (read_note (self, "left_out", &index->left_out) ||
+        read_note (self, "folder_note", &index->folder_note) ||
+        read_note (self, "average", &index->average))
+        return -1;
+    if (!files)
+        index->folder_note = "a rank of release 0.4.0 has saved the model, so it has neither frozen "
+                             "parameters nor a configuration";
+    return 0;
+}
+
 /*  ---- the whole ------------------------------------------------------------------------------- */
 
 static int take_member (parser_t *self)
@@ -271,7 +361,8 @@ static int take_member (parser_t *self)
         rc = take_tensors (self);
     else if (!(value = take_value (self)))
         rc = fail (self, "a value in JSON of at most 64 KiB");
-    else if ((!json_is_array (value) && !json_is_object (value)) || !strcmp (text_of (key), "parts"))
+    else if ((!json_is_array (value) && !json_is_object (value)) ||
+             !strcmp (text_of (key), "parts") || !strcmp (text_of (key), "files"))
         json_object_set (self->facts, text_of (key), value);
     json_decref (key);
     json_decref (value);
@@ -329,7 +420,8 @@ int model_index_parse (const void *json, size_t size, uint64_t offset, arena_t *
                      .error = error};
     model_index_t index = {0};
     bool failed = take_object (&self) || read_facts (&self, &index) ||
-                  read_regions (&self, &index) || keep_tensors (&self, &index);
+                  read_regions (&self, &index) || read_folder (&self, &index) ||
+                  keep_tensors (&self, &index);
     json_decref (self.facts);
     array_free (&self.tensors);
     if (failed)

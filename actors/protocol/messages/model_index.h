@@ -18,6 +18,13 @@
     do not count these gaps within an array: model_base_locate adds them. From "optional" up to the index
     the file has what a copy may leave out.
 
+    For the model's folder, a tensor may have "whole" or "adapter": its name in MODEL_WEIGHTS or in
+    MODEL_ADAPTER_WEIGHTS. Its "average" is the offset of its moving average, which is stored as its
+    dtype. These keys say the rest; the three texts are those of a model_contents:
+
+        "files": [{"name": "config.json", "offset": 524288, "size": 700}],
+        "left_out": "", "folder_note": "", "average": "AveragedModel"
+
     Unknown keys are ignored. The bytes come from a user's program, so nothing in them is trusted.
     The functions use no file.
 */
@@ -36,6 +43,8 @@ enum {
 
 typedef enum { MODEL_FIXED, MODEL_ELASTIC, MODEL_SYNCHRONOUS } model_training_t;
 
+enum { MODEL_ALIAS_WHOLE, MODEL_ALIAS_ADAPTER, MODEL_ALIASES };
+
 /*  A type of elements. There is one of each, so compare the pointers. */
 typedef struct {
     const char *name; /* as in safetensors: "BF16" */
@@ -49,7 +58,17 @@ typedef struct {
     record_ints_t shape;
     uint64_t count;  /* of elements */
     uint64_t offset; /* in the file; tied tensors have the same */
+    bool has_average;
+    uint64_t average;                   /* an offset, too */
+    const char *aliases[MODEL_ALIASES]; /* NULL: that file of the folder does not have it */
 } model_tensor_t;
+
+/*  A file of the folder that has no tensors. */
+typedef struct {
+    const char *name; /* see model_file_name_is_safe */
+    uint64_t offset;
+    uint64_t size; /* at least 1 */
+} model_small_file_t;
 
 typedef struct {
     const char *name;
@@ -78,6 +97,9 @@ typedef struct {
     size_t tensor_count;
     model_base_t base;
     uint64_t optional_offset, optional_bytes; /* whole chunks, which follow the parts */
+    model_small_file_t *files;                /* each name once */
+    size_t file_count;
+    const char *left_out, *folder_note, *average; /* never NULL */
 } model_index_t;
 
 /*  Reads the last bytes of a file of file_size bytes; of a shorter file it reads none. The JSON is
@@ -91,6 +113,9 @@ int model_index_locate (const uint8_t end[MODEL_INDEX_END_BYTES], uint64_t file_
     NEXUS_CORRUPT, or with NEXUS_EXHAUSTED if the arena is full. */
 int model_index_parse (const void *json, size_t size, uint64_t offset, arena_t *arena,
                        model_index_t *ret_index, nexus_error_t *error);
+
+/*  Sorts tensors by their names. Returns whether each name is there once. */
+bool model_tensors_sort (model_tensor_t *tensors, size_t count);
 
 /*  Returns where the file has the byte at this offset of a tensor. Lowers *left to the bytes from there
     that are in the same part. */

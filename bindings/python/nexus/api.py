@@ -1467,6 +1467,32 @@ class ResumeRequest(Record):
 
 
 @dataclass
+class ModelContents(Record):
+    """What a model has, and what it lacks."""
+
+    model: str = ""
+    """The ID of the model."""
+    files: list[str] = field(default_factory=list)
+    """The names of the files of its folder."""
+    left_out: str = ""
+    """Which frozen tensors it lacks, and where they come from; empty: none."""
+    folder_note: str = ""
+    """What its folder lacks, and why; empty: nothing."""
+    average: str = ""
+    """The name of the moving average that it has; empty: none."""
+
+
+@dataclass
+class ModelChecksum(Record):
+    """The checksum of a range of a model's file."""
+
+    checksum: str = ""
+    """The BLAKE2b-256 of the bytes from the offset."""
+    length: int = 0
+    """How many it covers: at most 16 MiB, and fewer if the master reads slowly. (bytes)"""
+
+
+@dataclass
 class JobArray(Record):
     """An array of jobs as the cluster keeps it."""
 

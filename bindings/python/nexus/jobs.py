@@ -630,9 +630,9 @@ class AsyncSubmittedJob:
         return (await self._connection.list_job_models(self.id)).models
 
     async def model(self, path: str | os.PathLike[str], *, at: int | None = None, fresh: bool = False,
-                    timeout: float | None = None) -> SavedModel:
+                    timeout: float | None = None, average: bool = False) -> SavedModel:
         """See :meth:`SubmittedJob.model`."""
-        return await _model.take(self._connection, self.id, Path(path), at=at, fresh=fresh, timeout=timeout)
+        return await _model.take(self._connection, self.id, path, at=at, fresh=fresh, timeout=timeout, average=average)
 
 
 class SubmittedJob:
@@ -723,18 +723,21 @@ class SubmittedJob:
         return run(self._job.models())
 
     def model(self, path: str | os.PathLike[str], *, at: int | None = None, fresh: bool = False,
-              timeout: float | None = None) -> SavedModel:
+              timeout: float | None = None, average: bool = False) -> SavedModel:
         """Writes the newest model of the training as a safetensors file. Returns its progress, time and loss.
 
-        The file is written or replaced only when it is whole. The same call continues a broken download.
+        The file is written only when it is whole and checked. The same call continues a broken download.
 
+        path: If it is a folder, or a text that ends with a slash, a model of Transformers or PEFT gets what
+            ``save_pretrained`` would write.
+        average: Take the moving average that the script keeps of its model.
         at: Take the earlier model with this progress.
         fresh: Let the running job save its model now, and wait for that one.
         timeout: Seconds to wait for it at most. Then :class:`Deadline` is raised.
 
         Raises :class:`NotFound`, with the reason, if there is no such model.
         """
-        return run(self._job.model(path, at=at, fresh=fresh, timeout=timeout))
+        return run(self._job.model(path, at=at, fresh=fresh, timeout=timeout, average=average))
 
     def curve(self, *names: str) -> None:
         """Shows a curve of these metrics in a notebook, and updates it until the job ends. Without

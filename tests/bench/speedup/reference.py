@@ -42,11 +42,11 @@ def train_references(data: Data, workload: str, seed: int, steps: int) -> dict[s
 
 
 def judge_file(data: Data, workload: str, seed: int, path: Path) -> float:
-    """Returns the test loss of a file from ``nexus job model``, which leaves out frozen parameters."""
+    """Returns the test loss of a file from ``nexus job model``, which may leave out frozen parameters."""
     model = make_training(data, workload, seed, 1).model
     weights = load_file(path)
-    if weights.keys() != count_trained(model).keys():
-        raise ValueError(f"{path} has other tensors than the trained parameters")
+    if not count_trained(model).keys() <= weights.keys() <= model.state_dict().keys():
+        raise ValueError(f"{path} lacks trained parameters, or has tensors of another model")
     model.load_state_dict(weights, strict=False)
     return data.judge(model)
 

@@ -1,10 +1,11 @@
-"""Chooses a model of a job, and downloads it into a file, as cli/client/model.h describes."""
+"""Chooses a model of a job, and downloads it into a file or a folder, as cli/client/model.h describes."""
 
 from __future__ import annotations
 
 import logging
 import math
 import os
+import re
 import threading
 import time
 from contextlib import suppress
@@ -12,56 +13,54 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from nexus import _durable_file
-from nexus._client.bundle import CHUNK
-from nexus._client.progress import Progress
-from nexus._client.transfer import adapt
-from nexus._system import Locked, read_at, write_at
-from nexus.errors import Conflict, Corrupt, Deadline, Exists, Invalid, NotFound, Unavailable
+from nexus._client.model_fetch import Fetch, fetch_contents
+from nexus._client.model_part import START, Part
+from nexus.errors import Corrupt, Deadline, Exists, Invalid, NotFound, Unavailable
 
 if TYPE_CHECKING:
     from nexus._client.client import Connection
-    from nexus.api import ModelList, SavedModel
+    from nexus.api import ModelContents, ModelList, SavedModel
 
 logger = logging.getLogger("nexus")
 
-WAIT, REMIND, RECENT = 20.0, 60.0, 600.0  # seconds
+WAIT, REMIND = 20.0, 60.0  # seconds
 ATTEMPTS = 5
-START = 4096  # bytes that tell whether a part is of this file
+WEIGHTS, ADAPTER_WEIGHTS = "model.safetensors", "adapter_model.safetensors"
+#: As model_file_name_is_safe in actors/protocol/messages/model_download.h.
+SAFE_NAME = re.compile(r"\w[\w.-]*\.(safetensors|json|txt|jinja|model|spm|tiktoken|codes)", re.ASCII)
 
 
-class _Part:
-    """The file while it is incomplete. It is locked until it is closed."""
+class _Target:
+    """The file or the folder. Its parts stay locked until it is closed. parts: by their names; "" for a file."""
 
-    def __init__(self, target: Path):
-        if target.exists() and not target.is_file():
-            raise Invalid(f"{target} is not a regular file; choose another name")
-        self.path = f"{target}.part"
-        try:
-            self._locked = Locked(self.path)
-        except BlockingIOError:
-            raise Conflict(f"another download writes {target}; wait for it, or choose another name") from None
-        assert self._locked.fd is not None
-        self._fd = self._locked.fd
-        status = os.fstat(self._fd)
-        self.size = status.st_size
-        self.recent = time.time() - status.st_mtime < RECENT
+    def __init__(self, path: str | os.PathLike[str]):
+        self.path = Path(path)
+        self.is_folder = os.fspath(path).endswith(("/", os.sep))
+        self.parts: dict[str, Part] = {}
+        self._is_new = False
 
-    def read_start(self) -> bytes:
-        return read_at(self._fd, START, 0)
+    def open(self) -> None:
+        """The parts with tensors tell which model an earlier call has begun."""
+        if self.is_folder and not self.path.is_dir():
+            self.path.mkdir()
+            self._is_new = True
+        self.is_folder = self.path.is_dir()
+        for name in (WEIGHTS, ADAPTER_WEIGHTS) if self.is_folder else ("",):
+            self.find_part(name)
 
-    def write(self, offset: int, data: bytes) -> None:
-        """Replaces what follows the offset."""
-        os.ftruncate(self._fd, offset)
-        self.size = offset
-        write_at(self._fd, data, offset)
-        self.size += len(data)
-
-    def finish(self, target: Path) -> None:
-        self._locked.close(lambda path: _durable_file.replace(path, target))
+    def find_part(self, name: str) -> Part:
+        if self.is_folder and not SAFE_NAME.fullmatch(name):
+            raise Corrupt("the model names a file that a folder cannot get")
+        if name not in self.parts:
+            self.parts[name] = Part(self.path / name)
+        return self.parts[name]
 
     def close(self) -> None:
-        self._locked.close(None if self.size else os.unlink)
+        for part in self.parts.values():
+            part.close()
+        if self._is_new:
+            with suppress(OSError):  # it is not empty
+                self.path.rmdir()
 
 
 async def _wait_for_fresh(connection: Connection, job_id: str, timeout: float) -> None:
@@ -93,68 +92,81 @@ def _choose(listed: ModelList, job_id: str, at: int | None) -> SavedModel:
                    f"{', '.join(str(model.progress) for model in listed.models)}")
 
 
-async def _download(connection: Connection, job_id: str, model: SavedModel, part: _Part) -> None:
-    read, call = partial(connection.read_model_file, job_id, model=model.bundle), connection.transport.call
-    start = await read(length=START)
-    if not start.size:
-        raise Corrupt("the answer lacks X-Nexus-Size")
-    with Progress("fetching", "fetched", start.size) as progress:
-        if part.size <= start.size and await call(part.read_start) == start.data:
-            progress.count(skipped=part.size)
-        else:
-            await call(partial(part.write, 0, start.data))
-            progress.count(moved=part.size)
-        length = CHUNK
-        while part.size < start.size:
-            begun = time.monotonic()
-            piece = await read(offset=part.size, length=length)
-            if not piece.data or piece.size != start.size:
-                raise Corrupt("the masters disagree about the size of the model")
-            await call(partial(part.write, part.size, piece.data))
-            progress.count(moved=len(piece.data))
-            length = adapt(length, length, time.monotonic() - begun, connection.round_trip)
+def _tell(target: _Target, contents: ModelContents, average: bool) -> None:
+    if contents.left_out:
+        logger.warning("%s", contents.left_out.removeprefix("warning: "))
+    if contents.average and not average:
+        logger.info("the model also has the moving average %s, which average=True takes", contents.average)
+    if not target.is_folder:
+        if target.path.suffix in (".pt", ".pth", ".bin", ".ckpt"):
+            logger.warning("%s is in the format safetensors: read it with safetensors.torch.load_file, not with "
+                           "torch.load", target.path)
+        return
+    if contents.folder_note:
+        logger.warning("%s: %s", target.path, contents.folder_note)
+    for name in ("config.json", "adapter_config.json"):  # Transformers decides by these files what a folder is
+        if name not in contents.files and (target.path / name).exists():
+            logger.warning("%s is not of this model, and Transformers would use it: delete it, or choose an empty "
+                           "folder", target.path / name)
 
 
-async def _take_into(connection: Connection, job_id: str, part: _Part, at: int | None, fresh: bool) -> SavedModel:
+async def _download(connection: Connection, job_id: str, model: SavedModel, target: _Target, average: bool) -> None:
+    """No file gets its name before all are whole."""
+    contents, call = await fetch_contents(connection, job_id, model.bundle), connection.transport.call
+    is_known = bool(contents.files)
+    if average and not contents.average:
+        why = 'its script had none, or must name it, as in state={"ema": ema}'
+        raise Invalid(f"the model of job {job_id} at progress {model.progress} has no moving average: "
+                      f"{why if is_known else 'the master has release 0.4.0'}")
+    if not is_known:
+        contents.files = [WEIGHTS]
+        contents.folder_note = "the master has release 0.4.0, so the folder gets only the tensors"
+    names = contents.files if target.is_folder else [""]
+    for name in names:
+        part = await call(partial(target.find_part, name))
+        file = name if name and is_known else None  # release 0.4.0 refuses the parameters that it does not know
+        await Fetch(connection, part, job_id=job_id, model=model.bundle, file=file, average=average or None).run()
+    for name in dict.fromkeys(names):
+        await call(target.parts[name].finish)
+    await call(partial(_tell, target, contents, average))
+
+
+async def _take_into(connection: Connection, job_id: str, target: _Target, at: int | None, fresh: bool,
+                     average: bool) -> SavedModel:
     listed = await connection.list_job_models(job_id)
     model = _choose(listed, job_id, at)
-    if at is None and not fresh and not listed.ended and part.recent:
-        start = await connection.transport.call(part.read_start)
+    for part in target.parts.values() if at is None and not fresh and not listed.ended else ():
         for earlier in listed.models[:-1]:
-            if earlier.bundle.encode() in start:
+            if part.recent and earlier.bundle.encode() in part.start:
                 logger.warning("continuing with the model in %s, although the job has a newer one", part.path)
                 model = earlier
     if listed.note and at is None:
         logger.warning("job %s has no newer model: %s", job_id, listed.note)
     try:
-        await _download(connection, job_id, model, part)
+        await _download(connection, job_id, model, target, average)
     except (Unavailable, Deadline) as error:
         raise type(error)(f"the transfer has stopped, and the same call continues it: {error}") from None
     return model
 
 
-async def take(connection: Connection, job_id: str, target: Path, *, at: int | None, fresh: bool,
-               timeout: float | None) -> SavedModel:
-    """Writes or replaces the file, and returns its model."""
+async def take(connection: Connection, job_id: str, path: str | os.PathLike[str], *, at: int | None, fresh: bool,
+               timeout: float | None, average: bool = False) -> SavedModel:
+    """Writes the file or the folder, and returns its model."""
     if fresh and at is not None:
         raise Invalid("give either fresh or at")
     # The first request fails quickly if the cluster is not there. The later ones outlast a master.
     listed = await connection.list_job_models(job_id)
-    patient, call = connection.make_patient(threading.Event()), connection.transport.call
-    part = await call(partial(_Part, target))
+    patient, target = connection.make_patient(threading.Event()), _Target(path)
     try:
+        await connection.transport.call(target.open)
         if fresh and not listed.ended:
             await _wait_for_fresh(patient, job_id, math.inf if timeout is None else timeout)
         for _ in range(ATTEMPTS - 1):  # the model may be replaced just before a master holds it
             with suppress(NotFound):
-                model = await _take_into(patient, job_id, part, at, fresh)
-                break
-        else:
-            model = await _take_into(patient, job_id, part, at, fresh)
-        await call(partial(part.finish, target))
+                return await _take_into(patient, job_id, target, at, fresh, average)
+        return await _take_into(patient, job_id, target, at, fresh, average)
     finally:
-        part.close()
-    return model
+        target.close()
 
 
 def _is_there(target: Path, model: SavedModel) -> bool:

@@ -15,11 +15,12 @@ from nexus.api import (Accounting, AnomalyList, ApiTokenList, AuditCheckpoints, 
                        JobDetail, JobInfo, JobLines, JobList, JobLogs, JobPlan, JobProfile,
                        JobSpecLaunch, JobSpecPlacement, JobSpecPrefer, JobStacks, JoinTokenEntry,
                        KvList, KvWritten, Master, MasterInfoList, MasterJoinResult, MetricList,
-                       MissingChunks, ModelFile, ModelList, NewApiToken, PluginAdmission, PluginKey,
-                       PluginList, PurgeResult, RaftOverview, RestartResult, RootStatus,
-                       RotationList, Scaling, SecretInfo, SecretList, SessionTicket, SiteInfo,
-                       SiteList, StorageReport, TransferResult, UsageReport, UserInfo, UserList,
-                       Worker, WorkerList, WorkerPaths, WorkerStatus, WorkerTerms)
+                       MissingChunks, ModelChecksum, ModelContents, ModelFile, ModelList,
+                       NewApiToken, PluginAdmission, PluginKey, PluginList, PurgeResult,
+                       RaftOverview, RestartResult, RootStatus, RotationList, Scaling, SecretInfo,
+                       SecretList, SessionTicket, SiteInfo, SiteList, StorageReport, TransferResult,
+                       UsageReport, UserInfo, UserList, Worker, WorkerList, WorkerPaths,
+                       WorkerStatus, WorkerTerms)
 
 T = TypeVar("T")
 
@@ -421,8 +422,8 @@ class Operations:
                           stale=stale, index=index, wait=wait)
 
     def read_model_file(self, job_id: str, *, stale: bool | None = None, model: str | None = None,
-                        offset: int | str | None = None,
-                        length: int | str | None = None) -> ModelFile:
+                        offset: int | str | None = None, length: int | str | None = None,
+                        file: str | None = None, average: bool | None = None) -> ModelFile:
         """Download a model of a job as a safetensors file, or a range of it. The ID of a model is
         its bundle in the list.
 
@@ -432,9 +433,37 @@ class Operations:
         offset: Where to begin. (bytes)
         length: How much at most; 0: the rest. Only HTTPS sends more than 1 MiB in one answer.
             (bytes)
+        file: One of the files of the model's folder; empty: all tensors, under the model's own
+            names.
+        average: The tensors have the values of the script's moving average.
         """
         return self._call(ModelFile.read, "GET", f"/api/v1/jobs/{quote(job_id)}/model", stale=stale,
-                          model=model, offset=offset, length=length)
+                          model=model, offset=offset, length=length, file=file, average=average)
+
+    def read_model_contents(self, job_id: str, *, stale: bool | None = None,
+                            model: str | None = None) -> ModelContents:
+        """List the files of a model's folder, and say which tensors the model leaves out.
+
+        stale: Answer with what this master has, even if other masters know more.
+        model: The ID of one of its models; empty: the newest.
+        """
+        return self._call(ModelContents.read, "GET", f"/api/v1/jobs/{quote(job_id)}/model/contents",
+                          stale=stale, model=model)
+
+    def read_model_checksum(self, job_id: str, *, stale: bool | None = None,
+                            model: str | None = None, file: str | None = None,
+                            average: bool | None = None,
+                            offset: int | str | None = None) -> ModelChecksum:
+        """Compute the checksum of a range of a model's file, to check a download.
+
+        stale: Answer with what this master has, even if other masters know more.
+        model: As in the download.
+        file: As in the download.
+        average: As in the download.
+        offset: Where the range begins. (bytes)
+        """
+        return self._call(ModelChecksum.read, "GET", f"/api/v1/jobs/{quote(job_id)}/model/checksum",
+                          stale=stale, model=model, file=file, average=average, offset=offset)
 
     def refresh_job_model(self, job_id: str) -> ModelList:
         """Ask a running job for a fresh model. It is there when answered of the list has reached
@@ -1494,7 +1523,8 @@ class AsyncOperations:
 
     async def read_model_file(self, job_id: str, *, stale: bool | None = None,
                               model: str | None = None, offset: int | str | None = None,
-                              length: int | str | None = None) -> ModelFile:
+                              length: int | str | None = None, file: str | None = None,
+                              average: bool | None = None) -> ModelFile:
         """Download a model of a job as a safetensors file, or a range of it. The ID of a model is
         its bundle in the list.
 
@@ -1504,9 +1534,40 @@ class AsyncOperations:
         offset: Where to begin. (bytes)
         length: How much at most; 0: the rest. Only HTTPS sends more than 1 MiB in one answer.
             (bytes)
+        file: One of the files of the model's folder; empty: all tensors, under the model's own
+            names.
+        average: The tensors have the values of the script's moving average.
         """
         return await self._call(ModelFile.read, "GET", f"/api/v1/jobs/{quote(job_id)}/model",
-                                stale=stale, model=model, offset=offset, length=length)
+                                stale=stale, model=model, offset=offset, length=length, file=file,
+                                average=average)
+
+    async def read_model_contents(self, job_id: str, *, stale: bool | None = None,
+                                  model: str | None = None) -> ModelContents:
+        """List the files of a model's folder, and say which tensors the model leaves out.
+
+        stale: Answer with what this master has, even if other masters know more.
+        model: The ID of one of its models; empty: the newest.
+        """
+        return await self._call(ModelContents.read, "GET",
+                                f"/api/v1/jobs/{quote(job_id)}/model/contents", stale=stale,
+                                model=model)
+
+    async def read_model_checksum(self, job_id: str, *, stale: bool | None = None,
+                                  model: str | None = None, file: str | None = None,
+                                  average: bool | None = None,
+                                  offset: int | str | None = None) -> ModelChecksum:
+        """Compute the checksum of a range of a model's file, to check a download.
+
+        stale: Answer with what this master has, even if other masters know more.
+        model: As in the download.
+        file: As in the download.
+        average: As in the download.
+        offset: Where the range begins. (bytes)
+        """
+        return await self._call(ModelChecksum.read, "GET",
+                                f"/api/v1/jobs/{quote(job_id)}/model/checksum", stale=stale,
+                                model=model, file=file, average=average, offset=offset)
 
     async def refresh_job_model(self, job_id: str) -> ModelList:
         """Ask a running job for a fresh model. It is there when answered of the list has reached

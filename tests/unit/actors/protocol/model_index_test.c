@@ -12,6 +12,8 @@
     "{'name': '" name "', 'dtype': '" dtype "', 'stored': '" stored "', 'shape': [" shape "], " \
     "'offset': " offset "}"
 #define INDEX(tensors) "{" FACTS ", 'tensors': [" tensors "]}"
+#define FOLDER(files)  "{" FACTS ", 'tensors': [" PLAIN "], 'files': [" files "]}"
+#define SMALL(name, n) "{'name': '" name "', 'offset': 250, 'size': " n "}"
 #define PLAIN          TENSOR ("a", "F32", "F32", "2", "0")
 #define MATRIX         TENSOR ("b\\u00e4", "BF16", "F32", "8, 4", "128")
 #define SCALAR         TENSOR ("a", "I64", "I64", "", "8")
@@ -68,7 +70,17 @@ static void test_a_wrong_index_is_refused (void **state)
         {INDEX (TENSOR ("a", "F32", "F32", "4611686018427387904", "0")), "before the index"},
         {INDEX (TENSOR ("a", "F16", "F32", "64", "4")), "before the index"},
         {INDEX (TENSOR ("a", "U8", "U8", "0", "257")), "before the index"},
-        {INDEX (TENSOR ("a", "F32", "F32", "1", "2")), "aligned"}};
+        {INDEX (TENSOR ("a", "F32", "F32", "1", "2")), "aligned"},
+        {INDEX (TENSOR ("a", "F32", "F32", "2", "0, 'average': 252")), "average"},
+        {INDEX (TENSOR ("a", "F32", "F32", "2", "0, 'adapter': ''")), "whole and adapter"},
+        {"{" FACTS ", 'tensors': [" PLAIN "], 'left_out': '\\u001b[2J'}", "control characters"},
+        {FOLDER (SMALL ("../a.json", "1")), "plain names"},
+        {FOLDER (SMALL (".a.json", "1")), "plain names"},
+        {FOLDER (SMALL ("train.py", "1")), "plain names"},
+        {FOLDER (SMALL ("model.safetensors", "1")), "plain names"},
+        {FOLDER (SMALL ("a.json", "0")), "not empty"},
+        {FOLDER (SMALL ("a.json", "7")), "before the index"},
+        {FOLDER (SMALL ("a.json", "6") "," SMALL ("a.json", "1")), "name of a file once"}};
     for (size_t i = 0; i < sizeof (cases) / sizeof (*cases); i++) {
         model_index_t index;
         nexus_error_t error = {0};

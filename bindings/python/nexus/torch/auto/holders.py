@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import gc
 import re
+import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any
@@ -19,6 +20,7 @@ from nexus.torch.core.model import shards
 from nexus.torch.core.rank import activity, log
 from nexus.torch.core.state import Holders, plain
 from nexus.torch.core.state.differences import CHANGING
+from nexus.torch.core.state.export import is_processor
 
 #: Names of classes that have a state, but no reference to the optimizer.
 _OTHERS = re.compile(r"GradScaler|AveragedModel|ExponentialMovingAverage|EMA(Model)?$|Ema(V\d)?$")
@@ -35,6 +37,12 @@ def _with_state() -> Iterable[Any]:
              if any("state_dict" in vars(base) for base in kind.__mro__)
              and any("load_state_dict" in vars(base) for base in kind.__mro__)}
     return (thing for thing in things if type(thing) in kinds)
+
+
+def _find_processors() -> list[Any]:
+    things = gc.get_objects() if "transformers" in sys.modules else []
+    kinds = set(filter(is_processor, set(map(type, things))))
+    return [thing for thing in things if type(thing) in kinds]
 
 
 def _order(thing: Any) -> str:
@@ -123,6 +131,7 @@ class FoundHolders(Holders):
 
     @activity.exchanging
     def _search(self) -> list[Any]:
+        self.processors = self.processors or _find_processors()
         return [thing for thing in _find(self.optimizers, True) if not any(thing is one for one in self.given)]
 
     @property
@@ -132,6 +141,10 @@ class FoundHolders(Holders):
         last = [thing for thing in things if any(thing is getattr(one, "scheduler", one) for one in self.also)
                 and not any(thing is one for one in self.found)]
         return [*sorted((thing for thing in things if not any(thing is one for one in last)), key=_order), *last]
+
+    def list_objects(self) -> list[tuple[str, Any]]:
+        variables = [(str(name), value) for _, scope in frames.find_scopes() for name, value in scope.items()]
+        return [*super().list_objects(), *variables]
 
     def find_unsaved(self) -> list[str]:
         return self.changes.find()

@@ -66,6 +66,18 @@ def _unwrap_name(name: str, wrappers: list[str]) -> str:
     return name
 
 
+def find_prefix(models: Sequence[torch.nn.Module], index: int, path: str) -> str:
+    """Returns how the names in ``Tensors.public`` begin for the tensors of a part of a model."""
+    name = _name(models, index, path.replace(_RECOMPUTED, "") + "." * bool(path))
+    return _unwrap_name(name, _list_wrappers(models))
+
+
+def name_tensors(models: Sequence[torch.nn.Module]) -> ByName:
+    """Returns the parameters and buffers that the models have now."""
+    return {_name(models, index, name.replace(_RECOMPUTED, "")): tensor for index, model in enumerate(models)
+            for name, tensor in (*model.named_parameters(), *model.named_buffers())}
+
+
 def _identify(tensor: torch.Tensor) -> Any:
     """Is equal for tensors in the same memory. A module may put views into its ``state_dict``, under any name."""
     with suppress(RuntimeError):  # sparse tensors and some subclasses have no address
@@ -244,8 +256,7 @@ class Tensors:
         """Follows tensors that the script has replaced, for example with ``model.to(device)``. Raises
         :class:`Invalid` if it trains new parameters: their changes would stay here."""
         shards.reshard()
-        present = {_name(models, index, name.replace(_RECOMPUTED, "")): tensor for index, model in enumerate(models)
-                   for name, tensor in (*model.named_parameters(), *model.named_buffers())}
+        present = name_tensors(models)
         kinds = self.trained, self.averaged, self.own, self.frozen
         for tensors in kinds:
             for name in tensors.keys() & present.keys():

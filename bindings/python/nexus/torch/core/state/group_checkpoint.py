@@ -25,6 +25,7 @@ from nexus.group import Group
 from nexus.torch.core.rank import OWN_FOLDER, has_past, log, own_folder, patience_s
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state.background import SMALL_BYTES, Background
+from nexus.torch.core.state.export import Export
 from nexus.torch.core.state.model_index import Describe, Parts
 from nexus.torch.core.state.regions import Regions
 from nexus.torch.core.state.state_file import Draft, Split, Stored, read_state
@@ -75,6 +76,7 @@ class GroupCheckpoint:
 
     def __init__(self, group: Group, describe: Describe | None = None):
         self._group, self._describe, self.written = group, describe, 0
+        self._export = Export(group.rank)
         self._wanted, self._is_final = own_folder() / "model-wanted", False
         own, named = Path(os.environ["NEXUS_TASK_FILE"]).parent, checkpoint_folder()
         self._is_shared = named.parent.resolve() != own.resolve()
@@ -158,9 +160,11 @@ class GroupCheckpoint:
         if not self._describe:
             return Draft(path, state, steady)
         index, split = self._describe(state), None
-        if not self._is_shared and self._group.oldest_release >= RELEASE_0_5:
+        has_regions = not self._is_shared and self._group.oldest_release >= RELEASE_0_5
+        additions = index.complete(self._export, has_regions)
+        if has_regions:
             bases = [(array, list(counts.values())) for array, counts in index.parts.arrays]
-            split = Split(index.lean, bases, suffices=self._is_final or index.kind == "elastic")
+            split = Split(index.lean, bases, self._is_final or index.kind == "elastic", *additions)
         return Draft(
             path, state, steady, lambda offsets, regions: index.encode(offsets, regions, self._is_final), split
         )

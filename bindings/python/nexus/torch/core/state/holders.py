@@ -14,7 +14,7 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.core.rank import log
-from nexus.torch.core.state import differences, loading
+from nexus.torch.core.state import differences, export, loading
 from nexus.torch.core.state.named_state import NamedState, flatten, holds_objects, is_stateful
 from nexus.torch.core.state.snapshots import Held, Settings, Thawed
 from nexus.torch.core.state.state_file import convert, plain
@@ -95,11 +95,13 @@ class Holders:
         self.optimizers, self.also = list(optimizers), list(also)
         self.named, self.untrained = NamedState({} if state is None else state), Untrained([])
         self.libraries: dict[str, Any] = {}
+        self.processors: list[Any] = []  # tokenizers and the like, for the model's folder
         self.settings: Settings | None = None
         self._loss: Any = None
 
     def take(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
         self.untrained.models, self.optimizers = list(models), list(optimizers)
+        export.follow(self)
 
     @property
     def models(self) -> Sequence[torch.nn.Module]:
@@ -138,6 +140,11 @@ class Holders:
     def given(self) -> list[Any]:
         """The objects that the script has given to Nexus, without the optimizers."""
         return [*self.also, *filter(is_stateful, flatten(self.named.values))]
+
+    def list_objects(self) -> list[tuple[str, Any]]:
+        """Returns what may be a moving average of the model, each with its name or that of its class."""
+        unnamed = [(type(thing).__name__, thing) for thing in (*self.given, *self.found)]
+        return [*((str(name), thing) for name, thing in self.named.values.items()), *unnamed]
 
     @property
     def schedulers(self) -> list[Any]:

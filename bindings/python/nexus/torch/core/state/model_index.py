@@ -20,10 +20,12 @@ import torch
 
 from nexus.torch.core.model import ByName, Tensors, count_floats, name_some
 from nexus.torch.core.rank import Refusal, replica
+from nexus.torch.core.state.export import Additions, Export
 from nexus.torch.core.state.regions import Regions
 from nexus.torch.core.state.state_file import map_tensors
 
 _END, _MAGIC = struct.Struct("<Q8s"), b"NXMODEL\n"
+_NOTE_BYTES_MAX = 1000
 #: The names of safetensors for those of torch.
 _TYPES = {"bool": "BOOL", "uint8": "U8", "int8": "I8", "int16": "I16", "int32": "I32", "int64": "I64", "uint16": "U16", "uint32": "U32",
           "uint64": "U64", "float16": "F16", "bfloat16": "BF16", "float32": "F32", "float64": "F64", "complex64": "C64",
@@ -32,6 +34,12 @@ _TYPES = {"bool": "BOOL", "uint8": "U8", "int8": "I8", "int16": "I16", "int32": 
 
 def _name_type(dtype: torch.dtype) -> str | None:
     return _TYPES.get(str(dtype).removeprefix("torch."))
+
+
+def _make_note(text: str) -> str:
+    """A master refuses an index with a longer text, or with control characters."""
+    printable = "".join(one if one.isprintable() else " " for one in text)
+    return printable.encode()[:_NOTE_BYTES_MAX].decode(errors="ignore")
 
 
 @dataclass
@@ -78,6 +86,7 @@ class ModelIndex:
     lean: dict[str, Any]
     parts: Parts = field(default_factory=Parts)
     _places: dict[str, tuple[Any, int, Any]] = field(default_factory=dict)  # a value of the state, the first float in it, its like
+    _additions: Additions = field(default_factory=Additions)
 
     def add_base(self, tensors: ByName, base: torch.Tensor) -> None:
         """These follow each other in an array of float32."""
@@ -93,6 +102,29 @@ class ModelIndex:
             found[name] = next((untrained[key] for key in keys if key in untrained), own.get(name))
         self._places = {**{name: (one, 0, one) for name, one in found.items() if hasattr(one, "dtype")}, **self._places}
 
+    def complete(self, export: Export, is_permitted: bool = True) -> tuple[list[torch.Tensor], list[torch.Tensor]]:
+        """Call it last. Returns the tensors that the file needs beside its state: constant ones, and others."""
+        found = self._additions = export.find(self.tensors, set(self._places), is_permitted)
+        self._places.update({name: (one, 0, one) for name, one in found.frozen.items()})
+        return [*found.layout.files.values(), *found.frozen.values()], list(found.average.values())
+
+    def _encode_variants(self, name: str, owner: str, like: Any, offsets: Mapping[int, int]) -> dict[str, Any]:
+        found, average = self._additions, self._additions.average.get(owner)
+        fits = average is not None and (average.shape, average.dtype) == (tuple(like.shape), like.dtype)
+        variants = {"whole": found.layout.whole.get(name), "adapter": found.layout.adapter.get(name),
+                    "average": offsets[id(average)] if fits else None, "constant": owner in found.frozen or None}
+        return {key: value for key, value in variants.items() if value is not None}
+
+    def _encode_folder(self, offsets: Mapping[int, int]) -> dict[str, Any]:
+        found = self._additions
+        return {
+            "files": [{"name": name, "offset": offsets[id(one)], "size": len(one)}
+                      for name, one in found.layout.files.items()],
+            "left_out": _make_note(found.left_out),
+            "folder_note": _make_note("; ".join(found.layout.notes)),
+            "average": _make_note(found.average_name),
+        }
+
     def encode(self, offsets: Mapping[int, int], regions: Regions | None, is_final: bool) -> bytes:
         """offsets: in the file, by the ``id`` of a value of the state."""
         entries = []
@@ -100,7 +132,8 @@ class ModelIndex:
             source, first, like = self._places.get(owner, (None, 0, None))
             if id(source) in offsets and (dtype := _name_type(like.dtype)):
                 entries.append({"name": name, "dtype": dtype, "stored": dtype if like.dtype.is_complex else _name_type(source.dtype),
-                                "shape": list(like.shape), "offset": offsets[id(source)] + 4 * first})
+                                "shape": list(like.shape), "offset": offsets[id(source)] + 4 * first,
+                                **self._encode_variants(name, owner, like, offsets)})
         loss = {"loss": self.loss} if self.loss is not None and math.isfinite(self.loss) else {}
         text = json.dumps(
             {
@@ -112,6 +145,7 @@ class ModelIndex:
                 "ranks": self.ranks,
                 "processes": replica.size,
                 **(self.parts.encode(regions) if regions else {}),
+                **self._encode_folder(offsets),
                 "tensors": entries,
             },
             separators=(",", ":"),
@@ -137,7 +171,7 @@ def read_model(path: Path, tensors: Tensors) -> ByName | None:
     entries = json.loads(data[-_END.size - size:-_END.size])["tensors"]
     data = map_tensors(path)
     present, found = {**tensors.extra, **tensors.frozen, **tensors.own, **tensors.exchanged}, dict[str, torch.Tensor]()
-    for name, values in ((one["name"], _view(data, **one)) for one in entries):
+    for name, values in ((one["name"], _view(data, **one)) for one in entries if "constant" not in one):
         found[tensors.public.get(name, name)] = values
     others = [name for name in {**tensors.learned, **found}
               if name not in found or name not in present or name in tensors.learned and found[name].shape != present[name].shape]

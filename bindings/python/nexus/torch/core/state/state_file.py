@@ -14,7 +14,7 @@ import zlib
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from pathlib import Path, PurePath
 from typing import IO, Any
@@ -26,7 +26,7 @@ from nexus._system import find_c_function
 from nexus.errors import Corrupt, Invalid
 from nexus.torch.core.model import cut, shards
 from nexus.torch.core.rank import log, replica
-from nexus.torch.core.state.regions import Regions, round_up
+from nexus.torch.core.state.regions import CHUNK_BYTES, Regions, round_up
 
 Keys = tuple[Any, ...]  # that lead to a value in a state
 _MAGIC = b"NXSTATE\n"
@@ -62,11 +62,15 @@ class Split:
     """How a checkpoint is divided into the regions of regions.py.
 
     lean: the state without what is optional. bases: arrays of float32 in it, each with the elements of its parts.
+    constants, others: tensors that the file has also if no state names them. The constants follow the bases, so they
+    fill the same chunks in each file, and the masters get these once.
     """
 
     lean: dict[str, Any]
     bases: Sequence[tuple[torch.Tensor, Sequence[int]]] = ()
     suffices: bool = False  # as in Regions
+    constants: Sequence[torch.Tensor] = ()
+    others: Sequence[torch.Tensor] = ()
 
 
 class Stored(dict[str, Any]):
@@ -132,6 +136,10 @@ def _pad(size: int) -> int:
 # ---- writing ------------------------------------------------------------------------------------------------------
 
 
+def _locate(tensor: torch.Tensor) -> tuple[Any, ...]:
+    return tensor.device, tensor.data_ptr(), tensor.dtype, tensor.shape, tensor.stride()
+
+
 class _Describer(pickle.Pickler):
     """Encodes a state. Of a tensor it encodes only the type, the shape and the place.
 
@@ -151,6 +159,14 @@ class _Describer(pickle.Pickler):
         for base, counts in split.bases if split else ():
             self._place_base(base, counts)
         self.base_size = self.size
+        self._place_additions(split.constants if split else ())
+        self.has_constants = self.size - self.base_size >= CHUNK_BYTES
+        self.size = round_up(self.size) if self.has_constants else self.size
+        self._place_additions(split.others if split else ())
+
+    def _place_additions(self, tensors: Sequence[torch.Tensor]) -> None:
+        for tensor in tensors:
+            self._place(tensor, tensor, _locate(tensor), tensor.numel() * tensor.element_size())
 
     def _place_base(self, base: torch.Tensor, counts: Sequence[int]) -> None:
         self.offsets[id(base)], first = self.size, 0
@@ -184,8 +200,9 @@ class _Describer(pickle.Pickler):
         if thing.layout != torch.strided:
             return "sparse", thing.to_dense(), thing.sparse_dim() if thing.is_sparse else thing.dim()
         values = thing if is_mapped(thing) else shards.local(thing)
-        is_repeatable = replica.size > 1 and type(values) is torch.Tensor  # the processes have many equal tensors
-        key = (values.device, values.data_ptr(), values.dtype, values.shape, values.stride()) if is_repeatable else id(values)
+        # The processes have many equal tensors, and a state may have one of the additions.
+        is_repeatable = type(values) is torch.Tensor and (replica.size > 1 or _locate(values) in self._offsets)
+        key = _locate(values) if is_repeatable else id(values)
         return self._place(thing, values, key, values.numel() * values.element_size())
 
     def _place(self, thing: Any, tensor: torch.Tensor | Scattered, key: Any, size: int) -> Any:
@@ -207,7 +224,7 @@ def _describe(state: dict[str, Any], split: Split | None) -> tuple[_Describer, b
         optional = describer.size = round_up(describer.size)
         whole = describer.describe(state)
         has_optional = describer.size - optional >= _OPTIONAL_BYTES_MIN
-        if has_optional or describer.parts:
+        if has_optional or describer.parts or describer.has_constants:
             pickles, index = whole + lean * has_optional, round_up(describer.size)
             start = round_up(_HEADER.size + len(pickles) + Regions.measure(len(describer.parts)))
             parts = [(start + offset, size) for offset, size in describer.parts]
@@ -224,7 +241,7 @@ def _describe(state: dict[str, Any], split: Split | None) -> tuple[_Describer, b
                     split.suffices,
                 ),
             )
-    describer = _Describer()
+    describer = _Describer(split and replace(split, bases=()))
     return describer, describer.describe(state), None
 
 
