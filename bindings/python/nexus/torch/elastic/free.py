@@ -191,7 +191,7 @@ class FreePasses:
             learner.write_model()
             self._on_repeated(note)
         else:
-            learner.settle(request=True)
+            learner.show_common(request=True, may_lag=True)
         self._rates.release(learner.status.progress)
         self.number, self._due = self.number + 1, 0.0
         self._claims = self._claims and Claims(self._member, self.number, self._write_claims)
