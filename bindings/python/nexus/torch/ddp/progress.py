@@ -17,9 +17,11 @@ from nexus.group import Group
 from nexus.torch import release_0_4
 from nexus.torch.core import start
 from nexus.torch.core.data import Data, Owner, Passes, Position, Share, Stream, resize_data
+from nexus.torch.core.exchange import outliers
 from nexus.torch.core.length import Length
 from nexus.torch.core.model import ByName, Tensors, read_gradients, tensors_of
-from nexus.torch.core.rank import RESUMED, Feature, Hello, activity, has_past, log
+from nexus.torch.core.model.last_step import LastStep
+from nexus.torch.core.rank import RESUMED, Feature, Hello, Refusal, activity, has_past, log
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import (Held, Holders, ModelIndex, SavedScript, State, SynchronousSnapshot, generators,
                                     is_stateful, loading, plain, read_model, schedules, shorten, tell_restored,
@@ -83,7 +85,16 @@ class Progress:
         self._made: ByName = {}  # in a resumed job, until the first pass: the model as the script has made it
         self._saved = SynchronousSnapshot()  # of the others, if this rank has restarted
         self._length = Length(holders)
+        self.last_step, self._finite = LastStep(self._trained), outliers.Finite(self._trained, group.rank)
         self.steps, self.can_save, self.returning = 0, True, False
+
+    @property
+    def _trained(self) -> ByName:
+        return {name: one for name, one in self._model.named_parameters() if one.requires_grad}
+
+    def require_finite(self) -> None:
+        """All ranks have the same weights, so no restart can mend them."""
+        self._finite.require(self._trained, Refusal)
 
     def agree(self, common: Hello) -> bool:
         """Agrees with all ranks how the data is divided. Returns whether rank 0 was restarted before that: then all ranks
@@ -181,6 +192,7 @@ class Progress:
     def count(self) -> None:
         """An exchange has counted, and the model has its results."""
         self.steps += 1
+        self.last_step.forget()
         activity.note_progress(self.steps, self._length.find(self.steps))
         activity.note_model(self.steps * self._group.world_size, self.steps)
         self._keep_buffers()
@@ -292,6 +304,7 @@ class Progress:
         if self._exchanged:
             self._position, self._exchanged = replace(position), False
             self._keep_values()
+            self.last_step.note()
             if position.pending:
                 self._gradients = {name: one.clone() for name, one in read_gradients(self.holders.optimizers).items()}
 

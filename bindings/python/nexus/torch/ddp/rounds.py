@@ -122,15 +122,17 @@ class Rounds:
     # ---- a round ----
 
     def _save_last(self) -> bool:
-        """The job ends. Only during an exchange is it sure that no optimizer changes the model."""
+        """The rank ends. No optimizer may be changing the model."""
         progress = self.progress
         self._checkpoint.wait()
         if progress.returning or self._has_final or progress.steps <= self._checkpoint.written:
             return True
-        if self._is_in_exchange:
+        is_steady = self._is_in_exchange or progress.last_step.is_in_model
+        if is_steady:
+            progress.require_finite()
             with progress.saving():
                 self._checkpoint.write(progress.steps, progress.read(is_checkpoint=True))
-        return self._is_in_exchange
+        return is_steady
 
     def begin(self) -> None:
         """This rank has the gradients for a round."""
@@ -150,6 +152,7 @@ class Rounds:
         if announced:
             self.progress.keep_generators()
         if writes:
+            self.progress.require_finite()
             with self.progress.saving():
                 self._checkpoint.start(self.progress.steps, self.progress.read(is_checkpoint=True))
         counts = self.vote(announced)
@@ -160,6 +163,7 @@ class Rounds:
         """Returns when a rank that starts anywhere finds the state of this one."""
         if not self._has_final and self.progress.steps:
             self._has_final = True
+            self.progress.require_finite()
             with self.progress.saving():
                 self._checkpoint.write_final(self.progress.steps + 1, self.progress.read(is_checkpoint=True))
 

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from nexus.elastic import Coordinator, Status
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragments, momentum
+from nexus.torch.core.exchange import Fragments, final_weights, momentum
 from nexus.torch.core.model import ByName, Tensors
 from nexus.torch.core.rank import job_ends
 from nexus.torch.core.state import GroupCheckpoint, Held, ModelIndex, Parts, Record, State
@@ -32,6 +32,7 @@ class Checkpoint(Record):
     state: Held | None = None
     own: ByName = field(default_factory=dict)  # buffers that are not exchanged
     momentum: Any = None  # of the outer optimizer, if the job ends
+    is_changed: bool | None = None  # it has weights that the script has set, so the aggregators lack them
 
 
 class StateSource(Protocol):
@@ -41,6 +42,10 @@ class StateSource(Protocol):
         """Returns what the checkpoints contain beside the model and the position."""
 
     def read_loss(self) -> float | None: ...
+
+    @property
+    def has_final_weights(self) -> bool:
+        """Whether the model differs from the base only by what the script has set."""
 
 
 class Saver:
@@ -90,7 +95,7 @@ class Saver:
             kept = momentum.read(self._group, fragments, lambda one: one.name, status.timeline) if job_ends() else None
             self.checkpoint.start(
                 status.progress,
-                self._describe(position, kept),
+                self._describe(position, kept).to_dict(),
                 steady if kept is None else [*steady, kept],
                 fragments.background,
             )
@@ -107,9 +112,21 @@ class Saver:
         self._coordinator.train(False)
         if (rank < _FINAL_WRITERS or status.is_leader) and status.progress and (position := self._coordinator.state()):
             # A checkpoint from the last cycle has the same progress, but an older position.
-            self.checkpoint.write_final(status.progress + 1, self._describe(position), _FINAL_S if rank else 0)
+            final, progress = self._describe(position), status.progress + 1
+            if not rank and self._source.has_final_weights and self._take_changes(final):
+                progress += 1  # it counts before the files of other ranks
+            self.checkpoint.write_final(progress, final.to_dict(), _FINAL_S if rank else 0)
 
-    def _describe(self, position: bytes, kept: Any = None) -> dict[str, Any]:
+    def _take_changes(self, final: Checkpoint) -> bool:
+        """Gives it the weights that the script has set. Returns whether there are any."""
+        lots = self._late.lots
+        if changed := final_weights.read_changed([self._fragments, *lots.values()]):
+            final.base, final.buffers = changed[0]
+            final.late.lots = {number: weights.parameters for number, weights in zip(lots, changed[1:])}
+            final.is_changed = True
+        return bool(changed)
+
+    def _describe(self, position: bytes, kept: Any = None) -> Checkpoint:
         return Checkpoint(
             self._model,
             self._shapes,
@@ -121,17 +138,17 @@ class Saver:
             Held.from_dict(self._source.read_joint_state()),
             dict(self._tensors.own),
             kept,
-        ).to_dict()
+        )
 
     def _index(self, stored: State) -> ModelIndex:
         found, status = Checkpoint.from_dict(stored), self._coordinator.status()
         lean = replace(found, momentum=None, state=found.state and replace(found.state, optimizers=None))
         index = ModelIndex(self._tensors, "elastic", max(status.ranks, 1), status.progress, self._source.read_loss(),
-                           lean.to_dict(), self._find_parts(status.timeline))
+                           lean.to_dict(), Parts() if found.is_changed else self._find_parts(status.timeline))
         for tensors, base in (
             (self._tensors.trained, found.base),
             (self._tensors.averaged, found.buffers),
-            *self._late.list_bases(),
+            *((lot.trained[0].tensors, found.late.lots[number]) for number, lot in self._late.lots.items()),
         ):
             index.add_base(tensors, base)
         index.add(found.own, found.state.untrained if found.state else {})

@@ -74,7 +74,7 @@ class Driver(driver.JobDriver):
         self._step = ExitStack()  # ends the present step of a framework
         super().__init__(group, options, holders, make_loop)
         self.rates = Rates(holders, self.tally, lambda: self._learner.status.progress, self.loop.note_scheduler)
-        self.stop_signal = StopSignal(lambda: self.is_attached and (self._learner.is_unmerged or self._has_last_model()))
+        self.stop_signal = StopSignal(self._prepare_stop)
         replica.is_stopping = lambda: self.stop_signal.has_come or group.stopping
 
     def _join(self) -> None:
@@ -88,8 +88,18 @@ class Driver(driver.JobDriver):
         if replica.size == 1:
             ending.call_at_any_exit(self._learner.drain_after_error)
 
-    def _has_last_model(self) -> bool:
-        return self._learner.status.is_leader and not self.is_finished and job_ends()
+    def _prepare_stop(self) -> bool:
+        """The stop signal has come. Returns whether the rank may end at once, or has work for its next step."""
+        if not self.is_attached:
+            return True
+        if self._learner.is_unmerged:
+            return False
+        if not self._learner.status.is_leader or self.is_finished:
+            return True
+        if activity.is_exchanging or replica.size > 1:
+            return not job_ends()
+        self._learner.save_last()
+        return True
 
     def note_entry(self) -> None:
         if torch.initial_seed() == self._script_seed:  # the script has seeded the generators again

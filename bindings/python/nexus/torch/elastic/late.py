@@ -20,7 +20,7 @@ from nexus.elastic import Coordinator
 from nexus.errors import Conflict, Error, NotFound
 from nexus.group import Group
 from nexus.torch.core.exchange import Fragments, count_elements
-from nexus.torch.core.model import SEED, ByName, Tensors, name_some
+from nexus.torch.core.model import SEED, Tensors, name_some
 from nexus.torch.core.rank import Refusal, log, patience_s
 from nexus.torch.core.state import Record
 
@@ -192,8 +192,10 @@ class Late:
         elif not self._poll and time.monotonic() >= self._due:
             self._poll, self._due = self._start_reading(), time.monotonic() + _POLL_S
 
-    def list_bases(self) -> list[tuple[ByName, torch.Tensor]]:
-        return [(lot.trained[0].tensors, lot.base) for lot in self._lots.values()]
+    @property
+    def lots(self) -> dict[int, Fragments]:
+        """All lots, by their numbers."""
+        return self._lots
 
     def describe(self) -> SavedLots:
         return SavedLots([astuple(row) for row in self._rows.values()], self._changes, {number: lot.base for number, lot in self._lots.items()})

@@ -18,6 +18,8 @@ from nexus.group import Group
 from nexus.torch.core.exchange import Layout, LinkWatch, Wishes, advice, copies, count_elements
 from nexus.torch.core.model import UNDONE, Loads, Tensors, Undoing, count_steps_written, differ, explain_drift, same_model, sample
 from nexus.torch.core.rank import RESUMED, Refusal, activity, job_ends, log, replica
+from nexus.torch.core.rank.ending import has_failed
+from nexus.torch.core.rank.last_model import SAVE_ERRORS
 from nexus.torch.core.start import Options
 from nexus.torch.core.state import Held, Holders, JointState, Snapshot, has_only_schedulers, loading
 from nexus.torch.core.state.revision import load_model
@@ -214,6 +216,10 @@ class Learner:
                     untrained=self._holders.untrained.read(), settings=self._holders.settings,
                     optimizers=self._holders.read_common_optimizers() if self._is_last else None)
 
+    @property
+    def has_final_weights(self) -> bool:
+        return not self.is_unmerged or bool(self._loads)
+
     def fetch_state(self, note: Note) -> Held | None:
         """Returns that of the newest checkpoint, if the note may lack a part of it."""
         # The note of the first pass cannot know yet whether the training changes frozen parameters.
@@ -386,8 +392,9 @@ class Learner:
         self.is_unmerged = False
         self._tally.stop_clock()
         self._is_last = replica.lead("the end of the job", job_ends)
-        if self._timeline.is_due(self.update(), self._is_last):
-            self._timeline.save(self.status)
+        is_stopping = self._is_last or replica.has_to_stop()
+        if self._timeline.is_due(self.update(), is_stopping):
+            self._timeline.save(self.status, waits=is_stopping)
         if not self._is_drained:
             self._stop_signal.obey()
 
@@ -418,11 +425,20 @@ class Learner:
             self.coordinator.close()
             self._stop_signal.obey()
 
+    def save_last(self) -> None:
+        """The rank ends, and its script may be anywhere. The leader saves the base, unless a merge writes into it."""
+        if self.timeline and not self.is_finished and self._merger.is_idle:
+            with suppress(*SAVE_ERRORS):
+                self._is_last = job_ends() and not self.is_unmerged  # otherwise an optimizer may be in its step
+                self._timeline.save(self.coordinator.status(), waits=True)
+
     def drain_after_error(self) -> None:
         """The stop signal also ends the workers of a loader, and that ends the script with an exception."""
         if replica.has_to_stop() and not self.is_finished:
             with suppress(Error):
                 self._drain()
+        elif has_failed():
+            self.save_last()
 
     def merge(self, may_lag: bool = False) -> None:
         if self._lags and self._loads and not may_lag:  # the script has chosen its final model

@@ -16,12 +16,12 @@ from nexus.torch.core.rank.last_model import die
 class StopSignal:
     """Handles SIGTERM. A handler of the script still runs, and then the script decides when it ends.
 
-    A follower of a replica ends with its leader. has_work: returns whether the rank has batches that are not merged.
+    A follower of a replica ends with its leader. prepare: returns whether the rank may end at once.
     """
 
-    def __init__(self, has_work: Callable[[], bool]):
+    def __init__(self, prepare: Callable[[], bool]):
         self.has_come = False
-        self._has_work, self._process = has_work, os.getpid()
+        self._prepare, self._process = prepare, os.getpid()
         self._former: Any = None
         self._is_handling = False
         self.install()
@@ -43,7 +43,7 @@ class StopSignal:
                 die()
             elif replica.process:  # it only serves its leader now, and the end of that must not look like a fault
                 os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
-            elif not self._has_work():
+            elif self._prepare():
                 self.obey()
         elif not self._is_handling:  # the script's handler may call the one before it
             self._is_handling = True

@@ -38,6 +38,8 @@ class Checkpoint(RecordWithNotes):
     end: Notes | None = None  # in the final one: the note with which its rank has said that it has finished
     at_exit: bool | None = None  # of a single rank. Its script may have given up within a batch, so a snapshot counts before it.
     momentum: Any = None  # of the outer optimizer, if the job ends
+    batches: int | None = None  # of a single rank, whose model is newer than the rest of the state
+    is_changed: bool | None = None  # the result has weights that the script has set, so the aggregators lack them
 
     @property
     def steady(self) -> list[Any]:
@@ -65,7 +67,8 @@ def open_checkpoint(
     def describe(stored: State) -> ModelIndex:
         found = Checkpoint.from_dict(stored)
         snapshot = Snapshot.from_dict(found.state)
-        progress = count_progress(found.result.notes, group.world_size, (snapshot.batches or 0) + snapshot.since)
+        batches = found.batches or (snapshot.batches or 0) + snapshot.since
+        progress = count_progress(found.result.notes, group.world_size, batches)
         index = ModelIndex(
             tensors,
             "fixed",
@@ -73,7 +76,7 @@ def open_checkpoint(
             progress,
             snapshot.schedule.loss if snapshot.schedule else None,
             _shorten(found, tensors),
-            find_parts(found.result),
+            Parts() if found.is_changed else find_parts(found.result),
         )
         index.add_base(tensors.trained, found.result.base)
         index.add_base(tensors.averaged, found.result.buffers)
@@ -83,9 +86,10 @@ def open_checkpoint(
     return GroupCheckpoint(group, describe)
 
 
-def write_final(checkpoint: GroupCheckpoint, note: Note, state: State, result: Result) -> None:
+def write_final(checkpoint: GroupCheckpoint, note: Note, state: State, result: Result, is_changed: bool) -> None:
     """The cycle of the note is the progress, so this file counts before an ordinary one of the last exchange."""
-    checkpoint.write_final(note.cycle, Checkpoint(state, result, repeat(note, 1)).to_dict())
+    final = Checkpoint(state, result, repeat(note, 1), is_changed=is_changed or None)
+    checkpoint.write_final(note.cycle, final.to_dict())
 
 
 def _read_newest(checkpoint: GroupCheckpoint) -> tuple[int, Checkpoint | None]:
@@ -158,7 +162,8 @@ def _drop_unmerged_of_all(state: State, tensors: Tensors) -> None:
 
 
 def write_last(checkpoint: GroupCheckpoint, store: Store, tensors: Tensors, cycle: int = 0, result: Result | None = None) -> None:
-    """The job ends. Writes the newest result, which is this one or that in the log, with the newest snapshot. That may be older."""
+    """The rank ends. Writes the newest result, which is this one or that in the log, with the newest snapshot.
+    That snapshot may be older."""
     checkpoint.wait()
     if checkpoint.written >= cycle > 0:
         return
@@ -172,6 +177,20 @@ def write_last(checkpoint: GroupCheckpoint, store: Store, tensors: Tensors, cycl
         _drop_unmerged_of_all(state, tensors)
     if result.size == count_elements(tensors.trained):  # otherwise parameters are joining
         checkpoint.write(cycle, Checkpoint(state, result).to_dict())
+
+
+def write_own_model(checkpoint: GroupCheckpoint, store: Store, tensors: Tensors, cycle: int, batches: int) -> None:
+    """A single rank ends. Writes its model, which has so many batches, with the newest snapshot. That may be older."""
+    store.settle()
+    if not (trail := store.find_trail()):
+        return
+    snapshot = Snapshot.from_dict(state := dict(store.read_snapshot(trail.first)))
+    is_newer = batches > (snapshot.batches or 0) + snapshot.since
+    if is_newer:
+        snapshot.own = {name: tensor.detach() for name, tensor in tensors.own.items()}
+        state.update(snapshot.to_dict())
+    found = Checkpoint(state, Result(), at_exit=True, batches=batches if is_newer else None)
+    checkpoint.write(max(cycle, 1), found.to_dict())
 
 
 def _convert(found: Checkpoint, model: ByName, tensors: Tensors, fragments: Fragments | None) -> None:
@@ -203,7 +222,7 @@ def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None,
     elif RESUMED and model and bool(fragments) != bool(found.result.size):
         _convert(found, model, tensors, fragments)
     log.info("rank %d has read the checkpoint of step %d", rank, snapshot.steps)
-    if checkpoint.has_newer_base and not rank:
+    if (checkpoint.has_newer_base or found.batches) and not rank:
         log.warning("the model is newer than the rest of the checkpoint. The data, the schedulers and the optimizers "
                     "continue at step %d, so the ranks repeat some steps", snapshot.steps)
     tell_skipped(rank, snapshot.since if rank else 0)

@@ -69,10 +69,11 @@ class Checks:
             path.touch()
             raise ending.Refusal(text) if is_repeated else Invalid(text)
 
-    def check_end(self, signs: list[Signs], is_same: bool, changed: list[str], changed_frozen: list[str]) -> None:
+    def check_end(self, signs: list[Signs], is_same: bool, changed: list[str], changed_frozen: list[str],
+                  may_differ: bool) -> None:
         """is_same: all ranks have the same parameters. changed, changed_frozen: those that the script of this one has changed."""
         rank, loaded = self._group.rank, {one.weights for one in signs}
-        if not is_same and not are_close([one.sketch for one in signs]):
+        if not (is_same or may_differ) and not are_close([one.sketch for one in signs]):
             found = f"rank {rank} has changed {changed[0]}" if changed else "a rank has changed parameters"
             raise ending.disagree(self._group, f"the ranks end with different models: {found} after the last exchange. "
                                                "If the script does that on purpose, call run.finish() before")

@@ -359,7 +359,7 @@ class Driver(driver.JobDriver):
         self._has_saved = True
         self.save_state()
         version = self.version
-        learner.meet(self._has_stepped)
+        learner.meet(self._has_stepped, may_differ=self.loop.is_framework and self.loop.has_passes)
         self._schedule.end()
         if has_unmerged and not version:
             raise Invalid(f"the script has ended after {self.steps} steps, before the first exchange, so each rank "

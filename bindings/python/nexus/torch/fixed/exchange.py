@@ -168,10 +168,11 @@ class Exchange:
         could continue at this moment."""
 
     def save_now(self, read: Callable[[], State]) -> None:
-        """If the job ends, writes a checkpoint between two exchanges."""
+        """The rank must stop: writes a checkpoint between two exchanges."""
 
-    def save_last(self) -> None:
-        """The job ends: writes the newest common model into a checkpoint. The script may be anywhere."""
+    def save_last(self, batches: int | None) -> None:
+        """The rank ends: writes the newest common model into a checkpoint. The script may be anywhere.
+        batches: the model has the weights after so many; None: that is not sure."""
 
     def write_model(self) -> None:
         """Copies the common parameters into the model."""
@@ -184,7 +185,7 @@ class Exchange:
         """Returns the names of the parameters that do not have the common values."""
         return []
 
-    def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State]) -> bool:
+    def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State], keeps_weights: bool) -> bool:
         """Waits until the scripts of all ranks have ended. Returns whether they have the same parameters. changed:
-        the model does not have the common ones."""
+        the model does not have the common ones. keeps_weights: the model's weights are the final ones."""
         raise NotImplementedError

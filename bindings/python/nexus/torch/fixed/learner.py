@@ -10,7 +10,8 @@ from typing import Protocol
 from nexus.group import Group
 from nexus.torch.core.exchange import advice, copies, count_elements
 from nexus.torch.core.model import UNDONE, ByName, Tensors, Undoing, Watch, sketch
-from nexus.torch.core.rank import RELEASE_0_4, Refusal, log, replica, task_path
+from nexus.torch.core.model.last_step import LastStep
+from nexus.torch.core.rank import RELEASE_0_4, Refusal, job_ends, log, replica, task_path
 from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.start import Options
 from nexus.torch.core.state import Holders, JointState, Snapshot, State, is_power_of_two, last_step, loading, select_own
@@ -68,6 +69,7 @@ class Learner:
                                                  ATTRIBUTES, ("resume", "find", "save_last"))
         self._frozen, self._checks = Frozen(group, self._tensors), Checks(group, holders)
         self._watch, self._undoing = Watch(holders.models, self._tensors.trained), Undoing(self._tensors.trained)
+        self._last_step = LastStep(self._tensors.learned) if group.world_size == replica.size == 1 else None
         self._release = RELEASE_0_4  # as in a Snapshot
         self.batches = self.since = 0  # before the last exchange, and since it began
         self._found_total = 0.0  # from a scheduler
@@ -92,19 +94,23 @@ class Learner:
         self._holders.untrained.watch(self._tensors)
         self._frozen.keep(self._holders.untrained, saved)
         self._watch.begin(True)
-        self._last_model = LastModel(self._save_last, _LAST_EXCHANGE_S)
+        self._last_model = LastModel(self._save_last, _LAST_EXCHANGE_S, is_alone=bool(self._last_step))
         self._release = saved.release if saved else self._release
         return saved
 
     def _save_last(self) -> bool:
         if not self._group.rank and not self._is_saving:
-            self.exchange.save_last()
-        return not self._is_saving and (self._leaves or not replica.process)  # the leader may need its followers
+            is_sure = self._last_step and self._last_step.is_in_model
+            self.exchange.save_last(self.batches + self.since if is_sure else None)
+        is_needed = replica.process > 0 and job_ends() and not self._leaves  # by the leader
+        return not (self._is_saving or is_needed)
 
     def refresh(self) -> None:
         """Follows the tensors that the script has replaced, and the modules that a trainer has wrapped."""
         self._watch.loads.watch(self._holders.models)
         self._tensors.refresh(self._holders.models, self._holders.optimizers)
+        if self._last_step:
+            self._last_step.follow(self._tensors.learned)
 
     # ---- steps and exchanges ----
 
@@ -126,6 +132,8 @@ class Learner:
     def count_batch(self) -> None:
         self.end_lag()
         self.since += 1
+        if self._last_step:
+            self._last_step.note()
         if is_power_of_two(self.batches + self.since):  # the peak of the rate may lie between two exchanges
             self._holders.read_rate_share()
         is_last = self._last_model.is_waiting and self._group.world_size == replica.size == 1  # it needs no other rank
@@ -307,18 +315,20 @@ class Learner:
         self._advance(hurry=True)
         return has_unmerged
 
-    def meet(self, is_in_batch: bool) -> None:
-        """Waits until the scripts of all ranks have ended, and compares the models."""
+    def meet(self, is_in_batch: bool, may_differ: bool) -> None:
+        """Waits until the scripts of all ranks have ended, and compares the models. may_differ: a trainer may have
+        given each rank weights of its own since the last exchange."""
         said: list[Signs] = []
 
         def check(signs: dict[int, Signs]) -> None:
             self._checks.require_ended(signs, self._owner.steps)
             said[:] = signs.values()
 
-        changed = [] if self.since or is_in_batch or self._has_unsent or self.has_loaded else self.exchange.find_changes()
+        is_merged = not (self.since or is_in_batch or self._has_unsent)
+        changed = self.exchange.find_changes() if is_merged and not self.has_loaded else []
         own = self._checks.make_signs(True, self._watch.present_mark() if self.has_loaded else 0)
         frozen = self._holders.untrained.list_changed() if self._group.world_size > 1 else []
         own.sketch = sketch(self._tensors.trained.values())
         own.frozen = replica.lead("the frozen parameters", lambda: self._tensors.describe_frozen()[0] % 2**32 if frozen else 0)
-        is_same = self.exchange.meet(own, bool(changed), check, self._state.read)
-        self._checks.check_end(replica.lead("the signs", lambda: said), is_same, changed, frozen)
+        is_same = self.exchange.meet(own, bool(changed), check, self._state.read, is_merged or self.has_loaded)
+        self._checks.check_end(replica.lead("the signs", lambda: said), is_same, changed, frozen, may_differ)

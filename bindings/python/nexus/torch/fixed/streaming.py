@@ -26,6 +26,7 @@ from nexus.torch.core.exchange import (
     Wishes,
     advice,
     count_elements,
+    final_weights,
     policy,
 )
 from nexus.torch.core.model import Tensors
@@ -90,6 +91,7 @@ class Streaming(Exchange):
         self._steps = 0  # the batches of this process, until the last exchange began
         self._wants_snapshot = True
         self._ends = self._has_final = False  # this rank writes the final checkpoint; it has done that
+        self._keeps_weights = False  # as in ``meet``
         self._counted: dict[int, tuple[int, int]] = {}  # by rank: the batches after and before its last cycle
 
     @property
@@ -346,10 +348,10 @@ class Streaming(Exchange):
             self._clock.resume()
 
     def save_now(self, read: Callable[[], State]) -> None:
-        if job_ends() and self.version and not (self._replayed or self._has_final):
+        if self.version and not (self._replayed or self._has_final):
             self._checkpoint.write(self.version, self._describe(read).to_dict())
 
-    def save_last(self) -> None:
+    def save_last(self, batches: int | None) -> None:
         is_steady = not (self._window or self._replayed)
         checkpoints.write_last(self._checkpoint, self._store, self._tensors, self.version * is_steady, self._result() if is_steady else None)
 
@@ -383,7 +385,10 @@ class Streaming(Exchange):
             self._ends = 4 * len(self._fragments.base) / rate < _QUICK_COPY_S
             state = read()
             self._ends, self._has_final = False, True
-            checkpoints.write_final(self._checkpoint, note, state, self._replayed or self._result())
+            result = self._replayed or self._result()
+            if changed := final_weights.read_changed([self._fragments]) if self._keeps_weights else None:
+                result = replace(result, base=changed[0].parameters, buffers=changed[0].buffers)
+            checkpoints.write_final(self._checkpoint, note, state, result, bool(changed))
 
     def _say_finished(self, note: Note, read: Callable[[], State]) -> Notes:
         """Ranks leave when all have said this. From then on only the checkpoint can help one that moves."""
@@ -396,7 +401,8 @@ class Streaming(Exchange):
                 self._write_final(note, read)
             raise
 
-    def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State]) -> bool:
+    def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State], keeps_weights: bool) -> bool:
+        self._keeps_weights = keeps_weights
         own = self._model_checksum() if changed else checksum(self._fragments.base)
         while True:
             self._store.settle()

@@ -27,6 +27,7 @@ class _Hooks:
         self._global_step = 0  # before the present step
         self._first_schedulers: list[Any] = []
         wrap(trainer.strategy, "process_dataloader", self.process_dataloader)
+        wrap(trainer.strategy, "on_train_end", self.finish)
 
     def __reduce__(self) -> Any:
         return type(self).__bases__[1], ()  # a copy of the trainer gets a callback that does nothing
@@ -93,6 +94,14 @@ class _Hooks:
         self._called = True
         if self._run.state[SCHEDULERS] != self._first_schedulers:  # a restarted trainer would not make them again
             self._run.state[SCHEDULERS] = []
+        if self._run.replaying:  # the training was over before this rank came
+            self._run.finish()
+        else:
+            self._run.merge()
+
+    def finish(self, end: Any) -> None:
+        """The callbacks and the module have ended the training. They may have given the model averaged weights."""
+        end()
         self._run.finish()
 
 

@@ -14,6 +14,7 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.core.exchange.fragments import Fragment, Fragments
+from nexus.torch.core.model import ByName, as_real
 
 #: A tensor has jumped if it has a value of more than so many times its scale. A variance is a square, and follows the
 #: data of its rank, so buffers may grow more.
@@ -64,6 +65,29 @@ class Jump:
                           "merged. Its worker may be broken, or its data")
 
 
+def _list_broken(tensors: ByName) -> list[str]:
+    reals = {name: as_real(one) for name, one in tensors.items() if one.layout == torch.strided and not one.is_meta}
+    sizes = {name: largest(values) for name, values in reals.items() if values.is_floating_point()}
+    return [name for name, size in sizes.items() if not math.isfinite(size)]
+
+
+def _explain_broken(rank: int, name: str) -> str:
+    return f"rank {rank}: {name} contains NaN or infinity. {_ADVICE}"
+
+
+class Finite:
+    """Checks weights that are not sent. It spares those that the script has made with infinite values."""
+
+    def __init__(self, tensors: ByName, rank: int):
+        self._spared, self._rank = set(_list_broken(tensors)), rank
+
+    def require(self, tensors: ByName, kind: type[Invalid] = Invalid) -> None:
+        """Raises an error of this kind if a tensor is not finite."""
+        for name in _list_broken(tensors):
+            if name not in self._spared:
+                raise kind(_explain_broken(self._rank, name))
+
+
 def check(fragments: Fragments, fragment: Fragment, sent: torch.Tensor, rank: int, has_base: bool = True) -> Jump | None:
     """Returns the largest jump in ``sent``, a copy of the model's values. Raises :class:`Invalid` if they are not
     finite, or too large for any weight. has_base: the base is the one from which the model has started."""
@@ -71,7 +95,7 @@ def check(fragments: Fragments, fragment: Fragment, sent: torch.Tensor, rank: in
     for name, _, place in fragment.spans:
         size, base = float(largest(sent[place])), fragment.base[place]
         if not math.isfinite(size):
-            raise Invalid(f"rank {rank}: {name} contains NaN or infinity. {_ADVICE}")
+            raise Invalid(_explain_broken(rank, name))
         if has_base and size > growth and (excess := size / growth / _scale(base)) > 1:
             jumps.append(Jump(rank, name, base, size, excess, growth))
     jump = max(jumps, key=lambda one: one.size, default=None)

@@ -30,6 +30,10 @@ class Activity:
         self._group, self._processes = group, processes
         group.count_steps(0)
 
+    @property
+    def is_exchanging(self) -> bool:
+        return self._is_exchanging
+
     def exchanging(self, function: Function) -> Function:
         """Decorates a function that works or waits for an exchange. Such functions may call each other."""
         @functools.wraps(function)

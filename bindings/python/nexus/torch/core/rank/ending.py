@@ -83,6 +83,11 @@ def explain_unfinished_return(rank: int, name: str = "run") -> Invalid:
                    f"training is. A script must not skip epochs to resume, and must not stop early while {name}.replaying is true")
 
 
+def has_failed() -> bool:
+    """Returns at the exit whether an exception has ended the script."""
+    return getattr(sys, "last_value", None) is not None
+
+
 def call_at_any_exit(function: Callable[[], object]) -> None:
     """Calls a function also after an exception, but not in a fork. It comes before the functions of earlier calls."""
     process = os.getpid()
@@ -94,7 +99,7 @@ def call_at_exit(group: Group, finish: Callable[[], None], is_training: Callable
 
     is_training: the loop has not ended properly. So the other processes of the rank may wait for this one in a step."""
     def end() -> None:
-        if getattr(sys, "last_value", None) is not None:
+        if has_failed():
             return
         try:
             seconds = patience_s() if replica.size > 1 and is_training() else math.inf

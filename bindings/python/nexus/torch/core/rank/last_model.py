@@ -1,4 +1,4 @@
-"""Lets a rank write the newest common model when its job is stopped, before the stop signal ends it."""
+"""Lets a rank write the newest common model before a stop signal or an error ends it."""
 
 from __future__ import annotations
 
@@ -11,8 +11,12 @@ from contextlib import suppress
 
 from nexus.errors import Error
 from nexus.torch.core.rank.activity import activity
-from nexus.torch.core.rank.ending import call_at_any_exit
+from nexus.torch.core.rank.ending import call_at_any_exit, has_failed
 from nexus.torch.core.rank.task_files import job_ends
+
+#: What a save may raise when the rank ends anyway. After a fault of a GPU, PyTorch raises RuntimeError.
+SAVE_ERRORS = Error, OSError, RuntimeError
+_RETRY_S = 3.0
 
 
 def die() -> None:
@@ -26,41 +30,58 @@ def die() -> None:
 
 
 class LastModel:
-    """Handles the stop signal. If the job ends, the process goes on until it calls ``offer``, or for so many seconds. Then it saves.
+    """Handles the stop signal: it saves, and ends the process. A preempted job may never run again, so it saves too.
 
-    save: may be called between any two instructions of the script. It returns False if it cannot write the model there. Then
-    the signal waits for the next call of ``offer``. If the script handles the signal itself, ``save`` is called at its exit.
+    seconds: the process first goes on until it calls ``offer``, at most so long. It does that only if the whole job
+    ends, or if it ``is_alone``: other ranks must not wait for it.
+
+    save: may be called between any two instructions of the script. It returns False if it cannot write the model there.
+    Then the signal waits for the next call of ``offer``. If the script fails, or handles the signal itself, ``save`` is
+    called at its exit.
     """
 
-    def __init__(self, save: Callable[[], bool], seconds: float = 0):
-        self._save, self._seconds, self._process, self.is_waiting = save, seconds, os.getpid(), False
+    def __init__(self, save: Callable[[], bool], seconds: float = 0, is_alone: bool = False):
+        self._save, self._seconds, self._is_alone = save, seconds, is_alone
+        self._process = os.getpid()
+        self._has_come = False
+        self.is_waiting = False  # the signal has come, and the model is not saved yet
         call_at_any_exit(self._end)
         if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL and threading.current_thread() is threading.main_thread():
             signal.signal(signal.SIGTERM, self)
 
     def _try(self) -> bool:
         self.is_waiting = False  # the timer must not interrupt this
-        with suppress(Error, OSError):
-            self.is_waiting = job_ends() and not self._save()
+        with suppress(*SAVE_ERRORS):
+            self.is_waiting = not self._save()
         return not self.is_waiting
 
     def _end(self) -> None:
-        self._try()
-        if self._seconds < 0:
+        if self._has_come or has_failed() or job_ends():
+            self._try()
+        if self._has_come:
             die()
 
     def __call__(self, *_: object) -> None:
         if not isinstance(signal.getsignal(signal.SIGTERM), LastModel):  # a handler of the script passes it on
             return
-        if os.getpid() != self._process or not job_ends():
+        if os.getpid() != self._process:
             die()
-        if self._seconds < 0:  # it has come before
-            return self.offer()
-        seconds, self._seconds, self.is_waiting = self._seconds, -1, True
+        if self._has_come:
+            return self._end_wait()
+        self._has_come = self.is_waiting = True
         sys.excepthook = lambda *_: None  # the signal has ended the workers of a loader, and that ends the script
+        goes_on = job_ends() or self._is_alone
+        if not goes_on:
+            self.offer()
+        seconds = self._seconds if goes_on else _RETRY_S
         timer = threading.Timer(seconds, signal.pthread_kill, (threading.get_ident(), signal.SIGTERM))
         timer.daemon = True
         timer.start()
+
+    def _end_wait(self) -> None:
+        self.offer()
+        if self.is_waiting and not job_ends():
+            die()
 
     def offer(self) -> None:
         if self.is_waiting and self._try():
