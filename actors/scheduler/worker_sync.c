@@ -43,6 +43,7 @@ struct peer {
     const message_t *unclear;
     int64_t unclear_ns;
     bool unchecked;        /* the report has not been compared with the ledger */
+    bool has_fresh_step;   /* its report has a step that is due if no other report follows */
     bool retry;            /* worker_sync_tick sets unchecked again */
     bool is_due;           /* it is in the list of that name */
     bool is_unconfirmed;   /* its reports have an older assignment */
@@ -151,6 +152,17 @@ static void drop_metrics (context_t *ctx, peer_t *peer)
 
 /*  ---- from reports to the ledger -------------------------------------------------------- */
 
+enum { LAST_STEP_MS = 3000 }; /* a step that no other follows for so long may be the last one */
+
+/*  Such a step is recorded at once, because its worker may be lost. */
+static bool is_new_step (const job_t *job, const trained_t *report, int64_t clock_ms)
+{
+    trained_t taken = job->trained;
+    trained_take (&taken, report, clock_ms);
+    return report->step_ms >= LAST_STEP_MS ? taken.progress != job->trained.progress
+                                           : trained_is_due (&job->trained, report, clock_ms);
+}
+
 static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
                                const task_state_t *state, int64_t clock_ms)
 {
@@ -170,7 +182,7 @@ static bool is_new_task_state (const cluster_job_t *job, const peer_t *peer,
                !standstill_equal (&task->standstill, &state->standstill) ||
                (!record_key_is_zero (&task->suspect) && task_has_run_long (task, clock_ms)) ||
                model_size_has_news (&job->job.model, &state->model) ||
-               trained_is_due (&job->job.trained, &state->trained, clock_ms) ||
+               is_new_step (&job->job, &state->trained, clock_ms) ||
                (state->release && state->release < job->job.oldest_release) ||
                (task->runs.count &&
                 (state->memory_peak > task_memory_peak (task) ||
@@ -247,12 +259,22 @@ static void propose_states (worker_sync_t *self, context_t *ctx, peer_t *peer,
                            .clock_ms = clock_ms,
                            .tasks = {tasks, 0},
                            .shards = {shards, 0}};
+    const int64_t age_ms = NS_TO_MS (context_now (ctx) - peer->report_ns);
+    peer->has_fresh_step = false;
     for (size_t i = 0; i < report->tasks.count && news.tasks.count < NEWS_MAX; i++) {
         task_state_t state = report->tasks.items[i];
         state.model.is_pinned &= cluster->version >= CLUSTER_VERSION_0_5; /* an older master drops it */
-        if (cluster->version < CLUSTER_VERSION_0_5)
+        if (cluster->version < CLUSTER_VERSION_0_5 || !state.trained.progress ||
+            (uint64_t)state.trained.step_ms > TRAINED_MAX)
             state.trained = (trained_t){0};
+        else
+            state.trained.step_ms += age_ms;
+        peer->has_fresh_step |= state.trained.progress && state.trained.step_ms < LAST_STEP_MS;
         const cluster_job_t *job = find_job_of (worker, state.job_id);
+        /*  The last report of a lost worker is read again, and must not replace the reason for the loss. */
+        if (job && state.rank < job->task_count && job->tasks[state.rank].lost &&
+            state.phase == TASK_RUNNING)
+            state.reason = job->tasks[state.rank].reason;
         if (!is_new_task_state (job, peer, &state, clock_ms))
             continue;
         if (state.phase == TASK_FAILED &&
@@ -478,6 +500,8 @@ void worker_sync_tick (worker_sync_t *self, const context_t *ctx, int64_t clock_
         peer_t *peer = self->peers.items[i].value;
         const bool has_waited = peer->assign_ms && clock_ms >= peer->assign_ms;
         self->unconfirmed += peer->is_unconfirmed && peer->report_ns > recent_ns;
+        peer->retry |= peer->has_fresh_step &&
+                       context_now (ctx) - peer->report_ns >= MS_TO_NS (LAST_STEP_MS);
         if (peer->retry || has_waited || (peer->is_outdated && !self->is_busy))
             make_due (self, peer);
         peer->is_outdated |= has_waited;

@@ -33,10 +33,15 @@ if ending == "goes-on":
 save(10)
 ask("send", "sending")
 group.report(1, loss=float("nan"))
+if ending == "is-lost":  # the masters record the first report at once, and the next one only when none follows
+    group.note_progress(11, 10)
+    group.deliver_reports()
+    while not Path("go").exists():
+        time.sleep(0.02)
 group.note_progress(50, 40)
 if ending == "raises":
     raise ValueError("a typo")
-if ending == "is-killed":
+if ending in ("is-killed", "is-lost"):
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     group.deliver_reports()
     print("trained", flush=True)
@@ -70,3 +75,17 @@ output=$(submit succeeds "attempts: 0" --wait 2>&1) || fail "$output"
 [[ $output != *warning* ]] || fail "a final model needs no warning: $output"
 expect 0 "succeeded" "$nexus" job resume succeeds-4 --wait -- goes-on
 expect 0 "^Model +progress 50" "$nexus" job show succeeds-5
+
+# The last report of a worker counts, although no other one follows.
+lost=$(submit is-lost "attempts: 0")
+until_true 60 "the first progress" shows "$lost" "training is at 11"
+touch "$dir/w1/tasks/$lost.0/go"
+until_true 60 "the rank has trained" says "$lost" trained
+submit reported "attempts: 0" --wait >/dev/null # so the worker has reported since
+supervisor=$(cat "$dir/supervisor.pid")
+at_exit "kill -CONT $supervisor"
+kill -STOP "$supervisor" # it would start the worker again
+kill -KILL "$(pid_of w1)"
+until_true 60 "job show warns" shows "$lost" "^Warning .*$lacks; it is recovering"
+"$nexus" job stop "$lost" >/dev/null
+until_true 60 "it names the worker" shows "$lost" "^Warning .*$lacks; rank 0 has ended .*worker w1"
