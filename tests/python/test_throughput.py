@@ -53,6 +53,14 @@ def test_only_the_outer_call_of_an_exchange_counts():
     assert told == [(0,), IN_EXCHANGE, BETWEEN_STEPS, IN_STEPS, (4, 3, 10)]
 
 
+def test_a_model_is_sure_to_have_the_steps_before_the_former_exchange():
+    activity, told = Activity(), {}
+    activity.start(SimpleNamespace(count_steps=lambda *_: None, note_progress=told.__setitem__), 1)
+    for progress in range(101, 114):  # after a restart; an exchange ends after each fourth step
+        activity.note_model(progress, (progress - 1) // 4)
+    assert [told[progress] for progress in (101, 105, 108, 109, 112, 113)] == [0, 0, 0, 104, 104, 108]
+
+
 @pytest.mark.parametrize("period, warm_up", [(1, 0), (1, 10), (25, 0)])
 def test_a_scheduler_tells_the_length(period, warm_up):
     optimizer = make()[1]
