@@ -148,7 +148,8 @@ def train(folder, how):
 class Jobs:
     """A job, and those that resume it."""
 
-    def __init__(self, cluster, folder, how, ranks):
+    def __init__(self, cluster, folder, how, ranks, program=train):
+        self.program = program
         if how.startswith(("trainer", "lightning")):
             pytest.importorskip("transformers" if how.startswith("trainer") else "lightning")
         self.cluster, self.folder, self.how, self.ranks, self.job = cluster, folder, how, ranks, ""
@@ -159,9 +160,16 @@ class Jobs:
         gang = {"min": int(least), "max": int(most), "elastic": True} if most else {"min": int(least)}
         if self.job:
             printed = self.cluster.nexus("job", "resume", self.job, *options)
-            self.job = next(name for name in re.findall(r"train-\d+", printed) if name != self.job)
+            self.job = next(name for name in re.findall(rf"{self.program.__name__}-\d+", printed) if name != self.job)
         else:
-            self.job = self.cluster.submit(train, str(self.folder), self.how, gang=gang, restart={"attempts": 1})
+            self.job = self.cluster.submit(self.program, str(self.folder), self.how, gang=gang, restart={"attempts": 1})
+
+    def stop_after(self, count):
+        while len(self.read_steps()) < count:
+            assert self.cluster.phase(self.job) != "failed", self.cluster.logs(self.job, 0)
+            time.sleep(0.1)
+        self.cluster.nexus("job", "stop", self.job)
+        self.cluster.wait(self.job)
 
     def finish(self):
         """Returns the log of rank 0."""
@@ -218,11 +226,7 @@ def test_a_job_that_has_succeeded_trains_on_with_the_changes_of_its_script(clust
 def test_a_script_with_fewer_epochs_ends_with_the_trained_model(cluster, tmp_path, how, ranks):
     jobs = Jobs(cluster, tmp_path, how, ranks)
     jobs.start(epochs=1000)
-    while len(jobs.read_steps()) < 4.5 * BATCHES:
-        assert cluster.phase(jobs.job) != "failed", cluster.logs(jobs.job, 0)
-        time.sleep(0.1)
-    cluster.nexus("job", "stop", jobs.job)
-    cluster.wait(jobs.job)
+    jobs.stop_after(4.5 * BATCHES)
     cluster.nexus("job", "model", jobs.job, str(tmp_path / "before"))
     log = jobs.run(epochs=2)
     assert not jobs.read_steps()
@@ -259,3 +263,37 @@ def test_the_changes_survive_a_restart(cluster, tmp_path, before, after):
     rates, decays = zip(*jobs.read_steps())
     assert 0.0019 < min(rates) <= max(rates) <= 0.002 and set(decays) == {0.5}
     assert "rank 1 has restored" in cluster.logs(jobs.job, 1)
+
+
+def patient(folder, _):
+    """It stops early if two tests in a row find no better model."""
+    script = Script(folder)
+    optimizer, best, stale = script.make_optimizer(), float("inf"), 0
+    run = nexus.torch.diloco(script.model, optimizer, script.loader, every=4)
+    for epoch in range(script.epochs):
+        for x, y in script.loader:
+            script.step(x, y, optimizer, run)
+        with torch.no_grad():
+            loss = nn.functional.mse_loss(script.model(X), DATA.tensors[1]).item()
+        best, stale = (loss, 0) if loss < best else (best, stale + 1)
+        print("epoch", epoch, "is over")
+        if stale == 2:
+            break
+
+
+def counted(folder, _):
+    script = Script(folder)
+    optimizer, batches = script.make_optimizer(), (batch for _ in range(10_000) for batch in script.loader)
+    run = nexus.torch.diloco(script.model, optimizer, script.loader, every=4)
+    for number in range(script.epochs * BATCHES):  # noqa: B007 - Nexus reads it
+        script.step(*next(batches), optimizer, run)
+    run.merge()
+
+
+@nightly
+@pytest.mark.parametrize(("program", "text"), [(patient, "epoch 39 is over"), (counted, "over number has begun anew")])
+def test_the_way_to_the_checkpoint_does_not_mislead_a_script(cluster, tmp_path, program, text):
+    jobs = Jobs(cluster, tmp_path, "lines", "1", program)
+    jobs.start(epochs=1000, rate=1e-4)
+    jobs.stop_after(5.5 * BATCHES)
+    assert text in jobs.run(epochs=40, rate=1e-4)

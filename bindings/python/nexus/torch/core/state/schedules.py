@@ -66,7 +66,8 @@ def replay(holders: Holders, first: SavedRates, counts: Sequence[int]) -> SavedR
                                       min(count, getattr(one, "total_steps", 0) or count)))
     try:
         for group, values in zip(groups, first.groups):
-            group.update({name: torch.full_like(group[name], value) if torch.is_tensor(group.get(name)) else value
+            tensors = {name for name, value in group.items() if isinstance(value, torch.Tensor)}
+            group.update({name: torch.full_like(group[name], value) if name in tensors else value
                           for name, value in values.items() if value is not None})
         write_rates(holders, replace(first, groups=[]))
         with warnings.catch_warnings():
