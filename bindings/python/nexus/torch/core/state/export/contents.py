@@ -70,9 +70,12 @@ def choose_kept(frozen: ByName, equal: Collection[str], embeddings: Collection[s
     return others if fits else others & set(embeddings)
 
 
-def _explain(missing: Sequence[str], equal: Collection[str], bases: Sequence[Base]) -> str:
+def _explain(tensors: Tensors, present: Collection[str], equal: Collection[str], bases: Sequence[Base]) -> str:
     base = " and ".join(dict.fromkeys(one.name for one in bases))
-    same, others = [one for one in missing if one in equal], [one for one in missing if one not in equal]
+    public = {owner: name for name, owner in reversed(tensors.public.items())}
+    missing = [name for name in tensors.frozen if name not in present]
+    same = [public.get(name, name) for name in missing if name in equal]
+    others = [public.get(name, name) for name in missing if name not in equal]
     texts = [f"the model leaves out the frozen {name_some(same)}, which are those of {base}"] if same else []
     if others:
         origin = f"Nexus has not found their values in the files of {base}" if bases else "They have no named base"
@@ -131,9 +134,8 @@ class Export:
         frozen = {name: live[name].detach() for name in tensors.frozen
                   if name in self._kept and name not in saved and name in live and _can_keep(live[name])}
         present = {*saved, *frozen}
-        missing = [name for name in tensors.frozen if name not in present]
         layout = self._folder.arrange(present) if self._folder else Layout(notes=self._why_no_folder)
-        additions = Additions(frozen, layout, _explain(missing, self._equal, self._bases))
+        additions = Additions(frozen, layout, _explain(tensors, present, self._equal, self._bases))
         self._add_average(source, saved, additions)
         return additions
 
