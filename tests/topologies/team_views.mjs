@@ -163,6 +163,8 @@ async function lookInside() {
       if (!/jobs\/hold-2$/.test(address) || !response.ok) return response;
       const answer = await response.json();
       answer.tasks[0].runs[0].memory_peak = 1;
+      answer.job.trained = { progress: 106 };
+      answer.models.models = [{ progress: 32, bytes: 8, saved_ms: 1 }];
       return Response.json(answer);
     };
     location.hash = "#/jobs/hold-2";
@@ -171,6 +173,9 @@ async function lookInside() {
   await page.click("Read the stacks");
   await page.shows("sleep 600", ".inside .stack");
   await page.hasRow("Ranks", { "Peak memory": "[0-9.]+ [KM]iB" });
+  await page.shows("at progress 32 of 106 trained", ".facts");
+  await page.click("Save a fresh model", ".facts button");
+  await page.shows("Waiting for a fresh model", ".facts button");
   await fitsPhone();
 }
 
