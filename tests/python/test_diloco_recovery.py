@@ -119,7 +119,7 @@ def train(wishes: Wishes, rank: Rank, on_step: Callable[[int], None] = lambda _:
     if own["since"]:
         begin(True)
         advance(True, True)
-    assert exchange.meet(Signs(True, 0, 0), False, lambda _: None, read)
+    assert exchange.meet(Signs(True, 0, 0), False, lambda _: None, read, True)
     rank.wait()
     return [*weights.tolist(), *mean.tolist(), *(number for tensor in frozen for number in tensor.tolist())], first
 

@@ -89,10 +89,13 @@ def count(kind, ending):
     else:
         nexus.torch.diloco(model, optimizer, loader, every=10, outer_lr=1, outer_momentum=0)
     for epoch in range(2):
-        for _ in loader:
+        for number, _ in enumerate(loader, 1):
             optimizer.zero_grad()
             model(torch.nan if ending == "diverges" and epoch else 1).backward()
             optimizer.step()
+            if ending == "tests in a batch" and epoch and number == len(loader):
+                print("weight", net.weight.item())
+                time.sleep(600)
     if ending == "loads":
         net.load_state_dict({"weight": torch.tensor([5.0])})
     print("weight", net.weight.item())
@@ -113,6 +116,16 @@ def read_weight(cluster, job):
 @pytest.mark.parametrize("kind", list_cases("one", "fixed", "elastic", "lone elastic", "ddp"))
 def test_a_stop_during_a_test_leaves_the_tested_model(cluster, tmp_path, kind):
     job = cluster.submit(count, kind, "tests", gang=GANGS[kind])
+    cluster.wait_for(job, 0, "weight")
+    cluster.nexus("job", "stop", job)
+    assert cluster.wait(job) == "cancelled"
+    assert take(cluster, job, tmp_path / "model").item() == read_weight(cluster, job) > 70
+
+
+@nightly
+@pytest.mark.parametrize("kind", ["one", "ddp"])
+def test_a_stop_during_a_test_within_a_batch_leaves_the_tested_model(cluster, tmp_path, kind):
+    job = cluster.submit(count, kind, "tests in a batch", gang=GANGS[kind])
     cluster.wait_for(job, 0, "weight")
     cluster.nexus("job", "stop", job)
     assert cluster.wait(job) == "cancelled"

@@ -86,6 +86,7 @@ class Progress:
         self._saved = SynchronousSnapshot()  # of the others, if this rank has restarted
         self._length = Length(holders)
         self.last_step, self._finite = LastStep(self._trained), outliers.Finite(self._trained, group.rank)
+        self.last_step.watch(holders.optimizers)
         self.steps, self.can_save, self.returning = 0, True, False
 
     @property

@@ -29,7 +29,7 @@ import torch
 
 from nexus.errors import Deadline, NotFound
 from nexus.group import Group
-from nexus.torch.core.rank import Hello, Refusal, log
+from nexus.torch.core.rank import Hello, Refusal, job_ends, log
 from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.state import GroupCheckpoint, State, SynchronousSnapshot, loading, pack, unpack
 from nexus.torch.ddp.loans import Loans
@@ -50,6 +50,7 @@ class Rounds:
         self._last_model, self._is_in_exchange = None if group.rank else LastModel(self._save_last), False
         self._lost = torch.zeros(group.world_size, dtype=torch.float32, device="cpu")  # 1 for each rank that has lost its state
         self._asking = self._has_final = False
+        self._has_waited = False  # for a moment at which the last model can be saved
         self._is_equal = False  # the result of ``equalize``
         self.ended = 0
         """How many rounds have ended."""
@@ -127,7 +128,10 @@ class Rounds:
         self._checkpoint.wait()
         if progress.returning or self._has_final or progress.steps <= self._checkpoint.written:
             return True
-        is_steady = self._is_in_exchange or progress.last_step.is_in_model
+        # Within a batch the schedulers may lack their step. So that state serves only if the batch does not end.
+        is_whole = not progress.last_step.is_in_batch or self._has_waited and job_ends()
+        is_steady = self._is_in_exchange or is_whole and progress.last_step.is_in_model
+        self._has_waited = True
         if is_steady:
             progress.require_finite()
             with progress.saving():

@@ -45,6 +45,9 @@ class Owner(Protocol):
     def divides_data(self) -> bool:
         """Whether the ranks are known to get different batches."""
 
+    @property
+    def returning(self) -> bool: ...
+
     def read_state(self) -> State: ...
 
 
@@ -98,10 +101,16 @@ class Learner:
         self._release = saved.release if saved else self._release
         return saved
 
+    def _count_own_batches(self) -> int | None:
+        """Returns those that the model of a single rank has. None: its weights may be others."""
+        step = self._last_step
+        if not (step and step.is_in_model) or self._owner.returning:
+            return None
+        return self.batches + self.since + (1 if step.is_in_batch else 0)
+
     def _save_last(self) -> bool:
         if not self._group.rank and not self._is_saving:
-            is_sure = self._last_step and self._last_step.is_in_model
-            self.exchange.save_last(self.batches + self.since if is_sure else None)
+            self.exchange.save_last(self._count_own_batches())
         is_needed = replica.process > 0 and job_ends() and not self._leaves  # by the leader
         return not (self._is_saving or is_needed)
 
@@ -111,6 +120,7 @@ class Learner:
         self._tensors.refresh(self._holders.models, self._holders.optimizers)
         if self._last_step:
             self._last_step.follow(self._tensors.learned)
+            self._last_step.watch(self._holders.optimizers)
 
     # ---- steps and exchanges ----
 

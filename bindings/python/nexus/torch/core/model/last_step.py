@@ -2,19 +2,29 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Any
+from weakref import WeakSet
+
 import torch
 
 from nexus.torch.core.model.tensors import ByName
 from nexus.torch.core.model.weights import Sample
+from nexus.torch.core.rank import uncompiled
 
 
 class LastStep:
     """A rank may have to save its model between any two instructions of the script. An optimizer may be writing the
-    weights then, or a test may have swapped in other ones."""
+    weights then, or a test may have swapped in other ones.
+
+    is_in_batch: the loop has not ended the batch of that step. Scripts test their model there too.
+    """
 
     def __init__(self, tensors: ByName):
         self.follow(tensors)
         self._writes = -1
+        self._watched: WeakSet[Any] = WeakSet()
+        self.is_in_batch = False
         self._sample: Sample | None = None  # a write through ``data`` is not counted
 
     def follow(self, tensors: ByName) -> None:
@@ -22,11 +32,19 @@ class LastStep:
         self._tensors = list(tensors.values())
         self._largest = sorted(self._tensors, key=lambda tensor: tensor.numel())[-1:]
 
+    def watch(self, optimizers: Sequence[Any]) -> None:
+        """Notes each of their steps. PyTorch 1.13 has no hook for that."""
+        for optimizer in (getattr(one, "optimizer", one) for one in optimizers):  # Accelerate wraps it
+            if hasattr(optimizer, "_optimizer_step_post_hooks") and optimizer not in self._watched:
+                self._watched.add(optimizer)
+                optimizer.register_step_post_hook(uncompiled(lambda *_: self.note(is_in_batch=True)))
+
     def _count_writes(self) -> int:
         return sum(tensor._version for tensor in self._tensors)
 
-    def note(self) -> None:
-        """A batch has ended, with its steps. This does not wait for a GPU."""
+    def note(self, is_in_batch: bool = False) -> None:
+        """A step or a batch has ended. This does not wait for a GPU."""
+        self.is_in_batch = is_in_batch
         self._writes, self._sample = self._count_writes(), Sample(self._largest)
 
     def forget(self) -> None:

@@ -73,7 +73,9 @@ class LastModel:
         goes_on = job_ends() or self._is_alone
         if not goes_on:
             self.offer()
-        seconds = self._seconds if goes_on else _RETRY_S
+        self._signal_again(self._seconds if goes_on else _RETRY_S)
+
+    def _signal_again(self, seconds: float) -> None:
         timer = threading.Timer(seconds, signal.pthread_kill, (threading.get_ident(), signal.SIGTERM))
         timer.daemon = True
         timer.start()
@@ -82,6 +84,7 @@ class LastModel:
         self.offer()
         if self.is_waiting and not job_ends():
             die()
+        self._signal_again(_RETRY_S)
 
     def offer(self) -> None:
         if self.is_waiting and self._try():
