@@ -67,6 +67,7 @@ class _Member:
     min_ranks: int
     quorum: int
     job: str
+    codec: str
 
     def report(self, step: int, **values: float) -> None:
         pass
@@ -76,7 +77,7 @@ def _join() -> _Member:
     _joined.append(group := join())
     replica.is_stopping = lambda: group.stopping
     activity.start(group, replica.size)
-    return _Member(group.rank, group.world_size, group.attempt, group.min_ranks, group.quorum, group.job)
+    return _Member(group.rank, group.world_size, group.attempt, group.min_ranks, group.quorum, group.job, group.codec)
 
 
 def greet(rank: int) -> None:
