@@ -12,6 +12,7 @@ from torch import nn
 from nexus.torch.core.model import Tensors
 from nexus.torch.core.state import Draft, Holders, ModelIndex, read_model
 from nexus.torch.core.state.export import Export, contents, named_base
+from nexus.torch.core.state.export.average import read_average
 from nexus.torch.core.state.regions import CHUNK_BYTES
 from nexus.torch.core.state.state_file import Split, read_state
 
@@ -118,3 +119,11 @@ def test_a_moving_average_is_found(tmp_path, make):
     entry = index.tensors["1.weight"]
     assert index.average == "model_ema of rank 0" and all("average" in one for one in index.tensors.values())
     assert training.has(entry["average"], before) and training.has(entry["offset"], model[1].weight)
+
+
+def test_an_average_has_its_own_statistics():
+    model = torch.nn.BatchNorm1d(1)
+    averaged = torch.optim.swa_utils.AveragedModel(model)
+    averaged.update_parameters(model)
+    averaged.module.running_mean += 7
+    assert read_average(averaged, [model])["running_mean"].item() == 7

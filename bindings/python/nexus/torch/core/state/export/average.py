@@ -48,7 +48,8 @@ def read_average(thing: Any, models: Sequence[torch.nn.Module]) -> ByName:
     named = name_tensors(models)
     names = {id(tensor): name for name, tensor in named.items()}
     inner = thing.children() if isinstance(thing, torch.nn.Module) else getattr(thing, "__dict__", {}).values()
-    for pairs in (pairs for holder in (thing, *inner) for pairs in _match(holder, models, named)):
+    matches = [pairs for holder in (thing, *inner) for pairs in _match(holder, models, named)]
+    for pairs in sorted(matches, key=len, reverse=True):  # a wrapper with buffers of its own matches only parameters
         is_other = any(one.requires_grad and one is not other for one, other in pairs)
         if is_other and not any(shards.is_sharded(other) for _, other in pairs):
             return {names[id(one)]: shards.local(other).to(one.dtype) for one, other in pairs if id(one) in names}
