@@ -193,6 +193,15 @@ def test_another_optimizer_begins_anew_on_the_same_curve(told):
     assert "the optimizer was SGD, and is AdamW now, so its moments begin anew" in told
 
 
+def test_another_batch_size_gets_a_warning(told):
+    first, second = Script("first"), Script("second")
+    for script, size in ((first, 2), (second, 4)):
+        script.revision.note_loader(torch.utils.data.DataLoader(range(8), size))
+    first.train(3)
+    second.resume(first.save())
+    assert len(told) == 1 and told[0].startswith("the batch size was 2, and is 4 now")
+
+
 def test_another_number_of_optimizers_is_refused():
     saved = stop()
     saved.settings.optimizers *= 2

@@ -225,7 +225,8 @@ class JobDriver(Driver):
     def _report_step(self, done: int) -> None:
         """done: the batches so far, in the unit of the length."""
         activity.note_progress(done, self._total or self._expected or self._length.find(done))
-        activity.note_model(self.progress, self.version)
+        is_alone = self.world == 1 and not self.is_elastic  # then each step gives a common model
+        activity.note_model(self.progress, done if is_alone else self.version)
         activity.count_step()
 
     @property
@@ -254,10 +255,15 @@ class JobDriver(Driver):
         if error:
             raise error
 
+    @property
+    def _has_loaded(self) -> bool:
+        """Whether the script has loaded weights since the last exchange."""
+        raise NotImplementedError
+
     def _end_script(self, finish: Callable[[], int]) -> None:
         """finish: returns the number of trained parameters."""
         if self._error:
             raise Invalid(f"the last exchange has failed: {self._error!r}")
         parameters = finish()
-        if not self.rank and not replica.process:
+        if not (self.rank or replica.process or self._has_loaded):  # loaded weights come from an earlier file
             self._saved_model.tell(parameters, self.is_elastic and self.group.attempt > 0)

@@ -82,6 +82,7 @@ class Progress:
         self._given = 0, 0  # the batches of the open pass, in that job and in this one
         self._counts: list[int] | None = None  # then: the steps of the schedulers in this job
         self._revision = Revision(holders, not RESUMED or group.oldest_release >= RELEASE_0_5)
+        self._revision.note_loader(loader)
         self._made: ByName = {}  # in a resumed job, until the first pass: the model as the script has made it
         self._saved = SynchronousSnapshot()  # of the others, if this rank has restarted
         self._length = Length(holders)
@@ -145,7 +146,7 @@ class Progress:
         share = None if stream else self._data.divide(self._loader, has_processes=False)
         self._data.watch(stream)
         start.seed_rank(self._group.rank)
-        self._keep_buffers()
+        self.keep_buffers()
         self._batches = len(share) if share else None
         self._passes = self._script.follow(self._loader, self.holders.optimizers, share, stream, self,
                                            self._target() if self.returning else None)
@@ -164,7 +165,7 @@ class Progress:
     def _write_model(self, values: ByName) -> None:
         for name, tensor in self._list_saved().items():
             loading.copy(tensor, values[name])
-        self._keep_buffers()
+        self.keep_buffers()
         self._on_restored()
 
     @property
@@ -186,7 +187,7 @@ class Progress:
         self._diary.keep(self.steps)
         self._starts.keep(self._position.number)
 
-    def _keep_buffers(self) -> None:
+    def keep_buffers(self) -> None:
         self._buffers = {name: tensor.clone() for name, tensor in tensors_of(self._model).items()
                          if not isinstance(tensor, torch.nn.Parameter)}
 
@@ -196,7 +197,7 @@ class Progress:
         self.last_step.forget()
         activity.note_progress(self.steps, self._length.find(self.steps))
         activity.note_model(self.steps * self._group.world_size, self.steps)
-        self._keep_buffers()
+        self.keep_buffers()
         self._position, self._gradients, self._exchanged = replace(self._passes.position, pending=0), {}, True
         self._end_of_pass = None
 

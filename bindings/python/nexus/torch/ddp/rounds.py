@@ -168,6 +168,7 @@ class Rounds:
         if not self._has_final and self.progress.steps:
             self._has_final = True
             self.progress.require_finite()
+            self.progress.keep_buffers()  # the script may have loaded or computed others
             with self.progress.saving():
                 self._checkpoint.write_final(self.progress.steps + 1, self.progress.read(is_checkpoint=True))
 

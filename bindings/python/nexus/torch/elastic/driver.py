@@ -168,6 +168,7 @@ class Driver(driver.JobDriver):
     # ---- passes ----
 
     def divide(self, loader: Any, is_first: bool, together: int) -> None:
+        self.revision.note_loader(loader)
         make_whole(loader)
 
     def prepare(self, loader: Any, size: int = 1, limit: int | None = None) -> Batches | StreamBatches | None:
@@ -175,6 +176,7 @@ class Driver(driver.JobDriver):
         if isinstance(loader, int):
             self._batches_of_pass = StreamBatches(repeat(None), size, loader)
             return self._batches_of_pass
+        self.revision.note_loader(loader)
         division.require_whole(loader, self.rank, self.world)
         length = limit or loaders.find_length(loader)
         self._batches_of_pass = (Batches(loader, self.world, size, length) if loaders.can_divide(loader) else
@@ -268,6 +270,10 @@ class Driver(driver.JobDriver):
         self.loop.finish()
         self.merge()
         self._leave()
+
+    @property
+    def _has_loaded(self) -> bool:
+        return self._learner.has_loaded
 
     def _finish_at_exit(self) -> int:
         if replica.lead("the signal", lambda: self.stop_signal.has_come) and not self.is_finished:  # exit code 0 would end all ranks

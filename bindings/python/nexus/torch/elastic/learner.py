@@ -217,8 +217,13 @@ class Learner:
                     optimizers=self._holders.read_common_optimizers() if self._is_last else None)
 
     @property
+    def has_loaded(self) -> bool:
+        """Whether the script has loaded weights since the model was the common one."""
+        return bool(self._loads)
+
+    @property
     def has_final_weights(self) -> bool:
-        return not self.is_unmerged or bool(self._loads)
+        return not self.is_unmerged or self.has_loaded
 
     def fetch_state(self, note: Note) -> Held | None:
         """Returns that of the newest checkpoint, if the note may lack a part of it."""
@@ -488,6 +493,7 @@ class Learner:
         self._land()
         if has_model := self.timeline == status.timeline != 0:
             self._compare_frozen()
+            self._is_last = True  # a job may train on from the final model
             self._timeline.finish(status)
         log.info("the group has trained %d batches, and rank %d has trained %d since it started. %d batches were trained "
                  "twice, and %d were dropped", status.progress, self._group.rank, self._trained, status.repeated, status.dropped)

@@ -174,9 +174,11 @@ class Driver(driver.JobDriver):
         return self._data.is_known
 
     def divide(self, loader: Any, is_first: bool, together: int) -> Share | None:
+        self.revision.note_loader(loader)
         return self._data.divide(loader, is_first, together, is_seeded=self.loop.is_framework)
 
     def deal(self, loader: Any, together: int, always: bool) -> Stream | None:
+        self.revision.note_loader(loader)
         stream = self._data.deal(loader, together, always)
         if not self.loop.is_framework:
             self._data.watch(stream)
@@ -333,6 +335,10 @@ class Driver(driver.JobDriver):
         self.loop.finish()
         self.merge()
         self._meet()
+
+    @property
+    def _has_loaded(self) -> bool:
+        return self._learner.has_loaded
 
     def _finish_at_exit(self) -> int:
         if not self._learner.has_loaded:

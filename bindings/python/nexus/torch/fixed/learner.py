@@ -334,6 +334,8 @@ class Learner:
             self._checks.require_ended(signs, self._owner.steps)
             said[:] = signs.values()
 
+        if self._last_step:
+            self.refresh()  # a conversion to another type replaces the buffers
         is_merged = not (self.since or is_in_batch or self._has_unsent)
         changed = self.exchange.find_changes() if is_merged and not self.has_loaded else []
         own = self._checks.make_signs(True, self._watch.present_mark() if self.has_loaded else 0)

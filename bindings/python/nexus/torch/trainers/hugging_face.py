@@ -101,8 +101,9 @@ class _Hooks:
 
     def _warn_of_best(self, args: Any) -> None:
         if args.load_best_model_at_end:
-            log.warning("the best checkpoint of rank %d has stayed on another worker, so the rank may end with another model than "
-                        "the best one. To prevent that, set output_dir=\"checkpoints\"", self._run.rank)
+            log.warning("the best checkpoint of rank %d has stayed on another worker or in a former job, so the rank "
+                        "may end with another model than the best one. To prevent that, set output_dir=\"checkpoints\"",
+                        self._run.rank)
 
     def _prepare(self, args: Any, control: Any) -> None:
         """Tests, checkpoints and the result get the common model."""

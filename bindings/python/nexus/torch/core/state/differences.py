@@ -168,6 +168,11 @@ def _name_optimizers(settings: Settings) -> str:
 def list_warnings(former: Settings, new: Settings, revised: SavedRates) -> list[str]:
     """Says what begins anew, and which rate of the script does not count."""
     texts = []
+    if former.batch_size and new.batch_size not in (0, former.batch_size):
+        texts.append(f"the batch size was {former.batch_size}, and is {new.batch_size} now. The schedule and the open "
+                     "epoch continue after the same number of batches, so the rate may not fit the epochs, and samples "
+                     "may be repeated or left out. To avoid that, take the model with nexus job model, and submit a "
+                     "new job")
     if has_other_optimizers(former, new):
         then, now = _name_optimizers(former), _name_optimizers(new)
         found = f"was {then}, and is {now} now" if then != now else "has other parameters in its groups"

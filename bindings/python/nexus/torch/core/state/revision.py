@@ -122,6 +122,10 @@ class Revision:
             log.info("the script has changed %s", differences.describe_change("the number of epochs", then, epochs))
         own.total, own.epochs = total or own.total, epochs or own.epochs
 
+    def note_loader(self, loader: Any) -> None:
+        sizes = (getattr(one, "batch_size", None) for one in (loader, getattr(loader, "batch_sampler", None)))
+        self._own.batch_size = self._own.batch_size or next((size for size in sizes if type(size) is int), 0)
+
     def _list_kinds(self) -> list[str]:
         return [type(one).__name__ for one in self._holders.schedulers]
 

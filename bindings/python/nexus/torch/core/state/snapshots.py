@@ -77,6 +77,7 @@ class Settings(Record):
     is_loaded: bool = False  # the script has loaded the state of an optimizer or a scheduler
     total: float = 0  # the steps and the epochs, if the loop tells them
     epochs: float = 0
+    batch_size: int = 0  # of its first loader, if that tells it
 
 
 @dataclass
