@@ -5,6 +5,7 @@ import json
 import os
 import random
 import re
+import signal
 import time
 from pathlib import Path
 
@@ -88,6 +89,8 @@ def count(kind, ending):
         model = nexus.torch.DistributedDataParallel(net, optimizer, loader)
     else:
         nexus.torch.diloco(model, optimizer, loader, every=10, outer_lr=1, outer_momentum=0)
+    if ending == "ignores the signal":
+        signal.signal(signal.SIGTERM, lambda *_: None)
     for epoch in range(2):
         for number, _ in enumerate(loader, 1):
             optimizer.zero_grad()
@@ -101,7 +104,7 @@ def count(kind, ending):
     print("weight", net.weight.item())
     if ending == "fails":
         raise NameError("a typo in the test")
-    while ending == "tests":
+    while ending in ("tests", "ignores the signal"):
         time.sleep(0.1)
 
 
@@ -123,9 +126,10 @@ def test_a_stop_during_a_test_leaves_the_tested_model(cluster, tmp_path, kind):
 
 
 @nightly
+@pytest.mark.parametrize("ending", ["tests in a batch", "ignores the signal"])
 @pytest.mark.parametrize("kind", ["one", "ddp"])
-def test_a_stop_during_a_test_within_a_batch_leaves_the_tested_model(cluster, tmp_path, kind):
-    job = cluster.submit(count, kind, "tests in a batch", gang=GANGS[kind])
+def test_a_script_that_does_not_return_to_its_loop_leaves_its_model(cluster, tmp_path, kind, ending):
+    job = cluster.submit(count, kind, ending, gang=GANGS[kind])
     cluster.wait_for(job, 0, "weight")
     cluster.nexus("job", "stop", job)
     assert cluster.wait(job) == "cancelled"

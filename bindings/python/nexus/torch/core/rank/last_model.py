@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -16,7 +17,8 @@ from nexus.torch.core.rank.task_files import job_ends
 
 #: What a save may raise when the rank ends anyway. After a fault of a GPU, PyTorch raises RuntimeError.
 SAVE_ERRORS = Error, OSError, RuntimeError
-_RETRY_S = 3.0
+_RETRY_S, _POLL_S = 3.0, 1.0
+_SAVE_SIGNAL = signal.SIGRTMIN + 7  # only the main thread can know where the script is
 
 
 def die() -> None:
@@ -37,22 +39,45 @@ class LastModel:
 
     save: may be called between any two instructions of the script. It returns False if it cannot write the model there.
     Then the signal waits for the next call of ``offer``. If the script fails, or handles the signal itself, ``save`` is
-    called at its exit.
+    called at its exit. Such a script may not end within its grace, so ``save`` is also called while the job ends.
     """
 
     def __init__(self, save: Callable[[], bool], seconds: float = 0, is_alone: bool = False):
         self._save, self._seconds, self._is_alone = save, seconds, is_alone
         self._process = os.getpid()
-        self._has_come = False
+        self._has_come = self._is_saving = False
         self.is_waiting = False  # the signal has come, and the model is not saved yet
         call_at_any_exit(self._end)
-        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL and threading.current_thread() is threading.main_thread():
+        if threading.current_thread() is not threading.main_thread():
+            return
+        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
             signal.signal(signal.SIGTERM, self)
+        if signal.getsignal(_SAVE_SIGNAL) == signal.SIG_DFL:
+            signal.signal(_SAVE_SIGNAL, self._save_meanwhile)
+            threading.Thread(target=self._watch_job, name="last model", daemon=True).start()
+
+    def _watch_job(self) -> None:
+        while not job_ends():
+            time.sleep(_POLL_S)
+        time.sleep(_RETRY_S)
+        main = threading.main_thread()
+        if main.ident and main.is_alive() and not self._has_come:
+            signal.pthread_kill(main.ident, _SAVE_SIGNAL)
+
+    def _save_meanwhile(self, *_: object) -> None:
+        if not (self._has_come or self._is_saving):
+            self._call_save()
+
+    def _call_save(self) -> bool:
+        self._is_saving, is_done = True, True
+        with suppress(*SAVE_ERRORS):
+            is_done = self._save()
+        self._is_saving = False
+        return is_done
 
     def _try(self) -> bool:
         self.is_waiting = False  # the timer must not interrupt this
-        with suppress(*SAVE_ERRORS):
-            self.is_waiting = not self._save()
+        self.is_waiting = not self._call_save()
         return not self.is_waiting
 
     def _end(self) -> None:
