@@ -145,6 +145,13 @@ def test_an_error_after_the_loop_leaves_the_trained_model(cluster, tmp_path, kin
 
 
 @nightly
+def test_a_single_rank_repeats_no_step_when_it_restarts_after_an_error(cluster, tmp_path):
+    job = cluster.submit(count, "one", "fails", ranks=1, restart={"attempts": 2, "delay": "100ms"})
+    assert cluster.wait(job) == "failed"
+    assert take(cluster, job, tmp_path / "model").item() == read_weight(cluster, job) == 148
+
+
+@nightly
 @pytest.mark.parametrize("kind", ["one", "fixed", "lone elastic", "ddp"])
 def test_a_preempted_job_leaves_its_model(cluster, tmp_path, kind):
     job = cluster.submit(count, kind, "tests", gang=GANGS[kind], preemptible=True)

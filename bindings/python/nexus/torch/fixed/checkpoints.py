@@ -38,7 +38,8 @@ class Checkpoint(RecordWithNotes):
     end: Notes | None = None  # in the final one: the note with which its rank has said that it has finished
     at_exit: bool | None = None  # of a single rank. Its script may have given up within a batch, so a snapshot counts before it.
     momentum: Any = None  # of the outer optimizer, if the job ends
-    batches: int | None = None  # of a single rank, whose model is newer than the rest of the state
+    model: ByName | None = None  # of a single rank, if it is newer than the state. A restart does not use it.
+    batches: int | None = None  # in that model
     is_changed: bool | None = None  # the result has weights that the script has set, so the aggregators lack them
 
     @property
@@ -80,7 +81,7 @@ def open_checkpoint(
         )
         index.add_base(tensors.trained, found.result.base)
         index.add_base(tensors.averaged, found.result.buffers)
-        index.add(snapshot.own, snapshot.untrained)
+        index.add(found.model or snapshot.own, snapshot.untrained)
         return index
 
     return GroupCheckpoint(group, describe)
@@ -184,12 +185,10 @@ def write_own_model(checkpoint: GroupCheckpoint, store: Store, tensors: Tensors,
     store.settle()
     if not (trail := store.find_trail()):
         return
-    snapshot = Snapshot.from_dict(state := dict(store.read_snapshot(trail.first)))
-    is_newer = batches > (snapshot.batches or 0) + snapshot.since
-    if is_newer:
-        snapshot.own = {name: tensor.detach() for name, tensor in tensors.own.items()}
-        state.update(snapshot.to_dict())
-    found = Checkpoint(state, Result(), at_exit=True, batches=batches if is_newer else None)
+    found = Checkpoint(dict(store.read_snapshot(trail.first)), Result(), at_exit=True)
+    snapshot = Snapshot.from_dict(found.state)
+    if batches > (snapshot.batches or 0) + snapshot.since:
+        found.model, found.batches = {name: tensor.detach() for name, tensor in tensors.own.items()}, batches
     checkpoint.write(max(cycle, 1), found.to_dict())
 
 
@@ -216,13 +215,17 @@ def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None,
     if checkpoint.has_newer_base:
         _drop_unmerged_of_all(found.state, tensors)
     snapshot, rank = Snapshot.from_dict(found.state), group.rank
+    takes_model = RESUMED and not group.attempt  # a restarted rank trains the later steps again, with the same bits
+    if newer_model := found.model if takes_model else None:
+        snapshot.own = newer_model
+        found.state.update(snapshot.to_dict())
     if RESUMED and (model := read_model(checkpoint.path, tensors)) is None:
         if len((found.result.notes or Notes({})).ranks) != group.world_size * bool(fragments):
             raise Refusal(f"the checkpoint of {RESUMED} is of release 0.3.0 or an earlier one: resume it with the ranks that it had")
     elif RESUMED and model and bool(fragments) != bool(found.result.size):
         _convert(found, model, tensors, fragments)
     log.info("rank %d has read the checkpoint of step %d", rank, snapshot.steps)
-    if (checkpoint.has_newer_base or found.batches) and not rank:
+    if (checkpoint.has_newer_base or newer_model) and not rank:
         log.warning("the model is newer than the rest of the checkpoint. The data, the schedulers and the optimizers "
                     "continue at step %d, so the ranks repeat some steps", snapshot.steps)
     tell_skipped(rank, snapshot.since if rank else 0)
