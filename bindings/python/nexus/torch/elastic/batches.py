@@ -13,13 +13,14 @@ import zlib
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext
+from functools import cached_property
 from itertools import chain, count, islice, repeat
 from typing import Any
 
 from nexus.elastic import Coordinator, Lease
 from nexus.errors import Invalid
 from nexus.torch.core.data import Difference, Fingerprint, Kind, Order, checksum, describe, identify, loaders, share, take_fingerprint
-from nexus.torch.core.rank import replica
+from nexus.torch.core.rank import RESUMED, replica
 from nexus.torch.core.state import generators
 
 #: A unit of a lease: that lease, the pass whose order it is in, and its number in that order.
@@ -67,10 +68,18 @@ class Batches:
         base = loaders.base_loader(self._loader)
         return int(base.num_workers and math.ceil(base.num_workers * base.prefetch_factor / self._size))
 
+    @cached_property
+    def _at_other_size(self) -> Fingerprint:
+        """For a job of one rank, all of the data is a rank's part. So its fingerprint differs from that of several."""
+        base, world = loaders.base_loader(self._loader), 2 if self._world == 1 else 1
+        return take_fingerprint(base, world, describe(base, world))
+
     def compare(self, identity: int, fingerprint: list[int]) -> Difference | None:
         """Returns how the data differs from that of another rank."""
         if fingerprint[:1] == self.fingerprint[:1]:
-            return Fingerprint.decode(self.fingerprint[1:]).compare(Fingerprint.decode(fingerprint[1:]))
+            theirs = Fingerprint.decode(fingerprint[1:])
+            found = Fingerprint.decode(self.fingerprint[1:]).compare(theirs)
+            return None if found and RESUMED and not self._at_other_size.compare(theirs) else found
         if not fingerprint and identity != self.identity:  # release 0.2.0 has described all of a long sampler
             self.identity = checksum([len(self), describe(loaders.base_loader(self._loader), self._world, math.inf).number])
         return Difference(Kind.OTHER) if fingerprint or identity != self.identity else None
