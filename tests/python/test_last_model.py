@@ -290,3 +290,37 @@ def test_no_merge_is_torn_or_repeated_while_ranks_are_killed(cluster, tmp_path, 
     assert len(seen) >= 4 and taken[0].count_nonzero() < last.count_nonzero() and ((0 < last) & (last < 1)).any()
     for model in [*taken, *seen]:
         check_later(model, last)
+
+
+def count_epochs(folder, waits):
+    model, loader, step = Counter(), DataLoader(range(8)), 0
+    model.frozen = nn.Parameter(torch.tensor(random.SystemRandom().random()), requires_grad=False)
+    optimizer = torch.optim.SGD(model.parameters(), 1)
+    nexus.torch.diloco(model, optimizer, loader, every=3, outer_lr=1, outer_momentum=0)
+    scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.5)
+    for _ in range(int(Path(folder, "epochs").read_text())):
+        for _ in loader:
+            optimizer.zero_grad()
+            model().backward()
+            optimizer.step()
+            step += 1
+        scheduler.step()
+    print("end", step / len(loader), model.weight.item() / len(loader), "frozen", model.frozen.item())
+    while waits and not os.environ.get("NEXUS_RESUMED"):
+        time.sleep(0.1)
+
+
+@nightly
+@pytest.mark.parametrize(("kind", "is_stopped"), [("one", False), ("fixed", False), ("one", True)])
+def test_counters_schedulers_and_frozen_weights_continue(cluster, tmp_path, kind, is_stopped):
+    (tmp_path / "epochs").write_text("2")
+    first = cluster.submit(count_epochs, str(tmp_path), is_stopped, gang=GANGS[kind])
+    if is_stopped:
+        cluster.wait_for(first, 0, "end ")
+        cluster.nexus("job", "stop", first)
+    assert cluster.wait(first) == ("cancelled" if is_stopped else "succeeded")
+    (tmp_path / "epochs").write_text("4")
+    job = cluster.nexus("job", "resume", first).strip()
+    assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
+    frozen = re.search("frozen .*", cluster.logs(first, 0).rpartition("end ")[2])[0]
+    assert f"end 4.0 1.875 {frozen}" in cluster.logs(job, 0) and "repeat some steps" not in cluster.logs(job, 0)

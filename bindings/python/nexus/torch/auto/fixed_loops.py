@@ -56,6 +56,9 @@ class LoaderLoop(Loop):
         self._script.on_end_of_pass = lambda: self._last_pass.keep(self._passes.position)
         for optimizer in holders.optimizers:
             call_after_step(optimizer, self.count_step, self._before_step)
+        if RESUMED and saved and saved.script and not saved.script.variables.numbers and not run.rank:
+            log.warning("the checkpoint has no variables of the script, as after sys.exit within an epoch. A "
+                        "variable that counts steps will be too low: use run.steps instead")
         if saved:
             self._script.files.spare()  # also before the first pass: a script may save its first model as the best one
             log.info("rank %d %s. It runs the script again, but skips most batches before step %d: ignore the losses that it "
@@ -70,6 +73,10 @@ class LoaderLoop(Loop):
     @property
     def until_epoch_end(self) -> int:
         return self._passes.until_end
+
+    @property
+    def can_rewind(self) -> bool:
+        return self._last_pass.is_kept
 
     def _begin(self) -> None:
         """Saves the first state. All processes take part in that, so it must not follow a look of one at a batch."""

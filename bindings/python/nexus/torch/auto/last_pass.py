@@ -42,6 +42,10 @@ class LastPass:
         self._kept = _Kept(replace(position), self._variables.read(), holders.named.read(), read_groups(holders),
                            states)
 
+    @property
+    def is_kept(self) -> bool:
+        return self._kept is not None
+
     def forget(self) -> None:
         """The training goes on."""
         self._kept = None

@@ -9,7 +9,7 @@ from typing import Any
 from nexus.errors import IoError
 from nexus.group import Group
 from nexus.torch.core.exchange import STEADY_STEPS, Choice, Fragments, Wishes, count_elements
-from nexus.torch.core.model import ByName, Tensors
+from nexus.torch.core.model import ByName, Tensors, name_some
 from nexus.torch.core.rank import RESUMED, Refusal, log, replica
 from nexus.torch.core.state import (
     GroupCheckpoint,
@@ -206,6 +206,23 @@ def _convert(found: Checkpoint, model: ByName, tensors: Tensors, fragments: Frag
     found.result = Result(fragments.base, fragments.buffers.base) if fragments else Result()
 
 
+def _keep_frozen(found: Checkpoint, model: ByName, tensors: Tensors) -> None:
+    """The trained weights belong to the frozen ones of the former job, which a script may draw at random."""
+    former = Snapshot.from_dict(found.state)
+    kept = [name for name in former.sums if name in model and name in tensors.frozen and name not in former.given]
+    sums = tensors.describe_frozen()[1] if kept else {}
+    others = [name for name in kept if sums[name] != former.sums[name]]
+    if not others:
+        return
+    log.info("the script has made other values for the frozen %s, so they get those of the checkpoint",
+             name_some(others))
+    for one in list_processes(found.state):
+        snapshot = Snapshot.from_dict(one)
+        snapshot.given = [*snapshot.given, *others]
+        snapshot.untrained.update({f"given {name}": model[name] for name in others})
+        one.update(snapshot.to_dict())
+
+
 def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None, group: Group, tensors: Tensors,
                  fragments: Fragments | None = None) -> tuple[Trail | None, Any]:
     """Takes the checkpoint if it is newer than the files of this rank. Returns the trail, and its outer momentum or None."""
@@ -224,6 +241,8 @@ def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None,
             raise Refusal(f"the checkpoint of {RESUMED} is of release 0.3.0 or an earlier one: resume it with the ranks that it had")
     elif RESUMED and model and bool(fragments) != bool(found.result.size):
         _convert(found, model, tensors, fragments)
+    if RESUMED and tensors.frozen:
+        _keep_frozen(found, read_model(checkpoint.path, tensors, with_constants=True) or {}, tensors)
     log.info("rank %d has read the checkpoint of step %d", rank, snapshot.steps)
     if (checkpoint.has_newer_base or newer_model) and not rank:
         log.warning("the model is newer than the rest of the checkpoint. The data, the schedulers and the optimizers "

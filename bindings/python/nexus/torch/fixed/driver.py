@@ -35,6 +35,11 @@ class Loop(driver.Loop):
         """The batches until the next end of an epoch; 0: not known."""
         return 0
 
+    @property
+    def can_rewind(self) -> bool:
+        """Whether ``describe`` gives the end of the last pass, wherever the script is. Only a resumed job uses that."""
+        return False
+
     def describe(self, snapshot: Snapshot, for_others: bool) -> None:
         """Adds that position. for_others: a rank that has moved may get the snapshot."""
 
@@ -159,6 +164,10 @@ class Driver(driver.JobDriver):
     @property
     def until_epoch_end(self) -> int:
         return self.loop.until_epoch_end
+
+    @property
+    def can_rewind(self) -> bool:
+        return self.loop.can_rewind
 
     def report(self, values: dict[str, float]) -> None:
         if not self.saved:

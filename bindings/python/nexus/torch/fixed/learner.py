@@ -48,6 +48,10 @@ class Owner(Protocol):
     @property
     def returning(self) -> bool: ...
 
+    @property
+    def can_rewind(self) -> bool:
+        """Whether the state suits a resumed job, although the script may be in a test."""
+
     def read_state(self) -> State: ...
 
 
@@ -110,7 +114,10 @@ class Learner:
 
     def _save_last(self) -> bool:
         if not self._group.rank and not self._is_saving:
-            self.exchange.save_last(self._count_own_batches())
+            batches = self._count_own_batches()
+            if batches and job_ends() and self._owner.can_rewind and not self.is_over:
+                self.exchange.save_now(self._state.read)
+            self.exchange.save_last(batches)
         is_needed = replica.process > 0 and job_ends() and not self._leaves  # by the leader
         return not (self._is_saving or is_needed)
 

@@ -160,9 +160,10 @@ def _view(data: mmap.mmap, stored: str, shape: list[int], offset: int, **_: Any)
     return torch.frombuffer(data, dtype=dtype, count=math.prod(shape), offset=offset).view(shape)
 
 
-def read_model(path: Path, tensors: Tensors) -> ByName | None:
+def read_model(path: Path, tensors: Tensors, with_constants: bool = False) -> ByName | None:
     """Returns the model in an intact checkpoint, by the names of these tensors. None: it is of release 0.3.0 or an earlier one.
-    Raises :class:`Refusal` if it is another model."""
+    Raises :class:`Refusal` if it is another model. with_constants: also the frozen parameters that the training
+    has not changed, as far as the file has them and they fit."""
     with path.open("rb") as file:
         data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
     size, magic = _END.unpack(data[-_END.size:])
@@ -178,6 +179,10 @@ def read_model(path: Path, tensors: Tensors) -> ByName | None:
     if others:
         raise Refusal(f"the checkpoint is of another model: it differs in {name_some(others)}. Continue with the model and the "
                       "frozen parameters that the training had, or submit a new job")
+    for entry in (one for one in entries if with_constants and "constant" in one):
+        name, values = tensors.public.get(entry["name"], ""), _view(data, **entry)
+        if name in tensors.frozen and tensors.frozen[name].shape == values.shape:
+            found[name] = values
     return found
 
 
