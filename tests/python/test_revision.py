@@ -18,6 +18,7 @@ from torch.optim.lr_scheduler import (
     StepLR,
 )
 
+from nexus.torch.auto import variables
 from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.core.rank import Refusal, log
 from nexus.torch.core.state import Held, Holders, pack, schedules, unpack
@@ -191,6 +192,29 @@ def test_another_optimizer_begins_anew_on_the_same_curve(told):
     assert not script.optimizer.state and "momentum" not in script.group
     assert script.train(5) == pytest.approx(Script("first", CURVES["cosine"], 0.01).train(35)[30:])
     assert "the optimizer was SGD, and is AdamW now, so its moments begin anew" in told
+
+
+def test_another_constant_in_a_buffer_gets_a_warning(told):
+    first, second = Script("first"), Script("second")
+    for script, weight in ((first, 1.0), (second, 5.0)):
+        script.holders.take([nn.CrossEntropyLoss(torch.tensor([weight]))], [script.optimizer])
+        script.revision.note_buffers()
+    second.resume(first.save())
+    assert len(told) == 1 and "other values in the buffer weight" in told[0]
+
+
+def test_a_variable_follows_a_new_learning_rate(monkeypatch):
+    monkeypatch.setattr(variables, "RESUMED", "first")
+
+    def run(lr, saved=None):
+        known = variables.Variables([])
+        known.begin()
+        lr *= 0.5
+        if saved:
+            known.write(saved)
+        return known.describe(), lr
+
+    assert run(0.01, run(0.1)[0])[1] == pytest.approx(0.005)
 
 
 def test_another_batch_size_gets_a_warning(told):

@@ -24,6 +24,7 @@ _NUMBERS = (bool, int, float)
 #: A resumed script may have changed other variables with "epoch" in their names, such as ``num_epochs``.
 _PRESENT_EPOCH = re.compile(r"_?((start|first|begin|init|cur|resum|i_)\w*)?epoch(_(start|i\w*))?"
                             r"|epochs_(run|done|trained)")
+_RATE = re.compile(r"(?<![a-z])(lr|learning_rate)(?![a-z])", re.IGNORECASE)
 
 
 def is_number(value: Any) -> bool:
@@ -120,13 +121,21 @@ class Variables:
             numbers, [name for name in numbers if name not in kept] + written, written,
             first={name: self._first[name] for name in numbers if type(self._first.get(name)) is int}, roles=roles,
             opened=[name for name, found in roles.items() if found[0].startswith("file") and numbers[name] not in self._first_descriptors],
+            rates=self._find_first_rates() or None,
             devices={name: value.device.type for name, value in numbers.items() if isinstance(value, torch.Tensor)},
             modules={name: module.state_dict() for name, module in find_copies(self._models, values)
                      if name not in self._first_samples or not torch.equal(sample(module.parameters()), self._first_samples[name])})
 
+    def _find_first_rates(self) -> dict[str, float]:
+        return {key: value for key, value in self._first.items()
+                if type(value) is float and value > 0 and _RATE.search(key.rpartition(":")[2])}
+
     def _place(self, saved: SavedVariables, key: str, present: Any) -> Any:
         """Returns the new value of a variable."""
         number = saved.numbers[key]
+        former, first = (saved.rates or {}).get(key), self._first.get(key)
+        if RESUMED and former and type(first) is type(number) is float and first != former:
+            return number / former * first  # the script has another rate, and the training has scaled the former one
         if not isinstance(number, torch.Tensor):
             return number
         if isinstance(present, torch.Tensor):

@@ -215,6 +215,7 @@ class JobDriver(Driver):
         self.holders.take([start.unwrap(model) for model in models], optimizers)
         start.check_models(self.holders.models)
         if not self.is_attached:
+            self.revision.note_buffers()
             self._join()
             self.is_attached = True
             self.loop.join()

@@ -83,6 +83,7 @@ class Progress:
         self._counts: list[int] | None = None  # then: the steps of the schedulers in this job
         self._revision = Revision(holders, not RESUMED or group.oldest_release >= RELEASE_0_5)
         self._revision.note_loader(loader)
+        self._revision.note_buffers()
         self._made: ByName = {}  # in a resumed job, until the first pass: the model as the script has made it
         self._saved = SynchronousSnapshot()  # of the others, if this rank has restarted
         self._length = Length(holders)

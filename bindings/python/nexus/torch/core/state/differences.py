@@ -168,6 +168,9 @@ def _name_optimizers(settings: Settings) -> str:
 def list_warnings(former: Settings, new: Settings, revised: SavedRates) -> list[str]:
     """Says what begins anew, and which rate of the script does not count."""
     texts = []
+    if buffers := [name for name, value in new.buffers.items() if former.buffers.get(name, value) != value]:
+        texts.append(f"the script begins with other values in the buffer {', '.join(buffers[:3])}. But a buffer in "
+                     "state_dict belongs to the model, and keeps its saved values. To change it, set it in each step")
     if former.batch_size and new.batch_size not in (0, former.batch_size):
         texts.append(f"the batch size was {former.batch_size}, and is {new.batch_size} now. The schedule and the open "
                      "epoch continue after the same number of batches, so the rate may not fit the epochs, and samples "

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import math
 import os
+import zlib
 from collections.abc import Sequence
 from copy import deepcopy
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from nexus.torch.core.model import Tensors
+from nexus.torch.core.model import Tensors, sample
 from nexus.torch.core.rank import RESUMED, Refusal, log
 from nexus.torch.core.state import differences, loading
 from nexus.torch.core.state.holders import Holders
@@ -23,6 +24,7 @@ from nexus.torch.core.state.schedules import count_steps, read_groups, read_rate
 from nexus.torch.core.state.snapshots import Held, SavedRates, Settings, State
 
 _TOLD_MAX = 20
+_STATISTICS = "running_mean", "running_var"
 
 
 def _unwrap(optimizer: Any) -> Any:
@@ -121,6 +123,13 @@ class Revision:
         if then and epochs not in (0, then) and not own.epochs:
             log.info("the script has changed %s", differences.describe_change("the number of epochs", then, epochs))
         own.total, own.epochs = total or own.total, epochs or own.epochs
+
+    def note_buffers(self) -> None:
+        """Call it before the models get a saved state."""
+        buffers = {name: one for model in self._holders.models for name, one in model.named_buffers()
+                   if name.rpartition(".")[2] not in _STATISTICS and one.is_floating_point()}
+        rows = sample(buffers.values())
+        self._own.buffers = {name: zlib.crc32(row.numpy().tobytes()) for name, row in zip(buffers, rows)}
 
     def note_loader(self, loader: Any) -> None:
         sizes = (getattr(one, "batch_size", None) for one in (loader, getattr(loader, "batch_sampler", None)))

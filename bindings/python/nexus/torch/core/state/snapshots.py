@@ -78,6 +78,7 @@ class Settings(Record):
     total: float = 0  # the steps and the epochs, if the loop tells them
     epochs: float = 0
     batch_size: int = 0  # of its first loader, if that tells it
+    buffers: dict[str, int] = field(default_factory=dict)  # a checksum of each one of the models
 
 
 @dataclass
@@ -122,6 +123,7 @@ class SavedVariables(Record):
     devices: dict[str, str] = field(default_factory=dict)
     modules: State = field(default_factory=dict)  # copies of the model
     copies: list[str] | None = None  # in a note: only their names
+    rates: dict[str, float] | None = None  # learning rates before the training
 
 
 @dataclass
