@@ -22,7 +22,7 @@ ROWS = [(name, set(users.split(", ")), lacking.replace(",", " ").split())
         for name in re.findall("`(.*?)`", names)]
 #: Private names of Python and of other libraries than PyTorch.
 OF_OTHERS = {"_abc_impl", "_asdict", "_bit_generator", "_custom_objects", "_distributed", "_exit", "_fields", "_getframe",
-             "_make", "_optimizers", "_replace"}
+             "_internal_dict", "_make", "_name_or_path", "_optimizers", "_replace"}
 
 
 def list_names(node):

@@ -237,7 +237,8 @@ def list_models(cluster, job):
 
 
 @pytest.mark.parametrize(("how", "before", "after"), [("lines", "2", "3"), *(pytest.param(*case.split(), marks=nightly) for case in (
-    "lines 1:2 3:3", "lines 2:2 1:1", "lines 1 2", "lines 2 1", "lines 2 2x2", "class 3 1:2", "ddp 2 3", "trainer 2 3", "lightning 2 1:3",
+    "lines 1:2 3:3", "lines 2:2 1:1", "lines 1 2", "lines 2 1", "lines 2 2x2",
+    "class 3 1:2", "ddp 2 3", "trainer 2 3", "lightning 2 1:3",
     "lines 1:2 1:2x2"))])
 def test_a_stopped_training_continues_at_another_size(cluster, tmp_path, how, before, after):
     if how in ("trainer", "lightning"):

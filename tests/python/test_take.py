@@ -111,8 +111,9 @@ def list_masters(cluster):
 
 
 def test_the_life_of_a_model(cluster, training):
+    until(lambda: training.job.detail().job.started_ms)
     refused = take(training.id)
-    assert refused.returncode == 66 and f"job {training.id} has no model: it has not" in refused.stderr
+    assert refused.returncode == 66 and f"job {training.id} has no model: only a training" in refused.stderr
     first, second = training.save_random(10, 300_000), training.save_random(20, 100)
     assert "at progress 20, saved " in take(training.id).stdout
     assert read(Path(f"{training.id}.safetensors").read_bytes()) == (

@@ -132,7 +132,9 @@ check_resume() {
     steps_of "$fixed" | diff said/finished-12.txt - || fail "$release: $fixed differs from the job that the release has resumed"
     await "$elastic"
     check_trainer "$elastic" 20
-    diff <(head -3 said/resumed-13.txt) <(head -3 said/now.txt) || fail "$release: $elastic has another position or other weights"
+    # Only today's job has the model of the checkpoint at its first batch.
+    expect 0 '^sample 0 counted [1-9]' head -1 said/now.txt
+    diff <(sed -n 2,3p said/resumed-13.txt) <(sed -n 2,3p said/now.txt) || fail "$release: $elastic has another position or other weights"
 }
 
 check_trainings() {
