@@ -95,19 +95,19 @@ def test_a_user_logs_in_submits_follows_and_fetches(cluster, run, tmp_path, syst
 
 MODEL = """
 import pathlib, nexus
-from nexus._client.model import _Part
+from nexus._client.model_part import Part
 target = pathlib.Path("model")
-_Part(target).close()
-part = _Part(target)
+Part(target).close()
+part = Part(target)
 part.write(0, b"a\\nbc")
 try:
-    _Part(target)
+    Part(target)
 except nexus.Conflict as error:
     print(error)
 part.close()
-part = _Part(target)
-part.write(part.size - 1, part.read_start())
-part.finish(target)
+part = Part(target)
+part.write(part.size - 1, part.start)
+part.finish()
 part.close()
 """
 

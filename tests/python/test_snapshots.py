@@ -10,22 +10,23 @@ from nexus.torch.elastic import notes
 from nexus.torch.fixed import checkpoints, store
 from nexus.torch.fixed.notes import Notes
 
-HELD = "optimizers, schedulers, kinds, also, named, model rest, unsaved, thawed, libraries"
+HELD = "optimizers, schedulers, kinds, also, named, model rest, unsaved, thawed, libraries, settings"
 DATA = "division, fingerprints, by batch, deals, trained"
 KEYS = {
     Snapshot: f"{HELD}, {DATA}, holders, generators, own, rest, batches, since, total, pace, same rates, release, sums, given, steps, "
               "position, gradients, over, script, early, at step, ended, framework, trainer, callbacks, loop, objects, schedule",
     SynchronousSnapshot: f"{HELD}, {DATA}, model, frozen, gradients, steps, seed, agreed, position, details, script, epochs, old, checkpoint, "
                          "schedule",
-    SavedVariables: "numbers, changed, in place, first, roles, opened, devices, modules, copies",
+    SavedVariables: "numbers, changed, in place, first, roles, opened, devices, modules, copies, rates",
     SavedScript: "variables, idle, history",
     AtStep: "variables, generators",
     store.Result: "base, buffers, notes, named notes, seconds, momentum",
     store.Mark: "number, notes, named notes",
-    checkpoints.Checkpoint: "state, result, end, named end, at exit, momentum",
-    elastic_checkpoints.Checkpoint: "model, shapes, position, base, buffers, late, momentum, time, state, own",
+    checkpoints.Checkpoint: "state, result, end, named end, at exit, momentum, model, batches, is changed",
+    elastic_checkpoints.Checkpoint: "model, shapes, position, base, buffers, late, momentum, time, state, own, "
+                                    "is changed",
     notes.Note: "number, progress, steps, rates, variables, data, order, given, ended, rank, refusal, named, has_more, unsaved, "
-                "fingerprint, thawed, claims",
+                "fingerprint, thawed, claims, settings",
 }
 
 

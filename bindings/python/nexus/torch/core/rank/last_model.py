@@ -18,7 +18,6 @@ from nexus.torch.core.rank.task_files import job_ends
 #: What a save may raise when the rank ends anyway. After a fault of a GPU, PyTorch raises RuntimeError.
 SAVE_ERRORS = Error, OSError, RuntimeError
 _RETRY_S, _POLL_S = 3.0, 1.0
-_SAVE_SIGNAL = signal.SIGRTMIN + 7  # only the main thread can know where the script is
 
 
 def die() -> None:
@@ -52,8 +51,9 @@ class LastModel:
             return
         if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
             signal.signal(signal.SIGTERM, self)
-        if signal.getsignal(_SAVE_SIGNAL) == signal.SIG_DFL:
-            signal.signal(_SAVE_SIGNAL, self._save_meanwhile)
+        self._signal = signal.SIGRTMIN + 7  # only the main thread can save, because the script runs in it
+        if signal.getsignal(self._signal) == signal.SIG_DFL:
+            signal.signal(self._signal, self._save_meanwhile)
             threading.Thread(target=self._watch_job, name="last model", daemon=True).start()
 
     def _watch_job(self) -> None:
@@ -62,7 +62,7 @@ class LastModel:
         time.sleep(_RETRY_S)
         main = threading.main_thread()
         if main.ident and main.is_alive() and not self._has_come:
-            signal.pthread_kill(main.ident, _SAVE_SIGNAL)
+            signal.pthread_kill(main.ident, self._signal)
 
     def _save_meanwhile(self, *_: object) -> None:
         if not (self._has_come or self._is_saving):
