@@ -13,11 +13,14 @@ import pytest
 import torch
 from conftest import until
 from torch import nn
+from torch.nn.utils import prune
 from torch.utils.data import DataLoader
 
 import nexus.torch
 from nexus.torch.core.exchange import Fragments, final_weights, fragments, momentum, outliers
+from nexus.torch.core.model import Tensors
 from nexus.torch.core.model.last_step import LastStep
+from nexus.torch.core.rank import log
 from nexus.torch.elastic import rates
 
 nightly = pytest.mark.nightly
@@ -324,3 +327,14 @@ def test_counters_schedulers_and_frozen_weights_continue(cluster, tmp_path, kind
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
     frozen = re.search("frozen .*", cluster.logs(first, 0).rpartition("end ")[2])[0]
     assert f"end 4.0 1.875 {frozen}" in cluster.logs(job, 0) and "repeat some steps" not in cluster.logs(job, 0)
+
+
+def test_pruning_after_the_start_gets_a_warning(monkeypatch):
+    lines, model = [], nn.Linear(2, 2)
+    monkeypatch.setattr(log, "warning", lambda text, *values: lines.append(text % values))
+    found = Tensors.find([model], 2, True)
+    found.refresh([model], [])
+    assert not lines
+    prune.l1_unstructured(model, "weight", 0.5)
+    found.refresh([model], [])
+    assert len(lines) == 1 and "has pruned or reparametrized weight" in lines[0]

@@ -15,7 +15,7 @@ import torch
 
 from nexus.torch.auto.files import Files
 from nexus.torch.auto.variables import Values, Variables, keep_changed, shorten
-from nexus.torch.core.rank import activity, log, replica
+from nexus.torch.core.rank import RESUMED, activity, log, replica
 from nexus.torch.core.state import SavedVariables
 
 
@@ -81,18 +81,25 @@ class Replay:
         if lost := saved.numbers.keys() - numbers:
             log.info("these variables are not restored, because they may belong to files on another worker: %s", ", ".join(shorten(lost)))
         present = self.variables.read()
+        begun = set()
         for thing in [*(present[name] for name in saved.copies or () if name in present), *others]:
-            self._copy_model(list(thing.parameters()) if isinstance(thing, torch.nn.Module) else
-                             list(getattr(thing, "shadow_params", ())))
+            is_module = isinstance(thing, torch.nn.Module)
+            if self._copy_model(list(thing.parameters() if is_module else getattr(thing, "shadow_params", ()))):
+                begun.add(type(thing).__name__)
+        if begun and RESUMED:
+            log.warning("in an elastic job, a copy or moving average of the model begins anew with the present model: "
+                        '%s. To keep it, name it, as in state={"ema": ema}', ", ".join(sorted(begun)))
 
-    def _copy_model(self, average: list[torch.Tensor]) -> None:
-        """A moving average of the model begins again with the common model, not with the untrained one."""
+    def _copy_model(self, average: list[torch.Tensor]) -> bool:
+        """A moving average of the model begins again with the common model, not with the untrained one. Returns whether
+        it is one."""
         for model in self._models:
             for parameters in (list(model.parameters()), [one for one in model.parameters() if one.requires_grad]):
                 if [one.shape for one in average] == [one.shape for one in parameters]:
                     for target, source in zip(average, parameters):
                         target.detach().copy_(source.detach())
-                    return
+                    return bool(average)
+        return False
 
     def end(self) -> None:
         """The script may save again."""

@@ -6,13 +6,14 @@ import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import cache
 from typing import Any
 
 import torch
 
 from nexus.errors import Invalid
 from nexus.torch.core.model import shards
-from nexus.torch.core.rank import replica
+from nexus.torch.core.rank import log, replica
 
 ByName = dict[str, torch.Tensor]
 _RECOMPUTED = "_checkpoint_wrapped_module."  # is in the names of parameters, but not in state_dict
@@ -104,6 +105,12 @@ def sum_bytes(tensor: torch.Tensor) -> int:
     """Adds in pieces on the tensor's device, because ``sum`` first converts each byte to eight."""
     pieces = (piece.clone(memory_format=torch.contiguous_format).view(-1) for piece in cut(tensor) if piece.numel())
     return int(sum(piece.view(torch.uint8).sum(dtype=torch.int64) for piece in pieces))
+
+
+@cache
+def _warn_of_pruning(name: str) -> None:
+    log.warning("the script has pruned or reparametrized %s after the call of diloco. Checkpoints and the model of "
+                "this job lack its mask, so a restart or a resume may choose another one: prune before that call", name)
 
 
 @dataclass
@@ -257,6 +264,9 @@ class Tensors:
         :class:`Invalid` if it trains new parameters: their changes would stay here."""
         shards.reshard()
         present = name_tensors(models)
+        for name in self.learned:
+            if name not in present and f"{name}_orig" in present:
+                _warn_of_pruning(name)
         kinds = self.trained, self.averaged, self.own, self.frozen
         for tensors in kinds:
             for name in tensors.keys() & present.keys():
