@@ -11,12 +11,13 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from nexus.torch.core.rank import log
+from nexus.torch.core.rank import RESUMED, log
 from nexus.torch.core.state import Holders, last_step
 
 _FILES_MAX = 20_000  # in the working directory
 _CLOCK_S = 0.02  # the times of files follow a coarse clock
-_STEPS_MIN, _SHARE_MIN = 10, 0.1  # beyond the end
+# Beyond the end. A resumed script may have changed what a step is, so it gets the warning sooner.
+_STEPS_MIN, _SHARE_MIN = 2 if RESUMED else 10, 0.1
 _REACHED_MIN = 0.7  # of a schedule
 
 

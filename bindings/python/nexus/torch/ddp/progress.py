@@ -257,7 +257,7 @@ class Progress:
         held.untrained = {name: one for name, one in held.untrained.items() if not isinstance(one, torch.Tensor)}  # model has these
         return Held.from_dict(plain(held.to_dict()))
 
-    def _keep_values(self) -> None:
+    def keep_values(self) -> None:
         """The next batch may change a named tensor before its exchange. Objects change theirs after a step."""
         named = self.holders.named
         self._variables = self._script.read_variables()
@@ -306,7 +306,7 @@ class Progress:
             self._data.note_batch(self._exchanged or self._passes.steps > 0, self.holders.optimizers, can_gather=False)
         if self._exchanged:
             self._position, self._exchanged = replace(position), False
-            self._keep_values()
+            self.keep_values()
             self.last_step.note()
             if position.pending:
                 self._gradients = {name: one.clone() for name, one in read_gradients(self.holders.optimizers).items()}
@@ -314,7 +314,7 @@ class Progress:
     def leave_pass(self) -> None:
         """The loop has left a pass by break. That is an end like any other."""
         self._finished = self._passes.position.given
-        self._keep_values()
+        self.keep_values()
         self.merge()
 
     @activity.exchanging
@@ -332,7 +332,7 @@ class Progress:
             self._length.find(self.steps)  # now the holders know their schedulers
             self._position.ended = self._position.number == position.number and position.ended
         else:
-            self._keep_values()
+            self.keep_values()
             self._variables = {}
             self._position = Position(position.number + 1, start={}, unused=position.unused + (not position.trains))
 
@@ -349,7 +349,7 @@ class Progress:
         write_gradients(self.holders.optimizers, self._gradients)
         self._passes.position = replace(self._position)
         self._finished = self._position.given
-        self._keep_values()
+        self.keep_values()
         if self._position.ended or self._batches is not None and self._finished >= self._batches:
             self._end_of_pass = self._read_holders()
         own = self._diary.read(self.steps)

@@ -135,6 +135,8 @@ class Rounds:
         if is_steady:
             progress.require_finite()
             with progress.saving():
+                if progress.last_step.is_in_batch and not self._is_in_exchange:  # the script has counted that step
+                    progress.keep_values()
                 self._checkpoint.write(progress.steps, progress.read(is_checkpoint=True))
         return is_steady
 
