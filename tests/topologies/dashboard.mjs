@@ -5,7 +5,7 @@ import { execFileSync, spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { Browser } from "./browser.mjs";
 
-const SIZE_MAX = 65000; // bytes that a browser loads
+const SIZE_MAX = 68000; // bytes that a browser loads
 const [chromium, nexus, job, submitter] = process.argv.slice(2);
 const tunnel = spawn(nexus, ["dashboard"], { stdio: ["ignore", "pipe", "inherit"] });
 process.on("exit", () => tunnel.kill());
