@@ -20,9 +20,9 @@ PAGE = "docs/internals/pytorch-interfaces.md"
 ROWS = [(name, set(users.split(", ")), lacking.replace(",", " ").split())
         for names, users, lacking in re.findall(r"^\| (`.*?) \| (.*?) \|(.*?)\|", (ROOT / PAGE).read_text(), re.MULTILINE)
         for name in re.findall("`(.*?)`", names)]
-#: Private names of Python and of other libraries than PyTorch.
+#: Private names of Python and of other libraries than PyTorch. "_orig" is a documented suffix of its pruning.
 OF_OTHERS = {"_abc_impl", "_asdict", "_bit_generator", "_custom_objects", "_distributed", "_exit", "_fields", "_getframe",
-             "_internal_dict", "_make", "_name_or_path", "_optimizers", "_replace"}
+             "_internal_dict", "_make", "_name_or_path", "_optimizers", "_orig", "_replace"}
 
 
 def list_names(node):
