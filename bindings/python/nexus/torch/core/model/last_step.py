@@ -36,10 +36,10 @@ class LastStep:
     def watch(self, optimizers: Sequence[Any]) -> None:
         """Notes each of their steps. PyTorch 1.13 has no hook for that."""
         for optimizer in (getattr(one, "optimizer", one) for one in optimizers):  # Accelerate wraps it
-            if not isinstance(optimizer, torch.optim.Optimizer) or optimizer in self._watched:
+            if not hasattr(optimizer, "register_step_post_hook") or optimizer in self._watched:
                 continue
             self._watched.add(optimizer)
-            with suppress(AttributeError):  # also if a wrapper has not called the constructor of its class
+            with suppress(AttributeError):  # a wrapper has not called the constructor of its class
                 optimizer.register_step_post_hook(uncompiled(lambda *_: self.note(is_in_batch=True)))
 
     def _count_writes(self) -> int:
