@@ -214,7 +214,7 @@ def _keep_frozen(found: Checkpoint, model: ByName, tensors: Tensors) -> None:
     others = [name for name in kept if sums[name] != former.sums[name]]
     if not others:
         return
-    log.info("the script has made other values for the frozen %s, so they get those of the checkpoint",
+    log.info("the script has made other values for the frozen %s. The model gets the values of the checkpoint",
              name_some(others))
     for one in list_processes(found.state):
         snapshot = Snapshot.from_dict(one)

@@ -121,9 +121,9 @@ def _follow_folder(callback: Any, state: dict[str, Any]) -> None:
                      dirpath=callback.dirpath, best_k_models=models)
         return
     if callback.monitor:
-        log.warning("the best checkpoints of this rank have stayed on another worker, or later ones have replaced "
-                    "them. So it looks for the best one among later ones. Only the folder \"checkpoints\" moves with a "
-                    "rank: use ModelCheckpoint(dirpath=\"checkpoints\")")
+        log.warning("the best checkpoints of this rank have stayed on another worker, or were deleted. So the trainer "
+                    "chooses the best one among new checkpoints. Only the folder \"checkpoints\" moves with a rank: "
+                    "use ModelCheckpoint(dirpath=\"checkpoints\")")
     state.clear()
 
 

@@ -70,12 +70,12 @@ def tell_of_skipped_exchange() -> None:
 @cache
 def tell_of_lag() -> None:
     log.info("the link is slow, so the ranks do not wait for an exchange before a test. The test sees the model of the "
-             "last exchange, and the later steps return with the next step")
+             "last exchange. Each rank then trains on from its own weights")
 
 
 def tell_of_lagging_end() -> None:
-    log.info("the script has ended before its schedule. The final model is the one that the script has last seen: that "
-             "of the last exchange, without the later steps")
+    log.info("the script has ended before its schedule. The final model is the model of the last exchange, which the "
+             "script has tested. It lacks the later steps")
 
 
 def explain_slow_link(wishes: Wishes, situation: Situation) -> str | None:

@@ -31,7 +31,7 @@ def die() -> None:
 
 
 class LastModel:
-    """Handles the stop signal: it saves, and ends the process. A preempted job may never run again, so it saves too.
+    """Saves the model at the stop signal, and ends the process. A preempted rank saves too: it may never run again.
 
     seconds: the process first goes on until it calls ``offer``, at most so long. It does that only if the whole job
     ends, or if it ``is_alone``: other ranks must not wait for it.

@@ -172,9 +172,9 @@ def list_warnings(former: Settings, new: Settings, revised: SavedRates) -> list[
         texts.append(f"the script begins with other values in the buffer {', '.join(buffers[:3])}. But a buffer in "
                      "state_dict belongs to the model, and keeps its saved values. To change it, set it in each step")
     if former.batch_size and new.batch_size not in (0, former.batch_size):
-        texts.append(f"the batch size was {former.batch_size}, and is {new.batch_size} now. The schedule and the open "
-                     "epoch continue after the same number of batches, so the rate may not fit the epochs, and samples "
-                     "may be repeated or left out. To avoid that, take the model with nexus job model, and submit a "
+        texts.append(f"the batch size was {former.batch_size}, and is {new.batch_size} now. The training continues "
+                     "after the same number of batches. So the schedule may end too early or too late, and this epoch "
+                     "may repeat or miss samples. To avoid that, take the model with nexus job model, and submit a "
                      "new job")
     if has_other_optimizers(former, new):
         then, now = _name_optimizers(former), _name_optimizers(new)
