@@ -17,7 +17,7 @@ from nexus.torch.core.rank import log
 from nexus.torch.core.state import differences, export, loading
 from nexus.torch.core.state.named_state import NamedState, flatten, holds_objects, is_stateful
 from nexus.torch.core.state.snapshots import Held, Settings, Thawed
-from nexus.torch.core.state.state_file import convert, plain
+from nexus.torch.core.state.state_file import complete, convert, plain
 from nexus.torch.core.state.untrained import Untrained
 
 #: What schedulers call their length. LinearLR and ConstantLR have total_iters, but mostly only warm up.
@@ -72,9 +72,10 @@ def _write_optimizer(optimizer: Any, state: dict[str, Any]) -> None:
     local = _find_local(optimizer)
     target = local or optimizer
     if state.get("state", {}) is None:  # see lean.py
-        target.load_state_dict({**loading.load(state), "state": _make_first_moments(target)})
+        loaded = {**loading.load(state), "state": _make_first_moments(target)}
     else:
-        target.load_state_dict(loading.load_optimizer(target, state))
+        loaded = loading.load_optimizer(target, state)
+    target.load_state_dict(complete(loaded, target.state_dict()))
     if local:
         _copy_settings(local, optimizer)
 

@@ -12,7 +12,7 @@ from typing import Any
 import torch
 
 from nexus.torch.core.model import ByName, optimized, shards
-from nexus.torch.core.state.state_file import Keys, Stored, convert, drop_pages, is_mapped, read_state
+from nexus.torch.core.state.state_file import Keys, Stored, complete, convert, drop_pages, is_mapped, read_state
 
 _SMALL_BYTES = 1 << 16
 _PIECE = 1 << 18  # elements
@@ -97,7 +97,8 @@ def _shard_like(present: Any, saved: Any) -> Any:
 
 def load_into(thing: Any, state: Any) -> None:
     """Calls ``load_state_dict``. A file has whole tensors, and the object may have shards, as a copy of the model does."""
-    thing.load_state_dict(load(_shard_like(thing.state_dict(), state) if shards.is_in_use() else state))
+    present = thing.state_dict()
+    thing.load_state_dict(complete(load(_shard_like(present, state) if shards.is_in_use() else state), present))
 
 
 def load_optimizer(optimizer: Any, state: dict[str, Any]) -> dict[str, Any]:

@@ -38,6 +38,7 @@ _HEADER = struct.Struct("<8sIIQQ")  # magic, version, CRC-32 of the rest, bytes 
 _ALIGNMENT = 64
 _PIECE_BYTES = 1 << 20
 
+_ITEMS_MAX = 4096  # a longer sequence of an unknown class may be a dataset
 _CONSTANTS = (torch.dtype, torch.device, Enum, range, PurePath)
 _warned: set[str] = set()  # of these kinds of values
 
@@ -86,15 +87,21 @@ class Stored(dict[str, Any]):
         return self._source
 
 
+def _is_other_list(value: Any) -> bool:
+    """Returns whether it is a list class of a library, such as fastai's ``L``."""
+    is_builtin = isinstance(value, (list, tuple, deque, str, bytes, bytearray, memoryview, range))
+    return isinstance(value, Sequence) and not is_builtin and len(value) <= _ITEMS_MAX
+
+
 def plain(value: Any) -> Any:
     """Returns a copy of a state without functions and objects: some schedulers have these in their
     state. What is missing stays as the script has made it."""
     if isinstance(value, dict):
         copy = {key: plain(item) for key, item in value.items()}
         return {key: item for key, item in copy.items() if item is not plain}
-    if isinstance(value, (list, tuple)):
+    if isinstance(value, (list, tuple)) or _is_other_list(value):
         items = [plain(item) for item in value]
-        return plain if any(item is plain for item in items) else items if isinstance(value, list) else tuple(items)
+        return plain if any(item is plain for item in items) else tuple(items) if isinstance(value, tuple) else items
     if type(value).__module__ == "numpy" and not callable(value) and hasattr(value, "item"):
         return value if type(value).__name__ == "ndarray" else value.item()
     if isinstance(value, (torch.Tensor, Scattered)) or type(value) in (bool, int, float, str, bytes, type(None), set, deque):
@@ -105,6 +112,20 @@ def plain(value: Any) -> Any:
         log.warning("a state contains an object of type %s, which is not saved: a restarted rank has it as the script "
                     "has made it", kind)
     return plain
+
+
+def complete(saved: Any, present: Any) -> Any:
+    """Undoes :func:`plain`. present: the state that the object has now. It gives what was left out, and the classes
+    of lists."""
+    if isinstance(saved, dict) and isinstance(present, dict):
+        missing = {key: item for key, item in present.items() if key not in saved and plain(item) is plain}
+        return {**{key: complete(item, present.get(key)) for key, item in saved.items()}, **missing}
+    if type(saved) not in (list, tuple) or not (isinstance(present, (list, tuple)) or _is_other_list(present)):
+        return saved
+    items = type(saved)(map(complete, saved, present)) if len(saved) == len(present) else saved
+    with suppress(TypeError, ValueError):  # the class needs other arguments
+        return type(present)(items) if _is_other_list(present) else items
+    return items
 
 
 def convert(value: Any, function: Callable[[Keys, Any], Any], kind: Any = torch.Tensor, path: Keys = ()) -> Any:

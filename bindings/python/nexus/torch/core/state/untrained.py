@@ -11,7 +11,7 @@ import torch
 from nexus.torch.core.model import Tensors, sample, shards, sum_bytes
 from nexus.torch.core.rank import log
 from nexus.torch.core.state import loading
-from nexus.torch.core.state.state_file import plain
+from nexus.torch.core.state.state_file import complete, plain
 
 _EXTRA = "extra"  # the key of a result of get_extra_state
 
@@ -129,7 +129,7 @@ class Untrained:
                 loading.copy(tensor, saved[name])
         for name, module in self._find_modules().items():
             if isinstance(saved.get(name), dict) and _EXTRA in saved[name]:
-                module.set_extra_state(loading.load(saved[name][_EXTRA]))
+                module.set_extra_state(complete(loading.load(saved[name][_EXTRA]), module.get_extra_state()))
         self._write_entries(saved)
 
     def list_thawed(self) -> list[str]:
