@@ -17,10 +17,14 @@ from nexus.errors import Invalid
 from nexus.group import MERGE_CODECS, Group, choose, join
 from nexus.torch.core.exchange import STEADY_STEPS, Wishes
 from nexus.torch.core.model import same_model, shards
+from nexus.torch.core.model.tensors import name_tensors
 from nexus.torch.core.rank import RESUMED, activity, ending, log, replica, show_log, versions
 from nexus.torch.core.state import generators
 
 _joined: list[Group] = []  # a process has one run
+_OTHER_OPTIMIZER = ("If it is no optimizer of PyTorch, pass None instead, and name its tensors for a restart. With "
+                    "Keras, call optimizer.build(model.trainable_variables), and pass "
+                    'state={"optimizer": [one.value for one in optimizer.variables]}')
 
 
 @dataclass
@@ -51,6 +55,10 @@ def as_list(name: str, things: Any, attribute: str) -> list[Any]:
     """Takes an argument that may be one object, several or None. ``attribute`` is what each must have."""
     found = [] if things is None else list(things) if isinstance(things, (list, tuple)) else [things]
     for thing in found:
+        is_misplaced = hasattr(thing, "parameters") or hasattr(thing, "dataset")
+        if name == "optimizer" and not hasattr(thing, attribute) and not is_misplaced:
+            raise Invalid(f"optimizer: found an object of type {type(thing).__name__}, which has no method step. "
+                          + _OTHER_OPTIMIZER)
         if not hasattr(thing, attribute):
             raise Invalid(f"{name}: found an object of type {type(thing).__name__}; pass the model, then the optimizer"
                           + (", then the DataLoader (not a wrapper that has no dataset)" if name == "loader" else ""))
@@ -115,8 +123,17 @@ def unwrap(model: torch.nn.Module) -> torch.nn.Module:
             return model
 
 
+def require_initialized(models: Sequence[torch.nn.Module]) -> None:
+    """Raises :class:`Invalid` for a lazy module. The ranks cannot compare or exchange a tensor without a shape."""
+    for name, tensor in name_tensors(models).items():
+        if isinstance(tensor, torch.nn.parameter.UninitializedTensorMixin):
+            raise Invalid(f"{name} has no shape yet, because its module is lazy: call the model once with a batch, "
+                          "before you give it to Nexus")
+
+
 def check_models(models: Sequence[torch.nn.Module]) -> None:
     """Raises :class:`Invalid` if the processes of this rank do not train one model."""
+    require_initialized(models)
     shards.take(models)
     if len(set(replica.gather("the model", tuple(map(same_model.checksum, models))))) > 1:
         raise Invalid("the processes of this rank have different models, and a pipeline inside a rank is not supported: "

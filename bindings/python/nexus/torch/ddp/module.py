@@ -87,6 +87,7 @@ class _Alone(dist.ProcessGroup):  # type: ignore[misc]
 
 
 def _check(model: torch.nn.Module) -> None:
+    start.require_initialized([model])
     for name, parameter in model.named_parameters():
         if parameter.requires_grad and parameter.dtype not in _DTYPES:
             remedy = "create it with dtype=torch.complex64" if parameter.is_complex() else "convert the model with .float()"
