@@ -253,7 +253,7 @@ class Learner:
         if not self._tally.is_void:
             self._end_lag()
         self._tensors.joined = self._merger.joined
-        if self.timeline and (thawed := self._tensors.find_thawed()):
+        if self.timeline and (thawed := self._tensors.find_thawed(self._holders.optimizers)):
             self._guard(lambda: self._merger.thaw(thawed))
             log.info("parameters have thawed: rank %d exchanges %d more tensors", self._group.rank, len(thawed))
         self._holders.untrained.begin()

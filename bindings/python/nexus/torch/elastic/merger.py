@@ -119,10 +119,11 @@ class Merger:
             return
         while len(self._flights) < BUFFERS and (round := self._coordinator.next_round()):
             parts = [(self._fragments, self._fragments.trained[round.fragment])]
-            if round.fragment == len(self.sends) - 1 and len(self._fragments.buffers.base):
+            if round.fragment == len(self.sends) - 1:
                 parts.append((self._fragments, self._fragments.buffers))
             parts += [(lot, fragment) for lot in self._late.thawed for fragment in lot.trained[round.fragment::len(self.sends)]]
-            pushes = [Push(owner, fragment, partial(self._check, fragment)) for owner, fragment in parts]
+            pushes = [Push(owner, fragment, partial(self._check, fragment)) for owner, fragment in parts
+                      if len(fragment.base)]  # all parameters may have been frozen at the start
             weight, rule = self._coordinator.send(round), self._make_rule(round)
             self._flights.append(_Flight(round, rule, pushes))
             self.sends = [count + (number == round.fragment) for number, count in enumerate(self.sends)]
@@ -155,10 +156,11 @@ class Merger:
             results = [push.wait() for push in flight.pushes]
             for push in flight.pushes:
                 push.check_result(flight.rule)
-            began, ended = flight.pushes[0].span
-            self._seconds.append(ended - began)
             self._rate = self._group.link_rate or self._rate
-            self._watch.note_arrival(ended - began)
+            if flight.pushes:
+                began, ended = flight.pushes[0].span
+                self._seconds.append(ended - began)
+                self._watch.note_arrival(ended - began)
             self._flights.remove(flight)
             for push in flight.pushes:
                 push.fragments.apply(push.fragment, push.sent)

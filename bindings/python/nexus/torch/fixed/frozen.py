@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import zlib
+from collections.abc import Sequence
+from typing import Any
 
 from nexus.group import Group
 from nexus.torch.core.exchange import Fragments
@@ -45,9 +47,9 @@ class Frozen:
             log.warning("rank %d was restarted, and its script has made other values for the frozen %s than the training had. If "
                         "the model uses them, it has changed: %s", self._group.rank, name_some(other), SEED)
 
-    def note_thawed(self) -> None:
+    def note_thawed(self, optimizers: Sequence[Any]) -> None:
         """Thawed parameters train on each rank alone, and join with the next exchange."""
-        if not (thawed := self._tensors.select_frozen(self._tensors.find_thawed())):
+        if not (thawed := self._tensors.select_frozen(self._tensors.find_thawed(optimizers))):
             return
         levels = enumerate(self._tensors.list_levels())
         self.level = max(self.level, next(level for level, names in levels if thawed.keys() <= set(names)))

@@ -134,7 +134,7 @@ class Learner:
     def before_step(self) -> None:
         if not self._has_learned:
             self.refresh()
-        self._frozen.note_thawed()
+        self._frozen.note_thawed(self._holders.optimizers)
         self._holders.untrained.begin()
         self.end_lag()
         self._watch.before_step()
@@ -227,7 +227,7 @@ class Learner:
             self._found_total = self._find_total() if has_others and not self._owner.total else 0.0
         if has_others:
             self.refresh()
-        self._frozen.note_thawed()
+        self._frozen.note_thawed(self._holders.optimizers)
         cycle.total, cycle.level = self._owner.total or self._found_total, self._frozen.level
         cycle.until_epoch_end, cycle.rate_share = self._owner.until_epoch_end, self._holders.read_rate_share()
         cycle.inner = round(self.batches / (self._owner.steps or self.batches)), self._holders.momentum

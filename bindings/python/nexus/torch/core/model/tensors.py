@@ -236,9 +236,14 @@ class Tensors:
                               "it with dtype=torch.float32. If it stays frozen, call torch.manual_seed before the model is made")
         return chosen
 
-    def find_thawed(self) -> list[str]:
-        """Returns those that are trained now, and not exchanged."""
-        return [] if self.alone else [name for name, one in self.frozen.items() if one.requires_grad and name not in self.joined]
+    def find_thawed(self, optimizers: Sequence[Any] = ()) -> list[str]:
+        """Returns those that are trained now, and not exchanged. A script may freeze a parameter again between backward
+        and the step: an optimizer changes each one that has a gradient."""
+        waiting = {} if self.alone else {name: one for name, one in self.frozen.items() if name not in self.joined}
+        stepped = {id(one) for one in waiting.values() if one.grad is not None}
+        if stepped:
+            stepped &= set(map(id, optimized(optimizers).values()))
+        return [name for name, one in waiting.items() if one.requires_grad or id(one) in stepped]
 
     def list_levels(self) -> list[list[str]]:
         """Returns the sets that may join a fixed job. A note has room only for their number. Scripts thaw a model from its
