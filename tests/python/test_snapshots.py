@@ -10,7 +10,7 @@ from nexus.torch.elastic import notes
 from nexus.torch.fixed import checkpoints, store
 from nexus.torch.fixed.notes import Notes
 
-HELD = "optimizers, schedulers, kinds, also, named, model rest, unsaved, thawed, libraries, settings"
+HELD = "optimizers, schedulers, kinds, also, named, model rest, unsaved, thawed, libraries, settings, averages"
 DATA = "division, fingerprints, by batch, deals, trained"
 KEYS = {
     Snapshot: f"{HELD}, {DATA}, holders, generators, own, rest, batches, since, total, pace, same rates, release, sums, given, steps, "

@@ -141,6 +141,7 @@ class Changes:
         saved = {id(variables["self"]) for _, variables in scopes if "self" in variables}  # its attributes are variables
         modules = [*holders.models, *(module for _, module in find_copies(holders.models, values))]
         roots = [*modules, *holders.optimizers, *holders.found, *holders.also, *holders.named.values.values(),
+                 *holders.averages,
                  *(tensor.grad for module in modules for tensor in module.parameters()),
                  *(value.generator for value in values.values() if issubclass(type(value), DataLoader))]
         with suppress(Exception):  # as in Look

@@ -17,7 +17,7 @@ from nexus.torch.auto import frames
 from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
 from nexus.torch.auto.replay import Replay
 from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step, replace_iteration
-from nexus.torch.auto.variables import shorten
+from nexus.torch.auto.variables import find_copies, shorten
 from nexus.torch.core.data import division, loaders
 from nexus.torch.core.model import drop_gradients, shards
 from nexus.torch.core.rank import Refusal, activity, log, replica, task_path
@@ -58,7 +58,10 @@ class ReplayLoop(Loop):
     def arrive(self, note: Note | None) -> None:
         self._replay.end()
         if note:
-            self._replay.arrive(note.variables or SavedVariables(), [*self._driver.holders.found, *self._driver.holders.also])
+            holders = self._driver.holders
+            copies = [one for average in holders.averages for _, one in find_copies(holders.models, vars(average))
+                      if not any(one is named for named in holders.given)]
+            self._replay.arrive(note.variables or SavedVariables(), [*holders.found, *holders.also, *copies])
 
 
 class _OwnLoop(ReplayLoop):

@@ -23,7 +23,8 @@ from nexus.torch.core.state.differences import CHANGING
 from nexus.torch.core.state.export import is_processor
 
 #: Names of classes that have a state, but no reference to the optimizer.
-_OTHERS = re.compile(r"GradScaler|AveragedModel|ExponentialMovingAverage|EMA(Model)?$|Ema(V\d)?$")
+_AVERAGES = re.compile(r"AveragedModel|ExponentialMovingAverage|EMA(Model)?$|Ema(V\d)?$")
+_OTHERS = re.compile(f"GradScaler|{_AVERAGES.pattern}")
 
 
 def _inner(optimizer: Any) -> Any:
@@ -31,11 +32,13 @@ def _inner(optimizer: Any) -> Any:
     return getattr(optimizer, "optimizer", optimizer)
 
 
-def _with_state() -> Iterable[Any]:
+def _has_state(kind: type) -> bool:
+    return all(any(name in vars(base) for base in kind.__mro__) for name in ("state_dict", "load_state_dict"))
+
+
+def _list_candidates() -> Iterable[Any]:
     things = gc.get_objects()
-    kinds = {kind for kind in set(map(type, things))
-             if any("state_dict" in vars(base) for base in kind.__mro__)
-             and any("load_state_dict" in vars(base) for base in kind.__mro__)}
+    kinds = {kind for kind in set(map(type, things)) if _has_state(kind) or _AVERAGES.search(kind.__name__)}
     return (thing for thing in things if type(thing) in kinds)
 
 
@@ -62,11 +65,13 @@ def _find(optimizers: Sequence[Any], others: bool) -> list[Any]:
     ours = {id(_inner(optimizer)) for optimizer in optimizers}
 
     def is_wanted(thing: Any) -> bool:
+        if not _has_state(type(thing)):
+            return others and isinstance(getattr(thing, "__dict__", None), dict)
         if _is_scheduler(thing):
             return id(_inner(thing.optimizer)) in ours
         return others and bool(_OTHERS.search(type(thing).__name__))
 
-    return sorted(filter(is_wanted, _with_state()), key=_order)
+    return sorted(filter(is_wanted, _list_candidates()), key=_order)
 
 
 def find_schedulers(optimizers: Sequence[Any]) -> list[Any]:
@@ -95,6 +100,7 @@ class FoundHolders(Holders):
     """Also has the objects that the script has not named."""
 
     _found: list[Any] | None = None
+    _averages: list[Any]  # from the same search
 
     @functools.cached_property
     def changes(self) -> Changes:
@@ -117,14 +123,20 @@ class FoundHolders(Holders):
         return self._found is not None
 
     def forget(self) -> None:
-        self._found = None
+        self._found, self._averages = None, []
+
+    @property
+    def averages(self) -> list[Any]:
+        _ = self.found  # searches
+        return self._averages
 
     @property
     def found(self) -> list[Any]:
         if self._found is None:
             self._found = self._search()
-            if len(set(self.kinds)) < len(self._found):  # one may be a replaced one that is not freed yet
-                self._found = None
+            kinds = [type(thing).__name__ for thing in (*self._found, *self._averages)]
+            if len(set(kinds)) < len(kinds):  # one may be a replaced one that is not freed yet
+                self.forget()
                 gc.collect()
                 self._found = self._search()
         return self._found
@@ -132,7 +144,9 @@ class FoundHolders(Holders):
     @activity.exchanging
     def _search(self) -> list[Any]:
         self.processors = self.processors or _find_processors()
-        return [thing for thing in _find(self.optimizers, True) if not any(thing is one for one in self.given)]
+        things = [thing for thing in _find(self.optimizers, True) if not any(thing is one for one in self.given)]
+        self._averages = [thing for thing in things if not _has_state(type(thing))]
+        return [thing for thing in things if _has_state(type(thing))]
 
     @property
     def schedulers(self) -> list[Any]:

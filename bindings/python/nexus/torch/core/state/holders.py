@@ -15,6 +15,7 @@ import torch
 from nexus.errors import Invalid
 from nexus.torch.core.rank import log
 from nexus.torch.core.state import differences, export, loading
+from nexus.torch.core.state.averages import read_averages, write_averages
 from nexus.torch.core.state.named_state import NamedState, flatten, holds_objects, is_stateful
 from nexus.torch.core.state.snapshots import Held, Settings, Thawed
 from nexus.torch.core.state.state_file import complete, convert, plain
@@ -114,6 +115,11 @@ class Holders:
         return []
 
     @property
+    def averages(self) -> list[Any]:
+        """Moving averages that it has not given either, and that have no ``state_dict``."""
+        return []
+
+    @property
     def batch(self) -> int:
         """A checksum of an early batch, as far as the variables of the script show it; 0: not known."""
         return 0
@@ -144,7 +150,7 @@ class Holders:
 
     def list_objects(self) -> list[tuple[str, Any]]:
         """Returns what may be a moving average of the model, each with its name or that of its class."""
-        unnamed = [(type(thing).__name__, thing) for thing in (*self.given, *self.found)]
+        unnamed = [(type(thing).__name__, thing) for thing in (*self.given, *self.found, *self.averages)]
         return [*((str(name), thing) for name, thing in self.named.values.items()), *unnamed]
 
     @property
@@ -198,10 +204,15 @@ class Holders:
             for names in groups[len(optimizer.param_groups):]:
                 optimizer.add_param_group({"params": [tensors[name] for name in names if name]})
 
+    def _list_saved(self) -> list[Any]:
+        parameters = [one for model in self.models for one in model.parameters()]
+        return [*parameters, *self.optimizers, *self.found, *self.given]
+
     def read_objects(self) -> Held:
         """Returns what a script can see between two passes: not the optimizers."""
+        averages = read_averages(self.averages, self._list_saved()) if self.averages else None
         return Held([], [plain(thing.state_dict()) for thing in self.found], self.kinds, [one.state_dict() for one in self.also],
-                    self.named.read(), self.untrained.read(), settings=self.settings)
+                    self.named.read(), self.untrained.read(), settings=self.settings, averages=averages)
 
     def read(self) -> Held:
         """Returns plain values and the tensors themselves."""
@@ -249,6 +260,8 @@ class Holders:
         libraries = [(self.libraries[name], state) for name, state in (held.libraries or {}).items()]
         for thing, state in [*zip(things, found), *zip(self.also, also), *libraries]:
             loading.load_into(thing, state)
+        if held.averages:
+            write_averages(self.averages, self._list_saved(), held.averages)
         self.named.write(held.named)
         self.untrained.write(held.untrained)
 
@@ -258,7 +271,8 @@ def tell_restored(rank: int, held: Held, has_generators: bool) -> None:
     has_moments = not any(isinstance(one, dict) and one.get("state", {}) is None for one in held.optimizers or ())
     parts = {"the optimizer" if has_moments else "the settings of the optimizer": held.optimizers,
              "the objects of also": held.also, "what the model has beside its trained weights": held.untrained}
-    names = ["the model", *filter(parts.get, parts), *(held.kinds or ()), *(f"state[{name!r}]" for name in held.named),
+    names = ["the model", *filter(parts.get, parts), *(held.kinds or ()), *(kind for kind, _ in held.averages or ()),
+             *(f"state[{name!r}]" for name in held.named),
              *["the random generators"] * has_generators, "the position in the data"]
     log.info("rank %d has restored: %s", rank, ", ".join(names))
     if held.unsaved:

@@ -97,6 +97,7 @@ class Held(Record):
     thawed: Thawed | None = None
     libraries: State | None = None
     settings: Settings | None = None
+    averages: list[tuple[str, State]] | None = None  # those without state_dict: the class, and the attributes
 
 
 @dataclass
