@@ -14,6 +14,7 @@ from typing import Any, cast
 import torch
 
 from nexus.torch.auto import frames
+from nexus.torch.auto.counts import WHILE, Counts
 from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
 from nexus.torch.auto.replay import Replay
 from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step, replace_iteration
@@ -140,9 +141,18 @@ class LoaderLoop(_OwnLoop):
         self._lines: set[Any] = set()  # that have trained
         self._pass: Pass | None = None
         self._on_step: Callable[[], None] | None = None  # of an iteration that is no pass yet
+        self._counts: Counts | None = None
         replace_iteration(loader, lambda _: self._iterate())
 
+    def arrive(self, note: Note | None) -> None:
+        if note and note.variables:
+            looks = len(self._holders.optimizers) + 2
+            self._counts = Counts(self._replay.variables.read(), note.variables, [note.steps], looks, WHILE)
+        super().arrive(note)
+
     def _open_step(self) -> None:
+        if self._counts:
+            self._counts.check(self._replay.variables.read)
         on_step, self._on_step = self._on_step, None
         if on_step:
             on_step()

@@ -12,6 +12,7 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.auto.changes import Look
+from nexus.torch.auto.counts import RANGE, Counts
 from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
 from nexus.torch.auto.last_pass import LastPass
 from nexus.torch.auto.passes import ScriptPasses
@@ -92,7 +93,6 @@ class LoaderLoop(Loop):
         self._passes.count_step(max(len(self._driver.holders.optimizers), 1))
         self._driver.step()
         self._last_pass.forget()
-        self._script.check_counts(self._passes.position.number)
 
     def after_batch(self) -> None:
         self._last_pass.forget()
@@ -117,7 +117,7 @@ class LoaderLoop(Loop):
                 self._begin()
             return
         position = self._passes.position = Position(*saved.position)
-        self._script.watch_counts((saved.script or SavedScript()).variables, position.number, saved.steps)
+        self._script.watch_counts(position, saved.steps, (saved.batches or 0) + saved.since)
         self._driver.restore()
         if position.ended or self._passes.share and position.given >= self._batches:
             position.ended = True
@@ -159,6 +159,7 @@ class StepLoop(Loop):
         self._run, self._holders = run, cast(FoundHolders, driver.holders)
         self._after_exchange: Snapshot | None = None  # what the next batch and forward pass change
         self._restore_now: Callable[[], None] = lambda: None
+        self._counts: Counts | None = None
 
     def start(self) -> None:
         holders, saved = self._holders, self._driver.saved
@@ -214,6 +215,8 @@ class StepLoop(Loop):
         self._has_begun, self._saved, self._looks = True, None, {}
         self._variables.begin()
         if saved and saved.at_step:
+            self._counts = Counts(self._variables.first, saved.at_step.variables, [saved.steps],
+                                  len(self._holders.optimizers) + 2, RANGE)
             self._variables.write(saved.at_step.variables)
             self._variables.tell()
             self._holders.named.write(saved.named)
@@ -224,6 +227,8 @@ class StepLoop(Loop):
         self.arrive()
         if not self._has_begun:
             self._begin()
+        if self._counts:
+            self._counts.check(self._variables.read)
         if self._after_exchange:
             self._after_exchange.at_step = AtStep(self._variables.describe(), generators.get())
         self._run.begin_step()

@@ -120,6 +120,7 @@ class ScriptPasses(Passes):
             for batch in batches:
                 self.begin_batch(position)
                 yield batch
+                self._script.check_counts()  # before a snapshot can get a wrong count
                 if position.trains or torch.is_grad_enabled():  # otherwise the script tests the model
                     self.end_batch(position)
                     self._script.changes.step()

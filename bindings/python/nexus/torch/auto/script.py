@@ -6,14 +6,14 @@ from collections.abc import Callable
 from itertools import count, islice
 
 from nexus.group import Group
+from nexus.torch.auto.counts import WHILE, Counts
 from nexus.torch.auto.files import Files
 from nexus.torch.auto.history import History
 from nexus.torch.auto.holders import FoundHolders
-from nexus.torch.auto.variables import Values, Variables, shorten
+from nexus.torch.auto.variables import Values, Variables
+from nexus.torch.core.data import Position
 from nexus.torch.core.rank import RESUMED, activity, log, task_path
 from nexus.torch.core.state import SavedScript, SavedVariables
-
-_STEPS_TO_CHECK = 2  # after a restore
 
 
 class Script:
@@ -28,7 +28,9 @@ class Script:
         self._trained = self._warned = False
         self._warns_of_test = not group.rank and group.world_size > 1
         self._before_pass: Values = {}
-        self._counts: tuple[int, int, dict[str, int]] | None = None  # the pass, steps until the check, restored counts
+        self._own: Values = {}  # the integers as the restarted script has set them itself
+        self._restored = SavedVariables()
+        self._counts: Counts | None = None
         self.on_end_of_pass: Callable[[], None] = lambda: None
 
     def describe(self, values: Values | None = None, for_others: bool = False) -> SavedScript:
@@ -49,7 +51,10 @@ class Script:
             self.variables.begin()
             self._untrained.begin()
         if RESUMED and self._saved.first:
-            self._before_pass = {name: value for name, value in self.variables.read().items() if type(value) is int}
+            self._before_pass = self._read_integers()
+
+    def _read_integers(self) -> Values:
+        return {name: value for name, value in self.variables.read().items() if type(value) is int}
 
     def find_first_pass(self, number: int, target: int) -> int:
         """Returns the pass that the restarted script begins with: a later one if it skips epochs. target: that of the state."""
@@ -77,6 +82,7 @@ class Script:
         """The restarted script has finished a pass again, on its way to the target.
         restore_model: gives it the newest model."""
         self.files.spare()
+        self._own = self._read_integers()
         if self.history.load(number):
             return
         restore_model()
@@ -98,28 +104,20 @@ class Script:
         if numbers:
             self.variables.write(SavedVariables(numbers, list(numbers)))
 
-    def watch_counts(self, saved: SavedVariables, number: int, steps: int) -> None:
-        """The script has got its variables in this pass, after so many steps."""
-        counts = {name: saved.numbers[name] for name, first in saved.first.items()
-                  if type(saved.numbers.get(name)) is int and abs(saved.numbers[name] - first - steps) <= 2}
-        self._counts = (number, _STEPS_TO_CHECK, counts) if steps > 2 * (number + _STEPS_TO_CHECK + 1) else None
+    def watch_counts(self, position: Position, *totals: int) -> None:
+        """Follows ``restore``. totals: the steps and the batches so far."""
+        looks = 2 * position.period + 1  # a loop over steps may take several batches in each
+        self._counts = Counts(self._own, self._restored, totals, looks, WHILE, harmless=position.given)
+        self._own, self._restored = {}, SavedVariables()
 
-    def check_counts(self, number: int) -> None:
-        """Follows each step. A ``for`` loop gives its variable the next value, whatever that was set to."""
-        if not self._counts:
-            return
-        saved_pass, left, counts = self._counts
-        self._counts = (saved_pass, left - 1, counts) if left > 1 else None
-        if self._counts or number > saved_pass == 0:  # in the first pass they may count the batches of a pass
-            return
-        present = self.variables.read()
-        if names := [name for name in counts if type(present.get(name)) is int and present[name] < counts[name]]:
-            log.warning("the loop over %s has begun anew, so the training repeats its steps and its schedule. Count "
-                        "the steps in a while loop; or give diloco no loader, and begin the range at run.steps",
-                        ", ".join(shorten(names)))
+    def check_counts(self) -> None:
+        """Follows each batch."""
+        if self._counts:
+            self._counts.check(self.variables.read)
 
     def restore(self) -> None:
         self.files.release()
+        self._own, self._restored = self._own or self._read_integers(), self._saved
         self.variables.write(self._saved)
         self.variables.tell()
         self._saved, self._trained = SavedVariables(), True

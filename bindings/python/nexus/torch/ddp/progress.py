@@ -45,6 +45,9 @@ class Script(Protocol):
     def expect(self, saved: SavedScript) -> None:
         """Takes the state to which the script returns."""
 
+    def watch_counts(self, position: Position, *totals: int) -> None:
+        """The script has got its variables there, after so many steps."""
+
     def follow(self, loader: Any, optimizers: list[Any], share: Share | None, stream: Stream | None, owner: Owner,
                target: Position | None) -> Passes:
         """From now on the owner is told about the passes over the loader."""
@@ -344,6 +347,7 @@ class Progress:
         self.restore_model()
         self._position = self._target()
         saved, self._saved, self.returning = self._saved, SynchronousSnapshot(), False
+        self._script.watch_counts(self._position, saved.steps)
         self._revision.write(saved, counts=self._counts)
         self.steps, self._gradients = saved.steps, saved.gradients
         write_gradients(self.holders.optimizers, self._gradients)
