@@ -14,6 +14,7 @@ from nexus.errors import Invalid
 from nexus.torch.auto.changes import Look
 from nexus.torch.auto.counts import RANGE, Counts
 from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
+from nexus.torch.auto.last_batch import LastBatch
 from nexus.torch.auto.last_pass import LastPass
 from nexus.torch.auto.passes import ScriptPasses
 from nexus.torch.auto.script import Script
@@ -37,7 +38,8 @@ class LoaderLoop(Loop):
     def __init__(self, loader: Any, run: DiLoCo, driver: Driver):
         super().__init__(driver)
         self._loader, self._run, self._has_begun = loader, run, False
-        self.begin_pass, self.restore_model = driver.begin_pass, driver.load_model
+        self._is_counted = False  # the present batch, by the exchange before a test
+        self.restore_model = driver.load_model
         self.merge = partial(run.merge, may_lag=True)
         self.leave_pass = partial(driver.leave_pass, self.merge)
 
@@ -51,8 +53,10 @@ class LoaderLoop(Loop):
         self._batches = len(loader) if share else 0  # of a pass
         self._script = Script(self._driver.group, holders)
         self._script.expect(saved and saved.script or SavedScript())
+        # A process may test alone while the others of its rank wait for it, so it must not begin an exchange there.
+        last_batch = LastBatch(holders.models, self._before_test) if run.world > 1 and run.processes == 1 else None
         self._passes = ScriptPasses(loader, share, self, Position(*saved.position) if saved else None, self._script, stream,
-                                    self._driver.drop_saved)
+                                    self._driver.drop_saved, last_batch)
         self._last_pass = LastPass(holders, self._script.variables)
         self._script.on_end_of_pass = lambda: self._last_pass.keep(self._passes.position)
         for optimizer in holders.optimizers:
@@ -79,6 +83,10 @@ class LoaderLoop(Loop):
     def can_rewind(self) -> bool:
         return self._last_pass.is_kept
 
+    def begin_pass(self) -> None:
+        self._is_counted = False
+        self._driver.begin_pass()
+
     def _begin(self) -> None:
         """Saves the first state. All processes take part in that, so it must not follow a look of one at a batch."""
         if not self._has_begun and not self.returning:
@@ -89,7 +97,12 @@ class LoaderLoop(Loop):
         self._begin()
         self._run.begin_step()
 
+    def _before_test(self) -> None:
+        self._is_counted = True
+        self.merge()
+
     def count_step(self) -> None:
+        self._is_counted = False
         self._passes.count_step(max(len(self._driver.holders.optimizers), 1))
         self._driver.step()
         self._last_pass.forget()
@@ -97,7 +110,9 @@ class LoaderLoop(Loop):
     def after_batch(self) -> None:
         self._last_pass.forget()
         self._begin()
-        self._driver.end_batch()
+        if not self._is_counted:
+            self._driver.end_batch()
+        self._is_counted = False
         self._driver.save_state()
 
     def offer_saving(self, own: ByName) -> None:

@@ -16,6 +16,7 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.auto import frames
+from nexus.torch.auto.last_batch import LastBatch
 from nexus.torch.auto.script import Script
 from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step, replace_iteration
 from nexus.torch.auto.variables import Values, find_present_epochs
@@ -30,14 +31,17 @@ class ScriptPasses(Passes):
 
     target: the position to which a restarted rank returns.
     on_resumed: is called if the script resumes by itself, in a pass after the target. None: the owner looks for that.
+    last_batch: is told about the steps near the end of a pass.
     """
 
     def __init__(self, loader: Any, share: Share | None, owner: Owner, target: Position | None,
-                 script: Script, stream: Stream | None = None, on_resumed: Callable[[], None] | None = None):
+                 script: Script, stream: Stream | None = None, on_resumed: Callable[[], None] | None = None,
+                 last_batch: LastBatch | None = None):
         # Without a reference to the loader, it ends its workers as soon as the script drops it.
         super().__init__(share, stream)
         self.owner, self.target, self._script, self._on_resumed = owner, target, script, on_resumed
         self._open = False  # the loop has a batch
+        self._last_batch, self._most_steps = last_batch, 0  # with one batch
         iterate = type(loader).__iter__
         replace_iteration(loader, lambda watched: self._begin(watched, partial(iterate, watched)))
 
@@ -47,8 +51,18 @@ class ScriptPasses(Passes):
         self.position.trains = True
         if self.steps > optimizers * (STEPS_OF_BATCH_MAX if self._open else STEPS_OUTSIDE_MAX):
             raise Invalid(STEPS_OUTSIDE)
+        if self._last_batch and self.share and self._open:
+            self._most_steps = max(self._most_steps, self.steps, optimizers)
+            left, is_returning = len(self.share) - self.position.given, self.owner.returning
+            if self.steps == self._most_steps and (left <= self.position.period or is_returning):
+                self._last_batch.watch(is_last=not left and not is_returning)
+
+    def _leave_batch(self) -> None:
+        if self._last_batch:
+            self._last_batch.stop()
 
     def _begin(self, loader: Any, start: Callable[[], Iterator[Any]]) -> Iterator[Any]:
+        self._leave_batch()
         self.owner.merge()  # what a pass has left whose end was not seen
         self.owner.begin_pass()
         number, target = self.position.number + 1, self.target if self.owner.returning else None
@@ -80,6 +94,7 @@ class ScriptPasses(Passes):
                 yield batch
         finally:
             self._open = False
+            self._leave_batch()
             if self.owner.returning and position.number >= target:
                 self._restore()
                 self._end_pass()
@@ -102,6 +117,7 @@ class ScriptPasses(Passes):
         while pending != target.pending and given < min(target.given, 2 * target.period + target.pending):
             self.steps, given = 0, given + 1
             yield batch
+            self._leave_batch()
             pending = 0 if self.steps else pending + 1
         return given
 
@@ -120,6 +136,7 @@ class ScriptPasses(Passes):
             for batch in batches:
                 self.begin_batch(position)
                 yield batch
+                self._leave_batch()
                 self._script.check_counts()  # before a snapshot can get a wrong count
                 if position.trains or torch.is_grad_enabled():  # otherwise the script tests the model
                     self.end_batch(position)
@@ -136,6 +153,7 @@ class ScriptPasses(Passes):
             position.ended = True
             if position is self.position:
                 self._open, self.steps = False, 0
+                self._leave_batch()
         self.owner.merge()
         self._end_pass()
         if self.share and not position.trains:
