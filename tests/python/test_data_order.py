@@ -66,7 +66,7 @@ def make(samples: int = 1003, **options: Any) -> DataLoader[Any]:
 
 def observe(loader: DataLoader[Any], rank: int, world: int, target: Position | None = None) -> Loop:
     loop = Loop(target is not None)
-    ScriptPasses(loader, divide(loader, rank, world, Division(7)), loop, target, Mock())
+    ScriptPasses(loader, divide(loader, rank, world, Division(7)), loop, target, Mock(is_spare=lambda _: False))
     return loop
 
 

@@ -18,7 +18,7 @@ KEYS = {
     SynchronousSnapshot: f"{HELD}, {DATA}, model, frozen, gradients, steps, seed, agreed, position, details, script, epochs, old, checkpoint, "
                          "schedule",
     SavedVariables: "numbers, changed, in place, first, roles, opened, devices, modules, copies, rates",
-    SavedScript: "variables, idle, history",
+    SavedScript: "variables, idle, history, spare",
     AtStep: "variables, generators",
     store.Result: "base, buffers, notes, named notes, seconds, momentum",
     store.Mark: "number, notes, named notes",

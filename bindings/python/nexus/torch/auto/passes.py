@@ -66,6 +66,8 @@ class ScriptPasses(Passes):
         self.owner.merge()  # what a pass has left whose end was not seen
         self.owner.begin_pass()
         number, target = self.position.number + 1, self.target if self.owner.returning else None
+        if not (target or self.position.given or self.position.trains):
+            self._script.note_spare(self.position.number)
         self._script.begin_pass(number, self.position.trains)
         if self._on_resumed and target:
             number = self._script.find_first_pass(number, target.number)
@@ -75,6 +77,8 @@ class ScriptPasses(Passes):
                 self._script.files.release()
                 target = None
         self.begin(trains=False)
+        if target and number < target.number and self._script.is_spare(number):
+            return self._give_next(loader, start)
         if target:
             if hasattr(loader, "iteration"):  # Accelerate counts only passes that reach their end
                 loader.set_epoch(number)
@@ -82,6 +86,11 @@ class ScriptPasses(Passes):
                 self.position.trains = self._script.has_trained(number)
                 return self._give_one(start, target.number)
         return self._give(*self.open(start, target))
+
+    def _give_next(self, loader: Any, start: Callable[[], Iterator[Any]]) -> Iterator[Any]:
+        """The training took no batch of this pass. Keras opens such a pass only after a whole epoch, so a restarted
+        script may not open it. If the script takes a batch, it is in the next pass."""
+        yield from self._begin(loader, start)
 
     def _give_one(self, start: Callable[[], Iterator[Any]], target: int) -> Iterator[Any]:
         """A pass that was finished before gives one batch: scripts use the loop's variables after it."""

@@ -23,6 +23,7 @@ class Script:
         self.variables, self.changes, self._untrained = Variables(holders.models), holders.changes, holders.untrained
         self.history = History(holders, self.variables, task_path(group, "history"))
         self._idle: list[int] = []  # passes that did not train
+        self._spare: list[int] = []  # those of them of which the script took no batch
         self._saved = SavedVariables()
         self.files = Files()
         self._trained = self._warned = False
@@ -35,11 +36,12 @@ class Script:
 
     def describe(self, values: Values | None = None, for_others: bool = False) -> SavedScript:
         """values: of the variables; None: the present ones."""
-        return SavedScript(self.variables.describe(values), self._idle, self.history.send() if for_others else {})
+        return SavedScript(self.variables.describe(values), self._idle, self.history.send() if for_others else {},
+                           self._spare or None)
 
     def expect(self, saved: SavedScript) -> None:
         """Takes the state to which the script returns."""
-        self._saved, self._idle = saved.variables, saved.idle
+        self._saved, self._idle, self._spare = saved.variables, saved.idle, saved.spare or []
         self.history.receive(saved.history)
 
     @activity.exchanging
@@ -74,6 +76,12 @@ class Script:
             self._warns_of_test = False
             log.warning("the script has read its loader without training, and each rank has got only its share of the data: "
                         "to test on all of it, make a second loader")
+
+    def is_spare(self, number: int) -> bool:
+        return number in self._spare
+
+    def note_spare(self, number: int) -> None:
+        self._spare.append(number)
 
     def has_trained(self, number: int) -> bool:
         return number not in self._idle

@@ -132,6 +132,7 @@ class SavedScript(Record):
     variables: SavedVariables = field(default_factory=SavedVariables)
     idle: list[int] = field(default_factory=list)  # passes that did not train
     history: dict[int, State] = field(default_factory=dict)  # by pass; only for a rank that has moved
+    spare: list[int] | None = None  # the idle passes of which the script took no batch
 
 
 @dataclass
