@@ -139,6 +139,7 @@ class Changes:
         values: Values = {f"{scope}:{name}": value for scope, variables in scopes for name, value in variables.items()
                           if not name.startswith("__") and name != "self" and value is not None and not is_number(value)}
         saved = {id(variables["self"]) for _, variables in scopes if "self" in variables}  # its attributes are variables
+        saved -= set(map(id, holders.given))  # those of a named one are saved, so the walk below must reach them
         modules = [*holders.models, *(module for _, module in find_copies(holders.models, values))]
         roots = [*modules, *holders.optimizers, *holders.found, *holders.also, *holders.named.values.values(),
                  *holders.averages,

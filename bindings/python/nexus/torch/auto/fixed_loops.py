@@ -13,6 +13,7 @@ import torch
 from nexus.errors import Invalid
 from nexus.torch.auto.changes import Look
 from nexus.torch.auto.counts import RANGE, Counts
+from nexus.torch.auto.engines import Engines
 from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
 from nexus.torch.auto.last_batch import LastBatch
 from nexus.torch.auto.last_pass import LastPass
@@ -64,6 +65,12 @@ class LoaderLoop(Loop):
         if RESUMED and saved and saved.script and not saved.script.variables.numbers and not run.rank:
             log.warning("the checkpoint has no variables of the script, as after sys.exit within an epoch. A "
                         "variable that counts steps will be too low: use run.steps instead")
+        self._engines: list[str] = []
+        if saved and not self._driver.former_width:
+            engines = Engines(holders.named, saved.named, (saved.batches or 0) + saved.since)
+            self._engines = engines.names
+            if engines.names:
+                self._passes.skip_to_target(engines.require_position)
         if saved:
             self._script.files.spare()  # also before the first pass: a script may save its first model as the best one
             log.info("rank %d %s. It runs the script again, but skips most batches before step %d: ignore the losses that it "
@@ -133,7 +140,7 @@ class LoaderLoop(Loop):
             return
         position = self._passes.position = Position(*saved.position)
         self._script.watch_counts(position, saved.steps, (saved.batches or 0) + saved.since)
-        self._driver.restore()
+        self._driver.restore(named={name: value for name, value in saved.named.items() if name not in self._engines})
         if position.ended or self._passes.share and position.given >= self._batches:
             position.ended = True
             self.leave_pass()  # the state may be from before the last exchange of the pass

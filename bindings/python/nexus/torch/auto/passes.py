@@ -41,6 +41,7 @@ class ScriptPasses(Passes):
         super().__init__(share, stream)
         self.owner, self.target, self._script, self._on_resumed = owner, target, script, on_resumed
         self._open = False  # the loop has a batch
+        self._before_skip: Callable[[], None] | None = None
         self._last_batch, self._most_steps = last_batch, 0  # with one batch
         iterate = type(loader).__iter__
         replace_iteration(loader, lambda watched: self._begin(watched, partial(iterate, watched)))
@@ -57,6 +58,10 @@ class ScriptPasses(Passes):
             if self.steps == self._most_steps and (left <= self.position.period or is_returning):
                 self._last_batch.watch(is_last=not left and not is_returning)
 
+    def skip_to_target(self, before: Callable[[], None]) -> None:
+        """The loop knows its position, so its first pass is that of the target. before: is called at its beginning."""
+        self._before_skip = before
+
     def _leave_batch(self) -> None:
         if self._last_batch:
             self._last_batch.stop()
@@ -69,6 +74,9 @@ class ScriptPasses(Passes):
         if not (target or self.position.given or self.position.trains):
             self._script.note_spare(self.position.number)
         self._script.begin_pass(number, self.position.trains)
+        if self._before_skip and target:
+            self._before_skip()
+            return self._skip(loader, start, target)
         if self._on_resumed and target:
             number = self._script.find_first_pass(number, target.number)
             self.position.number = number - 1
@@ -82,9 +90,18 @@ class ScriptPasses(Passes):
         if target:
             if hasattr(loader, "iteration"):  # Accelerate counts only passes that reach their end
                 loader.set_epoch(number)
-            if number < target.number or target.ended or self.share and target.given >= len(loader):
+            if number < target.number or self._is_complete(target, loader):
                 self.position.trains = self._script.has_trained(number)
                 return self._give_one(start, target.number)
+        return self._give(*self.open(start, target))
+
+    def _is_complete(self, position: Position, loader: Any) -> bool:
+        return position.ended or bool(self.share) and position.given >= len(loader)
+
+    def _skip(self, loader: Any, start: Callable[[], Iterator[Any]], target: Position) -> Iterator[Any]:
+        if self._is_complete(target, loader):
+            self._restore()
+            return self._begin(loader, start)
         return self._give(*self.open(start, target))
 
     def _give_next(self, loader: Any, start: Callable[[], Iterator[Any]]) -> Iterator[Any]:
@@ -133,7 +150,7 @@ class ScriptPasses(Passes):
     def _give(self, batches: Iterator[Any], skipped: list[Any]) -> Iterator[Any]:
         position, self._open = self.position, True
         try:
-            missing = position.given if self.owner.returning else 0
+            missing = position.given if self.owner.returning and not self._before_skip else 0
             if missing and (position.period > 1 or position.pending):
                 first = [] if skipped else list(islice(batches, 1))
                 missing -= yield from self._repeat((skipped or first)[0], position)
