@@ -285,15 +285,32 @@ def counted(folder, _):
     script = Script(folder)
     optimizer, batches = script.make_optimizer(), (batch for _ in range(10_000) for batch in script.loader)
     run = nexus.torch.diloco(script.model, optimizer, script.loader, every=4)
-    for number in range(script.epochs * BATCHES):  # noqa: B007 - Nexus reads it
-        script.step(*next(batches), optimizer, run)
+    if script.is_advised:
+        number = 0
+        while number < script.epochs * BATCHES:
+            script.step(*next(batches), optimizer, run)
+            number += 1
+    else:
+        for number in range(script.epochs * BATCHES):  # noqa: B007 - Nexus reads it
+            script.step(*next(batches), optimizer, run)
     run.merge()
+    print("the optimizer has made", int(optimizer.state[script.model.bias]["step"]), "steps")
 
 
 @nightly
-@pytest.mark.parametrize(("program", "text"), [(patient, "epoch 39 is over"), (counted, "over number has begun anew")])
-def test_the_way_to_the_checkpoint_does_not_mislead_a_script(cluster, tmp_path, program, text):
-    jobs = Jobs(cluster, tmp_path, "lines", "1", program)
+def test_the_way_to_the_checkpoint_does_not_mislead_a_script(cluster, tmp_path):
+    jobs = Jobs(cluster, tmp_path, "lines", "1", patient)
     jobs.start(epochs=1000, rate=1e-4)
     jobs.stop_after(5.5 * BATCHES)
-    assert text in jobs.run(epochs=40, rate=1e-4)
+    assert "epoch 39 is over" in jobs.run(epochs=40, rate=1e-4)
+
+
+@nightly
+@pytest.mark.parametrize("ranks", ["1", "2"])
+def test_a_loop_that_begins_anew_stops_and_the_advised_one_continues(cluster, tmp_path, ranks):
+    jobs = Jobs(cluster, tmp_path, "lines", ranks, counted)
+    jobs.start(epochs=1000, is_advised=False)
+    jobs.stop_after(5.5 * BATCHES)
+    jobs.start(epochs=40, is_advised=False)
+    assert cluster.wait(jobs.job) == "failed" and "`while number < total:`" in cluster.nexus("job", "show", jobs.job)
+    assert f"the optimizer has made {40 * BATCHES} steps" in jobs.run(epochs=40, is_advised=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from copy import deepcopy
@@ -24,10 +25,17 @@ from nexus.torch.auto.variables import Variables
 from nexus.torch.core import start
 from nexus.torch.core.data import Position, can_divide
 from nexus.torch.core.model import ByName, read_gradients
-from nexus.torch.core.rank import RESUMED, log, uncompiled
+from nexus.torch.core.rank import RESUMED, ending, log, uncompiled
 from nexus.torch.core.state import AtStep, SavedScript, Snapshot, State, generators, has_only_schedulers
 from nexus.torch.explicit import DiLoCo
 from nexus.torch.fixed.driver import Driver, Loop
+
+
+def _explain_short_pass() -> None:
+    error = getattr(sys, "last_value", None)
+    if isinstance(error, StopIteration) or isinstance(getattr(error, "__cause__", None), StopIteration):
+        log.error("after a restart, the loader gives fewer than len(loader) batches until the open epoch has ended: "
+                  "write `for batch in loader`, or leave the loop when `next(batches, None)` gives None")
 
 
 class LoaderLoop(Loop):
@@ -72,6 +80,7 @@ class LoaderLoop(Loop):
             if engines.names:
                 self._passes.skip_to_target(engines.require_position)
         if saved:
+            ending.call_at_any_exit(_explain_short_pass)
             self._script.files.spare()  # also before the first pass: a script may save its first model as the best one
             log.info("rank %d %s. It runs the script again, but skips most batches before step %d: ignore the losses that it "
                      "prints again", run.rank, "continues the training" if RESUMED else "was restarted", saved.steps)

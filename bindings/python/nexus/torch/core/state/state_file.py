@@ -11,7 +11,7 @@ import mmap
 import pickle
 import struct
 import zlib
-from collections import deque
+from collections import UserString, deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field, replace
@@ -89,7 +89,7 @@ class Stored(dict[str, Any]):
 
 def _is_other_list(value: Any) -> bool:
     """Returns whether it is a list class of a library, such as fastai's ``L``."""
-    is_builtin = isinstance(value, (list, tuple, deque, str, bytes, bytearray, memoryview, range))
+    is_builtin = isinstance(value, (list, tuple, deque, str, UserString, bytes, bytearray, memoryview, range))
     return isinstance(value, Sequence) and not is_builtin and len(value) <= _ITEMS_MAX
 
 
