@@ -201,6 +201,7 @@ class LoaderLoop(_OwnLoop):
         variables, given = self._replay.read(), 0
         counts = self._replay.variables.read_counts(), driver.tally.batches, driver.steps, driver.progress
         own: Pass | None = None
+        is_finalizing = sys.is_finalizing  # a script may keep its iterator until the modules are gone
 
         def on_step() -> None:
             nonlocal own
@@ -230,13 +231,13 @@ class LoaderLoop(_OwnLoop):
                                       "gang.elastic each one is an epoch of the group: make a second loader for one of them")
             self._warn_of_counter(*counts)
         except GeneratorExit:
-            if own and frames.left_on_purpose():
+            if own and not is_finalizing() and frames.left_on_purpose():
                 driver.leave_pass(own.end)
             raise
         finally:
             if self._on_step is on_step:
                 self._on_step = None
-            if not self._pass or self._pass.is_closed:
+            if not is_finalizing() and (not self._pass or self._pass.is_closed):
                 self._batches.end_pass()
 
 
@@ -330,10 +331,11 @@ class FreeLoop(_OwnLoop):
         if hasattr(stream, "iteration"):  # Accelerate passes it on to data that shuffles itself
             stream.set_epoch(hash((passes.number, driver.rank, driver.attempt)) % 2**31)
         activity.begin_steps()
+        is_finalizing = sys.is_finalizing  # as above
         try:
             yield from passes.give(iterate(stream), loaders.find_length(stream))
         except GeneratorExit:
-            if frames.left_on_purpose():
+            if not is_finalizing() and frames.left_on_purpose():
                 driver.leave_pass(passes.end_pass)
             raise
         activity.end_steps()

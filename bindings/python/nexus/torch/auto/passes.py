@@ -7,6 +7,7 @@ batch, so that the script soon reaches the right pass, and ``restore`` then undo
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Callable, Generator, Iterator
 from functools import partial
 from itertools import chain, islice
@@ -149,6 +150,7 @@ class ScriptPasses(Passes):
 
     def _give(self, batches: Iterator[Any], skipped: list[Any]) -> Iterator[Any]:
         position, self._open = self.position, True
+        is_finalizing = sys.is_finalizing  # a script may keep its iterator until the modules are gone
         try:
             missing = position.given if self.owner.returning and not self._before_skip else 0
             if missing and (position.period > 1 or position.pending):
@@ -169,6 +171,8 @@ class ScriptPasses(Passes):
                     self._script.changes.step()
                     self.owner.after_batch()
         except GeneratorExit:
+            if is_finalizing():
+                raise
             complete = self.share is not None and position.given == len(self.share) and self.steps
             if position is self.position and not self.owner.returning and (complete or frames.left_by_break()):
                 position.ended = True
