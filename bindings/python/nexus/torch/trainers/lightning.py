@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import product
 from typing import Any
 
+from nexus._classes import is_class
 from nexus.torch.explicit import DiLoCo, Epoch, Refusal, Share, Stream, find_length
 from nexus.torch.trainers.common import SCHEDULERS, Meter, find_step, refuse_resuming, wrap
 
@@ -255,7 +256,8 @@ class _Fixed(_Hooks):
 
     def on_exception(self, trainer: Any, module: Any, error: BaseException) -> None:
         """After the stop signal the trainer ends between two batches. The run saves its state there."""
-        if type(error).__name__ == "SIGTERMException" and not self._accumulates and not self._called:
+        is_stop = is_class(type(error), "lightning.SIGTERMException", "pytorch_lightning.SIGTERMException")
+        if is_stop and not self._accumulates and not self._called:
             self._run.begin_step()
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:

@@ -11,6 +11,7 @@ from typing import Any
 import torch
 from torch.utils.data import DistributedSampler, RandomSampler
 
+from nexus._classes import is_class
 from nexus.group import Group
 from nexus.torch.core.data import loaders, share, streams
 from nexus.torch.core.data.checksums import describe
@@ -28,7 +29,7 @@ def _join(sampler: Any) -> Any:
     if isinstance(sampler, DistributedSampler) and sampler.num_replicas == replica.size:
         size = len(sampler.dataset)  # type: ignore[arg-type]
         return loaders.copy_as(sampler, type(sampler), num_replicas=1, rank=0, num_samples=size, total_size=size, is_whole=True)
-    if type(sampler).__name__ == "BatchSamplerShard" and not sampler.split_batches:  # of Accelerate
+    if is_class(type(sampler), "accelerate.BatchSamplerShard") and not sampler.split_batches:
         return _join(sampler.batch_sampler)
     if type(sampler) is RandomSampler and sampler.generator is None:  # Accelerate gives it one if there are several processes
         return loaders.copy_as(sampler, RandomSampler, generator=torch.Generator().manual_seed(torch.initial_seed()))

@@ -9,6 +9,7 @@ from typing import Any
 
 import torch
 
+from nexus._classes import is_class
 from nexus.torch.core.state import generators
 
 #: An order of so many samples is drawn at once, so a sampler that counts its passes always reaches its end.
@@ -42,7 +43,7 @@ class Order:
         for generator in self._find_generators():
             generator.manual_seed(self._seed)
         for sampler in self._samplers:
-            if self._seeded and type(sampler).__name__ == "SeedableRandomSampler":  # Accelerate's counts the passes itself
+            if self._seeded and is_class(type(sampler), "accelerate.SeedableRandomSampler"):  # it counts the passes
                 sampler.initial_seed, sampler.epoch = self._seed, 0
             if getattr(sampler, "is_whole", False) is True:  # the script calls set_epoch of its original
                 sampler.epoch = self._seed

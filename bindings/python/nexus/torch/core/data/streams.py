@@ -15,6 +15,7 @@ from typing import Any
 import torch
 from torch.utils.data import DataLoader, IterableDataset, IterDataPipe, get_worker_info
 
+from nexus._classes import derives_from
 from nexus.torch.core.data.checksums import checksum
 from nexus.torch.core.data.loaders import base_loader, find_length
 from nexus.torch.core.rank import replica
@@ -175,7 +176,8 @@ def deal(loader: Any, rank: int, world: int, seed: int, together: int | None, de
         present: Stream = base.dataset._stream
         return present
     # Accelerate's dispatcher lets one process read the batches of all.
-    processes = replica.size if type(loader).__name__ == "DataLoaderDispatcher" and not loader.split_batches else 1
+    is_dispatcher = derives_from(type(loader), "accelerate.DataLoaderDispatcher")
+    processes = replica.size if is_dispatcher and not loader.split_batches else 1
     block = together * processes if together else 1
     turns = Turns(rank, world, base.batch_size or 1, block, base.drop_last, pads=bool(together) or not base.drop_last,
                   fills=block > 1 or replica.size > 1 or not together)

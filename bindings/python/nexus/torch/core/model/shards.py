@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 import torch
 
+from nexus._classes import derives_from, is_class
 from nexus.errors import Invalid
 from nexus.torch.core.rank import replica
 
@@ -37,7 +38,8 @@ def local(tensor: Any) -> torch.Tensor:
 def _find_rows(tensor: Any) -> int | None:
     """Returns the dimension of the mesh that divides the rows of a tensor, if nothing else divides it."""
     others = [(dimension, one) for dimension, one in enumerate(tensor.placements) if not one.is_replicate()]
-    return others[0][0] if len(others) == 1 and type(others[0][1]).__name__ == "Shard" and not others[0][1].dim else None
+    is_shard = len(others) == 1 and is_class(type(others[0][1]), "torch.Shard")
+    return others[0][0] if is_shard and not others[0][1].dim else None
 
 
 def is_sharded(tensor: Any) -> bool:
@@ -110,11 +112,12 @@ def _check(name: str, tensor: Any) -> None:
 
 def take(models: Sequence[torch.nn.Module]) -> None:
     """Takes the models of the training. Raises :class:`Invalid` if they are divided in a way that is not supported."""
-    kinds = [(module, {kind.__name__ for kind in type(module).__mro__}) for model in models for module in model.modules()]
-    if any("FullyShardedDataParallel" in names for _, names in kinds):
+    modules = [module for model in models for module in model.modules()]
+    if any(derives_from(type(module), "torch.FullyShardedDataParallel", "fairscale.FullyShardedDataParallel")
+           for module in modules):
         raise Invalid("the model has a FullyShardedDataParallel, which is FSDP1. Use FSDP2: fully_shard, fsdp_version 2 in "
                       "Accelerate and Transformers, or ModelParallelStrategy in Lightning")
-    _sharded[:] = [module for module, names in kinds if "FSDPModule" in names]
+    _sharded[:] = [module for module in modules if derives_from(type(module), "torch.FSDPModule")]
     reshard()
     for model in models:
         for name, tensor in model.named_parameters():

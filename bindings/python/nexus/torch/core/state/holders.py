@@ -12,6 +12,7 @@ from typing import Any
 
 import torch
 
+from nexus._classes import derives_from
 from nexus.errors import Invalid
 from nexus.torch.core.rank import log
 from nexus.torch.core.state import differences, export, loading
@@ -47,7 +48,7 @@ def last_step(scheduler: Any) -> int | None:
 def _find_local(optimizer: Any) -> Any:
     """Returns the part of a ``ZeroRedundancyOptimizer`` that this process has, or None. Its own state is collective."""
     inner = getattr(optimizer, "optimizer", optimizer)
-    return inner.optim if any(kind.__name__ == "ZeroRedundancyOptimizer" for kind in type(inner).__mro__) else None
+    return inner.optim if derives_from(type(inner), "torch.ZeroRedundancyOptimizer") else None
 
 
 def _copy_settings(sources: Any, targets: Any) -> None:

@@ -9,6 +9,7 @@ from typing import Any
 
 import torch
 
+from nexus._classes import is_class
 from nexus.torch.core.state.state_file import plain
 
 
@@ -22,7 +23,7 @@ class _Pickler(pickle.Pickler):
     def persistent_id(self, thing: Any) -> Any:
         if isinstance(thing, deque):
             return "deque", plain(list(thing)), thing.maxlen
-        if type(thing).__name__ == "ndarray":
+        if is_class(type(thing), "numpy.ndarray"):
             return "array", torch.tensor(thing, device="cpu")
         if not isinstance(thing, torch.Tensor):
             return None

@@ -15,6 +15,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import torch
+
 from nexus.torch.core.model import Tensors, sample
 from nexus.torch.core.rank import RESUMED, Refusal, log
 from nexus.torch.core.state import differences, loading
@@ -55,7 +57,7 @@ def _read_numbers(scheduler: Any) -> State:
 
 def _has_other_function(scheduler: Any, saved: State) -> bool:
     """Returns whether a ``LambdaLR`` gives another rate at the saved step than it did."""
-    if not any(kind.__name__ == "LambdaLR" for kind in type(scheduler).__mro__) or count_steps(saved) < 1:
+    if not isinstance(scheduler, torch.optim.lr_scheduler.LambdaLR) or count_steps(saved) < 1:
         return False
     try:
         return any(not math.isclose(float(base) * function(count_steps(saved)), float(last), rel_tol=1e-5)

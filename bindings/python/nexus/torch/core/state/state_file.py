@@ -21,6 +21,7 @@ from typing import IO, Any
 
 import torch
 
+from nexus._classes import is_class
 from nexus import _durable_file
 from nexus._system import find_c_function
 from nexus.errors import Corrupt, Invalid
@@ -103,7 +104,7 @@ def plain(value: Any) -> Any:
         items = [plain(item) for item in value]
         return plain if any(item is plain for item in items) else tuple(items) if isinstance(value, tuple) else items
     if type(value).__module__ == "numpy" and not callable(value) and hasattr(value, "item"):
-        return value if type(value).__name__ == "ndarray" else value.item()
+        return value if is_class(type(value), "numpy.ndarray") else value.item()
     if isinstance(value, (torch.Tensor, Scattered)) or type(value) in (bool, int, float, str, bytes, type(None), set, deque):
         return value
     kind = type(value).__name__
@@ -209,7 +210,7 @@ class _Describer(pickle.Pickler):
     def persistent_id(self, thing: Any) -> Any:
         if isinstance(thing, deque):
             return "deque", plain(list(thing)), thing.maxlen
-        if type(thing).__name__ == "ndarray":
+        if is_class(type(thing), "numpy.ndarray"):
             shareable = thing.flags.writeable and all(stride >= 0 for stride in thing.strides)
             return "array", torch.from_numpy(thing if shareable else thing.copy())
         if isinstance(thing, Scattered):

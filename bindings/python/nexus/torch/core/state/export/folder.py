@@ -13,6 +13,7 @@ from typing import Any
 
 import torch
 
+from nexus._classes import derives_from
 from nexus.torch.core.model import ByName, Tensors, name_some
 from nexus.torch.core.model.tensors import find_prefix
 from nexus.torch.core.state.export.named_base import Base
@@ -22,19 +23,16 @@ _SAFE_NAME = re.compile(r"(?!.*\.safetensors)\w[\w.-]{0,89}\.(json|txt|jinja|mod
 _FILES_MAX = 30
 _CONFIG = "config.json"
 #: A processor saves the others that it has, so it comes last and its files count.
-_PROCESSORS = ("PreTrainedTokenizerBase", "ImageProcessingMixin", "FeatureExtractionMixin", "ProcessorMixin")
+_PROCESSORS = ("transformers.PreTrainedTokenizerBase", "transformers.ImageProcessingMixin",
+               "transformers.FeatureExtractionMixin", "transformers.ProcessorMixin")
 _PROCESSOR_FILES = re.compile(r"token|vocab|merges|processor_config|chat_template|normalizer|\.(model|spm)$")
 _PEFT_PREFIX = "base_model.model."
 _PEFT_WRAPPERS = ("base_layer", "original_module", "token_adapter")
 
 
-def _is_a(kind: type, *names: str) -> bool:
-    return any(one.__name__ in names for one in kind.__mro__)
-
-
 def is_processor(kind: type) -> bool:
     """Returns whether a class is a tokenizer of Transformers, or prepares another kind of input."""
-    return _is_a(kind, *_PROCESSORS)
+    return derives_from(kind, *_PROCESSORS)
 
 
 @dataclass
@@ -72,7 +70,7 @@ def _save_processors(processors: Sequence[Any], model: Any, folder: Path) -> Non
         return getattr(one, "name_or_path", "") == model.name_or_path, len(one) if hasattr(one, "__len__") else 0
 
     for kind in _PROCESSORS:
-        if same := [one for one in processors if _is_a(type(one), kind)]:
+        if same := [one for one in processors if derives_from(type(one), kind)]:
             max(same, key=judge).save_pretrained(str(folder))
 
 
@@ -105,7 +103,7 @@ class Folder:
     """module: a ``PreTrainedModel`` or a ``PeftModel``. prefix: of its tensors' names in ``tensors``."""
 
     def __init__(self, module: Any, prefix: str, tensors: Tensors, base: Base | None, processors: Sequence[Any]):
-        is_wrapper = _is_a(type(module), "PeftModel")
+        is_wrapper = derives_from(type(module), "peft.PeftModel")
         model = module.get_base_model() if is_wrapper else module
         adapters = getattr(module, "peft_config", {})
         self._prefix, self._missing_prefix = prefix, "" if is_wrapper else _PEFT_PREFIX
@@ -186,7 +184,7 @@ def find_folder(models: Sequence[torch.nn.Module], tensors: Tensors, bases: Sequ
     learned = [name for name, owner in tensors.public.items() if owner in tensors.learned.keys() - tensors.outside]
     for index, model in enumerate(models):
         for path, module in model.named_modules():
-            if not _is_a(type(module), "PreTrainedModel", "PeftModel"):
+            if not derives_from(type(module), "transformers.PreTrainedModel", "peft.PeftModel"):
                 continue
             prefix = find_prefix(models, index, path)
             if not all(name.startswith(prefix) for name in learned):
