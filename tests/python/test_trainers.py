@@ -97,6 +97,54 @@ def test_hugging_face(cluster):
     until(lambda: "eval_loss" in newest_values(cluster, job))
 
 
+def own_loader(how):
+    """As ms-swift: the sampler has the name of one of Accelerate, and the trainer makes its loader again to resume."""
+    import transformers.trainer
+
+    class Model(torch.nn.Module):
+        def __init__(self):
+            super().__init__()
+            self.net = make()[0]
+
+        def forward(self, x, labels):
+            fail(how, trainer.state.global_step == 27)
+            return {"loss": loss(self.net, x, labels)}
+
+    class BatchSamplerShard:
+        def __init__(self, skipped):
+            self.skipped, self.epoch = skipped, 0
+
+        def __len__(self):
+            return 32 - self.skipped
+
+        def __iter__(self):
+            order = torch.randperm(256, generator=torch.Generator().manual_seed(self.epoch))
+            return iter(order.view(32, 8).tolist()[self.skipped:])
+
+    class Loader(DataLoader):
+        def set_epoch(self, epoch):
+            self.original.epoch = epoch
+
+    class Trainer(transformers.Trainer):
+        def get_train_dataloader(self, skip_batches=0):
+            loader = Loader([{"x": x, "labels": y} for x, y in DATA], batch_sampler=BatchSamplerShard(skip_batches))
+            loader.original = loader.batch_sampler
+            return loader
+
+    transformers.trainer.skip_first_batches = lambda _, count: trainer.get_train_dataloader(skip_batches=count)
+    trainer = Trainer(Model(), transformers.TrainingArguments("trainer", num_train_epochs=3, learning_rate=0.02,
+                                                              disable_tqdm=True, use_cpu=True, save_strategy="no"))
+    connect(trainer, 4)
+    trainer.train()
+    show(trainer.model, trainer.state.global_step)
+
+
+@pytest.mark.nightly
+@needs("transformers")
+def test_a_trainer_with_its_own_loader_continues_at_its_batch(cluster):
+    check(cluster, own_loader, 48)
+
+
 def accelerate(how):
     import accelerate
 

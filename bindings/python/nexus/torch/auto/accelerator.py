@@ -47,8 +47,8 @@ def connect(run: Run, holders: Holders) -> None:
     meter, backward, log = Meter(run), accelerator.backward, accelerator.log
 
     @functools.wraps(backward)
-    def measure(loss: Any, **options: Any) -> None:
-        backward(loss, **options)
+    def measure(loss: Any, *arguments: Any, **options: Any) -> None:
+        backward(loss, *arguments, **options)
         meter.add(loss)
         meter.report_loss(now=accelerator.gradient_state.end_of_dataloader)
 

@@ -106,10 +106,10 @@ def _permit_monitored_barrier() -> None:
 
     @functools.wraps(usual)
     def monitored_barrier(group: Any = None, timeout: timedelta | float | None = None,
-                          wait_all_ranks: bool = False) -> Any:
+                          wait_all_ranks: bool = False, *others: Any, **options: Any) -> Any:
         chosen = dist.group.WORLD if group is None else group
         if not isinstance(chosen, BaseGroup):
-            return usual(group, timeout, wait_all_ranks)
+            return usual(group, timeout, wait_all_ranks, *others, **options)
         limit = timedelta(seconds=timeout) if isinstance(timeout, (int, float)) else timeout
         return chosen.monitored_barrier(limit, wait_all_ranks)
 

@@ -18,7 +18,9 @@ _NAME_MAX = 63  # bytes
 
 
 def wrap(owner: Any, name: str, hook: Any) -> None:
-    """Lets a hook run in place of a method for which a trainer has no event. The hook gets that method first."""
+    """Lets a hook run in place of a method for which a trainer has no event. The hook gets that method first.
+
+    A subclass may have given the method more arguments, so the hook must take any, and pass them on."""
     method = getattr(owner, name)
     setattr(owner, name, functools.update_wrapper(functools.partial(hook, method), method))
 

@@ -10,8 +10,10 @@ import os
 import sys
 import tempfile
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
+from weakref import WeakValueDictionary
 
 import torch
 from torch.utils.data import IterableDataset
@@ -34,7 +36,7 @@ class _Hooks:
         self._called = self._has_stepped = False
         self._number = 0  # of the next epoch
 
-    def train(self, train: Any, resume_from_checkpoint: Any = None, *arguments: Any, **options: Any) -> Any:
+    def train(self, train: Any, /, resume_from_checkpoint: Any = None, *arguments: Any, **options: Any) -> Any:
         if self._called:
             raise Refusal("trainer.train was called before: with diloco, a job trains once")
         self._called = True
@@ -47,7 +49,7 @@ class _Hooks:
     def _train(self, train: Any, checkpoint: Any) -> Any:
         raise NotImplementedError
 
-    def training_step(self, step: Any, *arguments: Any, **options: Any) -> Any:
+    def training_step(self, step: Any, /, *arguments: Any, **options: Any) -> Any:
         loss = step(*arguments, **options)
         self._meter.add(loss, 0)
         return loss
@@ -69,12 +71,12 @@ class _Hooks:
         args = self._trainer.args
         return int(args.ref_model_sync_steps) if getattr(args, "sync_ref_model", False) else 0
 
-    def _end_step(self, call_all: Any, args: Any, state: Any, control: Any, **options: Any) -> Any:
+    def _end_step(self, call_all: Any, /, args: Any, state: Any, *others: Any, **options: Any) -> Any:
         """The reference follows the common model, so it is the same on all ranks."""
         if state.global_step % self._sync_steps == 0:
             self._step()
             self._run.merge()
-        return call_all(args, state, control, **options)
+        return call_all(args, state, *others, **options)
 
     def _find_others(self) -> dict[str, torch.nn.Module]:
         """Returns the modules of the trainer beside the model, such as a reference or a teacher."""
@@ -125,7 +127,9 @@ class _Fixed(_Hooks):
 
     def __init__(self, run: DiLoCo, trainer: Any):
         super().__init__(run, trainer)
-        self._divider: Share | Stream | None = None
+        self._dividers: WeakValueDictionary[int, Share | Stream] = WeakValueDictionary()  # of the loaders in use
+        self._whole: tuple[Any, int, Share] | None = None  # the loader of the training, its former length, its share
+        self._is_in_epoch = False
         self._saved: dict[str, Any] = {}
         self._began = 0  # the step at which the epoch has begun
 
@@ -159,10 +163,24 @@ class _Fixed(_Hooks):
             trainer.args.ignore_data_skip = False
             return train(folder)
 
-    def get_train_dataloader(self, make: Any) -> Any:
-        run, loader = self._run, make()
-        if self._called and run.world > 1:
-            self._divider = run.deal(loader, together=self._repeats, always=True) or run.divide(loader, together=self._repeats)
+    def get_train_dataloader(self, make: Any, /, *arguments: Any, **options: Any) -> Any:
+        run, loader = self._run, make(*arguments, **options)
+        if not self._called or run.world == 1:
+            return loader
+        length = find_length(loader)
+        if self._saved and self._is_in_epoch and self._whole and length is not None and length < self._whole[1]:
+            # The trainer resumes with a loader that lacks the trained batches. It has counted those of this rank, but
+            # has left them out of the data of all ranks.
+            loader, whole_length, share = self._whole
+            share.skipped = whole_length - length
+            return loader
+        divider = run.deal(loader, together=self._repeats, always=True) or run.divide(loader, together=self._repeats)
+        if divider:
+            self._dividers[id(divider)] = divider
+        if divider and self._is_in_epoch:
+            divider.begin(self._number - 1)
+        elif isinstance(divider, Share) and length:
+            self._whole = loader, length, divider
         return loader
 
     def _stateful(self) -> list[Any]:
@@ -191,8 +209,9 @@ class _Fixed(_Hooks):
             self._number = state.global_step // -(-length // args.gradient_accumulation_steps)
 
     def on_epoch_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        if self._divider:
-            self._divider.begin(self._number)
+        self._is_in_epoch = True
+        for divider in self._dividers.values():
+            divider.begin(self._number)
         if self._number != (self._saved.get("stream") or [None])[0]:
             self._began = state.global_step
         self._number += 1
@@ -236,8 +255,9 @@ class _Elastic(_Hooks):
         _, *others = find(*arguments, **options)
         return sys.maxsize, *others
 
-    def get_train_dataloader(self, make: Any) -> Any:
+    def get_train_dataloader(self, method: Any, /, *arguments: Any, **options: Any) -> Any:
         """Each process gets all batches, so the trainer counts the same steps on ranks of any size."""
+        make = partial(method, *arguments, **options)
         args, processes = self._trainer.args, self._run.processes
         if not self._called:
             return make()
@@ -269,13 +289,13 @@ class _Elastic(_Hooks):
         finally:
             del accelerator.prepare_data_loader
 
-    def get_batch_samples(self, get: Any, _: Any, count: int, *arguments: Any, **options: Any) -> Any:
+    def get_batch_samples(self, get: Any, /, epoch_iterator: Any, *arguments: Any, **options: Any) -> Any:
         batches = self._epoch.next_step()
         if not batches:
             self._trainer.control.should_epoch_stop = True
-        return get(iter(batches), count, *arguments, **options)
+        return get(iter(batches), *arguments, **options)
 
-    def training_step(self, step: Any, *arguments: Any, **options: Any) -> Any:
+    def training_step(self, step: Any, /, *arguments: Any, **options: Any) -> Any:
         return super().training_step(step, *arguments, **options) * self._advance  # the trainer divides by all ranks' steps
 
     def on_train_begin(self, args: Any, state: Any, control: Any, **objects: Any) -> None:

@@ -33,8 +33,9 @@ class _Hooks:
     def __reduce__(self) -> Any:
         return type(self).__bases__[1], ()  # a copy of the trainer gets a callback that does nothing
 
-    def process_dataloader(self, process: Any, loader: Any) -> Any:
-        return self._take(process(loader)) if self._trainer.training else process(loader)
+    def process_dataloader(self, process: Any, /, *arguments: Any, **options: Any) -> Any:
+        loader = process(*arguments, **options)
+        return self._take(loader) if self._trainer.training else loader
 
     def _take(self, loader: Any) -> Any:
         raise NotImplementedError
@@ -100,9 +101,9 @@ class _Hooks:
         else:
             self._run.merge()
 
-    def finish(self, end: Any) -> None:
+    def finish(self, end: Any, /, *arguments: Any, **options: Any) -> None:
         """The callbacks and the module have ended the training. They may have given the model averaged weights."""
-        end()
+        end(*arguments, **options)
         self._run.finish()
 
 
@@ -305,17 +306,17 @@ class _Elastic(_Hooks):
         wrap(trainer, "fit", self.fit)
         wrap(trainer.fit_loop.epoch_loop, "_should_check_val_fx", self.should_validate)
 
-    def fit(self, fit: Any, *arguments: Any, **options: Any) -> Any:
+    def fit(self, fit: Any, /, *arguments: Any, **options: Any) -> Any:
         self._refuse_second_fit()
         self._called = True
         if options.pop("ckpt_path", None) or any(arguments[4:5]):
             refuse_resuming(self._run, "ckpt_path")
-        return fit(*arguments[:4], **options)
+        return fit(*(None if place == 4 else one for place, one in enumerate(arguments)), **options)
 
-    def should_validate(self, written: Any, fetcher: Any) -> bool:
+    def should_validate(self, written: Any, /, *arguments: Any, **options: Any) -> bool:
         trainer = self._trainer
         if trainer.should_stop or getattr(trainer, "_val_check_time_interval", None):
-            return bool(written(fetcher))
+            return bool(written(*arguments, **options))
         return self._validates and bool(trainer.fit_loop.epoch_loop._should_check_val_epoch())
 
     def _take(self, loader: Any) -> Any:
