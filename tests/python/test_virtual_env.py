@@ -295,29 +295,34 @@ def test_the_choices_follow_driver_and_card(driver, card, machine, choices):
 
 @pytest.mark.skipif(platform.machine() != "x86_64" or bool(torch_build.describe_driver()), reason="it pretends other GPUs")
 @pytest.mark.parametrize(("gpus", "driver", "builds", "lines", "variables", "version"), [
-    ("", "", "cpu cu126", "torch", {}, "2.14+cpu"),
+    ("", "", "cpu cu126", "torch", {}, "2.16+cpu"),
     ("", "", "", "torch", {}, "2.14"),
     ("", "", "cpu", "torch", {"UV_TORCH_BACKEND": "none"}, "2.14"),
     ("", "", "cpu", "-f .\ntorch", {}, "2.14"),
     ("ok", "580.1", "cpu cu126", "torch", {}, "2.14"),
     ("ok old", "580.1", "cpu cu126", "torch", {}, "2.14+cu126"),
     ("ok", "550.1", "cpu cu126", "torch", {}, "2.14+cu126"),
+    ("ok", "550.1", "cpu cu126", "torch", {"UV_TORCH_BACKEND": "auto"}, "2.14+cu126"),
+    ("ok", "470.1", "cpu cu118 cu126", "torch", {}, "2.7+cu118"),
+    ("ok", "570.1", "cpu cu126 cu128", "torch>=2.11", {}, "2.11+cu128"),
     ("ok", "550.1", "cpu", "torch", {}, "2.10")])
 def test_pytorch_suits_the_worker(tmp_path, uv, mirror, gpus, driver, builds, lines, variables, version):
-    """NVML is the test double of tests/doubles."""
+    """NVML is the test double of tests/doubles. As in PyTorch's index, the builds for CUDA 11 and 12 have ended."""
+    newest = {"cpu": "2.16", "cu118": "2.7", "cu126": "2.14", "cu128": "2.11"}
+    is_chosen = version != "2.14" and "UV_TORCH_BACKEND" not in variables
     python, _ = make_python(tmp_path / "python")
     for usual in ("2.10", "2.14"):
         offer(mirror.folder / "usual", "torch", usual)
     for name in builds.split():
-        offer(mirror.folder / "whl" / name, "torch", f"2.14+{name}")
+        offer(mirror.folder / "whl" / name, "torch", f"{newest[name]}+{name}")
     (tmp_path / "gpus").write_text(gpus)
     if gpus:
         variables = {"UV_CUDA_DRIVER_VERSION": driver, "NEXUS_TEST_GPUS": str(tmp_path / "gpus"),
-                     "LD_LIBRARY_PATH": os.environ["NEXUS_BUILD"] + "/tests/doubles"}
+                     "LD_LIBRARY_PATH": os.environ["NEXUS_BUILD"] + "/tests/doubles", **variables}
     built = build(tmp_path, python, lines, "gpus" * bool(gpus), PATH=uv, **mirror.variables, **variables)
     assert built.returncode == 0, built.stdout
     assert find_version(tmp_path, "torch") == version, built.stdout
-    assert (f"choosing PyTorch {version} for" in built.stdout) == (version != "2.14")
+    assert (f"choosing PyTorch {version} for" in built.stdout) == is_chosen
 
 
 # ---- progress ----

@@ -66,6 +66,12 @@ class Uv(Installer):
                                torch_build.OWN_CHOICE.search(sources.text))
         if self.variables.get("UV_TORCH_BACKEND") in ("", "none"):
             del self.variables["UV_TORCH_BACKEND"]
+        if self.variables.get("UV_TORCH_BACKEND") == "auto" or torch_build.OWN_AUTO.search(sources.text):
+            self.command += self.list_options_for_auto()
+
+    def list_options_for_auto(self) -> list[str]:
+        """auto is a list of indexes that ends with cpu. That one has the highest version, so the order must decide."""
+        return ["--index-strategy=unsafe-first-match"] * (self.variables["UV_INDEX_STRATEGY"] == "unsafe-best-match")
 
     def install(self, *arguments: str) -> None:
         if self.may_choose and self.plan_torch(arguments):
@@ -84,7 +90,9 @@ class Uv(Installer):
         worker, choices = torch_build.choose(self.has_gpus)
         for choice in choices:
             options = [f"--torch-backend={choice}"]
-            if "<" in choice:
+            if choice == "auto":
+                options += self.list_options_for_auto()
+            elif "<" in choice:
                 (self.folder / "torch.txt").write_text(choice)
                 # As an option it would replace the worker's constraints.
                 named = self.variables.get("UV_CONSTRAINT", "").split()
