@@ -200,8 +200,8 @@ def mirror(tmp_path):
         server.shutdown()
 
 
-def offer(index, name, version):
-    write_wheel(index / name, name, version, {f"{name}.py": f"print({str(version)!r})"})
+def offer(index, name, version, python="3"):
+    write_wheel(index / name, name, version, {f"{name}.py": f"print({str(version)!r})"}, python=python)
 
 
 def offer_uv(index, program):
@@ -345,6 +345,28 @@ def test_the_phase_has_packages_and_bytes(lines, phase):
 # ---- an old Python ----
 
 
+@pytest.mark.parametrize(("cause", "wishes", "has_newer", "status"), [
+    ("uv", "", True, 0), ("pip", "", True, 0), ("tag", "", True, 0), ("uv", "named", True, 1), ("uv", "", False, 69)])
+def test_requirements_that_need_a_newer_python_get_it(tmp_path, uv, cause, wishes, has_newer, status):
+    """The newer Pythons are test doubles, which print their arguments. The next one is still too old."""
+    python, packages = make_python(tmp_path / "python")
+    minor = sys.version_info[1] + 2
+    wheel = tmp_path / write_wheel(tmp_path, "tool", 1, {"tool.py": ""}, python="3" if cause == "tag" else f"3.{minor}")
+    if cause == "tag":
+        wheel.rename(tmp_path / wheel.name.replace("py3-none-any", f"cp3{minor}-cp3{minor}-linux_{platform.machine()}"))
+    if cause == "pip":
+        add_pip(packages)
+    (tmp_path / "bin").mkdir()
+    for double in (tmp_path / f"bin/python3.{one}" for one in range(minor - 1, minor + has_newer)):
+        double.write_text(f'#!/bin/sh\necho {double.name} "$@"\n')
+        double.chmod(0o755)
+    built = build(tmp_path, python, "--no-index\n-f .\ntool==1\n", wishes, PATH=f"{tmp_path}/bin:{uv}",
+                  UV_OFFLINE="1", NEXUS_INSTALLER=cause)
+    assert built.returncode == status, built.stdout
+    said = f"need Python 3.{minor} or newer" if status else f"python3.{minor} -Iu {SCRIPT} build requirements.txt named"
+    assert said in built.stdout.splitlines()[-1], built.stdout
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize(("old", "wishes", "lines", "is_offered", "version"), [
     ("3.6", "", "tool", True, "new"),
@@ -353,6 +375,8 @@ def test_the_phase_has_packages_and_bytes(lines, phase):
     ("3.9", "nexus", "tool", True, "new"),
     ("3.9", "nexus", "tool", False, "old"),
     ("3.9", "", "tool", True, "old"),
+    ("3.10", "nexus", "tool", True, "old"),
+    ("3.10", "nexus", "tool\nmodern", True, "new"),
     ("3.9", "", "tool\nmissing; python_version < '3.10'", True, "new")])
 def test_a_newer_python_is_fetched_if_the_job_needs_it(tmp_path, uv, mirror, old, wishes, lines, is_offered, version):
     """What uv downloads is a test double: a copy of Debian's python3."""
@@ -361,6 +385,7 @@ def test_a_newer_python_is_fetched_if_the_job_needs_it(tmp_path, uv, mirror, old
         pytest.skip("the machine has no old Python")
     offer_uv(mirror.folder / "usual", f'exec {uv}/uv "$@"')
     offer(mirror.folder / "usual", "tool", 1)
+    offer(mirror.folder / "usual", "modern", 1, python="3.11")
     with tarfile.open(tmp_path / "python.tar.gz", "w:gz", compresslevel=1, dereference=True) as archive:
         for name in ("bin/python3", "bin/python3.12"):
             archive.add("/usr/bin/python3", f"python/{name}")
@@ -379,3 +404,4 @@ def test_a_newer_python_is_fetched_if_the_job_needs_it(tmp_path, uv, mirror, old
         return
     assert built.returncode == 0 and find_version(tmp_path, "tool") == "1", built.stdout
     assert (tmp_path / "python" in (tmp_path / "venv/bin/python").resolve().parents) == (version == "new"), built.stdout
+    assert version == "new" or "may get older versions than others" in built.stdout

@@ -11,9 +11,9 @@ import sys
 import zipfile
 
 
-def write_wheel(folder, name, version, files, requires=()):
+def write_wheel(folder, name, version, files, requires=(), python="3"):
     info = f"{name}-{version}.dist-info"
-    lines = ["Metadata-Version: 2.1", f"Name: {name}", f"Version: {version}"]
+    lines = ["Metadata-Version: 2.1", f"Name: {name}", f"Version: {version}", f"Requires-Python: >={python}"]
     files[f"{info}/METADATA"] = "\n".join(lines + [f"Requires-Dist: {x}" for x in requires]) + "\n"
     files[f"{info}/WHEEL"] = "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
     files[f"{info}/entry_points.txt"] = f"[console_scripts]\n{name} = {name}:main\n"

@@ -55,21 +55,44 @@ def build_with(python: str, file: str, wishes: "list[str]", folder: str, downloa
     return subprocess.call([python, "-Iu", *words])
 
 
-def build_with_old_python(file: str, wishes: "list[str]", folder: str, downloads: str) -> int:
-    """A job that can do with the old Python keeps it, and with it the worker's packages."""
+def build_with_newer_python(minor: int, file: str, wishes: "list[str]", folder: str, downloads: str) -> "int | None":
+    """Returns the exit status, or None if no Python of at least that minor version can be had."""
     from fetching import find_newer_python
 
+    say(f"{THIS_PYTHON}; looking for a newer one")
+    python = find_newer_python(Path(file), Path(folder).parent / "python", Path(downloads), minor)
+    if not python:
+        return None
+    say(f"the job gets {python}, and so it does not see the packages of {sys.executable}")
+    return build_with(python, file, wishes, folder, downloads)
+
+
+def build_with_this_python(file: str, wishes: "list[str]", folder: str, downloads: str) -> int:
+    from building import build
+
+    minor = build(Path(file), wishes, Path(folder), Path(downloads))
+    if not minor:
+        return 0
+    problem = f"{THIS_PYTHON}, and the requirements need Python 3.{minor} or newer"
+    if "named" in wishes:
+        fail(problem)
+    status = build_with_newer_python(minor, file, wishes, folder, downloads)
+    if status is None:
+        fail(f"{problem}. That cannot be fetched: install it on the worker", WORKER_LACKS)
+    return status
+
+
+def build_with_old_python(file: str, wishes: "list[str]", folder: str, downloads: str) -> int:
+    """A job that can do with the old Python keeps it, and with it the worker's packages."""
     is_usable = sys.version_info >= OLDEST
     status = None
     if is_usable and "nexus" not in wishes:
         status = build_with(sys.executable, file, wishes, folder, downloads)
         if not status:
             return 0
-    say(f"{THIS_PYTHON}; looking for a newer one")
-    python = find_newer_python(Path(file), Path(folder).parent / "python", Path(downloads))
-    if python:
-        say(f"the job gets {python}, and so it does not see the packages of {sys.executable}")
-        return build_with(python, file, wishes, folder, downloads)
+    newer_status = build_with_newer_python(OLDEST_FOR_NEXUS[1], file, wishes, folder, downloads)
+    if newer_status is not None:
+        return newer_status
     if is_usable and not status:
         return build_with(sys.executable, file, wishes, folder, downloads)
     if is_usable:
@@ -87,13 +110,11 @@ def main(action: str, path: str, wish_list: str = "", *rest: str) -> None:
     if action == "identify":
         from identity import identify
 
-        identify(Path(path), [x for x in wishes if may_change or x not in ("nexus", "named")], rest[0].split())
+        identify(Path(path), [x for x in wishes if may_change or x != "nexus"], rest[0].split())
     elif action == "build" and may_change:
         sys.exit(build_with_old_python(path, wishes, *rest))
     elif action == "build":
-        from building import build
-
-        build(Path(path), wishes, *map(Path, rest))
+        sys.exit(build_with_this_python(path, wishes, *rest))
     else:
         from building import relocate
 

@@ -23,6 +23,7 @@ from basics import WORKER_LACKS, fail, read_text, say, worker_folders
 from installers import Installer, InstallerFailed, Uv, list_installers
 
 PROJECT = '__import__("os").environ.get("NEXUS_PROJECT_DIR", "/nonexistent")'
+OLDEST_FOR_LIBRARIES = (3, 11)
 
 
 # ---- the worker's Python ----
@@ -193,6 +194,9 @@ def install_file(environment: Environment, installer: Installer, file: Path) -> 
 def fill(environment: Environment, installer: Installer, file: Path) -> None:
     version = ".".join(map(str, sys.version_info[:3]))
     say(f"using {installer.name} and Python {version} ({sys.executable})")
+    if sys.version_info < OLDEST_FOR_LIBRARIES:
+        say("the newest PyTorch and Transformers need Python 3.11, so this worker may get older versions than others: "
+            "pin them in the requirements")
     for name, package in environment.inherited.items() if isinstance(installer, Uv) else ():
         environment.add_stub(name, package)
     install_file(environment, installer, file)
@@ -204,7 +208,8 @@ def fill(environment: Environment, installer: Installer, file: Path) -> None:
         install_file(environment, installer, file)  # those of them that it needs
 
 
-def build(file: Path, wishes: list[str], folder: Path, downloads: Path) -> None:
+def build(file: Path, wishes: list[str], folder: Path, downloads: Path) -> int | None:
+    """Returns the minor version of the Python that the requirements need, if they fail because this one is older."""
     for name in ("PYTHONPATH", "VIRTUAL_ENV"):
         os.environ.pop(name, None)
     environment = Environment(folder)
@@ -214,6 +219,8 @@ def build(file: Path, wishes: list[str], folder: Path, downloads: Path) -> None:
                 fill(environment, installer, file)
                 break
             except InstallerFailed as failure:
+                if failure.needed_python:
+                    return failure.needed_python
                 if failure.unknown and failure.unknown not in environment.inherited:
                     sys.exit(1)  # pip would download all again before it says the same
             finally:
@@ -221,6 +228,7 @@ def build(file: Path, wishes: list[str], folder: Path, downloads: Path) -> None:
         else:
             sys.exit(1)
     environment.finish()
+    return None
 
 
 # ---- relocate ----

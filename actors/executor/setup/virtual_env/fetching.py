@@ -22,7 +22,7 @@ from basics import say
 from indexes import Sources
 
 NEWEST_TESTED_UV = (0, 12)
-PYTHONS = ("3.12", "3.13", "3.11", "3.14", "3.10")  # the first one is fetched; it has the most wheels
+PYTHONS = ("3.12", "3.13", "3.11", "3.14", "3.10")  # the first that fits is fetched; 3.12 has the most wheels
 SILENCE_SECONDS = 15
 
 
@@ -90,15 +90,16 @@ def find_fetched_uv(sources: Sources, downloads: Path) -> "str | None":
     return None
 
 
-def find_newer_python(file: Path, folder: Path, downloads: Path) -> "str | None":
+def find_newer_python(file: Path, folder: Path, downloads: Path, least_minor: int) -> "str | None":
     """Returns one of the PATH, or one that uv puts into the folder."""
-    for python in filter(None, (shutil.which(f"python{version}") for version in PYTHONS)):
+    versions = [version for version in PYTHONS if int(version[2:]) >= least_minor] or [f"3.{least_minor}"]
+    for python in filter(None, (shutil.which(f"python{version}") for version in versions)):
         if not subprocess.call([python, "-Ic", "import venv"], stderr=subprocess.DEVNULL):  # pyenv has mere stubs
             return python
     sources = Sources(file)
     uv = find_installed_uv() or find_fetched_uv(sources, downloads)
     variables = {"UV_PYTHON_CACHE_DIR": str(downloads / "python"), **sources.variables,
                  "UV_PYTHON_INSTALL_DIR": str(folder), "UV_PYTHON_BIN_DIR": str(folder / "links")}
-    if not uv or subprocess.call([uv, "python", "install", PYTHONS[0]], env=variables, stdin=subprocess.DEVNULL):
+    if not uv or subprocess.call([uv, "python", "install", versions[0]], env=variables, stdin=subprocess.DEVNULL):
         return None
     return str(max(folder.glob("*/bin/python3")).resolve())

@@ -18,6 +18,13 @@ from indexes import Sources
 from progress import run_installer
 
 NO_BUILD_TOOLS = re.compile(r"subprocess to install build dependencies|resolve requirements from")
+# How uv and pip name the Python that a package needs, and how uv lists the tags of its wheels.
+NEEDED_PYTHON = re.compile(r"(?:Python ?>= ?3\.|not in '[^']*>= ?3\.|`cp3)(\d+)")
+
+
+def find_needed_python(output: str, minor: int) -> int | None:
+    """Returns the lowest minor version above the present one that a failed installer asks for."""
+    return min((needed for needed in map(int, NEEDED_PYTHON.findall(output)) if needed > minor), default=None)
 
 
 class InstallerFailed(Exception):
@@ -25,6 +32,7 @@ class InstallerFailed(Exception):
         found = re.search(r"(\S+) was not found in the package registry", output)
         # The package that no index has. An index that has refused uv's login may still answer pip.
         self.unknown = re.sub(r"[-.]", "_", found[1]) if found and "could not be queried" not in output else None
+        self.needed_python = find_needed_python(output, sys.version_info[1])
 
 
 class Installer:
