@@ -11,6 +11,7 @@ import time
 from collections import Counter
 from pathlib import Path
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 import torch
@@ -20,6 +21,8 @@ from torch.utils.data import DataLoader, DistributedSampler, IterableDataset, Su
 
 import nexus.torch
 from nexus.elastic import Lease
+from nexus.torch.auto import steps as auto_steps
+from nexus.torch.core.model import Writes
 from nexus.torch.core.rank.replica import replica
 from nexus.torch.elastic.batches import Batches, Leases, StreamBatches
 from nexus.torch.trainers.common import find_step
@@ -708,3 +711,79 @@ def test_what_cannot_be_elastic_is_refused(cluster, how, reason):
     assert reason in logs[0, 0] and "gang.elastic" in logs[0, 0], logs
     shown = json.loads(cluster.nexus("job", "show", job, "--json"))
     assert len(shown["tasks"][0]["runs"]) == 1 and "exited with code 78: " in shown["job"]["message"], shown
+
+
+# ---- steps that are hard to see ------------------------------------------------------------------------------
+
+needs_fused = pytest.mark.skipif(torch.__version__ < "2.4", reason="this PyTorch has no fused optimizer for processors")
+
+
+@pytest.mark.parametrize("options", [{}, pytest.param({"fused": True}, marks=needs_fused)])
+def test_the_step_of_each_optimizer_is_a_write(options):
+    model, writes = torch.nn.Linear(2, 1), Writes()
+    optimizer = torch.optim.AdamW(model.parameters(), **options)
+    for _ in range(2):
+        writes.begin([optimizer])
+        model(torch.ones(2)).backward()
+        assert not writes.has_written
+        optimizer.step()
+        assert writes.has_written
+
+
+def skip_a_batch():
+    model, _, loader = make(NUMBERED)
+    optimizer = torch.optim.AdamW(model.parameters(), fused=True)
+    run = nexus.torch.diloco(model, optimizer, loader)
+    for number, (x, y, _) in enumerate(loader):
+        if number != 5:
+            loss(model, x, y).backward()
+            optimizer.step()
+    print(f"period {run._driver.tally.period} after {run.steps} steps")
+
+
+@nightly
+@needs_fused
+def test_a_skipped_batch_is_not_taken_for_an_accumulation(cluster):
+    logs = finish(cluster, submit(cluster, skip_a_batch, ranks=(1, 1)), "succeeded", ranks=1, attempts=1)
+    assert f"period 1 after {BATCHES - 1} steps" in logs[0, 0], logs
+
+
+def train_unseen(how):
+    """There is no GPU, so PyTorch's answer about a capture is a test double."""
+    model, optimizer, loader = make(NUMBERED)
+    replay = optimizer.step  # as a graph does, it runs no code of Nexus
+    nexus.torch.diloco(model, optimizer, loader)
+    if how == "capture":
+        with mock.patch.multiple(torch.cuda, is_initialized=lambda: True, is_current_stream_capturing=lambda: True):
+            optimizer.step()
+    if how == "test":
+        model.load_state_dict({name: 2 * one for name, one in model.state_dict().items()})
+    if how == "convert":
+        model.bfloat16()
+        return
+    for x, y, _ in loader:
+        loss(model, x, y).backward()
+        if how != "test":
+            replay()
+
+
+@pytest.mark.parametrize(("how", "reason"), [
+    ("replay", "Nexus has seen no step with a batch"),
+    pytest.param("capture", "captures optimizer.step in a CUDA graph", marks=nightly),
+    pytest.param("test", "", marks=nightly), pytest.param("convert", "", marks=nightly)])
+def test_a_rank_that_trains_with_unseen_steps_fails(cluster, how, reason):
+    job = submit(cluster, train_unseen, how, ranks=(1, 1))
+    finish(cluster, job, "failed" if reason else "succeeded", ranks=1, attempts=1)
+    message = json.loads(cluster.nexus("job", "show", job, "--json"))["job"]["message"]
+    assert not reason or "exited with code 78: " in message and reason in message, message
+
+
+def test_other_jobs_warn_of_a_captured_step(monkeypatch, caplog):
+    optimizer = make()[1]
+    auto_steps.call_after_step(optimizer, lambda: None)
+    monkeypatch.setattr(auto_steps, "in_job", lambda: True)
+    optimizer.step()
+    assert "CUDA graph" not in caplog.text
+    monkeypatch.setattr(auto_steps, "is_capturing", lambda: True)
+    optimizer.step()
+    assert "CUDA graph" in caplog.text

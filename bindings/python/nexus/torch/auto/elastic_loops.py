@@ -17,7 +17,8 @@ from nexus.torch.auto import frames
 from nexus.torch.auto.counts import WHILE, Counts
 from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
 from nexus.torch.auto.replay import Replay
-from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step, replace_iteration
+from nexus.torch.auto.steps import (CAPTURED, STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step, is_capturing,
+                                    replace_iteration)
 from nexus.torch.auto.variables import find_copies, shorten
 from nexus.torch.core.data import division, loaders
 from nexus.torch.core.model import drop_gradients, shards
@@ -104,6 +105,8 @@ class _OwnLoop(ReplayLoop):
         driver = self._driver
         if driver.is_finished:
             return
+        if is_capturing():
+            raise Refusal(CAPTURED)
         driver.raise_postponed()
         driver.revision.complete()
         self._open_step()

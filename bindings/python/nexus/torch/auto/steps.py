@@ -9,13 +9,27 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core.rank import uncompiled
+from nexus.group import in_job
+from nexus.torch.core.rank import log, uncompiled
 
 #: So many steps may happen without a batch of the loader.
 STEPS_OUTSIDE_MAX = 20
 STEPS_OUTSIDE = ("the optimizer makes steps without batches of the loader that Nexus has got, so the ranks cannot train "
                  "together. Give Nexus the loader that the loop uses; with Accelerate, call it after accelerator.prepare. "
                  "Instead of itertools.cycle or a list of batches, iterate over the loader again")
+CAPTURED = ("the script captures optimizer.step in a CUDA graph, but Nexus does not see the steps that a graph "
+            "replays, so the ranks cannot train together. Leave the step out of the graph: use "
+            'torch.cuda.make_graphed_callables, or torch.compile with mode="reduce-overhead"')
+
+
+def is_capturing() -> bool:
+    cuda: Any = torch.cuda
+    return bool(cuda.is_initialized() and cuda.is_current_stream_capturing())
+
+
+@functools.cache
+def _warn_of_capture() -> None:
+    log.warning("%s", CAPTURED)
 
 
 def call_after_step(optimizer: Any, function: Callable[[], None], before: Callable[[], None] = lambda: None) -> None:
@@ -25,14 +39,19 @@ def call_after_step(optimizer: Any, function: Callable[[], None], before: Callab
     The method of the instance is replaced. The hooks of torch 2 run twice where a user's optimizer calls
     the step of its parent, and torch 1 has none.
     """
-    old, function, before = optimizer.step, uncompiled(function), uncompiled(before)
+    def begin() -> None:
+        before()
+        if is_capturing() and in_job():
+            _warn_of_capture()
+
+    old, function, begin_step = optimizer.step, uncompiled(function), uncompiled(begin)
     accumulation = getattr(optimizer, "gradient_state", None)  # Accelerate's optimizer ignores some calls
 
     @functools.wraps(old)  # copies the marks of schedulers too
     def step(_: Any, *args: Any, **options: Any) -> Any:
         if accumulation is not None and not accumulation.sync_gradients:
             return old(*args, **options)
-        before()
+        begin_step()
         result = old(*args, **options)
         function()
         return result

@@ -28,6 +28,10 @@ from nexus.torch.elastic.rates import Rates
 from nexus.torch.elastic.stop import StopSignal
 from nexus.torch.elastic.tally import Tally
 
+_UNSEEN_STEPS = ("the weights have changed, but Nexus has seen no step with a batch, so each rank has trained alone "
+                 "and the job has no model. Give diloco the optimizer and the loader that the loop uses, and call "
+                 "optimizer.step from Python; without an optimizer object, call run.step() after each update")
+
 
 class Loop(driver.Loop):
     """The loop of a framework. A rank that comes late begins in the newest pass."""
@@ -244,7 +248,7 @@ class Driver(driver.JobDriver):
 
     @activity.exchanging
     def step(self, is_last: bool = True) -> None:
-        if self._learner.after_step(is_last):
+        if self._learner.after_step(is_last, self.loop.is_guessed):
             self._saved_model.note_change()
             self._schedule.step()
             if is_last:
@@ -301,6 +305,8 @@ class Driver(driver.JobDriver):
             tell_of_early_end(self.rank)
         status = self._learner.stop()
         activity.note_end()
+        if not status.progress and self._learner.has_trained_unseen():
+            raise Refusal(_UNSEEN_STEPS)
         if self.returning and status.progress and not ends_early:
             raise ending.explain_unfinished_return(self.rank)
         if self._learner.leave(status):

@@ -16,7 +16,8 @@ from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, Error, Invalid, NoAggregators, NotFound, Unavailable
 from nexus.group import Group
 from nexus.torch.core.exchange import Layout, LinkWatch, Wishes, advice, copies, count_elements
-from nexus.torch.core.model import UNDONE, Loads, Tensors, Undoing, count_steps_written, differ, explain_drift, same_model, sample
+from nexus.torch.core.model import (UNDONE, Loads, Tensors, Undoing, Writes, as_real, differ, explain_drift, same_model,
+                                    sample)
 from nexus.torch.core.rank import RESUMED, Refusal, activity, job_ends, log, replica
 from nexus.torch.core.rank.ending import has_failed
 from nexus.torch.core.rank.last_model import SAVE_ERRORS
@@ -84,7 +85,9 @@ class Learner:
         self._entered = 0  # the cycle in which this rank has last done that
         self._pace = Pace(self._wishes, self.coordinator, self._merger, self._tally, holders, lambda: owner.total)
         self._common: torch.Tensor | None = None  # a sample of the weights, as the last pass has left them
-        self._trained = self._writes = 0  # batches since this rank started; to the weights before this step
+        self._made = sample(tensors.trained.values())  # the same before the training
+        self._trained = 0  # batches since this rank started
+        self._writes = Writes()
         self._trains = self._is_drained = False  # it takes part in the rounds; it has sent all because it must stop
         self._is_last = False  # the job ends, so a checkpoint also has the optimizers, for a job that resumes it
         self.is_unmerged = False  # the model has batches that the group lacks
@@ -126,6 +129,7 @@ class Learner:
         """Gives the model the values of the newest checkpoint, for the script. The rank enters only with its data."""
         if path := self._timeline.find_newest():
             load_model(path, self._tensors)
+            self._made = sample(self._tensors.trained.values())
 
     @activity.exchanging
     def enter(self) -> bool:
@@ -258,12 +262,13 @@ class Learner:
             log.info("parameters have thawed: rank %d exchanges %d more tensors", self._group.rank, len(thawed))
         self._holders.untrained.begin()
         self._undoing.before_step()
-        self._writes = count_steps_written(self._holders.optimizers)
+        self._writes.begin(self._holders.optimizers)
 
-    def after_step(self, is_last: bool) -> bool:
-        """Returns whether the step has changed the group's model. is_last: of the optimizers."""
+    def after_step(self, is_last: bool, is_update: bool) -> bool:
+        """Returns whether the step has changed the group's model. is_last: of the optimizers. is_update: the loop knows
+        that the step has done more than accumulate gradients."""
         trains = not self._tally.is_void and self.timeline > 0
-        self._tally.end_step(trains and is_last, count_steps_written(self._holders.optimizers) != self._writes)
+        self._tally.end_step(trains and is_last, is_update or self._writes.has_written)
         if trains:
             self.report_trained()
             self.status, self._common = self.coordinator.status(), None
@@ -480,6 +485,15 @@ class Learner:
 
         changed = self._holders.untrained.list_changed()
         replica.lead("the frozen parameters", lambda: compare() if changed else None)
+
+    def has_trained_unseen(self) -> bool:
+        """Returns whether the weights have changed although the rank has never entered, and has loaded none."""
+        def compare() -> bool:
+            trained = list(self._tensors.trained.values())
+            rows = zip(self._made, sample(trained), trained)  # the script may have converted the model to 16 bits
+            return any(not torch.equal(made.to(as_real(tensor).dtype).float(), now) for made, now, tensor in rows)
+
+        return not self.timeline and not self.has_loaded and replica.lead("unseen steps", compare)
 
     def stop(self) -> Status:
         """Ends the training of this rank. Raises the refusal of another one."""

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import Any
-from weakref import WeakSet
 
 import torch
 
 from nexus.torch.core.model.tensors import ByName
 from nexus.torch.core.model.weights import Sample
-from nexus.torch.core.rank import uncompiled
+from nexus.torch.core.model.writes import StepHook
 
 
 class LastStep:
@@ -24,7 +22,7 @@ class LastStep:
     def __init__(self, tensors: ByName):
         self.follow(tensors)
         self._writes = -1
-        self._watched: WeakSet[Any] = WeakSet()
+        self._hook = StepHook(lambda: self.note(is_in_batch=True))
         self.is_in_batch = False
         self._sample: Sample | None = None  # a write through ``data`` is not counted
 
@@ -34,13 +32,8 @@ class LastStep:
         self._largest = sorted(self._tensors, key=lambda tensor: tensor.numel())[-1:]
 
     def watch(self, optimizers: Sequence[Any]) -> None:
-        """Notes each of their steps. PyTorch 1.13 has no hook for that."""
-        for optimizer in (getattr(one, "optimizer", one) for one in optimizers):  # Accelerate wraps it
-            if not hasattr(optimizer, "register_step_post_hook") or optimizer in self._watched:
-                continue
-            self._watched.add(optimizer)
-            with suppress(AttributeError):  # a wrapper has not called the constructor of its class
-                optimizer.register_step_post_hook(uncompiled(lambda *_: self.note(is_in_batch=True)))
+        """Notes each of their steps."""
+        self._hook.watch(optimizers)
 
     def _count_writes(self) -> int:
         return sum(tensor._version for tensor in self._tensors)

@@ -300,11 +300,6 @@ def mark_gradients(optimizers: Sequence[Any]) -> list[tuple[int, int]]:
     return [(id(one), one._version) for one in read_gradients(optimizers).values()]
 
 
-def count_steps_written(optimizers: Sequence[Any]) -> int:
-    """Returns what a step changes, unless it writes through ``data``."""
-    return sum(shards.local(one)._version for optimizer in optimizers for group in optimizer.param_groups for one in group["params"][:1])
-
-
 def drop_gradients(optimizers: Sequence[Any]) -> None:
     for tensor in optimized(optimizers).values():
         tensor.grad = None
