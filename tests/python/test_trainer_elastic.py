@@ -4,6 +4,7 @@ import json
 import time
 from collections import Counter
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import torch
@@ -207,3 +208,37 @@ def test_ranks_with_accelerate_join_and_leave(cluster, tmp_path):
     assert lines(logs[0, 1], "final") == lines(logs[1, 0], "final")
     error, step, *_ = read(logs[1, 0], "result")[0]
     assert error < 0.2 and abs(step - EPOCHS * STEPS) <= EPOCHS, logs
+
+
+@needs("lightning")
+@pytest.mark.parametrize("fused", [False, True])
+def test_a_void_batch_of_lightning_with_a_scaler_changes_no_weight(fused):
+    """On processors Lightning replaces 16-mixed by bfloat16, so the test gives it a scaler."""
+    import lightning.pytorch as lightning
+
+    from nexus.torch.trainers.lightning import _Elastic
+
+    hooks, changes = Mock(), []
+
+    class Module(lightning.LightningModule):
+        def __init__(self):
+            super().__init__()
+            self.weight = torch.nn.Parameter(torch.ones(2))
+
+        def configure_optimizers(self):
+            return torch.optim.AdamW(self.parameters(), lr=0.1, fused=fused)
+
+        def training_step(self, batch, index):
+            hooks._run.is_void, self.before = index in (0, 2, 3), self.weight.tolist()
+            return None if index == 3 else (self.weight * batch).sum()
+
+        def on_before_optimizer_step(self, optimizer):
+            _Elastic.on_before_optimizer_step(hooks, self.trainer, self, optimizer)
+
+        def on_train_batch_end(self, *_):
+            changes.append(self.weight.tolist() != self.before)
+
+    precision = lightning.plugins.MixedPrecision("16-mixed", "cpu", torch.amp.GradScaler("cpu"))
+    trainer = lightning.Trainer(accelerator="cpu", max_epochs=1, plugins=[precision], barebones=True)
+    trainer.fit(Module(), torch.utils.data.DataLoader(torch.ones(5, 2)))
+    assert changes == [False, True, False, False, True]

@@ -9,6 +9,7 @@ import sys
 import warnings
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
+from functools import cache
 from itertools import product
 from typing import Any
 
@@ -288,6 +289,18 @@ class _Leased:
         return self._iterate(self._loader)
 
 
+def _drop_if_void(run: DiLoCo, optimizer: Any) -> None:
+    for group in optimizer.param_groups if run.is_void else ():
+        for parameter in group["params"]:
+            parameter.grad = None
+
+
+@cache
+def _drop_after_scaler(run: DiLoCo, optimizer: Any) -> None:
+    """A scaler fails unless it has seen gradients. It sees those of a fused optimizer only right before its step."""
+    optimizer.register_step_pre_hook(lambda *_: _drop_if_void(run, optimizer))
+
+
 class _Elastic(_Hooks):
     """The trainer's ``global_step`` counts the steps of all ranks.
 
@@ -354,10 +367,12 @@ class _Elastic(_Hooks):
             count.ready = count.started = count.processed = count.completed = self._run.epoch
 
     def on_before_optimizer_step(self, trainer: Any, module: Any, optimizer: Any) -> None:
-        if self._run.is_void:  # the closure has computed them within the step
-            for group in optimizer.param_groups:
-                for parameter in group["params"]:
-                    parameter.grad = None
+        """The closure has computed the gradients within the step."""
+        has_scaler = getattr(trainer.precision_plugin, "scaler", None) is not None
+        if has_scaler and getattr(optimizer, "_step_supports_amp_scaling", False):
+            _drop_after_scaler(self._run, optimizer)
+        else:
+            _drop_if_void(self._run, optimizer)
 
     def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
         self._measure(trainer, outputs)
