@@ -18,6 +18,7 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
+from nexus.torch.core.model import sample
 from nexus.torch.core.model.tensors import Tensors
 
 RANK, PROCESS, ATTEMPT = (int(os.environ.get(f"NEXUS_{name}", "0")) for name in ("RANK", "PROCESS", "ATTEMPT"))
@@ -36,6 +37,40 @@ def test_each_level_is_an_end_of_the_model_with_twice_the_elements():
     assert (list(tensors.trained), tensors.find_thawed()) == (list("bcde"), ["a"])
     tensors.set_level(1)
     assert list(tensors.trained) == ["e"]
+
+
+class Quantized(torch.Tensor):
+    """As the weights of torchao, it has its values in inner tensors, and knows few operations."""
+
+    __torch_function__ = torch._C._disabled_torch_function_impl
+
+    def __new__(cls, codes, scale):
+        self = torch.Tensor._make_wrapper_subclass(cls, codes.shape, dtype=scale.dtype)
+        self.codes, self.scale = codes, scale
+        return self
+
+    def __tensor_flatten__(self):
+        return ["codes", "scale"], None
+
+    @classmethod
+    def __torch_dispatch__(cls, function, types, arguments, options=None):
+        if function is not torch.ops.aten.detach.default:
+            raise NotImplementedError(function)
+        return cls(arguments[0].codes, arguments[0].scale)
+
+
+@pytest.mark.parametrize("size", [4, 70_000])
+def test_quantized_and_offloaded_weights_are_compared_and_never_sent(size):
+    def make(code, scale):
+        return Tensors(frozen={"quantized": Quantized(torch.full((size,), code).char(), torch.tensor(scale)),
+                               "offloaded": torch.empty(size, device="meta"), "plain": torch.ones(1)})
+
+    sums = [make(*values).describe_frozen()[0] for values in ((1, 1.0), (1, 1.0), (2, 1.0), (1, 3.0))]
+    assert sums[0] == sums[1] and len(set(sums)) == 3
+    tensors = make(2, 1.0)
+    assert sample(tensors.frozen.values())[:, 0].tolist() == [2, 0, 1] and tensors.list_levels() == [[], ["plain"]]
+    with pytest.raises(nexus.Invalid, match="quantized or offloaded"):
+        tensors.select_frozen(["quantized"])
 
 
 def test_small_tensors_with_equal_sums_have_different_checksums():

@@ -101,10 +101,26 @@ def cut(tensor: torch.Tensor) -> Iterator[torch.Tensor]:
             yield from cut(row)
 
 
+def is_plain(tensor: torch.Tensor) -> bool:
+    """Returns whether it has its own values. Offloaded weights have none, and those of torchao are in inner tensors."""
+    return not tensor.is_meta and (shards.is_distributed(tensor) or not hasattr(tensor, "__tensor_flatten__"))
+
+
+def list_plain(tensor: Any) -> list[torch.Tensor]:
+    """Returns the plain tensors that have the values of a tensor."""
+    if tensor.is_meta or is_plain(tensor):
+        return [] if tensor.is_meta else [tensor]
+    return [inner for name in tensor.__tensor_flatten__()[0] for inner in list_plain(getattr(tensor, name))]
+
+
+def _cut_bytes(tensor: torch.Tensor) -> Iterator[torch.Tensor]:
+    for piece in (piece for inner in list_plain(tensor) for piece in cut(inner) if piece.numel()):
+        yield piece.clone(memory_format=torch.contiguous_format).view(-1).view(torch.uint8)
+
+
 def sum_bytes(tensor: torch.Tensor) -> int:
     """Adds in pieces on the tensor's device, because ``sum`` first converts each byte to eight."""
-    pieces = (piece.clone(memory_format=torch.contiguous_format).view(-1) for piece in cut(tensor) if piece.numel())
-    return int(sum(piece.view(torch.uint8).sum(dtype=torch.int64) for piece in pieces))
+    return int(sum(piece.sum(dtype=torch.int64) for piece in _cut_bytes(tensor)))
 
 
 @cache
@@ -212,10 +228,10 @@ class Tensors:
         """Returns for each the sum of the bytes that this process owns. Small ones also have that of their squares."""
         def add(tensor: torch.Tensor) -> tuple[int, int]:
             shard = shards.locate(tensor)
-            if not shard.is_owner or tensor.numel() > _SMALL_ELEMENTS or not shard.values.numel():
+            if not shard.is_owner or tensor.numel() > _SMALL_ELEMENTS:
                 return sum_bytes(shard.values) if shard.is_owner else 0, 0
-            values = shard.values.clone(memory_format=torch.contiguous_format).view(-1).view(torch.uint8).long()
-            return int(values.sum()), int(values.square().sum())
+            pieces = [piece.long() for piece in _cut_bytes(shard.values)]
+            return sum(int(piece.sum()) for piece in pieces), sum(int(piece.square().sum()) for piece in pieces)
 
         return list(map(add, self.frozen.values()))
 
@@ -231,6 +247,10 @@ class Tensors:
         """Returns those that must travel. Raises :class:`Invalid` if float32 cannot hold their values."""
         chosen = {name: self.frozen[name] for name in names}
         for name, tensor in chosen.items():
+            if not is_plain(tensor):
+                raise Invalid(f"the frozen {name} differs between the ranks, and cannot be sent because it is "
+                              "quantized or offloaded: call torch.manual_seed before the model is made, and give all "
+                              "workers the same files and the same device map")
             if tensor.dtype not in (*_TRAINABLE, torch.bool, torch.int8, torch.uint8, torch.int16):
                 raise Invalid(f"{name} was frozen at the start and must be sent to other ranks, but it is {tensor.dtype}: create "
                               "it with dtype=torch.float32. If it stays frozen, call torch.manual_seed before the model is made")
@@ -248,7 +268,7 @@ class Tensors:
     def list_levels(self) -> list[list[str]]:
         """Returns the sets that may join a fixed job. A note has room only for their number. Scripts thaw a model from its
         end, so each set is an end of the model, and has at least twice the elements of the one before."""
-        names = [name for name, one in self.frozen.items() if one.dtype in _TRAINABLE]
+        names = [name for name, one in self.frozen.items() if one.dtype in _TRAINABLE and is_plain(one)]
         levels, total, last = [list[str]()], 0, 0
         for index in reversed(range(len(names))):
             total += self.frozen[names[index]].numel()

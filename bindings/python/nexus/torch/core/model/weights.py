@@ -18,7 +18,8 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core.model.tensors import as_real
+from nexus.torch.core.model import shards
+from nexus.torch.core.model.tensors import as_real, list_plain
 from nexus.torch.core.rank import log, replica
 
 jit: Any = torch.jit  # its type hints lack much of what it has
@@ -33,9 +34,11 @@ class Sample:
     def __init__(self, tensors: Iterable[torch.Tensor]):
         rows = []
         for tensor in tensors:
-            values = as_real(tensor._values() if tensor.is_sparse else tensor).reshape(-1)
-            if not len(values) or values.is_meta:
-                values = torch.zeros(1, device="cpu")
+            parts = list_plain(tensor._values() if tensor.is_sparse else shards.local(tensor))
+            largest = max(parts, key=torch.numel, default=None)
+            if largest is None or not largest.numel():
+                largest = torch.zeros(1, device="cpu")
+            values = as_real(largest).reshape(-1)
             places = torch.arange(_SAMPLE, device=values.device) * (len(values) - 1) // (_SAMPLE - 1)
             rows.append(values[places].float())
         self._parts = [torch.stack(list(same)).to("cpu", non_blocking=device.type == "cuda")
