@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -13,6 +14,7 @@ import torch.distributed as dist
 from conftest import Cluster
 
 import nexus
+from nexus.group import _find_first_step
 
 
 def restart_together() -> None:
@@ -35,6 +37,33 @@ def test_all_ranks_restart_together(cluster: Cluster) -> None:
     printed = cluster.run(restart_together, launch="torchrun", restart={"attempts": 1, "delay": "100ms"})
     warning, first = printed[0].split("\n", 1)
     assert "is newer than 1.0" in warning and [first, printed[1]] == ["sum 20.0\n"] * 2
+
+
+def test_only_ranks_that_restart_together_get_other_steps() -> None:
+    own = {"NEXUS_JOB_ID": "a-1", "TORCHELASTIC_RUN_ID": "a-1", "TORCHELASTIC_RESTART_COUNT": "2"}
+    assert _find_first_step(2, own) == 0  # --processes
+    assert _find_first_step(2, {**own, "PET_NODE_RANK": "0"}) == 2 << 40  # as with ranks of 0.4.0
+    inside = {**own, "PET_NODE_RANK": "0", "TORCHELASTIC_RUN_ID": "none"}
+    steps = [_find_first_step(attempt, {**inside, "TORCHELASTIC_RESTART_COUNT": count})
+             for attempt in range(3) for count in "012"]
+    assert steps == sorted(set(steps)) and steps[0] == 0
+
+
+SUM_AND_FAIL = """
+import os, numpy, nexus
+group = nexus.join()
+print("sum", group.all_reduce(numpy.full(1, 10.0 + group.attempt), "sum", step=1)[0], flush=True)
+group.barrier()
+os._exit(0 if group.attempt else 3)
+"""
+
+
+@pytest.mark.nightly
+def test_ranks_inside_torchrun_do_not_get_the_sums_of_their_former_start(cluster: Cluster) -> None:
+    command = [sys.executable, "-m", "torch.distributed.run", "--no_python", sys.executable, "-c", SUM_AND_FAIL]
+    restart = {"attempts": 1, "delay": "100ms"}
+    printed = cluster.run(restart_together, command=command, launch="torchrun", restart=restart)
+    assert all("sum 22.0" in one for one in printed), printed
 
 
 def arrays() -> None:

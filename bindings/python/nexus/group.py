@@ -18,7 +18,7 @@ import sys
 import threading
 import warnings
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from types import FrameType
@@ -46,6 +46,17 @@ def choose(what: str, names: Sequence[str], name: str) -> int:
     if name not in names:
         raise Invalid(f"{what}: expected {', '.join(names)}, found {name!r}")
     return names.index(name)
+
+
+def _find_first_step(attempt: int, variables: Mapping[str, str]) -> int:
+    """If all ranks have restarted together, the aggregators still have the results of the former processes: higher
+    steps keep them apart. That happens only with ``launch: torchrun``."""
+    if "PET_NODE_RANK" not in variables:
+        return 0
+    if variables.get("TORCHELASTIC_RUN_ID") == variables.get("NEXUS_JOB_ID"):
+        return attempt << 40
+    # A torchrun in the command has replaced these variables. It counts only the restarts that it has made itself.
+    return (attempt << 48) + (int(variables.get("TORCHELASTIC_RESTART_COUNT", 0)) << 40)
 
 
 class Merged(NamedTuple):
@@ -123,9 +134,6 @@ class Group:
     """
 
     def __init__(self) -> None:
-        # If all ranks have restarted together, the aggregators still have the results of the former
-        # processes: other numbers keep them apart.
-        self._first = int(os.environ.get("TORCHELASTIC_RESTART_COUNT", 0)) << 40
         self._counters: dict[str, int] = {}
         self._lock = threading.Lock()
         self._pid = os.getpid()
@@ -138,6 +146,7 @@ class Group:
         self.world_size: int = library.nexus_world_size(self._handle)
         self.attempt: int = library.nexus_attempt(self._handle)
         """How often this rank was started before: 0 at first."""
+        self._first = _find_first_step(self.attempt, os.environ)
         self.min_ranks: int = library.nexus_min_ranks(self._handle)
         """``gang.min`` of an elastic job, whose ``world_size`` is ``gang.max``. 0: the job is not elastic."""
         self.job: str = library.nexus_job(self._handle).decode()
