@@ -108,17 +108,18 @@ static void try_requests (const char *text, size_t size)
     assert (whole.body != HTTP_COMPLETE || whole.used == cut.used || whole.content == 0);
 }
 
-/*  The text is a Range, and after a line break an If-Range. */
+/*  The text is a Range, and after a line break an If-Range and If-None-Match. */
 static void try_range (char *text)
 {
     arena_t arena = {0};
     download_t download = {0};
     model_file_query_t query = {.model = ""};
     const char *range = strsep (&text, "\n");
+    download.known = text;
     download_begin (&download, range, text ? text : "", &query, &arena);
     assert (strlen (query.model) <= MODEL_ID_MAX);
-    (void)download_continue (&download, &(model_file_piece_t){.size = 1000}, &query);
-    assert (download.status == 416 || query.offset + download.bytes <= 1000);
+    (void)download_continue (&download, &(model_file_piece_t){.model = "ab", .size = 1000}, &query);
+    assert (download.status >= 304 || query.offset + download.bytes <= 1000);
     arena_reset (&arena);
 }
 

@@ -164,7 +164,11 @@ def test_every_master_serves_ranges_of_one_model(cluster, client, training):
         whole = http.get(urls[0])
         size, pin = len(whole.content), {"model": whole.headers["X-Nexus-Model"]}
         assert read(whole.content)[1] == values and http.head(urls[1]).headers["Content-Length"] == str(size)
+        known = {"If-None-Match": whole.headers["ETag"]}
+        same = http.get(urls[1], headers=known)
+        assert (same.status_code, same.content, same.headers["ETag"]) == (304, b"", whole.headers["ETag"])
         training.save_random(2, 100)
+        assert http.get(urls[1], headers=known).status_code == 200
         rest = http.get(urls[1], headers={"Range": "bytes=1001-", "If-Range": whole.headers["ETag"]})
         assert (rest.status_code, rest.headers["Content-Range"]) == (206, f"bytes 1001-{size - 1}/{size}")
         assert rest.content == whole.content[1001:]
@@ -172,6 +176,7 @@ def test_every_master_serves_ranges_of_one_model(cluster, client, training):
         assert http.get(urls[2], params=pin, headers={"Range": f"bytes={size}-"}).status_code == 416
         assert "name its model" in http.get(urls[2], headers={"Range": "bytes=1001-"}).json()["detail"]
         assert http.get(urls[2], params={"model": "0" * 64}).status_code == 404
+        assert http.get(urls[2], headers={"Range": "bytes=1001-", "If-Range": f'"{"0" * 64}"'}).status_code == 404
 
 
 @pytest.mark.parametrize(("first", "second"), [("command", "python"), ("python", "command")])

@@ -42,6 +42,14 @@ void download_begin (download_t *self, const char *range, const char *if_range,
     query->length = dash[1] ? last - first + 1 : 0;
 }
 
+/*  The header is "*", or a list of tags. Each is in quotation marks, also a weak one. */
+static bool is_known (const char *header, const char *model)
+{
+    char tag[MODEL_ID_MAX + 3];
+    (void)snprintf (tag, sizeof (tag), "\"%s\"", model);
+    return strcmp (header, "*") == 0 || strstr (header, tag);
+}
+
 static void take_first (download_t *self, uint64_t size, model_file_query_t *query)
 {
     uint64_t left = query->offset < size ? size - query->offset : 0;
@@ -58,6 +66,10 @@ static void take_first (download_t *self, uint64_t size, model_file_query_t *que
 bool download_continue (download_t *self, const model_file_piece_t *piece,
                         model_file_query_t *query)
 {
+    if (!self->begun && self->known && is_known (self->known, piece->model)) {
+        *self = (download_t){.begun = true, .status = 304};
+        return false;
+    }
     if (!self->begun)
         take_first (self, piece->size, query);
     query->model = piece->model;

@@ -16,9 +16,9 @@
 
 enum { ARENA_BYTES_MAX = 128 << 20 };
 
-const char *const http_exchange_headers[] = {"content-type",  "accept",   "idempotency-key",
-                                             "x-nexus-after", "if-match", "last-event-id",
-                                             "user-agent",    "range",    "if-range"};
+const char *const http_exchange_headers[] = {
+    "content-type",  "accept",     "idempotency-key", "x-nexus-after", "if-match",
+    "last-event-id", "user-agent", "range",           "if-range",      "if-none-match"};
 
 static const char *find_header (const http_exchange_t *self, const char *name)
 {
@@ -236,9 +236,11 @@ static void read_headers (http_exchange_t *self, void *input)
                             find_header (self, "x-nexus-after"), &self->arena, &self->faults);
     if (self->route.if_match)
         read_if_match (self, input);
-    if (self->route.form->download)
+    if (self->route.form->download) {
+        self->download.known = find_header (self, "if-none-match");
         download_begin (&self->download, find_header (self, "range"),
                         find_header (self, "if-range"), input, &self->arena);
+    }
     if (choice->accept && strstr (find_header (self, "accept"), choice->accept))
         *(bool *)((char *)input +
                   route_field (self->route.operation->input, choice->field)->offset) = true;
@@ -395,6 +397,8 @@ static void continue_download (http_exchange_t *self, const model_file_piece_t *
 {
     self->response.more = download_continue (&self->download, piece, self->value);
     self->response.status = self->download.status;
+    if (self->download.status == 304)
+        buffer_clear (&self->response.body);
     self->call.stale = true; /* the model is chosen, so the next pieces need no read barrier */
     http_exchange_add_header (self, "Accept-Ranges", "bytes");
     if (*self->download.range)

@@ -68,7 +68,7 @@ typedef struct {
 /*  The request headers that an exchange uses. The caller may omit all others, except for a request
     to a plugin (plugin_exchange.h). */
 extern const char *const http_exchange_headers[];
-enum { HTTP_EXCHANGE_HEADERS = 9 };
+enum { HTTP_EXCHANGE_HEADERS = 10 };
 
 /*  Starts with a request. Returns true if the caller must ask self->question, or false if the
     response is complete. */

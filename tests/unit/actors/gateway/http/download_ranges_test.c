@@ -50,8 +50,27 @@ static void test_ranges (void **state)
     }
 }
 
+static void test_a_known_model_is_not_sent (void **state)
+{
+    (void)state;
+    static const struct {
+        const char *known;
+        int status;
+    } rows[] = {{"\"ab\"", 304}, {"\"cd\", W/\"ab\"", 304}, {"*", 304},
+                {"", 200},       {"\"abc\"", 200},          {"ab", 200}};
+    for (size_t i = 0; i < sizeof (rows) / sizeof (*rows); i++) {
+        download_t download = {.known = rows[i].known};
+        model_file_query_t query = {.model = ""};
+        const model_file_piece_t piece = {{NULL, PIECE}, "ab", SIZE};
+        assert_int_equal (download_continue (&download, &piece, &query), rows[i].status == 200);
+        assert_int_equal (download.status, rows[i].status);
+        assert_int_equal (download.bytes, rows[i].status == 200 ? SIZE : 0);
+    }
+}
+
 int main (void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test (test_ranges)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test (test_ranges),
+                                       cmocka_unit_test (test_a_known_model_is_not_sent)};
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
