@@ -19,7 +19,7 @@ jobs:
             cmake/portable/build --for x86_64 /dist
             cmake/portable/build --for aarch64 /dist
             bindings/python/wheel --pure /dist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: dist/nexus*
@@ -32,7 +32,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           name: dist
       - env:

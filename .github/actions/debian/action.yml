@@ -15,7 +15,7 @@ runs:
         sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup /opt/hostedtoolcache/CodeQL
         sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0 fs.inotify.max_user_instances=1024 \
           net.ipv4.neigh.default.gc_thresh{2,3}=16384 kernel.yama.ptrace_scope=0
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with:
         micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
         init-shell: none
