@@ -113,6 +113,15 @@ def test_schedulers_count_also_in_a_list():
     assert Holders([optimizer], state={"parts": {"rates": schedulers}}).schedulers == schedulers
 
 
+def test_a_reported_loss_outlasts_the_next_run_of_a_cuda_graph():
+    holders, output = Holders([make()[1]]), torch.tensor(2.0)
+    holders.note_loss(output)
+    output.zero_()
+    if hasattr(torch._C, "_set_storage_access_error_msg"):  # as mode="reduce-overhead" does
+        torch._C._set_storage_access_error_msg(output, "overwritten")
+    assert holders.read_loss() == 2
+
+
 def test_a_scheduler_without_a_name_is_noticed():
     optimizer = make()[1]
     scheduler = StepLR(optimizer, 1)

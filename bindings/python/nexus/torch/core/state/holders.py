@@ -126,7 +126,8 @@ class Holders:
         return 0
 
     def note_loss(self, loss: Any) -> None:
-        self._loss = loss.detach() if isinstance(loss, torch.Tensor) else loss
+        """Copies a tensor: the next run of a CUDA graph overwrites its outputs."""
+        self._loss = loss.detach().clone() if isinstance(loss, torch.Tensor) else loss
 
     def read_loss(self) -> float | None:
         """Returns the last one that the script has reported."""
