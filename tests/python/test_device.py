@@ -5,8 +5,10 @@ import contextlib
 import hashlib
 import os
 import re
+import runpy
 import shutil
 import signal
+import sys
 import threading
 from pathlib import Path
 
@@ -273,3 +275,15 @@ def count_waits():
 def test_an_exchange_in_the_background_has_no_waiting_copy(device_cluster, gang):
     printed = device_cluster.run(count_waits, ranks=gang["min"], gang=gang)
     assert re.search(r"waits (\d+) \1 ", printed[0])
+
+
+def run_the_first_job():
+    sys.argv[1:] = ["--epochs", "1"]
+    script = runpy.run_path(str(Path(__file__).parents[2] / "docs/examples/first/train.py"))
+    assert script["loss"].is_cuda
+
+
+@pytest.mark.nightly
+def test_the_first_job_of_the_readme_takes_a_gpu(device_cluster):
+    (printed,) = device_cluster.run(run_the_first_job, ranks=1, gang={"min": 1, "max": 1, "elastic": True})
+    assert "training on cuda" in printed and int(re.findall(r"accuracy (\d+)%", printed)[0]) >= 80, printed
