@@ -6,6 +6,7 @@ import subprocess
 import pytest
 import torch
 from conftest import NEXUS
+from test_docs import examples
 
 import nexus.torch
 
@@ -153,3 +154,30 @@ def test_the_average_of_lightning_is_taken_during_the_training(cluster, tmp_path
     take(cluster, job, tmp_path / "average", "--average")
     last, average = (load_file(tmp_path / name / "model.safetensors")["weight"].item() for name in ("last", "average"))
     assert average == pytest.approx((last + 1) / 2, abs=1)  # each step adds 1
+
+
+def tune_neox(base):
+    import transformers
+
+    model = transformers.AutoModelForCausalLM.from_pretrained(base, dtype=torch.float32)
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    nexus.torch.diloco(model, optimizer)
+    model(input_ids=torch.arange(8)[None], labels=torch.arange(8)[None]).loss.backward()
+    optimizer.step()
+
+
+def test_the_manual_converts_a_model_for_other_readers_without_rounding(cluster, tmp_path, monkeypatch):
+    transformers = pytest.importorskip("transformers")
+    from safetensors.torch import load_file
+
+    monkeypatch.chdir(tmp_path)
+    config = transformers.GPTNeoXConfig(vocab_size=30, hidden_size=16, num_hidden_layers=1, num_attention_heads=2,
+                                        intermediate_size=16)
+    transformers.GPTNeoXForCausalLM(config).bfloat16().save_pretrained("base")
+    job = cluster.submit(tune_neox, str(tmp_path / "base"), ranks=1)
+    assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
+    cluster.nexus("job", "model", job, "model.safetensors")
+    exec(*examples("use/models.md", "Other readers"), {})
+    base, converted = (load_file(f"{folder}/model.safetensors") for folder in ("base", "converted"))
+    assert converted.keys() == base.keys() and {one.dtype for one in converted.values()} == {torch.float32}
+    assert torch.equal(converted["embed_out.weight"], load_file("model.safetensors")["lm_head.weight"])
