@@ -1,8 +1,11 @@
-/*  The output of a task. Its error goes into the ledger, which takes only valid text. */
+/*  The output of a task, and the start of its program. Its error goes into the ledger, which takes only
+    valid text. */
 #include "actors/executor/logs/error_line.h"
+#include "actors/executor/process/python_flags.h"
 #include "actors/executor/sandbox/unshared.h"
 
 #include <assert.h>
+#include <stdlib.h>
 #include <string.h>
 
 int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size);
@@ -17,5 +20,10 @@ int LLVMFuzzerTestOneInput (const uint8_t *data, size_t size)
     char reason[180] = "";
     unshared_explain (&(view_t){0}, (record_bytes_t){data, size}, reason, sizeof (reason));
     assert (record_text_valid (reason, strlen (reason)) && !strchr (reason, '\n'));
+    char *text = strndup (size ? (const char *)data : "", size), *arguments[] = {text, NULL};
+    assert (text);
+    assert (!python_flags_hide_nexus (text, arguments, text) || strpbrk (text, "EIS"));
+    assert (!python_flags_hide_nexus ("python3", arguments, "") || *text == '-');
+    free (text);
     return 0;
 }

@@ -303,6 +303,16 @@ def test_the_end_of_the_child_counts(cluster, program, text, runs):
         assert cluster.wait(job) == "succeeded"
 
 
+@pytest.mark.parametrize("flag", ["-E", "-u"])
+def test_a_command_that_ignores_pythonpath_gets_a_warning_before_it_runs(cluster, tmp_path, flag):
+    (tmp_path / "tool").write_text(f"#!{sys.executable} {flag}\nprint('trains')\n")  # as pipx writes it
+    (tmp_path / "tool").chmod(0o755)
+    job = submit(cluster, tmp_path, "--diloco", "--files", "tool", "--", "./tool")
+    expect_failure(cluster, job, "--diloco has joined no trainer")
+    before, found, _ = cluster.logs(job, 0).partition("\ntrains" if flag == "-E" else "trains")
+    assert found and ("as commands of pipx do" in before) == (flag == "-E")
+
+
 def test_all_clients_give_the_same_options(cluster, tmp_path):
     options, command = {"every": 50, "overlap": 0, "outer_lr": 0.7, "outer_momentum": 0.0, "codec": "int8"}, ["printenv", "NEXUS_DILOCO"]
     (tmp_path / "job.yaml").write_text(f"name: a\ncommand: {command}\ngang: {{min: 2}}\ndiloco: yes\ndiloco_options: {options}")

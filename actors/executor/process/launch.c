@@ -5,6 +5,7 @@
 #include "actors/executor/process/error_file.h"
 #include "actors/executor/process/join_file.h"
 #include "actors/executor/process/launcher.h"
+#include "actors/executor/process/python_flags.h"
 #include "actors/executor/sandbox/image_files.h"
 #include "actors/executor/sandbox/unshared.h"
 #include "actors/executor/session/entrance.h"
@@ -39,6 +40,8 @@ typedef struct {
     const char *program;
     const char *launcher; /* starts the program, and argv is its own; or NULL */
     char **argv;
+    const char *tool; /* with diloco: the job's own program, and its arguments; or NULL */
+    char **tool_arguments;
     environment_t environment;
     const char *workdir;
     const sandbox_t *sandbox;
@@ -231,6 +234,8 @@ static void run_child (const void *argument)
         !chdir (plan->workdir)) {
         if (plan->environment.notes)
             (void)!write (1, plan->environment.notes, strlen (plan->environment.notes));
+        if (plan->tool)
+            python_flags_warn (plan->tool, plan->tool_arguments);
         bool by_fd = plan->program_fd >= 0 && dup3 (plan->program_fd, 4, O_CLOEXEC) >= 0;
         shim_close_from (by_fd ? 5 : 4);
         if (by_fd)
@@ -630,6 +635,10 @@ static int launch (const launch_config_t *config, const task_order_t *order,
         rc = prepares ? plan_preparer (config, order, request, task->file, &plan, arena, error)
                       : plan_program (config, order, setup, &key, task->file, &plan, arena, error);
     keypair_wipe (&key); /* before the fork copies the key */
+    if (!rc && !prepares && order->spec.diloco) {
+        plan.tool = plan.program;
+        plan.tool_arguments = plan.argv + 1;
+    }
     if (!rc && !prepares)
         plan_entrance (config, order, request->nexus, &plan, arena);
     if (!rc && !prepares && plan.confined.cuda_compat)
