@@ -6,7 +6,7 @@ from nexus.torch.core.model.tensors import (ByName, Tensors, as_real, count_floa
 from nexus.torch.core.model.weights import UNDONE, Loads, Undoing, Watch, are_close, differ, record_events, sample, sketch
 from nexus.torch.core.model.writes import Writes
 
-__all__ = ["ByName", "Loads", "SEED", "Tensors", "UNDONE", "Undoing", "Watch", "Writes", "are_close", "as_real", "count_floats",
-           "cut", "differ", "drop_gradients",
+__all__ = ["ByName", "Loads", "SEED", "Tensors", "UNDONE", "Undoing", "Watch", "Writes", "are_close",
+           "as_real", "count_floats", "cut", "differ", "drop_gradients",
            "explain_drift", "mark_gradients", "name_some", "optimized", "read_gradients", "record_events", "sample", "sketch", "sum_bytes",
            "tensors_of"]
