@@ -89,6 +89,12 @@ def test_ranks_wait_8_percent_at_most_from_the_first_step(mbit, fragments, is_el
             assert cost - choice.overlap <= 0.08 * choice.every + 1e-9 or choice.every == policy.STEPS_MAX
 
 
+def test_only_a_long_training_waits_longer_in_its_first_cycles():
+    short, long = (choices(fast(0.7, total=total), 299) for total in (300, 1500))
+    assert short[0].overlap and (long[0].every, long[0].overlap) == (3, 0)
+    assert not any(choice.overlap for choice in long) and choices(fast(2, total=1500))[0].overlap
+
+
 def test_idle_cores_let_the_link_set_the_cycle():
     situation = Situation(4, 10**9, 16, steps=1, step_seconds=1, link_rate=100 * MBIT)
     assert [policy.choose(Wishes(), replace(situation, cores=cores)).every for cores in (2, 16)] == [467, 69]

@@ -23,6 +23,8 @@ ELEMENTS_MIN = 1 << 14
 SLOW_RATIO = 8
 #: The shares of a cycle: for the work of its exchange, and for waiting that costs less than a late result.
 WORK_SHARE, LATENESS_SHARE = 0.15, 0.08
+#: A training that is long enough to reach steady cycles repays waiting for this share of its first ones.
+START_SHARE = 0.25
 #: A single wait is costly if it takes this share of its epoch, or of the training.
 WAITING_SHARE = 0.03
 #: Later exchanges do not repair what ranks lose by drifting apart early. So a cycle has one step for so many steps so
@@ -167,7 +169,11 @@ def _choose_cycle(wishes: Wishes, situation: Situation, cost: float) -> tuple[in
     if wishes.every is not None:
         return wishes.every, wishes.overlap or 0
     work = min(cost, (FIXED_WORK_S + situation.work_seconds) / (situation.step_seconds or 1))
-    every = max(min(int(situation.steps / GROWTH), STEADY_STEPS), math.ceil(work / WORK_SHARE), 1)
+    every = max(min(int(situation.steps / GROWTH), STEADY_STEPS), 1)
+    waits_when_steady = cost <= LATENESS_SHARE * STEADY_STEPS and wishes.overlap is None
+    if waits_when_steady and situation.total >= GROWTH * STEADY_STEPS:
+        return max(every, math.ceil(cost / START_SHARE)), 0
+    every = max(every, math.ceil(work / WORK_SHARE))
     if wishes.overlap is not None:
         return max(every, wishes.overlap + 1, math.ceil((cost - wishes.overlap) / WORK_SHARE)), wishes.overlap
     # Two fragments travel at a time. The ranks of a fixed job wait for a late one, so their cycles leave more room.
