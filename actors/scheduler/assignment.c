@@ -6,6 +6,7 @@
 #include "actors/protocol/tables/job_resume.h"
 #include "actors/protocol/rules/preparation.h"
 #include "actors/protocol/rules/sizing.h"
+#include "actors/scheduler/shared_gpus.h"
 #include "actors/scheduler/stalls.h"
 
 #include <string.h>
@@ -176,6 +177,7 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
     record_ints_t gpus = {NULL, 0};
     if (job_restarts_together (&job->job) && job->job.spec.resources.gpus)
         gpus = list_gpus (job, &worker->worker.key, arena);
+    const record_ints_t held_gpus = shared_gpus_find (cluster, job, &worker->worker.key);
     task_order_t shared = {.copies.items = NULL};
     size_t local = 0, local_world = count_local (job, worker);
     const cluster_ranks_t ranks = cluster_ranks_on (job, worker);
@@ -233,6 +235,10 @@ static void add_ranks (const cluster_state_t *cluster, const cluster_job_t *job,
         order->model_wanted = job->job.model_wanted;
         if (gpus.count)
             order->place.gpus = gpus;
+        if (held_gpus.count) {
+            order->place.gpus = held_gpus;
+            order->spec.resources.gpus = held_gpus.count;
+        }
     }
 }
 

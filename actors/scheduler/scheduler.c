@@ -14,6 +14,7 @@
 #include "actors/scheduler/reach_table.h"
 #include "actors/scheduler/resizing.h"
 #include "actors/scheduler/scaling_watch.h"
+#include "actors/scheduler/shared_gpus.h"
 #include "actors/scheduler/worker_sync.h"
 
 enum {
@@ -137,6 +138,21 @@ static void end_without_secrets (scheduler_t *self, context_t *ctx)
         }
 }
 
+static void end_without_gpus (scheduler_t *self, context_t *ctx)
+{
+    for (size_t i = 0; i < self->cluster.job_count && self->plan_count < PLANS_MAX; i++) {
+        const cluster_job_t *job = self->cluster.jobs[i];
+        if (!shared_gpus_are_lost (&self->cluster, job))
+            continue;
+        end_job_t end = {.job_id = job->job.id,
+                         .ending = JOB_FAILED,
+                         .reason = "GpusLost",
+                         .message = "the job in its label nexus-gpus-of holds no GPUs on its worker",
+                         .time_ms = context_wall_ms (ctx)};
+        propose_plan (self, ctx, &end_job_record, &end);
+    }
+}
+
 /*  Decides on one model, because the next decision must see its claims. */
 static void size_aggregators (scheduler_t *self, context_t *ctx, int64_t clock_ms)
 {
@@ -214,6 +230,7 @@ static void plan (scheduler_t *self, context_t *ctx)
     end_overdue (self, ctx, clock_ms);
     end_succeeded (self, ctx, clock_ms);
     end_without_secrets (self, ctx);
+    end_without_gpus (self, ctx);
     size_aggregators (self, ctx, clock_ms);
     if (self->plan_count)
         return;

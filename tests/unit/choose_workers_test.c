@@ -2,6 +2,7 @@
     contain */
 #include "actors/scheduler/assignment.h"
 #include "actors/scheduler/choose_workers.h"
+#include "actors/scheduler/shared_gpus.h"
 #include "tests/unit/actors/scheduler/planning.h"
 
 #include "runtime/clock.h"
@@ -516,6 +517,52 @@ static void report (unsigned n, const char *job, uint64_t rank, uint64_t attempt
                       NEXUS_OK);
 }
 
+static const char *place_with_label (const char *holder, const char *owner, const char *worker)
+{
+    job_spec_t spec = spec_of (2, 0);
+    spec.labels = (record_map_t){&(record_pair_t){"nexus-gpus-of", holder}, 1};
+    spec.constraints.workers = (record_strings_t){&worker, 1};
+    assert_int_equal (COMMAND (&fixture, submit_job, .spec = spec, .owner = owner), NEXUS_OK);
+    const char *job = arena_strdup (&fixture.arena, fixture.value);
+    assert_true (plan_it (job));
+    apply_it ();
+    return job;
+}
+
+static bool has_lost_gpus (const char *job)
+{
+    look ();
+    return shared_gpus_are_lost (&cluster, planning_find (&fixture, &cluster, job));
+}
+
+static void test_ranks_share_only_the_gpus_that_their_owner_holds (void **state)
+{
+    (void)state;
+    add_worker (1, "", (resources_t){.cpu = 5, .gpus = 1}, "");
+    add_plain (2, "", 2);
+    job_spec_t spec = spec_of (1, 0);
+    spec.resources.gpus = 1;
+    const char *holder = submit (&spec);
+    assert_true (plan_it (holder));
+    apply_it ();
+    const char *own = place_with_label (holder, "", "w1");
+    const char *foreign = place_with_label (holder, "bob", "w1");
+    const char *elsewhere = place_with_label (holder, "", "w2");
+    told (1, 0);
+    assert_int_equal (assignment.tasks.count, 5);
+    for (size_t i = 0; i < assignment.tasks.count; i++) {
+        const task_order_t *order = &assignment.tasks.items[i];
+        const size_t gpus = strcmp (order->job_id, foreign) != 0;
+        assert_int_equal (order->place.gpus.count, gpus);
+        assert_int_equal (order->spec.resources.gpus, gpus);
+    }
+    assert_false (has_lost_gpus (holder) || has_lost_gpus (own));
+    assert_true (has_lost_gpus (foreign) && has_lost_gpus (elsewhere));
+    report (1, holder, 0, 0, TASK_RUNNING);
+    report (1, holder, 0, 0, TASK_SUCCEEDED);
+    assert_true (has_lost_gpus (own));
+}
+
 static void test_an_assignment_lists_all_that_a_worker_runs (void **state)
 {
     (void)state;
@@ -669,6 +716,8 @@ int main (void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown (test_the_cluster_state_follows_the_ledger, setup,
                                          teardown),
+        cmocka_unit_test_setup_teardown (test_ranks_share_only_the_gpus_that_their_owner_holds,
+                                         setup, teardown),
         cmocka_unit_test_setup_teardown (test_a_gang_gets_all_its_workers_or_none, setup, teardown),
         cmocka_unit_test_setup_teardown (test_an_elastic_gang_gets_as_many_ranks_as_fit, setup,
                                          teardown),
