@@ -73,6 +73,7 @@ const command_t *const commands[] = {
     &command_audit_export,
     &command_audit_verify,
     &command_job_submit,
+    &command_job_rehearse,
     &command_job_list,
     &command_job_show,
     &command_job_watch,

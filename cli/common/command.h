@@ -49,6 +49,7 @@ extern const command_t command_root;
 extern const command_t command_status;
 extern const command_t command_top;
 extern const command_t command_job_submit;
+extern const command_t command_job_rehearse;
 extern const command_t command_job_list;
 extern const command_t command_job_show;
 extern const command_t command_job_watch;

@@ -170,24 +170,30 @@ static void inspect_files (void *owner, const job_files_t *files, const bundle_t
     job_source_inspect (self->source, files, self->arena);
 }
 
+int submit_send_files (client_t *client, const options_t *options, job_draft_t *source,
+                       arena_t *arena)
+{
+    nexus_error_t error;
+    const bool is_dry = options_known (options, "dry-run") && options_flag (options, "dry-run");
+    if (source->spec.files.count &&
+        (is_dry ? upload_rehearse : upload_files) (
+            client, source, inspect_files, &(inspection_t){options, source, arena}, arena, &error))
+        return command_fail (&error);
+    source->spec.files = source->named_files;
+    job_backend_label (&source->spec, source->folder, arena);
+    return 0;
+}
+
 static int submit (const options_t *options, arena_t *arena)
 {
     nexus_error_t error;
     job_draft_t source = {.folder = "."};
     int rc = job_source_read (options, arena, &source);
     client_t *client = rc ? NULL : client_new (options, &error);
-    if (rc == 0 && !client)
-        rc = command_fail (&error);
-    if (rc == 0 && source.spec.files.count &&
-        (options_flag (options, "dry-run") ? upload_rehearse : upload_files) (
-            client, &source, inspect_files, &(inspection_t){options, &source, arena}, arena,
-            &error))
-        rc = command_fail (&error);
-    if (rc == 0) {
-        source.spec.files = source.named_files;
-        job_backend_label (&source.spec, source.folder, arena);
+    if (rc == 0)
+        rc = client ? submit_send_files (client, options, &source, arena) : command_fail (&error);
+    if (rc == 0)
         rc = submit_send_job (client, options, &source.spec, arena);
-    }
     client_destroy (&client);
     return rc;
 }

@@ -1,11 +1,10 @@
 /*  doctor - nexus doctor: checks whether this machine can join a cluster and train, or checks its GPUs */
-#include "actors/node/program_dir.h"
 #include "cli/client/printable.h"
 #include "cli/common/client_options.h"
 #include "cli/common/command.h"
+#include "cli/common/python_module.h"
 #include "cli/local/doctor_findings.h"
 
-#include <errno.h>
 #include <jansson.h>
 #include <stdlib.h>
 #include <string.h>
@@ -73,19 +72,8 @@ static int check_gpus (bool as_json)
     nexus_error_t error;
     arena_t arena;
     arena_init (&arena, 0, NULL, 0);
-    const char *dir = program_dir_find (&arena), *package = program_dir_find_python (dir, &arena);
-    const char *before = getenv ("PYTHONPATH");
-    if (package) {
-        (void)setenv ("PYTHONPATH",
-                      before && *before ? arena_printf (&arena, "%s:%s", package, before) : package,
-                      1);
-        /*  Unlike -m, this imports nothing from the user's current directory. */
-        execlp ("python3", "python3", "-B", arena_printf (&arena, "%s/nexus/_doctor", package),
-                arena_printf (&arena, "%s/nexus", dir), as_json ? "--json" : NULL, (char *)NULL);
-        nexus_error_set (&error, NEXUS_IO, "--gpus: cannot run python3: %s", strerror (errno));
-    } else
-        nexus_error_set (&error, NEXUS_NOT_FOUND,
-                         "--gpus: the Python package nexus is not installed with this program");
+    (void)python_module_run ("_doctor", python_module_find_command (&arena),
+                             as_json ? "--json" : NULL, &arena, &error);
     arena_reset (&arena);
     return command_fail (&error);
 }

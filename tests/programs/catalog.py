@@ -4,7 +4,7 @@ import itertools
 import random
 from dataclasses import dataclass
 
-FAULTS = ("none", "kill", "drain", "stop")
+FAULTS = ("kill", "drain", "stop")
 
 
 @dataclass(frozen=True)
@@ -19,7 +19,8 @@ class Size:
 class Program:
     """scripts/NAME.py takes the model, the data, the rate and the length, and saves into the folder out.
 
-    model, data: as assets.py names them. loss: a function of losses.py. length: as in verdict.Terms.
+    model, data: as assets.py names them. loss: a function of losses.py.
+    length: what ends the training: "epochs", "steps" of a trainer, or "draws": steps with random batches.
     watch: the method that gets the batch, if the model does not. torchrun: it needs that also for one process.
     """
 
@@ -57,7 +58,7 @@ class Setting:
 
     elastic: bool = False
     processes: int = 1
-    fault: str = "none"
+    fault: str = "kill"
     victim: int = 0
 
     def __str__(self):
@@ -65,22 +66,15 @@ class Setting:
 
 
 def cover(seed):
-    """Returns trials that contain each pair of choices: each program meets each fault once, and each kind of job once."""
+    """Returns trials in which each program meets each fault once. Each fault meets each kind of job."""
     draw, trials = random.Random(seed), []
+    kinds = list(itertools.product((False, True), (1, 2)))
     for number, name in enumerate(draw.sample(list(PROGRAMS), len(PROGRAMS))):
-        kinds = list(itertools.product((False, True), (1, 2)))
-        trials += [(name, Setting(*kinds[(number + at) % 4], fault, draw.randrange(2))) for at, fault in enumerate(FAULTS)]
+        for at, fault in enumerate(FAULTS):
+            trials.append((name, Setting(*kinds[(number + at) % 4], fault, draw.randrange(2))))
     return trials
 
 
 def cover_on_day(seed, day):
-    """Returns a quarter of these trials, with each program once. Four days in a row have all."""
+    """Returns a quarter of these trials, of different programs. Four days in a row have all."""
     return [trial for at, trial in enumerate(cover(seed)) if (at + at // 12 - day) % 4 == 0]
-
-
-def select(seed, count):
-    """Returns trials of different programs. Eight of them have each fault in both kinds of job."""
-    draw = random.Random(seed)
-    settings = [Setting(elastic, 1 + (at == 2 * elastic + seed % 2), fault, draw.randrange(2))
-                for at, fault in enumerate(FAULTS) for elastic in (False, True)]
-    return list(zip(draw.sample(list(PROGRAMS), count), itertools.cycle(settings)))

@@ -82,8 +82,9 @@ char **preparer_make_arguments (const task_order_t *order, const char *cache, co
     const char *secrets = "";
     uint64_t variables = 0; /* a sum, because their order means nothing */
     for (size_t i = 0; i < spec->env.count; i++) {
-        if (job_array_is_variable (spec, spec->env.items[i].key))
-            continue; /* one set-up serves all members */
+        const char *name = spec->env.items[i].key;
+        if (job_array_is_variable (spec, name) || !strcmp (name, "NEXUS_REHEARSAL"))
+            continue; /* one set-up serves all members of an array, and all jobs of a rehearsal */
         const char *pair =
             arena_printf (arena, "%s=%s", spec->env.items[i].key, spec->env.items[i].value);
         variables += pair ? digest (pair, strlen (pair)) : 0;

@@ -1,9 +1,9 @@
 """Lets each Python process of a rank answer ``nexus job stack``, and tells ``nexus._tools`` when it imports a trainer.
-With GPUs, it gives PyTorch to ``_torch_gpus.py``.
+With GPUs, it gives PyTorch to ``_torch_gpus.py``. In a rehearsal, it starts the observer.
 
 The worker puts this folder first in PYTHONPATH. faulthandler writes the stacks from a signal handler in C, so it needs
 no GIL. actors/executor/stacks/faulthandler.h is the other side. Any Python 3 may run this. Unless the job has
-``diloco``, it must not change what the program does.
+``diloco`` or is a rehearsal, it must not change what the program does.
 """
 
 import os
@@ -17,7 +17,7 @@ _SIGNAL = 61
 _ENDING = ".nexus-stack"
 _open = []  # type: list[tuple[int, os.stat_result]]
 _TRAINERS = "transformers.trainer", "lightning.pytorch.trainer.trainer", "pytorch_lightning.trainer.trainer"
-_watchers = {}  # type: dict[str, Any]  # by the name of a module: a function that gets it after its import
+_watchers = {}  # type: dict[str, list[Any]]  # by the name of a module: functions that get it after its import
 _HAS_DILOCO = "NEXUS_DILOCO" in os.environ
 _MAY_LAUNCH = not (_HAS_DILOCO and "NEXUS_PROCESSES" in os.environ)
 
@@ -74,21 +74,35 @@ class _Finder:
             _call_tools("refuse_launcher")
         if name not in _watchers:
             return None
-        watch = _watchers.pop(name)  # so that the other finders are asked
+        watchers = _watchers.pop(name)  # so that the other finders are asked
         try:
             spec = __import__("importlib.util").util.find_spec(name)
         finally:
-            _watchers[name] = watch
+            _watchers[name] = watchers
         if spec and hasattr(spec.loader, "exec_module"):
             execute = spec.loader.exec_module
 
             def execute_and_watch(module: "Any") -> None:
                 execute(module)
                 if module.__name__ == name:  # the loader of an archive serves all its modules
-                    watch(module)
+                    for watch in watchers:
+                        watch(module)
 
             spec.loader.exec_module = execute_and_watch
         return spec
+
+
+_finder = _Finder()
+
+
+def _on_import(name: str, watch: "Any") -> None:
+    """Calls a function with a module, as soon as that is imported."""
+    if name in sys.modules:
+        watch(sys.modules[name])
+        return
+    _watchers.setdefault(name, []).append(watch)
+    if _finder not in sys.meta_path:
+        sys.meta_path.insert(0, _finder)
 
 
 def _explain_end() -> None:
@@ -101,14 +115,10 @@ _register()
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_register)
 if _HAS_DILOCO or os.environ.get("NEXUS_WORLD_SIZE", "1") != "1":
-    _watchers.update(dict.fromkeys(_TRAINERS, lambda module: _call_tools("watch_trainer", module)))
+    for _name in _TRAINERS:
+        _on_import(_name, lambda module: _call_tools("watch_trainer", module))
 if os.environ.get("CUDA_VISIBLE_DEVICES") and "NEXUS_RANK" in os.environ:  # a set-up has no rank
-    if "torch" in sys.modules:
-        _watch_gpus(sys.modules["torch"])
-    else:
-        _watchers["torch"] = _watch_gpus
-if _watchers:
-    sys.meta_path.insert(0, _Finder())
+    _on_import("torch", _watch_gpus)
 if _HAS_DILOCO and _MAY_LAUNCH and "TORCHELASTIC_RUN_ID" in os.environ:  # the processes of a torchrun are one replica
     os.environ.update(NEXUS_PROCESS=os.environ.get("RANK", "0"), NEXUS_PROCESSES=os.environ.get("WORLD_SIZE", "1"))
 if "MASTER_PORT" in os.environ and not _HAS_DILOCO:
@@ -117,4 +127,7 @@ if "MASTER_PORT" in os.environ and not _HAS_DILOCO:
 if __name__ == "sitecustomize":
     sys.modules["nexus._startup.sitecustomize"] = sys.modules.pop(__name__)  # so that nexus does not run it again
     sys.path[:] = [path for path in sys.path if os.path.abspath(path) != os.path.dirname(os.path.abspath(__file__))]
+if "NEXUS_REHEARSAL" in os.environ and "NEXUS_RANK" in os.environ and sys.version_info >= (3, 10):
+    __import__("importlib").import_module("nexus._rehearsal.observer").start(_on_import)
+if __name__ == "sitecustomize":
     __import__(__name__)  # the module that this one hides; if there is none, site.py expects the ImportError

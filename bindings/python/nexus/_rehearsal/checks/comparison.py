@@ -1,0 +1,37 @@
+"""The three trials that a check compares, and what follows from the two without a fault."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from nexus._rehearsal.plan import RANKS
+from nexus._rehearsal.trial import Trial, count_samples
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """``trial`` is checked. It may be ``calm`` itself."""
+
+    baseline: Trial  # one rank, without Nexus's training
+    calm: Trial  # two ranks, without a fault
+    trial: Trial
+
+    @property
+    def amount(self) -> float:
+        """How many times the baseline's samples a job should train.
+
+        1 if epochs end the training. 2 if each rank counts its own steps. Less than 1 in an elastic job whose ranks
+        have several processes, because a trainer's ``max_steps`` then counts the batches of all processes.
+        """
+        found = count_samples(self.calm.steps) / count_samples(self.baseline.steps)
+        if not self.calm.is_elastic:
+            return RANKS if found > 1.5 else 1
+        if found < 0.9 and self.calm.width > 1:
+            return 1 / self.calm.width
+        return RANKS if self.counts_own_steps else 1
+
+    @property
+    def counts_own_steps(self) -> bool:
+        """Whether the ranks of an elastic job each make about the steps of the baseline."""
+        lengths = sorted(len(process.steps) for process in self.calm.leaders)
+        return lengths[-1] >= 0.9 * self.baseline.rank_steps and sum(lengths) > 1.1 * self.baseline.rank_steps

@@ -1,0 +1,150 @@
+"""Checks that a kill does not change a fixed job. That shows any state that a restart has lost, whatever holds it."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+
+from nexus._rehearsal.checks.finding import NAME_THE_STATE, Finding, failed, not_judged, passed
+from nexus._rehearsal.checks.weights import list_results
+from nexus._rehearsal.records import Process, Step
+from nexus._rehearsal.trial import Trial
+
+#: A difference counts if it is so many times the largest one between two runs without a fault.
+_NOISE_FACTOR = 10
+#: Nothing can be told if that is this share of the distance that the training covers.
+_NOISE_SHARE_MAX = 0.3
+
+
+def _compare_numbers(one: Sequence[float | None], other: Sequence[float | None]) -> float:
+    """Returns the largest difference."""
+    if repr(one) == repr(other):  # also with NaN
+        return 0
+    if len(one) != len(other):
+        return math.inf
+    differences = [abs((first or 0) - (second or 0)) for first, second in zip(one, other)]
+    return math.inf if any(map(math.isnan, differences)) else max(differences)
+
+
+@dataclass(frozen=True)
+class _Effect:
+    """Something of a step that two runs should have in common."""
+
+    measure: Callable[[Step, Step], float]
+    describe: Callable[[Step, Step], str]  # gets the step of the killed job, and that of the calm one
+    advice: str
+
+
+#: In the order in which one causes the next.
+_EFFECTS = (
+    _Effect(lambda one, other: float(one.batches != other.batches), lambda *_: "the model gets another batch",
+            "The place in the data, or a random generator for the data, is not restored. Give Nexus the loader; or "
+            + NAME_THE_STATE.replace('"average": average', '"generator": generator')),
+    _Effect(lambda one, other: _compare_numbers([one.rate], [other.rate]),
+            lambda one, other: f"the learning rate is {one.rate} instead of {other.rate}",
+            "The schedule is not restored. Compute the rate from run.steps; or "
+            + NAME_THE_STATE.replace("average", "scheduler")),
+    _Effect(lambda one, other: _compare_numbers([one.loss], [other.loss]),
+            lambda one, other: f"the same batch has the loss {one.loss} instead of {other.loss}",
+            "The loss depends on state that is not restored, such as a teacher, a queue, a counter, or a random "
+            f"generator of the script. Give random values a seed; or {NAME_THE_STATE}"),
+    _Effect(lambda one, other: _compare_numbers(one.weights, other.weights),
+            lambda *_: "the same batch and loss give other weights",
+            "The update depends on state that is not restored, such as an optimizer that Nexus has not got. Pass all "
+            f"optimizers to diloco; or {NAME_THE_STATE}"),
+)
+
+
+@dataclass(frozen=True)
+class _Pair:
+    """A step, and the one with the same number in the calm job."""
+
+    number: int
+    rank: int
+    step: Step
+    wanted: Step
+
+
+def _find_first_step(process: Process, calm: Process, latest: int) -> int:
+    """Returns the index of the calm step at which a restarted process has continued. ``latest`` is that of the kill."""
+    by_length = min(max(len(calm.steps) - len(process.steps), 0), latest)
+    first = process.steps[0]
+
+    def count_matches(index: int) -> tuple[int, int]:
+        matches = sum(not effect.measure(first, calm.steps[index]) for effect in _EFFECTS)
+        return matches, -abs(index - by_length)
+
+    return max(range(min(latest + 1, len(calm.steps))), key=count_matches)
+
+
+def _pair_steps(calm: Trial, trial: Trial) -> Iterator[_Pair]:
+    for wanted in calm.leaders:
+        done = 0
+        for process in trial.list_attempts(wanted.rank):
+            first = _find_first_step(process, wanted, done) if process.attempt else 0
+            for index, (step, other) in enumerate(zip(process.steps, wanted.steps[first:]), first):
+                yield _Pair(index + 1, wanted.rank, step, other)
+            done = first + len(process.steps)
+
+
+def _find_length(calm: Trial, trial: Trial) -> int:
+    """Returns the number of the victim's last step."""
+    *earlier, last = trial.list_attempts(trial.victim)
+    latest = max((len(process.steps) for process in earlier), default=0)
+    return _find_first_step(last, calm.list_attempts(trial.victim)[0], latest) + len(last.steps)
+
+
+def _list_changed_files(calm: Trial, trial: Trial) -> list[str]:
+    """Returns the results of the calm job whose tensors no file of the trial has. A restart may change a path."""
+    last = trial.list_attempts(0)[-1]
+    digests = {file.digest for file in last.files}
+    return [file.path for file in list_results(calm.leaders[0]) if "ended" in last.facts and file.digest not in digests]
+
+
+def is_identical(calm: Trial, trial: Trial) -> bool:
+    """Whether no second calm job is needed to judge the trial."""
+    pairs = _pair_steps(calm, trial)
+    is_same = not any(effect.measure(pair.step, pair.wanted) for pair in pairs for effect in _EFFECTS)
+    return is_same and not _list_changed_files(calm, trial)
+
+
+def _measure_noise(calm: Trial, again: Trial, killed: Trial) -> list[float]:
+    """Returns for each effect how much it differs without a fault. The steps before the kill show that, too."""
+    kill_step = len(killed.list_attempts(killed.victim)[0].steps)
+    first_attempts = {id(step) for process in killed.leaders if not process.attempt for step in process.steps}
+    early = [pair for pair in _pair_steps(calm, killed) if id(pair.step) in first_attempts and pair.number < kill_step]
+    pairs = [*_pair_steps(calm, again), *early]
+    return [max((effect.measure(pair.step, pair.wanted) for pair in pairs), default=0) for effect in _EFFECTS]
+
+
+def check_same_result(calm: Trial, killed: Trial, again: Trial) -> Finding:
+    """again: a second calm job, or ``calm`` itself if ``is_identical``."""
+    if killed.skipped_samples:
+        return not_judged("the rank has taken the state of the other one, as its warning says")
+    noise = _measure_noise(calm, again, killed)
+    batch_noise, *_, weight_noise = noise
+    if batch_noise:
+        return not_judged("two jobs without a fault train different batches. Give all random generators a seed")
+    attempts = killed.list_attempts(killed.victim)
+    restart = f"rank {killed.victim} was killed after step {len(attempts[0].steps)}"
+    for pair in sorted(_pair_steps(calm, killed), key=lambda pair: (pair.number, pair.rank != killed.victim)):
+        for effect, usual in zip(_EFFECTS, noise):
+            if effect.measure(pair.step, pair.wanted) > _NOISE_FACTOR * usual:
+                difference = effect.describe(pair.step, pair.wanted)
+                return failed(f"{restart}. At step {pair.number} of rank {pair.rank}, {difference}", effect.advice)
+    wanted = calm.list_attempts(killed.victim)[0].steps
+    if (length := _find_length(calm, killed)) != len(wanted):
+        return failed(f"{restart}, and then trains until step {length} instead of {len(wanted)}",
+                      "The loop does not continue at its step. Count the steps in a while loop, or begin the range at "
+                      "run.steps")
+    if changed := sorted(set(_list_changed_files(calm, killed)) - set(_list_changed_files(calm, again))):
+        return failed(f"{restart}. All steps are the same, but {changed[0]} has other tensors, or is missing",
+                      f"The file has state that is not restored, such as a moving average: {NAME_THE_STATE}")
+    if not any(noise):
+        return passed("each step and the saved weights have the same bits as without the kill")
+    covered = max(_compare_numbers(wanted[0].weights, step.weights) for step in wanted if not step.optimizer)
+    if _NOISE_FACTOR * weight_noise > _NOISE_SHARE_MAX * covered:
+        return not_judged("two jobs without a fault differ too much. Give all random generators a seed, and call "
+                          "torch.use_deterministic_algorithms(True) for a rehearsal")
+    return passed("the kill changes no more than two jobs without a fault differ by themselves")

@@ -1,0 +1,128 @@
+"""Turns the calls that ``hooks`` sees into records.
+
+A *batch* is the input of the first module that runs with gradients before a backward pass. A *step* is a step of an
+optimizer that follows batches. In a program without an optimizer of PyTorch, each backward pass is a step.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import time
+import weakref
+from contextlib import suppress
+from typing import Any
+
+import torch
+
+from nexus._rehearsal import records
+from nexus._rehearsal.observer import samples, saved_files
+from nexus._rehearsal.observer.faults import Fault
+from nexus._rehearsal.observer.weights import Weights
+from nexus._rehearsal.plan import Plan
+
+
+def _read_number(value: Any) -> float | None:
+    try:
+        return float(value.detach() if isinstance(value, torch.Tensor) else value)
+    except (TypeError, ValueError, RuntimeError):  # several numbers, or none
+        return None
+
+
+def _list_parameters(optimizer: Any) -> list[torch.Tensor]:
+    return [parameter for group in optimizer.param_groups for parameter in group["params"]]
+
+
+class Recorder:
+    """The state of the observer in one process."""
+
+    def __init__(self, plan: Plan):
+        self.run: Any = None  # the DiLoCo or DistributedDataParallel of a rank
+        self.has_optimizer = False
+        self._output = os.dup(1)  # the program may redirect its own
+        self._fault = Fault(plan)
+        self._weights = Weights()
+        self._model: weakref.ref[torch.nn.Module] | None = None  # that has got the last batch
+        self._batch: records.Batch | None = None  # since the last backward pass
+        self._is_test_batch = False  # its module was in the mode for tests
+        self._unscaled_loss: float | None = None
+        self._batches: list[records.Batch] = []  # since the last step
+        self._losses: list[float] = []
+        self._optimizers: list[int] = []
+        self._steps = 0
+        self._pid = 0  # that has made the steps; its forks have not
+
+    def write(self, kind: str, value: Any) -> None:
+        with suppress(OSError):
+            for line in records.encode(os.getpid(), kind, value):
+                os.write(self._output, line)
+
+    def note_call(self, module: torch.nn.Module, arguments: Any) -> None:
+        is_wanted = self._batch is None or (self._is_test_batch and module.training)
+        if is_wanted and next(module.parameters(), None) is not None:
+            self.note_batch(arguments)
+            self._model = weakref.ref(module)
+            self._is_test_batch = not module.training
+
+    def note_batch(self, arguments: Any) -> None:
+        self._batch = samples.name_batch(arguments) or None
+        self._is_test_batch = False
+
+    def note_unscaled_loss(self, loss: Any) -> None:
+        self._unscaled_loss = _read_number(loss)
+
+    def note_backward(self, tensors: Any) -> None:
+        loss = _read_number(tensors) if self._unscaled_loss is None else self._unscaled_loss
+        if loss is not None:
+            self._losses.append(loss)
+        self._batches.append(self._batch or [])
+        self._batch = self._unscaled_loss = None
+        if not self.has_optimizer and self._model and (model := self._model()) is not None:
+            parameters = list(model.parameters())
+            self._weights.note_before_step(parameters)
+            self._end_step(parameters, rate=None, optimizer=0)
+
+    def note_before_step(self, optimizer: Any) -> None:
+        self._weights.note_before_step(_list_parameters(optimizer))
+
+    def note_after_step(self, optimizer: Any) -> None:
+        if not self._batches and self._batch:  # the program has computed its gradients in another way
+            self._batches, self._batch = [self._batch], None
+        if id(optimizer) not in self._optimizers:
+            self._optimizers.append(id(optimizer))
+        rate = _read_number(optimizer.param_groups[0].get("lr"))
+        self._end_step(_list_parameters(optimizer), rate, self._optimizers.index(id(optimizer)))
+
+    def _is_void(self) -> bool:
+        """Whether Nexus undoes the present batch, as in an epoch that a restarted script runs through."""
+        return self.run is not None and bool(getattr(self.run, "is_void", False) or self.run.replaying)
+
+    def _end_step(self, parameters: list[torch.Tensor], rate: float | None, optimizer: int) -> None:
+        batches, self._batches = self._batches, []
+        losses, self._losses = self._losses, []
+        if self._is_void() or all(parameter.grad is None for parameter in parameters):
+            return
+        weights = self._weights.note_after_step(parameters)
+        if not batches:  # a second optimizer for the same batch
+            return
+        if not self._steps:
+            self._pid = os.getpid()
+            self.write("number", int(os.environ.get("LOCAL_RANK") or 0))
+        self.write("step", records.Step(time.time(), batches, rate, sum(losses) if losses else None, weights, optimizer))
+        self._steps += 1
+        self._fault.note_step(self._steps, lambda: self.write("fact", "ready"))
+
+    def note_log(self, record: logging.LogRecord) -> bool:
+        """A filter for the logger of Nexus. It lets each record pass."""
+        if record.levelno >= logging.WARNING:
+            self.write("warning", record.getMessage())
+        return True
+
+    def note_end(self) -> None:
+        if self._pid != os.getpid():
+            return
+        for tensor in self._weights.describe():
+            self.write("tensor", tensor)
+        for file in saved_files.find_saved():
+            self.write("file", file)
+        self.write("fact", "ended")
