@@ -103,9 +103,10 @@ def test_a_planted_fault_is_found(cluster, tmp_path, planted, fault, check, text
 
 
 def test_a_program_that_fails_is_quoted_as_text(cluster, tmp_path):
-    command = start(cluster, tmp_path, "--env", "PYTHONHOME=/no/\x1b[2Jpython")
+    (tmp_path / "sitecustomize.py").write_text("import os; print('no \\x1b[2J data', flush=True); os._exit(1)")
+    command = start(cluster, tmp_path, "--env", f"PYTHONPATH={tmp_path}")
     printed, _ = command.communicate(timeout=200)
-    assert command.returncode == 1 and "\x1b" not in printed
+    assert command.returncode == 1 and "| no \\x1b[2J data" in printed
     assert printed.startswith("failed      baseline: job") and "not judged  resume: job" in printed
 
 

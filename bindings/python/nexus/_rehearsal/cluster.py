@@ -81,7 +81,8 @@ class Cluster:
         done = subprocess.run(self._make_command(*words), stdin=subprocess.DEVNULL, capture_output=True,
                               start_new_session=True)
         if done.returncode:
-            raise CommandError(done.stderr.decode(errors="replace"), done.returncode)
+            said = done.stderr.decode(errors="replace").replace(f"{self._folder / 'job.json'}: ", "")
+            raise CommandError(said, done.returncode)
         return done.stdout.decode(errors="replace")
 
     def _ask(self, *words: object) -> Any:

@@ -15,6 +15,7 @@ from nexus._rehearsal.plan import RANKS, Plan
 _NAME_SIZE_MAX = 40
 #: As in actors/scheduler/shared_gpus.h.
 _HOLDER_LABEL = "nexus-gpus-of"
+_HOLDER_CPU_SHARE = 0.01  # of a rank's cores; a job must ask for some
 
 
 def is_elastic(spec: Spec) -> bool:
@@ -66,7 +67,7 @@ def make_holder(spec: Spec, seconds: float) -> Spec:
     holder = {name: spec[name] for name in ("sites", "constraints", "priority") if name in spec}
     holder["name"] = _derive(spec, "gpus", Plan())["name"]
     holder["command"] = ["sleep", str(int(seconds))]
-    holder["resources"] = {"cpu": 0, "gpus": spec["resources"]["gpus"]}
+    holder["resources"] = {"cpu": _HOLDER_CPU_SHARE * spec["resources"]["cpu"], "gpus": spec["resources"]["gpus"]}
     return holder
 
 
@@ -75,7 +76,7 @@ def share_gpus(spec: Spec, holder: str, worker: str) -> Spec:
     shared = copy.deepcopy(spec)
     if spec.get("processes") == "gpu":
         shared["processes"] = str(spec["resources"]["gpus"])
-    shared["resources"]["gpus"] = 0
+    shared["resources"].update(gpus=0, cpu=(1 - _HOLDER_CPU_SHARE) * spec["resources"]["cpu"])
     shared["constraints"] = {"workers": [worker]}
     shared["labels"][_HOLDER_LABEL] = holder
     return shared
