@@ -177,7 +177,7 @@ def test_the_manual_converts_a_model_for_other_readers_without_rounding(cluster,
     job = cluster.submit(tune_neox, str(tmp_path / "base"), ranks=1)
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
     cluster.nexus("job", "model", job, "model.safetensors")
-    exec(*examples("use/models.md", "Other readers"), {})
+    exec(*examples("use/models.md", "Other readers"), {})  # noqa: S102
     base, converted = (load_file(f"{folder}/model.safetensors") for folder in ("base", "converted"))
     assert converted.keys() == base.keys() and {one.dtype for one in converted.values()} == {torch.float32}
     assert torch.equal(converted["embed_out.weight"], load_file("model.safetensors")["lm_head.weight"])
