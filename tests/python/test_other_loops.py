@@ -285,6 +285,24 @@ def test_an_engine_tests_the_common_model_and_continues_in_its_epoch(cluster):
         assert killed[0] == calm[0] and killed[1][-2:] == calm[0][-2:] and "not restored" not in printed[1]
 
 
+def hide_steps():
+    """As Keras does. The exchange after 7 batches leaves only the last one."""
+    model, optimizer, loader = make()
+    nexus.torch.diloco(model, None, loader, every=BATCHES - 1)
+    for _ in range(2):
+        batches = iter(loader)
+        for _ in range(len(loader)):
+            step(model, optimizer, next(batches))
+        batches = iter(loader)
+        print("result", model(X).sum().item())
+
+
+@pytest.mark.nightly
+def test_the_last_batch_of_a_loop_without_visible_steps_is_merged(cluster):
+    one, other = find_results(cluster.run(hide_steps))
+    assert one == other and len(one) == 2
+
+
 def count_steps(how):
     model, optimizer, loader = make()
     batches = (batch for _ in itertools.count() for batch in loader)

@@ -47,9 +47,8 @@ class LoaderLoop(Loop):
     def __init__(self, loader: Any, run: DiLoCo, driver: Driver):
         super().__init__(driver)
         self._loader, self._run, self._has_begun = loader, run, False
-        self._is_counted = False  # the present batch, by the exchange before a test
+        self._is_counted = False  # the present batch, by the exchange that ends its pass
         self.restore_model = driver.load_model
-        self.merge = partial(run.merge, may_lag=True)
         self.leave_pass = partial(driver.leave_pass, self.merge)
 
     def start(self) -> None:
@@ -112,6 +111,14 @@ class LoaderLoop(Loop):
     def _before_step(self) -> None:
         self._begin()
         self._run.begin_step()
+
+    def merge(self) -> None:
+        """A loop whose steps Nexus cannot see, as that of Keras, has trained its last batch too."""
+        shows_steps = self._driver.holders.optimizers or self._driver.steps
+        if self._passes.is_in_last_batch and not (shows_steps or self._is_counted):
+            self._is_counted = True
+            self._driver.end_batch()
+        self._run.merge(may_lag=True)
 
     def _before_test(self) -> None:
         self._is_counted = True

@@ -59,6 +59,11 @@ class ScriptPasses(Passes):
             if self.steps == self._most_steps and (left <= self.position.period or is_returning):
                 self._last_batch.watch(is_last=not left and not is_returning)
 
+    @property
+    def is_in_last_batch(self) -> bool:
+        """Whether the loop has the last batch of a pass that trains."""
+        return self._open and self.position.trains and self.share is not None and self.position.given == len(self.share)
+
     def skip_to_target(self, before: Callable[[], None]) -> None:
         """The loop knows its position, so its first pass is that of the target. before: is called at its beginning."""
         self._before_skip = before
