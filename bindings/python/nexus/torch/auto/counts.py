@@ -14,9 +14,9 @@ from nexus.torch.core.rank import Refusal, log
 from nexus.torch.core.state import SavedVariables
 
 _SLACK = 2  # steps by which a variable may differ from the count of Nexus
-WHILE = ("A for loop over a range cannot continue while Nexus has its loader, also not from run.steps. Keep the name, "
-         "and write `{name} = 0` and `while {name} < total:`, with `{name} += 1` at the end of the loop")
-RANGE = "Begin its range at run.steps"
+WHILE = ("write `{name} = 0` and `while {name} < total:`, with `{name} += 1` last in the loop. Keep that name. With a "
+         "loader, a range from run.steps does not help")
+RANGE = "begin its range at run.steps"
 
 
 class Counts:
@@ -47,8 +47,7 @@ class Counts:
         if not lost:
             return
         name = shorten([max(lost, key=lost.__getitem__)])[0]
-        text = (f"the loop over {name} has begun anew after the restart, so it repeats its steps and its schedule. "
-                + self._advice.format(name=name))
+        text = f"the loop over {name} has begun anew, and repeats its steps: {self._advice.format(name=name)}"
         if max(lost.values()) > self._harmless:
             raise Refusal(f"{text}. Then continue with nexus job resume and --files")
         log.warning("%s", text)
