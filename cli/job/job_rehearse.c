@@ -95,7 +95,8 @@ static int rehearse (const options_t *options, json_t *faults, arena_t *arena)
     if (rc)
         return rc;
     if ((source.spec.array && *source.spec.array) || job_is_resumed (&source.spec))
-        return command_fail_usage ("a rehearsal tries one new job: remove array and resume");
+        return command_fail_usage ("a rehearsal tries one new job: remove the field or option %s",
+                                   job_is_resumed (&source.spec) ? "resume" : "array");
     client_t *client = client_new (options, &error);
     rc = client ? submit_send_files (client, options, &source, arena) : command_fail (&error);
     client_destroy (&client);

@@ -119,7 +119,7 @@ def test_ctrl_c_stops_and_purges_the_jobs(cluster, tmp_path):
     assert os.listdir(tmp_path) == ["rehearsed.py"]
 
 
-@pytest.mark.parametrize("words, text", [(("--faults", "kil"), "--faults: expected"), (("--array", "0-3"), "remove array")])
+@pytest.mark.parametrize("words, text", [(("--faults", "kil"), "--faults: expected"), (("--array", "0-3"), "or option array")])
 def test_wrong_options_are_refused(cluster, tmp_path, words, text):
     command = start(cluster, tmp_path, *words)
     assert text in command.communicate(timeout=60)[1] and command.returncode == 64

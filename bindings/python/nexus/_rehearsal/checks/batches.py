@@ -211,5 +211,5 @@ def check_batches(comparison: Comparison) -> Finding:
         text = f"each epoch has each of the {len(_count_names(comparison.baseline.steps))} samples"
     else:
         searches += [_find_repeated_batches]
-        text = "the batches differ from each other. The inputs are random or less than an epoch, so no sample is counted"
+        text = "no rank repeats the batches of another. Single samples are not counted: they do not recur in epochs"
     return next(filter(None, (search(comparison) for search in searches)), passed(text))
