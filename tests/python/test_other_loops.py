@@ -201,7 +201,8 @@ def test_a_restarted_script_may_leave_out_spare_iterators(tmp_path, monkeypatch,
         passes, script = follow(tmp_path, monkeypatch, loader, model, saved, target)
         for epoch in range(4):
             taken = 0
-            for taken, batch in zip(range(1, BATCHES + 1), loader):
+            for batch in itertools.islice(loader, BATCHES):
+                taken += 1
                 passes.count_step()
                 if not passes.owner.returning:
                     yield epoch, batch[1].tolist(), script.describe(), replace(passes.position)

@@ -40,7 +40,8 @@ class Counts:
         self._looks -= 1
         present, lost = read(), {}
         for name, (before, saved) in list(self._counts.items()):
-            if type(now := present.get(name)) is int and now < saved:
+            now = present.get(name, saved)
+            if type(now) is int and now < saved:
                 del self._counts[name]
                 if now > before:  # otherwise the script has reset it on purpose
                     lost[name] = saved - now

@@ -8,7 +8,7 @@ such a pass after other steps too.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, cast
 
 import torch
 
@@ -42,7 +42,7 @@ class LastBatch:
                 usual.add(mode)
                 return
             self.stop()
-            with torch.inference_mode(False):  # an exchange keeps the buffers that it makes
+            with cast(Any, torch).inference_mode(False):  # an exchange keeps the buffers that it makes
                 self._before_test()
 
         self._hook = torch.nn.modules.module.register_module_forward_pre_hook(uncompiled(look))

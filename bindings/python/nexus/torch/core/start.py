@@ -126,7 +126,7 @@ def unwrap(model: torch.nn.Module) -> torch.nn.Module:
 def require_initialized(models: Sequence[torch.nn.Module]) -> None:
     """Raises :class:`Invalid` for a lazy module. The ranks cannot compare or exchange a tensor without a shape."""
     for name, tensor in name_tensors(models).items():
-        if isinstance(tensor, torch.nn.parameter.UninitializedTensorMixin):
+        if torch.nn.parameter.is_lazy(tensor):
             raise Invalid(f"{name} has no shape yet, because its module is lazy: call the model once with a batch, "
                           "before you give it to Nexus")
 
