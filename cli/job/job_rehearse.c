@@ -94,9 +94,10 @@ static int rehearse (const options_t *options, json_t *faults, arena_t *arena)
     int rc = job_source_read (options, arena, &source);
     if (rc)
         return rc;
-    if ((source.spec.array && *source.spec.array) || job_is_resumed (&source.spec))
-        return command_fail_usage ("a rehearsal tries one new job: remove the field or option %s",
-                                   job_is_resumed (&source.spec) ? "resume" : "array");
+    if (source.spec.array && *source.spec.array)
+        return command_fail_usage ("a rehearsal tries one job: remove the field or option array");
+    if (job_is_resumed (&source.spec))
+        return command_fail_usage ("a rehearsal tries a new job: remove the field resume");
     client_t *client = client_new (options, &error);
     rc = client ? submit_send_files (client, options, &source, arena) : command_fail (&error);
     client_destroy (&client);
