@@ -20,9 +20,16 @@ from catalog import PROGRAMS
 
 HERE = Path(__file__).resolve().parent
 BUILD = Path(os.environ.get("NEXUS_BUILD", HERE.parents[1] / "build" / "dev")).absolute()
-VARIABLES = {"OMP_NUM_THREADS": "1", "PYTHONDONTWRITEBYTECODE": "1", "GLOO_SOCKET_IFNAME": "lo", "HF_HUB_OFFLINE": "1",
-             "HF_HUB_DISABLE_TELEMETRY": "1", "TOKENIZERS_PARALLELISM": "false", "TQDM_DISABLE": "1",
-             "THP_MEM_ALLOC_ENABLE": "1"}  # huge pages for large tensors
+VARIABLES = {
+    "OMP_NUM_THREADS": "1",
+    "PYTHONDONTWRITEBYTECODE": "1",
+    "GLOO_SOCKET_IFNAME": "lo",
+    "HF_HUB_OFFLINE": "1",
+    "HF_HUB_DISABLE_TELEMETRY": "1",
+    "TOKENIZERS_PARALLELISM": "false",
+    "TQDM_DISABLE": "1",
+    "THP_MEM_ALLOC_ENABLE": "1",
+}  # huge pages for large tensors
 GAIN_MIN = 0.7  # of what the baseline has learned. A rank makes fewer steps than the baseline.
 #: The checks that need not be judged: some programs have a noisy loss, or save only within the training.
 OPTIONAL = ("loss", "saved files")
@@ -58,9 +65,17 @@ def prepare(program, pretrained):
 @contextmanager
 def start_cluster(folder):
     """Yields a function that runs the command. Each of three workers has room for one rank, so a rank can move."""
+
     def nexus(*arguments, text="", check=True):
-        done = subprocess.run([BUILD / "nexus", *map(str, arguments)], input=text, stdout=subprocess.PIPE, text=True,
-                              timeout=2400, check=check, env={**os.environ, "NEXUS_DIR": str(folder), "NO_COLOR": "1"})
+        done = subprocess.run(
+            [BUILD / "nexus", *map(str, arguments)],
+            input=text,
+            stdout=subprocess.PIPE,
+            text=True,
+            timeout=2400,
+            check=check,
+            env={**os.environ, "NEXUS_DIR": str(folder), "NO_COLOR": "1"},
+        )
         return done.stdout
 
     try:
@@ -122,6 +137,7 @@ def check_logs(nexus, setting, trials):
 
 def check_files(nexus, program, setting, trials, measure, folder):
     """The files that the script has saved load as its library's manual says, and have learned the task."""
+
     def fetch(name):
         nexus("job", "fetch", trials[name]["jobs"][-1], folder / name)
         ranks = [0] if name == "baseline" or setting.elastic else [0, 1]
@@ -134,7 +150,7 @@ def check_files(nexus, program, setting, trials, measure, folder):
     for name in trials.keys() - {"baseline", "again"}:
         losses = fetch(name)
         if not all(untrained - loss >= GAIN_MIN * (untrained - wanted) for loss in losses):
-            yield f"{name}: the files have the losses {losses}, the baseline's {wanted:.4g}, and no training {untrained:.4g}"
+            yield f"{name}: the files have the losses {losses}, the baseline {wanted:.4g}, no training {untrained:.4g}"
         if program.length != "draws" and not math.isclose(losses[0], losses[-1], abs_tol=1e-4 * (untrained - wanted)):
             yield f"{name}: the ranks have saved different models: {losses}"
 
@@ -147,6 +163,7 @@ def run(name, setting, folder, pretrained):
     def measure(saved):
         import losses
         import torch
+
         assert "nexus" not in sys.modules
         torch.manual_seed(0)
         with torch.no_grad():
@@ -154,11 +171,27 @@ def run(name, setting, folder, pretrained):
 
     job = describe_job(name, setting, [model, data, size.rate, size.length], folder)
     with start_cluster(folder / "cluster") as nexus:
-        result = json.loads(nexus("job", "rehearse", "-", "--json", "--keep", "--faults", setting.fault,
-                                  "--victim", setting.victim, text=json.dumps(job), check=False))
+        result = json.loads(
+            nexus(
+                "job",
+                "rehearse",
+                "-",
+                "--json",
+                "--keep",
+                "--faults",
+                setting.fault,
+                "--victim",
+                setting.victim,
+                text=json.dumps(job),
+                check=False,
+            )
+        )
         trials = result["trials"]
         problems = list(check_findings(result))
         if result["passed"]:
-            problems += [*check_amount(program, setting, trials), *check_logs(nexus, setting, trials),
-                         *check_files(nexus, program, setting, trials, measure, folder)]
+            problems += [
+                *check_amount(program, setting, trials),
+                *check_logs(nexus, setting, trials),
+                *check_files(nexus, program, setting, trials, measure, folder),
+            ]
     return result, problems

@@ -9,8 +9,8 @@ import sys
 gc.set_threshold(100_000)  # a short process would spend 40 % of its time in the collector
 atexit.register(gc.freeze)
 
-import nexus.torch  # noqa: E402
-import torch  # noqa: E402
+import nexus.torch
+import torch
 
 FAULTS, EPOCHS = set(sys.argv[1:]), 4
 
@@ -44,7 +44,9 @@ def save():
 if "gpu" in FAULTS:
     assert os.environ["CUDA_VISIBLE_DEVICES"] == "0"
 loader = torch.utils.data.DataLoader(Points(), 8, shuffle=True, num_workers=int("workers" in FAULTS))
-net = model = torch.nn.Sequential(torch.nn.Linear(8, 32), torch.nn.ReLU(), torch.nn.Dropout(0.1), torch.nn.Linear(32, 2))
+net = model = torch.nn.Sequential(
+    torch.nn.Linear(8, 32), torch.nn.ReLU(), torch.nn.Dropout(0.1), torch.nn.Linear(32, 2)
+)
 optimizer = torch.optim.AdamW(model.parameters(), 0.02)
 scheduler = make_scheduler() if "early-scheduler" in FAULTS else None
 if "ddp" in FAULTS:

@@ -19,8 +19,14 @@ def start(cluster, folder, *words):
     shutil.copy(Path(__file__).with_name("rehearsed.py"), folder)
     path = f"PATH={Path(sys.executable).parent}:/usr/bin:/bin"
     command = [NEXUS, "job", "rehearse", "rehearsed.py", "--dir", cluster, "--env", path, *words]
-    return subprocess.Popen(command, cwd=folder, env={**os.environ, "TMPDIR": str(folder)}, text=True,
-                            stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+    return subprocess.Popen(
+        command,
+        cwd=folder,
+        env={**os.environ, "TMPDIR": str(folder)},
+        text=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    )
 
 
 def rehearse(cluster, folder, *words):
@@ -69,7 +75,9 @@ def test_a_right_script_passes_on_one_gpu_and_leaves_nothing(one_gpu, tmp_path):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("words", [("--ranks", "1:8"), ("--", "ddp"), ("--", "workers"), ("--faults", "drain")], ids=" ".join)
+@pytest.mark.parametrize(
+    "words", [("--ranks", "1:8"), ("--", "ddp"), ("--", "workers"), ("--faults", "drain")], ids=" ".join
+)
 def test_other_right_scripts_pass(cluster, tmp_path, words):
     assert not list_others(rehearse(cluster, tmp_path, *words)[0])
 
@@ -82,17 +90,20 @@ def test_noise_is_no_failure(cluster, tmp_path):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("planted, fault, check, text, advice", [
-    ("apart", "none", "two ranks: job", "a model of its own", "two lines"),
-    ("undivided", "none", "two ranks: batches", "both ranks train the same samples", "Give Nexus the loader"),
-    ("early-scheduler", "none", "two ranks: learning rate", "at step", "after the call of diloco"),
-    ("forgets", "none", "two ranks: loss", "The baseline has", ""),
-    ("early-save", "none", "two ranks: saved files", "model.pt, after", "after the loop"),
-    ("generator", "kill", "kill: same result", "the same batch has the loss", "state="),
-    ("generator noise", "kill", "kill: same result", "the same batch has the loss", "state="),
-    ("average", "kill", "kill: same result", "model.pt has other tensors", "moving average"),
-    ("restart-fails", "stop", "resume: job", "RuntimeError: the restart has", ""),
-])
+@pytest.mark.parametrize(
+    "planted, fault, check, text, advice",
+    [
+        ("apart", "none", "two ranks: job", "a model of its own", "two lines"),
+        ("undivided", "none", "two ranks: batches", "both ranks train the same samples", "Give Nexus the loader"),
+        ("early-scheduler", "none", "two ranks: learning rate", "at step", "after the call of diloco"),
+        ("forgets", "none", "two ranks: loss", "The baseline has", ""),
+        ("early-save", "none", "two ranks: saved files", "model.pt, after", "after the loop"),
+        ("generator", "kill", "kill: same result", "the same batch has the loss", "state="),
+        ("generator noise", "kill", "kill: same result", "the same batch has the loss", "state="),
+        ("average", "kill", "kill: same result", "model.pt has other tensors", "moving average"),
+        ("restart-fails", "stop", "resume: job", "RuntimeError: the restart has", ""),
+    ],
+)
 def test_a_planted_fault_is_found(cluster, tmp_path, planted, fault, check, text, advice):
     checks, result = rehearse(cluster, tmp_path, "--faults", fault, "--", *planted.split())
     assert [name for name, one in checks.items() if one["result"] == "failed"] == [check], checks
@@ -119,7 +130,9 @@ def test_ctrl_c_stops_and_purges_the_jobs(cluster, tmp_path):
     assert os.listdir(tmp_path) == ["rehearsed.py"]
 
 
-@pytest.mark.parametrize("words, text", [(("--faults", "kil"), "--faults: expected"), (("--array", "0-3"), "or option array")])
+@pytest.mark.parametrize(
+    "words, text", [(("--faults", "kil"), "--faults: expected"), (("--array", "0-3"), "or option array")]
+)
 def test_wrong_options_are_refused(cluster, tmp_path, words, text):
     command = start(cluster, tmp_path, *words)
     assert text in command.communicate(timeout=60)[1] and command.returncode == 64

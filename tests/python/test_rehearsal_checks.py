@@ -26,7 +26,7 @@ def shuffle(seed, together=1, epochs=EPOCHS):
     for _ in range(epochs):
         firsts = draw.sample(range(0, SAMPLES, together), SAMPLES // together)
         order = [str(first + at) for first in firsts for at in range(together)]
-        batches += [order[at:at + SIZE] for at in range(0, SAMPLES, SIZE)]
+        batches += [order[at : at + SIZE] for at in range(0, SAMPLES, SIZE)]
     return batches
 
 
@@ -36,8 +36,10 @@ def draw_batches(seed, count=128):
 
 
 def train(batches, ranks=2, curve=lambda done: 1 - done, loss=lambda step: 1 + 0.9**step, **fields):
-    steps = [Step(at, [batch], curve(at / len(batches)), loss(at // ranks), [at // ranks])
-             for at, batch in enumerate(batches)]
+    steps = [
+        Step(at, [batch], curve(at / len(batches)), loss(at // ranks), [at // ranks])
+        for at, batch in enumerate(batches)
+    ]
     processes = [Process(rank, steps=steps[rank::ranks], facts={"joined", "ended"}) for rank in range(ranks)]
     return Trial("trial", processes=processes, **fields)
 
@@ -47,14 +49,19 @@ def restart(trial, stop, first, fault="kill", ranks=(0,), change=lambda step: st
     processes = []
     for one in trial.processes:
         again = [replace(change(step), time=step.time + 1000 * (fault == "stop")) for step in one.steps[first:]]
-        processes += [replace(one, steps=one.steps[:stop]), replace(one, attempt=1, steps=again)] if one.rank in ranks else [one]
+        processes += (
+            [replace(one, steps=one.steps[:stop]), replace(one, attempt=1, steps=again)] if one.rank in ranks else [one]
+        )
     return replace(trial, fault=fault, processes=processes)
 
 
 def find_failed(baseline, calm, trial=None):
     comparison = Comparison(baseline, calm, trial or calm)
-    return {name for name in ("steps", "batches", "learning rate", "loss")
-            if checks.WITH_BASELINE[name](comparison).result == "failed"}
+    return {
+        name
+        for name in ("steps", "batches", "learning rate", "loss")
+        if checks.WITH_BASELINE[name](comparison).result == "failed"
+    }
 
 
 BASELINE = train(shuffle(0), 1)
@@ -68,7 +75,7 @@ def test_another_order_is_right(elastic, together):
 
 @pytest.mark.parametrize("steps", [20, 32, 77, 100])
 def test_ranks_that_count_their_own_steps_are_right(steps):
-    assert not find_failed(train(shuffle(0)[:steps], 1), train(shuffle(1, epochs=8)[:2 * steps]))
+    assert not find_failed(train(shuffle(0)[:steps], 1), train(shuffle(1, epochs=8)[: 2 * steps]))
 
 
 def test_torn_groups_are_found():
@@ -125,9 +132,11 @@ def test_ranks_that_draw_the_same_batches_are_found(elastic):
 
 
 @both_kinds
-@pytest.mark.parametrize("curve", [lambda done: max(1 - 2 * done, 0), lambda done: 1 - done / 2,
-                                   lambda done: (1 - done) / 2, lambda done: math.nan],
-                         ids=["ends halfway", "gets halfway", "too low", "nan"])
+@pytest.mark.parametrize(
+    "curve",
+    [lambda done: max(1 - 2 * done, 0), lambda done: 1 - done / 2, lambda done: (1 - done) / 2, lambda done: math.nan],
+    ids=["ends halfway", "gets halfway", "too low", "nan"],
+)
 def test_another_curve_is_found(elastic, curve):
     assert find_failed(BASELINE, train(shuffle(1), curve=curve, is_elastic=elastic)) == {"learning rate"}
 
@@ -145,8 +154,14 @@ def test_a_rank_of_an_elastic_job_may_warm_up_briefly(steps, failed):
     assert find_failed(BASELINE, job) == failed
 
 
-@pytest.mark.parametrize("loss, result", [(lambda step: 1.2 + 0.8 * 0.9**step, "passed"), (lambda step: 1.9, "failed"),
-                                          (lambda step: math.nan if step > 9 else 2, "failed")])
+@pytest.mark.parametrize(
+    "loss, result",
+    [
+        (lambda step: 1.2 + 0.8 * 0.9**step, "passed"),
+        (lambda step: 1.9, "failed"),
+        (lambda step: math.nan if step > 9 else 2, "failed"),
+    ],
+)
 def test_the_loss_must_fall(loss, result):
     job = train(shuffle(1), loss=loss)
     assert checks.loss.check_loss(Comparison(BASELINE, job, job)).result == result
@@ -183,8 +198,15 @@ def test_a_kill_that_changes_nothing_needs_no_second_calm_job():
     assert same_result.is_identical(CALM, killed) and judge_kill(killed).result == "passed"
 
 
-@pytest.mark.parametrize("change, text", [({"batches": [["x"]]}, "another batch"), ({"rate": 1}, "rate is 1 instead"),
-                                          ({"loss": 7}, "loss 7 instead"), ({"weights": [0.5]}, "other weights")])
+@pytest.mark.parametrize(
+    "change, text",
+    [
+        ({"batches": [["x"]]}, "another batch"),
+        ({"rate": 1}, "rate is 1 instead"),
+        ({"loss": 7}, "loss 7 instead"),
+        ({"weights": [0.5]}, "other weights"),
+    ],
+)
 def test_the_first_difference_after_a_kill_is_named(change, text):
     killed = restart(CALM, 38, 32, change=lambda step: replace(step, **change) if step.time > 67 else step)
     finding = judge_kill(killed)
@@ -198,7 +220,15 @@ def test_a_loop_that_runs_on_after_a_kill_is_found():
     assert "until step 96 instead of 64" in judge_kill(killed).text
 
 
-@pytest.mark.parametrize("noise, change, result", [(1e-6, 3e-6, "passed"), (1e-6, 1e-3, "failed"), (9, 20, "not judged")])
+def test_a_loop_that_begins_anew_explains_a_failed_job():
+    killed = restart(CALM, 38, 0, change=lambda step: replace(step, weights=[step.weights[0] + 32]))
+    assert "begins at the first step again" in same_result.explain_failed_restart(CALM, killed).text
+    assert not same_result.explain_failed_restart(CALM, restart(CALM, 38, 0))  # from the first snapshot
+
+
+@pytest.mark.parametrize(
+    "noise, change, result", [(1e-6, 3e-6, "passed"), (1e-6, 1e-3, "failed"), (9, 20, "not judged")]
+)
 def test_two_calm_jobs_tell_what_is_noise(noise, change, result):
     def shift(by):
         return lambda step: replace(step, weights=[step.weights[0] + by])
@@ -208,8 +238,9 @@ def test_two_calm_jobs_tell_what_is_noise(noise, change, result):
 
 
 def with_process(trial, at=0, **fields):
-    return replace(trial, processes=[replace(one, **fields) if number == at else one
-                                     for number, one in enumerate(trial.processes)])
+    return replace(
+        trial, processes=[replace(one, **fields) if number == at else one for number, one in enumerate(trial.processes)]
+    )
 
 
 @pytest.mark.parametrize("of_again, result", [("a", "failed"), ("c", "passed")])
@@ -229,19 +260,28 @@ def test_a_stale_file_is_found(time, result):
 def make_model(*tensors):
     header, data = {"__metadata__": {}}, b""
     for number, values in enumerate(tensors):
-        header[str(number)] = {"dtype": "F32", "shape": [len(values)], "data_offsets": [len(data), len(data) + 4 * len(values)]}
+        header[str(number)] = {
+            "dtype": "F32",
+            "shape": [len(values)],
+            "data_offsets": [len(data), len(data) + 4 * len(values)],
+        }
         data += struct.pack(f"<{len(values)}f", *values)
     text = json.dumps(header).encode()
     return len(text).to_bytes(8, "little") + text + data
 
 
-@pytest.mark.parametrize("content, result, text", [
-    (make_model([7] * 4, [2, 9, 2, 9]), "passed", "with which the script ends"),
-    (make_model([1.1, 9, 0.9, 9]), "passed", "of the last step"),
-    (make_model([0.5, 9, 0.5, 9]), "failed", "off by 50%"),
-    (make_model([math.nan] * 4), "failed", "not the trained ones"),
-    (make_model([2, 9, 2]), "failed", "lacks 1 of 1"),
-    (make_model([2, 9, 2, 9])[:-1], "failed", "damaged")], ids=range(6))
+@pytest.mark.parametrize(
+    "content, result, text",
+    [
+        (make_model([7] * 4, [2, 9, 2, 9]), "passed", "with which the script ends"),
+        (make_model([1.1, 9, 0.9, 9]), "passed", "of the last step"),
+        (make_model([0.5, 9, 0.5, 9]), "failed", "off by 50%"),
+        (make_model([math.nan] * 4), "failed", "not the trained ones"),
+        (make_model([2, 9, 2]), "failed", "lacks 1 of 1"),
+        (make_model([2, 9, 2, 9])[:-1], "failed", "damaged"),
+    ],
+    ids=range(6),
+)
 def test_the_model_must_have_the_trained_weights(tmp_path, content, result, text):
     (path := tmp_path / "model").write_bytes(content)
     job = replace(with_process(CALM, tensors=[TensorSample(4, 2, [0, 0], [1, 1], [2, 2])]), model=path)
@@ -252,7 +292,9 @@ def test_the_model_must_have_the_trained_weights(tmp_path, content, result, text
 def make_log():
     """Returns a log in which two processes and a progress bar mix their lines, and its steps."""
     steps = [Step(1.5, draw_batches(seed, 90), 0.1, 2.0, [1.0]) for seed in range(2)]
-    lines = [line for pair in zip(*(records.encode(pid, "step", step) for pid, step in enumerate(steps))) for line in pair]
+    lines = [
+        line for pair in zip(*(records.encode(pid, "step", step) for pid, step in enumerate(steps))) for line in pair
+    ]
     return "\r50%" + "".join(line.decode() for line in lines) + "\r100%\n", steps
 
 
@@ -267,14 +309,20 @@ def mutate(draw, data):
     data = bytearray(data)
     for _ in range(draw.randint(1, 4)):
         at = draw.randrange(len(data))
-        data[at:at + draw.randint(0, 9)] = draw.choice([b"", b"null", b"[]", b"{}", b"-1", b"1e999", b'"', draw.randbytes(2)])
+        data[at : at + draw.randint(0, 9)] = draw.choice(
+            [b"", b"null", b"[]", b"{}", b"-1", b"1e999", b'"', draw.randbytes(2)]
+        )
     return bytes(data)
 
 
 def test_fuzzed_logs_and_models_raise_no_other_error():
     draw, refused = random.Random(0), 0
-    values = {"step": Step(1, [["a"]], 1, 1, [1]), "tensor": TensorSample(4, 2, [0], [1], [2]), "number": 1,
-              "file": SavedFile("a", 1, "b")}
+    values = {
+        "step": Step(1, [["a"]], 1, 1, [1]),
+        "tensor": TensorSample(4, 2, [0], [1], [2]),
+        "number": 1,
+        "file": SavedFile("a", 1, "b"),
+    }
     log = b"".join(line for kind, value in values.items() for line in records.encode(1, kind, value))
     for _ in range(5000):
         refused += records.decode(mutate(draw, log).decode(errors="replace"), 0, 0)[1]

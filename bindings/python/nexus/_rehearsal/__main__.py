@@ -58,7 +58,9 @@ def main(request: dict[str, Any]) -> int:
             _clean_up(cluster, report, keeps=request["keep"] or report.has_failed)
     remains = ""
     if request["keep"] or report.has_failed:
-        remains = f"{_write_logs(runner.trials)}\nTo delete the files of the jobs: nexus job purge {' '.join(cluster.jobs)}"
+        remains = (
+            f"{_write_logs(runner.trials)}\nTo delete the files of the jobs: nexus job purge {' '.join(cluster.jobs)}"
+        )
     report.end(runner.trials, remains)
     return 1 if report.has_failed else 0
 

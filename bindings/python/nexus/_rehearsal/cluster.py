@@ -38,8 +38,14 @@ class Follower:
         self.is_ready = False  # a rank waits for its fault
         self.news = threading.Event()  # set when a rank is ready, and at the end of the log
         self._steps: Counter[str] = Counter()  # by the label of the rank and the ID of the process
-        self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                                         stderr=subprocess.DEVNULL, text=True, errors="replace")
+        self._process = subprocess.Popen(
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            text=True,
+            errors="replace",
+        )
         threading.Thread(target=self._read, daemon=True).start()
 
     def _read(self) -> None:
@@ -78,8 +84,9 @@ class Cluster:
 
     def call(self, *words: object) -> str:
         """Returns what the command prints. Ctrl-C does not reach it, so a job is never submitted without its ID."""
-        done = subprocess.run(self._make_command(*words), stdin=subprocess.DEVNULL, capture_output=True,
-                              start_new_session=True)
+        done = subprocess.run(
+            self._make_command(*words), stdin=subprocess.DEVNULL, capture_output=True, start_new_session=True
+        )
         if done.returncode:
             said = done.stderr.decode(errors="replace").replace(f"{self._folder / 'job.json'}: ", "")
             raise CommandError(said, done.returncode)

@@ -72,7 +72,7 @@ def encode(pid: int, kind: str, value: Any) -> Iterator[bytes]:
     text = json.dumps(value, separators=(",", ":"), default=asdict)
     for start in range(0, len(text), _PIECE_SIZE):
         more = "+" if start + _PIECE_SIZE < len(text) else ""
-        yield f"\n{MARK} {pid} {kind}{more} {text[start:start + _PIECE_SIZE]}\n".encode()
+        yield f"\n{MARK} {pid} {kind}{more} {text[start : start + _PIECE_SIZE]}\n".encode()
 
 
 def _read_floats(values: Any) -> list[float]:
@@ -86,9 +86,16 @@ def _read_optional(value: Any) -> float | None:
 def _add_step(process: Process, value: Any) -> None:
     batches = [[str(name) for name in batch] for batch in value["batches"]]
     if batches:
-        process.steps.append(Step(float(value["time"]), batches, _read_optional(value["rate"]),
-                                  _read_optional(value["loss"]), _read_floats(value["weights"]),
-                                  int(value["optimizer"])))
+        process.steps.append(
+            Step(
+                float(value["time"]),
+                batches,
+                _read_optional(value["rate"]),
+                _read_optional(value["loss"]),
+                _read_floats(value["weights"]),
+                int(value["optimizer"]),
+            )
+        )
 
 
 def _add_tensor(process: Process, value: Any) -> None:

@@ -20,8 +20,10 @@ _NAMES = {"kill": "kill", "stop": "resume", "drain": "drain"}  # of the trial wi
 _FAULT_AT = {"kill": 0.6, "stop": 0.4, "drain": 0.4}
 _ELASTIC_FAULT_AT = 0.4  # its ranks differ in their steps
 _EXCHANGES_MIN = 16  # in the steps of the baseline
-_SHARED_GPUS = ("The cluster has no room for two ranks, so they have shared their GPUs. If the memory of these is too "
-                "small for that, use a smaller batch or model. NCCL cannot connect such ranks")
+_SHARED_GPUS = (
+    "The cluster has no room for two ranks, so they have shared their GPUs. If the memory of these is too "
+    "small for that, use a smaller batch or model. NCCL cannot connect such ranks"
+)
 
 
 class Rehearsal:
@@ -53,6 +55,7 @@ class Rehearsal:
 
     def _make_room(self, baseline: Trial) -> None:
         """Lets two ranks share what one has had, if the cluster has no more room."""
+
         def fits() -> bool:
             return self._cluster.would_start(specs.make_pair(self._spec, "calm", Plan()))
 
@@ -83,11 +86,18 @@ class Rehearsal:
     def _try_fault(self, baseline: Trial, calm: Trial, calm_plan: Plan, fault: str, victim: int) -> None:
         share = _ELASTIC_FAULT_AT if calm.is_elastic else _FAULT_AT[fault]
         is_repeatable = calm_plan.is_repeatable and fault == "kill"
-        wanted = replace(calm_plan, is_repeatable=is_repeatable, fault=fault, victim=victim,
-                         fault_step=max(int(share * calm.rank_steps), 2))
+        wanted = replace(
+            calm_plan,
+            is_repeatable=is_repeatable,
+            fault=fault,
+            victim=victim,
+            fault_step=max(int(share * calm.rank_steps), 2),
+        )
         workers = calm.workers if is_repeatable else ()  # another machine may compute other bits
         trial = self._runner.run(_NAMES[fault], specs.make_pair(self._spec, _NAMES[fault], wanted, workers))
         if not self._add_course(trial, course.check_fault(trial)):
+            if is_repeatable and (cause := same_result.explain_failed_restart(calm, trial)):
+                self._report.add(trial.name, "same result", cause)
             return
         comparison = Comparison(baseline, calm, trial)
         if is_repeatable:
@@ -103,8 +113,10 @@ class Rehearsal:
             return
         self._runner.rank_steps = baseline.rank_steps
         self._make_room(baseline)
-        calm_plan = Plan(every=max(baseline.rank_steps // _EXCHANGES_MIN, RANKS),
-                         is_repeatable="kill" in faults and not specs.is_elastic(self._spec))
+        calm_plan = Plan(
+            every=max(baseline.rank_steps // _EXCHANGES_MIN, RANKS),
+            is_repeatable="kill" in faults and not specs.is_elastic(self._spec),
+        )
         calm = self._runner.run("two ranks", specs.make_pair(self._spec, "calm", calm_plan))
         if not self._add_course(calm, course.check_calm(calm)):
             self._skip([_NAMES[fault] for fault in faults], "the job fails without a fault")

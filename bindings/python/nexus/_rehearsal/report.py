@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import sys
 import textwrap
@@ -25,7 +26,7 @@ class Report:
     def __init__(self, as_json: bool):
         self._as_json = as_json
         self._checks: list[dict[str, str]] = []
-        self._warnings: list[str] = []
+        self._warnings: dict[str, str] = {}
         self._began = self._progress_at = time.monotonic()
         self._progress_job = ""
 
@@ -40,7 +41,7 @@ class Report:
     def show_progress(self, job: str, text: str) -> None:
         line = escape(f"{job}: {text}").replace("\n", " ")
         if sys.stderr.isatty():
-            print(f"\r\x1b[K{line[:shutil.get_terminal_size().columns - 1]}", end="", file=sys.stderr, flush=True)
+            print(f"\r\x1b[K{line[: shutil.get_terminal_size().columns - 1]}", end="", file=sys.stderr, flush=True)
         elif job != self._progress_job or time.monotonic() > self._progress_at + _PROGRESS_LINE_S:
             print(line, file=sys.stderr, flush=True)
             self._progress_job, self._progress_at = job, time.monotonic()
@@ -65,17 +66,32 @@ class Report:
 
     def add_warnings(self, trial: Trial) -> None:
         for warning in trial.warnings:
-            if warning not in self._warnings:
-                self._warnings.append(warning)
+            kind = re.sub(r"\d+", "", warning)  # each rank and attempt may say it with its own numbers
+            if kind not in self._warnings:
+                self._warnings[kind] = warning
                 self._print(f"{'warning':12}{trial.name:26}{warning}")
 
     def end(self, trials: list[Trial], remains: str) -> None:
         """remains: says what the rehearsal leaves behind."""
         seconds = time.monotonic() - self._began
         counts = Counter(check["result"] for check in self._checks)
-        self._print(f"\n{counts[PASSED]} passed, {counts[FAILED]} failed, {counts[NOT_JUDGED]} not judged, in "
-                    f"{seconds:.0f} s. {remains}".rstrip())
+        self._print(
+            f"\n{counts[PASSED]} passed, {counts[FAILED]} failed, {counts[NOT_JUDGED]} not judged, in "
+            f"{seconds:.0f} s.{' Read the warnings, too.' if self._warnings else ''} {remains}".rstrip()
+        )
         if self._as_json:
-            described: dict[str, Any] = {one.name: {"jobs": one.jobs, "samples": count_samples(one.steps)} for one in trials}
-            print(json.dumps({"passed": not self.has_failed, "seconds": round(seconds), "checks": self._checks,
-                              "warnings": self._warnings, "trials": described, "remains": remains}))
+            described: dict[str, Any] = {
+                one.name: {"jobs": one.jobs, "samples": count_samples(one.steps)} for one in trials
+            }
+            print(
+                json.dumps(
+                    {
+                        "passed": not self.has_failed,
+                        "seconds": round(seconds),
+                        "checks": self._checks,
+                        "warnings": list(self._warnings.values()),
+                        "trials": described,
+                        "remains": remains,
+                    }
+                )
+            )

@@ -41,7 +41,7 @@ def _describe_progress(detail: _Detail, steps: int, wanted: int) -> str:
 def _quote_error(log: str) -> str:
     """Returns the lines that end with the program's exception, or else the last ones."""
     errors = [found for found in _TRACEBACK.finditer(log) if not _OF_LAUNCHERS.search(found["error"])]
-    text = log[:errors[-1].end()] if errors else log
+    text = log[: errors[-1].end()] if errors else log
     lines = [line.rpartition("\r")[2] for line in text.replace("\r\n", "\n").split("\n")]
     return "".join(f"\n{line[:300]}" for line in [line for line in lines if line.strip()][-_LINES_QUOTED:])
 
@@ -79,15 +79,19 @@ class Runner:
                     has_caused_fault = True
                     self._cause_fault(trial, detail)
                 if follower.steps > 5 * self.rank_steps > 0 and not trial.error:
-                    trial.error = (f"a rank has made {follower.steps} steps instead of about {self.rank_steps}, and was "
-                                   "stopped: the condition that ends its loop is never met")
+                    trial.error = (
+                        f"a rank has made {follower.steps} steps instead of about {self.rank_steps}, and was "
+                        "stopped: the condition that ends its loop is never met"
+                    )
                     self._cluster.call("job", "stop", job)
                 if not follower.steps:
                     training_since = time.monotonic()
                 if not (self.rank_steps or has_warned) and time.monotonic() > training_since + _LONG_S:
                     has_warned = True
-                    self._report.say("a rehearsal takes about five times as long as this baseline. To end sooner, press "
-                                     "Ctrl-C, and give the program arguments that make its training short")
+                    self._report.say(
+                        "a rehearsal takes about five times as long as this baseline. To end sooner, press "
+                        "Ctrl-C, and give the program arguments that make its training short"
+                    )
                 follower.news.wait(1)
                 follower.news.clear()
         return detail

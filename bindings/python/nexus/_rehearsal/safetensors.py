@@ -50,9 +50,15 @@ def list_tensors(file: BinaryIO) -> list[Tensor]:
         raise ValueError("its header is longer than the file")
     try:
         entries = [entry for name, entry in json.loads(file.read(header_size)).items() if name != "__metadata__"]
-        tensors = [Tensor(math.prod(map(int, entry["shape"])), _TYPES[entry["dtype"]],
-                          8 + header_size + int(entry["data_offsets"][0]))
-                   for entry in entries if entry["dtype"] in _TYPES]
+        tensors = [
+            Tensor(
+                math.prod(map(int, entry["shape"])),
+                _TYPES[entry["dtype"]],
+                8 + header_size + int(entry["data_offsets"][0]),
+            )
+            for entry in entries
+            if entry["dtype"] in _TYPES
+        ]
     except (AttributeError, TypeError, LookupError, OverflowError, RecursionError) as error:
         raise ValueError(f"its header is not that of safetensors: {error!r}") from None
     if any(one.offset < 0 or one.offset + one.size * one.type.size > file_size for one in tensors):

@@ -25,7 +25,7 @@ def is_elastic(spec: Spec) -> bool:
 
 def _derive(spec: Spec, suffix: str, wanted: Plan) -> Spec:
     derived = copy.deepcopy(spec)
-    derived["name"] = f"{spec['name'][:_NAME_SIZE_MAX - len(suffix) - 1].rstrip('-')}-{suffix}"
+    derived["name"] = f"{spec['name'][: _NAME_SIZE_MAX - len(suffix) - 1].rstrip('-')}-{suffix}"
     derived["env"][plan.VARIABLE] = wanted.encode()
     derived["max_gpus"] = 0
     derived["checkpoint"]["dir"] = ""  # so that the masters keep the model, and can delete all of it

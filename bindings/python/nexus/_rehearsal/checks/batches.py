@@ -20,8 +20,10 @@ _COPIES_MAX = 0.05
 _KNOWN_MIN = 0.9
 
 _DIVIDE = "Give Nexus the loader that the loop uses, or divide the data by run.rank and run.world"
-_KEEP_POSITION = ("A restarted rank must continue at its place in the data. Give Nexus the loader, or name the random "
-                  'generator that draws the batches, as in diloco(..., state={"generator": generator})')
+_KEEP_POSITION = (
+    "A restarted rank must continue at its place in the data. Give Nexus the loader, or name the random "
+    'generator that draws the batches, as in diloco(..., state={"generator": generator})'
+)
 
 
 def _count_names(steps: Iterable[Step]) -> Counter[str]:
@@ -33,7 +35,7 @@ def _interleave(trial: Trial) -> Iterator[tuple[int, Batch]]:
     """Yields the number of the step and the batch, as if all processes were equally quick."""
     for number in range(max(len(process.steps) for process in trial.processes)):
         for process in trial.processes:
-            yield from ((number + 1, batch) for batch in list_batches(process.steps[number:number + 1]))
+            yield from ((number + 1, batch) for batch in list_batches(process.steps[number : number + 1]))
 
 
 def _list_early_repeats(trial: Trial, samples: int) -> list[int]:
@@ -74,13 +76,18 @@ def _can_count_samples(comparison: Comparison) -> bool:
 def _locate(trial: Trial, batches: Iterable[Batch]) -> str:
     """Names the first step that has one of these batches."""
     wanted = set(map(tuple, batches))
-    places = [(step.time, number, process) for process in trial.processes for number, step in enumerate(process.steps, 1)
-              if wanted.intersection(map(tuple, step.batches))]
+    places = [
+        (step.time, number, process)
+        for process in trial.processes
+        for number, step in enumerate(process.steps, 1)
+        if wanted.intersection(map(tuple, step.batches))
+    ]
     _, number, process = min(places, key=lambda place: place[0])
     return f"step {number} of rank {process.rank}" + (" after its restart" if process.attempt else "")
 
 
 # ---- each of these functions returns a failure, or None ----
+
 
 def _find_other_sizes(comparison: Comparison) -> Finding | None:
     sizes = Counter(map(len, list_batches(comparison.baseline.steps)))
@@ -91,8 +98,10 @@ def _find_other_sizes(comparison: Comparison) -> Finding | None:
     odd = [batch for batch in batches if len(batch) not in sizes and len(batch) * RANKS != usual]
     if len(odd) <= len(batches) / 3:
         return None
-    return failed(f"{_locate(comparison.trial, odd)} has a batch of {len(odd[0])} samples, and the baseline's have {usual}",
-                  "The size of a batch should not depend on the number of ranks")
+    return failed(
+        f"{_locate(comparison.trial, odd)} has a batch of {len(odd[0])} samples, and the baseline's have {usual}",
+        "The size of a batch should not depend on the number of ranks",
+    )
 
 
 def _find_undivided_data(comparison: Comparison) -> Finding | None:
@@ -104,8 +113,9 @@ def _find_undivided_data(comparison: Comparison) -> Finding | None:
     allowed = 3 * len(_list_early_repeats(baseline, samples)) + RANKS * trial.step_samples + 0.02 * samples
     if len(repeats) <= allowed:
         return None
-    return failed(f"from step {repeats[0]} on, both ranks train the same samples: {len(repeats)} of the first {samples}",
-                  _DIVIDE)
+    return failed(
+        f"from step {repeats[0]} on, both ranks train the same samples: {len(repeats)} of the first {samples}", _DIVIDE
+    )
 
 
 def _list_repeated(trial: Trial) -> list[Batch]:
@@ -143,6 +153,7 @@ def _find_groups(baseline: Trial) -> dict[str, set[str]]:
 
 def _find_torn_batches(comparison: Comparison) -> Finding | None:
     """A batch must have the repeats and the groups of samples that the baseline's batches have."""
+
     def count_most(batch: Batch) -> int:
         return min(Counter(batch).values(), default=0)
 
@@ -150,13 +161,19 @@ def _find_torn_batches(comparison: Comparison) -> Finding | None:
     if not trial.has_fact("joined"):  # the script divides its data, as with a DistributedSampler
         return None
     repeats, groups = set(map(count_most, list_batches(baseline.steps))), _find_groups(baseline)
-    torn = {tuple(batch) for batch in list_batches(trial.steps)
-            if count_most(batch) not in repeats or any(not groups.get(name, set()) <= set(batch) for name in batch)}
+    torn = {
+        tuple(batch)
+        for batch in list_batches(trial.steps)
+        if count_most(batch) not in repeats or any(not groups.get(name, set()) <= set(batch) for name in batch)
+    }
     last_batches = math.ceil(_count_epochs(baseline) * comparison.amount) + bool(trial.interrupted_steps)
     if len(torn) <= last_batches:
         return None
-    return failed(f"{len(torn)} batches tear apart samples that the baseline always has in one batch, first in "
-                  f"{_locate(trial, map(list, torn))}", "Let Nexus divide the loader, so that its batches stay whole")
+    return failed(
+        f"{len(torn)} batches tear apart samples that the baseline always has in one batch, first in "
+        f"{_locate(trial, map(list, torn))}",
+        "Let Nexus divide the loader, so that its batches stay whole",
+    )
 
 
 def _find_other_samples(comparison: Comparison) -> Finding | None:
@@ -165,8 +182,10 @@ def _find_other_samples(comparison: Comparison) -> Finding | None:
         return None
     known = _count_names(baseline.steps)
     strange = [batch for batch in list_batches(trial.steps) if not known.keys() >= set(batch)]
-    return failed(f"{1 - share:.0%} of its samples are not among the baseline's, first in {_locate(trial, strange)}",
-                  "If the script makes or splits its data at random, give that a seed")
+    return failed(
+        f"{1 - share:.0%} of its samples are not among the baseline's, first in {_locate(trial, strange)}",
+        "If the script makes or splits its data at random, give that a seed",
+    )
 
 
 def _find_wrong_counts(comparison: Comparison) -> Finding | None:
@@ -185,8 +204,11 @@ def _find_wrong_counts(comparison: Comparison) -> Finding | None:
     if sum(missing.values()) > RANKS * dropped + strange + trial.skipped_samples:
         batches = [batch for batch in list_batches(comparison.baseline.steps) if missing.keys() & set(batch)]
         step = _locate(comparison.baseline, batches).removesuffix(" of rank 0")
-        return failed(f"{sum(missing.values())} of {least * len(wanted)} samples are missing in {least} epochs, such as "
-                      f"one of the baseline's {step}", advice)
+        return failed(
+            f"{sum(missing.values())} of {least * len(wanted)} samples are missing in {least} epochs, such as "
+            f"one of the baseline's {step}",
+            advice,
+        )
 
     extra = {name: count - most * max(round(wanted[name] / epochs), 1) for name, count in trained.items()}
     extra = {name: count for name, count in extra.items() if count > 0}
@@ -198,8 +220,11 @@ def _find_wrong_counts(comparison: Comparison) -> Finding | None:
     if sum(extra.values()) <= allowed:
         return None
     batches = [batch for batch in list_batches(trial.steps) if extra.keys() & set(batch)]
-    return failed(f"{sum(extra.values())} samples are trained too often in {most} epochs of {len(wanted)}, such as one "
-                  f"of {_locate(trial, batches)}", advice)
+    return failed(
+        f"{sum(extra.values())} samples are trained too often in {most} epochs of {len(wanted)}, such as one "
+        f"of {_locate(trial, batches)}",
+        advice,
+    )
 
 
 def check_batches(comparison: Comparison) -> Finding:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 
 from nexus._rehearsal.checks.comparison import Comparison
-from nexus._rehearsal.checks.finding import Finding, failed, not_judged, passed
+from nexus._rehearsal.checks.finding import CONTINUE_THE_LOOP, Finding, failed, not_judged, passed
 from nexus._rehearsal.plan import RANKS
 from nexus._rehearsal.trial import Trial, count_samples
 
@@ -15,20 +15,21 @@ ELASTIC_REPEATS_MAX = 0.5
 #: The last turn of each epoch is filled up, or left out.
 _PADDING_MAX, _DROPPED_MAX = 0.35, 0.15
 
-_COUNT_STEPS = ("A loop over steps must continue where it was: count the steps in a while loop, or begin the range at "
-                "run.steps. A script that loads its own checkpoints must load the step, too")
-
 
 def check_baseline(baseline: Trial) -> Finding:
     if baseline.error:
         return failed(baseline.error, "The program must run on one machine first")
     if not baseline.steps:
-        return failed("no process has reported a step",
-                      "A rehearsal needs a training with PyTorch, and workers of release 0.5.0 or later. The command "
-                      "must not replace PYTHONPATH, or hide the output of the process that trains")
+        return failed(
+            "no process has reported a step",
+            "A rehearsal needs a training with PyTorch, and workers of release 0.5.0 or later. The command "
+            "must not replace PYTHONPATH, or hide the output of the process that trains",
+        )
     if baseline.rank_steps < STEPS_MIN:
-        return failed(f"it makes {baseline.rank_steps} steps, too few for two ranks and a fault",
-                      f"Give it arguments for at least {STEPS_MIN} steps")
+        return failed(
+            f"it makes {baseline.rank_steps} steps, too few for two ranks and a fault",
+            f"Give it arguments for at least {STEPS_MIN} steps",
+        )
     return passed(f"{baseline.rank_steps} steps in {baseline.seconds:.0f} s")
 
 
@@ -43,8 +44,10 @@ def check_calm(calm: Trial) -> Finding:
     if idle := [rank for rank in range(RANKS) if not calm.list_attempts(rank)]:
         return failed(f"rank {idle[0]} has made no step", "Give the training more batches")
     if not calm.has_fact("joined") and not _have_same_model(calm):
-        return failed("each rank trains a model of its own, and they exchange nothing",
-                      "Add the two lines to the script, or the option --diloco for a trainer")
+        return failed(
+            "each rank trains a model of its own, and they exchange nothing",
+            "Add the two lines to the script, or the option --diloco for a trainer",
+        )
     return passed(f"the job has succeeded in {calm.seconds:.0f} s")
 
 
@@ -53,7 +56,9 @@ def check_fault(trial: Trial) -> Finding:
         return failed(trial.error)
     attempts = trial.list_attempts(trial.victim)
     if len(attempts) < 2:
-        return not_judged(f"rank {trial.victim} has not trained both before and after the fault: make the training longer")
+        return not_judged(
+            f"rank {trial.victim} has not trained both before and after the fault: make the training longer"
+        )
     event = {"kill": "was killed", "stop": "was stopped", "drain": "was moved"}[trial.fault]
     return passed(f"rank {trial.victim} {event} after step {len(attempts[0].steps)}, and has trained on to the end")
 
@@ -86,11 +91,16 @@ def check_steps(comparison: Comparison) -> Finding:
     reference = f"the baseline {baseline.rank_steps}" if is_calm else f"{comparison.calm.rank_steps} without the fault"
     text = f"{_describe_steps(trial)}, and {reference}"
     if samples < least - trial.skipped_samples:
-        advice = ("Let either Nexus or the script divide the data, and turn off early stopping for a rehearsal" if is_calm
-                  else "What ends the loop must not count the epochs that a restarted script runs through")
+        advice = (
+            "Let either Nexus or the script divide the data, and turn off early stopping for a rehearsal"
+            if is_calm
+            else "What ends the loop must not count the epochs that a restarted script runs through"
+        )
         return failed(f"{text}: {math.ceil(least - samples)} samples or more are missing", advice)
     if samples > most + trial.repeatable_samples:
-        advice = "Give Nexus the loader that the loop uses, and turn off early stopping" if is_calm else _COUNT_STEPS
+        advice = (
+            "Give Nexus the loader that the loop uses, and turn off early stopping" if is_calm else CONTINUE_THE_LOOP
+        )
         return failed(f"{text}: {math.ceil(samples - most)} samples or more are too many", advice)
     if is_calm and comparison.amount == RANKS:
         text += ". Each rank counts its own steps, so the job trains more samples, and does not end sooner"

@@ -5,6 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 PASSED, FAILED, NOT_JUDGED = "passed", "failed", "not judged"
+CONTINUE_THE_LOOP = (
+    "A loop must continue at its step. Give diloco the loader, and loop over that in each epoch. Or count "
+    "the steps in a while loop. Or, without a loader, begin the range at run.steps; nested loops begin "
+    "at divmod(run.steps, steps_of_an_epoch)"
+)
 NAME_THE_STATE = 'pass what holds it to Nexus by name, as in diloco(..., state={"average": average})'
 
 

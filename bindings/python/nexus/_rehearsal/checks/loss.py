@@ -49,17 +49,22 @@ def check_loss(comparison: Comparison) -> Finding:
     for process in last_attempts:
         finite = [math.isfinite(loss) for loss in _list_losses(process)]
         if not all(finite[-window:]):
-            return failed(f"from step {finite.index(False) + 1} of rank {process.rank} on, the loss is not finite",
-                          "Lower the learning rate, and check divisions by the length of the loader")
+            return failed(
+                f"from step {finite.index(False) + 1} of rank {process.rank} on, the loss is not finite",
+                "Lower the learning rate, and check divisions by the length of the loader",
+            )
     equal_step = max(_find_equal_step(comparison), window)
-    start, reached = fmean(wanted[:_WINDOW_MIN]), fmean(wanted[equal_step - window:equal_step])
+    start, reached = fmean(wanted[:_WINDOW_MIN]), fmean(wanted[equal_step - window : equal_step])
     noise = _estimate_noise(wanted) / math.sqrt(_WINDOW_MIN)
     if not ends or start - reached <= max(4 * noise, 0.05 * abs(start)):
-        return not_judged(f"the baseline's loss falls too little in its first {equal_step} steps: from {start:.3g} to "
-                          f"{reached:.3g}")
+        return not_judged(
+            f"the baseline's loss falls too little in its first {equal_step} steps: from {start:.3g} to {reached:.3g}"
+        )
     end = fmean(ends)
-    text = (f"it falls from {start:.3g} to {end:.3g}. The baseline has {reached:.3g} after {equal_step} steps, and "
-            f"{fmean(wanted[-window:]):.3g} at its end")
+    text = (
+        f"it falls from {start:.3g} to {end:.3g}. The baseline has {reached:.3g} after {equal_step} steps, and "
+        f"{fmean(wanted[-window:]):.3g} at its end"
+    )
     if end <= start - _GAIN_MIN * (start - reached) + 2 * noise:
         return passed(text)
     return failed(text, "Check that the script does not set weights or reset its optimizer after the call of diloco")

@@ -49,8 +49,9 @@ def _align(comparison: Comparison, process: Process) -> Iterator[_Alignment]:
     if trial.is_elastic:
         times = sorted(step.time for one in trial.leaders for step in one.steps)
         order = {time: at for at, time in enumerate(times)}
-        yield _Alignment([(order[step.time] + 0.5) / len(times) for step in process.steps],
-                         _ELASTIC_SLACK + RANKS / len(times))
+        yield _Alignment(
+            [(order[step.time] + 0.5) / len(times) for step in process.steps], _ELASTIC_SLACK + RANKS / len(times)
+        )
 
 
 def _keep_warm_up(curve: Sequence[float], steps: int) -> list[float]:
@@ -64,10 +65,11 @@ def _keep_warm_up(curve: Sequence[float], steps: int) -> list[float]:
 
 def _measure(curve: Sequence[float], rates: Sequence[float], alignment: _Alignment, warm_ups: range) -> list[float]:
     """Returns how far each rate is from those that the curve has near its place."""
+
     def find_near(place: float) -> Sequence[float]:
         ends = (place - alignment.slack, place + alignment.slack)
         first, last = (min(max(int(end * len(curve)), 0), len(curve) - 1) for end in ends)
-        return curve[first:last + 1]
+        return curve[first : last + 1]
 
     ranges = [(min(near), max(near)) for near in map(find_near, alignment.places)]
 
@@ -89,8 +91,10 @@ def _follows_steps(comparison: Comparison) -> bool:
 
 def _advise(comparison: Comparison, process: Process) -> str:
     if process.attempt:
-        return ('A restarted rank must continue its schedule. Name the scheduler, as in diloco(..., state={"scheduler": '
-                "scheduler}), or compute the rate from run.steps")
+        return (
+            'A restarted rank must continue its schedule. Name the scheduler, as in diloco(..., state={"scheduler": '
+            "scheduler}), or compute the rate from run.steps"
+        )
     if comparison.trial.is_elastic:
         return "In an elastic job, compute the rate from run.progress, or use a scheduler for all batches"
     if _follows_steps(comparison):
@@ -113,13 +117,19 @@ def check_rates(comparison: Comparison) -> Finding:
     warm_ups = range(1, _WARM_UP_STEPS_MAX + 1 if trial.is_elastic else 2)
     for process in trial.leaders:
         rates = list_rates(process)
-        fits = [(_measure(one, rates, alignment, warm_ups), one, alignment)
-                for one in curves for alignment in _align(comparison, process)]
+        fits = [
+            (_measure(one, rates, alignment, warm_ups), one, alignment)
+            for one in curves
+            for alignment in _align(comparison, process)
+        ]
         errors, nearest, alignment = min(fits, key=lambda fit: sum(fit[0]))
         if fmean(errors) > _ERROR_MAX * peak:
             at = next(at for at, error in enumerate(errors) if error > _ERROR_MAX * peak)
             place = min(max(alignment.places[at], 0), 0.999)
-            return failed(f"at step {at + 1} of rank {process.rank}{' after its restart' if process.attempt else ''}, the "
-                          f"rate is {rates[at]:.3g}. After {place:.0%} of its steps, the baseline has "
-                          f"{nearest[int(place * len(nearest))]:.3g}", _advise(comparison, process))
+            return failed(
+                f"at step {at + 1} of rank {process.rank}{' after its restart' if process.attempt else ''}, the "
+                f"rate is {rates[at]:.3g}. After {place:.0%} of its steps, the baseline has "
+                f"{nearest[int(place * len(nearest))]:.3g}",
+                _advise(comparison, process),
+            )
     return passed("it follows the baseline's curve")

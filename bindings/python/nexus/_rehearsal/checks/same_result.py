@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
-from nexus._rehearsal.checks.finding import NAME_THE_STATE, Finding, failed, not_judged, passed
+from nexus._rehearsal.checks.finding import CONTINUE_THE_LOOP, NAME_THE_STATE, Finding, failed, not_judged, passed
 from nexus._rehearsal.checks.weights import list_results
 from nexus._rehearsal.records import Process, Step
 from nexus._rehearsal.trial import Trial
@@ -38,21 +38,30 @@ class _Effect:
 
 #: In the order in which one causes the next.
 _EFFECTS = (
-    _Effect(lambda one, other: float(one.batches != other.batches), lambda *_: "the model gets another batch",
-            "The place in the data, or a random generator for the data, is not restored. Give Nexus the loader; or "
-            + NAME_THE_STATE.replace('"average": average', '"generator": generator')),
-    _Effect(lambda one, other: _compare_numbers([one.rate], [other.rate]),
-            lambda one, other: f"the learning rate is {one.rate} instead of {other.rate}",
-            "The schedule is not restored. Compute the rate from run.steps; or "
-            + NAME_THE_STATE.replace("average", "scheduler")),
-    _Effect(lambda one, other: _compare_numbers([one.loss], [other.loss]),
-            lambda one, other: f"the same batch has the loss {one.loss} instead of {other.loss}",
-            "The loss depends on state that is not restored, such as a teacher, a queue, a counter, or a random "
-            f"generator of the script. Give random values a seed; or {NAME_THE_STATE}"),
-    _Effect(lambda one, other: _compare_numbers(one.weights, other.weights),
-            lambda *_: "the same batch and loss give other weights",
-            "The update depends on state that is not restored, such as an optimizer that Nexus has not got. Pass all "
-            f"optimizers to diloco; or {NAME_THE_STATE}"),
+    _Effect(
+        lambda one, other: float(one.batches != other.batches),
+        lambda *_: "the model gets another batch",
+        "The place in the data, or a random generator for the data, is not restored. Give Nexus the loader; or "
+        + NAME_THE_STATE.replace('"average": average', '"generator": generator'),
+    ),
+    _Effect(
+        lambda one, other: _compare_numbers([one.rate], [other.rate]),
+        lambda one, other: f"the learning rate is {one.rate} instead of {other.rate}",
+        "The schedule is not restored. Compute the rate from run.steps; or "
+        + NAME_THE_STATE.replace("average", "scheduler"),
+    ),
+    _Effect(
+        lambda one, other: _compare_numbers([one.loss], [other.loss]),
+        lambda one, other: f"the same batch has the loss {one.loss} instead of {other.loss}",
+        "The loss depends on state that is not restored, such as a teacher, a queue, a counter, or a random "
+        f"generator of the script. Give random values a seed; or {NAME_THE_STATE}",
+    ),
+    _Effect(
+        lambda one, other: _compare_numbers(one.weights, other.weights),
+        lambda *_: "the same batch and loss give other weights",
+        "The update depends on state that is not restored, such as an optimizer that Nexus has not got. Pass all "
+        f"optimizers to diloco; or {NAME_THE_STATE}",
+    ),
 )
 
 
@@ -88,11 +97,19 @@ def _pair_steps(calm: Trial, trial: Trial) -> Iterator[_Pair]:
             done = first + len(process.steps)
 
 
-def _find_length(calm: Trial, trial: Trial) -> int:
-    """Returns the number of the victim's last step."""
-    *earlier, last = trial.list_attempts(trial.victim)
-    latest = max((len(process.steps) for process in earlier), default=0)
-    return _find_first_step(last, calm.list_attempts(trial.victim)[0], latest) + len(last.steps)
+def _find_wrong_loop(calm: Trial, killed: Trial) -> str:
+    """Says how the loop of the restarted rank has missed its step, if it has."""
+    before, after, *_ = killed.list_attempts(killed.victim)
+    whole = calm.list_attempts(killed.victim)[0]
+    first = _find_first_step(after, whole, len(before.steps))
+    covered = max(_compare_numbers(whole.steps[0].weights, step.weights) for step in before.steps if not step.optimizer)
+    if not first and _compare_numbers(whole.steps[0].weights, after.steps[0].weights) > covered / 3:
+        return "its loop then begins at the first step again, with the trained model"
+    end = first + len(after.steps)
+    is_cut_short = "ended" not in after.facts
+    if end > len(whole.steps) or (end < len(whole.steps) and not is_cut_short):
+        return f"then trains until step {end} instead of {len(whole.steps)}"
+    return ""
 
 
 def _list_changed_files(calm: Trial, trial: Trial) -> list[str]:
@@ -118,6 +135,10 @@ def _measure_noise(calm: Trial, again: Trial, killed: Trial) -> list[float]:
     return [max((effect.measure(pair.step, pair.wanted) for pair in pairs), default=0) for effect in _EFFECTS]
 
 
+def _describe_kill(killed: Trial) -> str:
+    return f"rank {killed.victim} was killed after step {len(killed.list_attempts(killed.victim)[0].steps)}"
+
+
 def check_same_result(calm: Trial, killed: Trial, again: Trial) -> Finding:
     """again: a second calm job, or ``calm`` itself if ``is_identical``."""
     if killed.skipped_samples:
@@ -126,25 +147,33 @@ def check_same_result(calm: Trial, killed: Trial, again: Trial) -> Finding:
     batch_noise, *_, weight_noise = noise
     if batch_noise:
         return not_judged("two jobs without a fault train different batches. Give all random generators a seed")
-    attempts = killed.list_attempts(killed.victim)
-    restart = f"rank {killed.victim} was killed after step {len(attempts[0].steps)}"
+    restart = _describe_kill(killed)
+    if wrong_loop := _find_wrong_loop(calm, killed):
+        return failed(f"{restart}, and {wrong_loop}", CONTINUE_THE_LOOP)
     for pair in sorted(_pair_steps(calm, killed), key=lambda pair: (pair.number, pair.rank != killed.victim)):
         for effect, usual in zip(_EFFECTS, noise):
             if effect.measure(pair.step, pair.wanted) > _NOISE_FACTOR * usual:
                 difference = effect.describe(pair.step, pair.wanted)
                 return failed(f"{restart}. At step {pair.number} of rank {pair.rank}, {difference}", effect.advice)
-    wanted = calm.list_attempts(killed.victim)[0].steps
-    if (length := _find_length(calm, killed)) != len(wanted):
-        return failed(f"{restart}, and then trains until step {length} instead of {len(wanted)}",
-                      "The loop does not continue at its step. Count the steps in a while loop, or begin the range at "
-                      "run.steps")
     if changed := sorted(set(_list_changed_files(calm, killed)) - set(_list_changed_files(calm, again))):
-        return failed(f"{restart}. All steps are the same, but {changed[0]} has other tensors, or is missing",
-                      f"The file has state that is not restored, such as a moving average: {NAME_THE_STATE}")
+        return failed(
+            f"{restart}. All steps are the same, but {changed[0]} has other tensors, or is missing",
+            f"The file has state that is not restored, such as a moving average: {NAME_THE_STATE}",
+        )
     if not any(noise):
         return passed("each step and the saved weights have the same bits as without the kill")
+    wanted = calm.list_attempts(killed.victim)[0].steps
     covered = max(_compare_numbers(wanted[0].weights, step.weights) for step in wanted if not step.optimizer)
     if _NOISE_FACTOR * weight_noise > _NOISE_SHARE_MAX * covered:
-        return not_judged("two jobs without a fault differ too much. Give all random generators a seed, and call "
-                          "torch.use_deterministic_algorithms(True) for a rehearsal")
+        return not_judged(
+            "two jobs without a fault differ too much. Give all random generators a seed, and call "
+            "torch.use_deterministic_algorithms(True) for a rehearsal"
+        )
     return passed("the kill changes no more than two jobs without a fault differ by themselves")
+
+
+def explain_failed_restart(calm: Trial, killed: Trial) -> Finding | None:
+    """The error of a job often shows only a late effect. Returns the cause, if the steps show one."""
+    if len(killed.list_attempts(killed.victim)) < 2 or not (wrong_loop := _find_wrong_loop(calm, killed)):
+        return None
+    return failed(f"{_describe_kill(killed)}, and {wrong_loop}", CONTINUE_THE_LOOP)

@@ -24,7 +24,9 @@ def _measure(found: Sequence[float], wanted: Sequence[float], rounding: float = 
     """Returns the squared distance, without what rounding explains."""
     if len(found) != len(wanted):
         return math.inf
-    total = sum(max(abs(one - other) - rounding * abs(other), 0)**2 for one, other in zip(found, wanted) if one != other)
+    total = sum(
+        max(abs(one - other) - rounding * abs(other), 0) ** 2 for one, other in zip(found, wanted) if one != other
+    )
     return math.inf if math.isnan(total) else total
 
 
@@ -40,7 +42,9 @@ def _match(file: BinaryIO, samples: Sequence[TensorSample]) -> list[list[float] 
     for sample in samples:
         key = sample.size, sample.stride, len(sample.last)
         if key not in read:
-            read[key] = [one.sample(file, sample.stride, len(sample.last)) for one in tensors if one.size == sample.size]
+            read[key] = [
+                one.sample(file, sample.stride, len(sample.last)) for one in tensors if one.size == sample.size
+            ]
         matches.append(min(read[key], key=lambda found: _measure(found, sample.final or sample.last), default=None))
     return matches
 
@@ -48,7 +52,9 @@ def _match(file: BinaryIO, samples: Sequence[TensorSample]) -> list[list[float] 
 def check_model(comparison: Comparison) -> Finding:
     trial = comparison.trial
     if not trial.has_fact("joined"):
-        return not_judged("the script trains without diloco or Nexus's DistributedDataParallel, so the masters keep none")
+        return not_judged(
+            "the script trains without diloco or Nexus's DistributedDataParallel, so the masters keep none"
+        )
     if not trial.model:
         return failed(f"nexus job model fails: {trial.model_error}")
     samples = _find_last_process(trial).tensors
@@ -56,15 +62,19 @@ def check_model(comparison: Comparison) -> Finding:
     if not samples or not comparison.calm.has_fact("ended"):
         return not_judged("the process that trains has ended without running its exit handlers")
     if not covered:
-        return failed("the training has changed no weight", "Check that the loop calls optimizer.step, with a rate above 0")
+        return failed(
+            "the training has changed no weight", "Check that the loop calls optimizer.step, with a rate above 0"
+        )
     try:
         with trial.model.open("rb") as file:
             matches = _match(file, samples)
     except ValueError as error:
         return failed(f"the file of nexus job model is damaged: {error}")
     if lacking := [sample for sample, found in zip(samples, matches) if found is None]:
-        return failed(f"it lacks {len(lacking)} of {len(samples)} trained tensors, such as one of {lacking[0].size} elements",
-                      "Make each trained parameter a part of the model that Nexus gets")
+        return failed(
+            f"it lacks {len(lacking)} of {len(samples)} trained tensors, such as one of {lacking[0].size} elements",
+            "Make each trained parameter a part of the model that Nexus gets",
+        )
     pairs = [(sample, found) for sample, found in zip(samples, matches) if found is not None]
     from_final = sum(_measure(found, sample.final, _ROUNDING) for sample, found in pairs)
     from_last = sum(_measure(found, sample.last, _ROUNDING) for sample, found in pairs)
@@ -73,8 +83,10 @@ def check_model(comparison: Comparison) -> Finding:
     if from_last <= _LAST_DISTANCE_MAX**2 * covered:
         return passed("nexus job model has the weights of the last step, which the script changes afterwards")
     distance = math.sqrt(min(from_final, from_last) / covered)
-    return failed(f"its weights are not the trained ones: they are off by {distance:.0%} of what the training has changed",
-                  "Let the script save its model, and get that with --outputs")
+    return failed(
+        f"its weights are not the trained ones: they are off by {distance:.0%} of what the training has changed",
+        "Let the script save its model, and get that with --outputs",
+    )
 
 
 def list_results(process: Process) -> list[SavedFile]:
@@ -94,12 +106,16 @@ def check_saved_files(comparison: Comparison) -> Finding:
     advice = "Save the model after the loop. A rank makes fewer steps than one machine, and may miss a step that saves"
     began = trial.leaders[0].steps[0].time
     if not (files := [file for file in process.files if file.time > began]):
-        return failed(f"the baseline writes {results[-1].path} after its last step, but rank 0 writes no weights", advice)
+        return failed(
+            f"the baseline writes {results[-1].path} after its last step, but rank 0 writes no weights", advice
+        )
     newest = max(files, key=lambda file: file.time)
     times = [step.time for one in trial.leaders for step in one.steps]
     before = sum(time - 0.02 <= newest.time for time in times)
     if before < _SAVED_SHARE_MIN * len(times):
-        return failed(f"rank 0 writes its newest file, {newest.path}, after {before} of the job's {len(times)} steps", advice)
+        return failed(
+            f"rank 0 writes its newest file, {newest.path}, after {before} of the job's {len(times)} steps", advice
+        )
     return passed(f"rank 0 writes {newest.path} at the end")
 
 
@@ -108,7 +124,9 @@ def check_continuity(comparison: Comparison) -> Finding:
     before, *_, after = comparison.trial.list_attempts(comparison.trial.victim)
     start, *_, reached = (step.weights for step in before.steps * 2 if step.optimizer == after.steps[0].optimizer)
     if _measure(after.steps[0].weights, start) < 0.1**2 * _measure(reached, start):
-        return failed(f"after the fault, rank {after.rank} has the weights of its first step again",
-                      "Do not load or set weights after the call of diloco. Without Nexus's training, the script must "
-                      "save its checkpoints into the folder checkpoints, and load the newest one")
+        return failed(
+            f"after the fault, rank {after.rank} has the weights of its first step again",
+            "Do not load or set weights after the call of diloco. Without Nexus's training, the script must "
+            "save its checkpoints into the folder checkpoints, and load the newest one",
+        )
     return passed("the rank continues with trained weights")

@@ -31,9 +31,12 @@ def _wrap(owner: Any, name: str, wrapper: _Function) -> None:
     setattr(owner, name, call)
 
 
-def _keep_from_compiler(function: _Function) -> _Function:
+def _keep_from_compiler(method: _Function) -> _Function:
+    def call(optimizer: Any) -> None:  # PyTorch sets an attribute, which a method cannot have
+        method(optimizer)
+
     disable: Callable[[_Function], _Function] = getattr(torch, "_disable_dynamo", lambda function: function)
-    return disable(lambda *arguments: function(*arguments))  # it sets an attribute, which a method cannot have
+    return disable(call)
 
 
 class _Nesting:

@@ -108,7 +108,9 @@ class Recorder:
         if not self._steps:
             self._pid = os.getpid()
             self.write("number", int(os.environ.get("LOCAL_RANK") or 0))
-        self.write("step", records.Step(time.time(), batches, rate, sum(losses) if losses else None, weights, optimizer))
+        self.write(
+            "step", records.Step(time.time(), batches, rate, sum(losses) if losses else None, weights, optimizer)
+        )
         self._steps += 1
         self._fault.note_step(self._steps, lambda: self.write("fact", "ready"))
 

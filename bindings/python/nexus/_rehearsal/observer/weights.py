@@ -32,7 +32,7 @@ def _sample(tensor: torch.Tensor | None) -> list[float]:
         return []
     try:
         with torch.no_grad():
-            return _find_local(tensor).detach().reshape(-1)[::_find_stride(tensor)][:_ELEMENTS].float().tolist()
+            return _find_local(tensor).detach().reshape(-1)[:: _find_stride(tensor)][:_ELEMENTS].float().tolist()
     except Exception:  # quantized, uninitialized and freed tensors have no such elements
         return []
 
@@ -62,8 +62,9 @@ class Weights:
             if len(self._followed) >= _TENSORS_MAX or self._find(parameter) or not parameter.is_floating_point():
                 continue
             if first := _sample(parameter):
-                self._followed[id(parameter)] = _Followed(weakref.ref(parameter), parameter.numel(),
-                                                          _find_stride(parameter), first, first)
+                self._followed[id(parameter)] = _Followed(
+                    weakref.ref(parameter), parameter.numel(), _find_stride(parameter), first, first
+                )
 
     def note_after_step(self, parameters: Iterable[torch.Tensor]) -> list[float]:
         """Returns a few sums of the samples. They differ if one of the samples does."""
