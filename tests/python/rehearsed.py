@@ -47,6 +47,7 @@ loader = torch.utils.data.DataLoader(Points(), 8, shuffle=True, num_workers=int(
 net = model = torch.nn.Sequential(
     torch.nn.Linear(8, 32), torch.nn.ReLU(), torch.nn.Dropout(0.1), torch.nn.Linear(32, 2)
 )
+model.register_buffer("queue", torch.zeros(8, 8))
 optimizer = torch.optim.AdamW(model.parameters(), 0.02)
 scheduler = make_scheduler() if "early-scheduler" in FAULTS else None
 if "ddp" in FAULTS:
@@ -64,6 +65,8 @@ for epoch in range(EPOCHS):
         if "forgets" in FAULTS and run.world > 1:
             y = torch.randint(2, y.shape)
         loss = torch.nn.functional.cross_entropy(net(x), y)
+        if "queue" in FAULTS:
+            model.queue[: len(x)] = x
         if "generator" in FAULTS:
             loss = loss * generator().uniform(0.5, 1.5)
         if "noise" in FAULTS:  # as on a GPU

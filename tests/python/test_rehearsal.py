@@ -97,6 +97,7 @@ def test_noise_is_no_failure(cluster, tmp_path):
         ("undivided", "none", "two ranks: batches", "both ranks train the same samples", "Give Nexus the loader"),
         ("early-scheduler", "none", "two ranks: learning rate", "at step", "after the call of diloco"),
         ("forgets", "none", "two ranks: loss", "The baseline has", ""),
+        ("queue", "none", "two ranks: buffers", "the buffer queue", 'buffers="local"'),
         ("early-save", "none", "two ranks: saved files", "model.pt, after", "after the loop"),
         ("generator", "kill", "kill: same result", "the same batch has the loss", "state="),
         ("generator noise", "kill", "kill: same result", "the same batch has the loss", "state="),

@@ -17,6 +17,7 @@ from nexus._rehearsal import records
 Spec = dict[str, Any]
 #: Exit codes of the command: the cluster is not there, or does not accept the user.
 _EXITS_OF_ACCESS = (69, 75, 77)
+_EXIT_UNAVAILABLE = 69
 
 
 class CommandError(Exception):
@@ -84,9 +85,12 @@ class Cluster:
 
     def call(self, *words: object) -> str:
         """Returns what the command prints. Ctrl-C does not reach it, so a job is never submitted without its ID."""
-        done = subprocess.run(
-            self._make_command(*words), stdin=subprocess.DEVNULL, capture_output=True, start_new_session=True
-        )
+        try:
+            done = subprocess.run(
+                self._make_command(*words), stdin=subprocess.DEVNULL, capture_output=True, start_new_session=True
+            )
+        except OSError as error:
+            raise CommandError(f"cannot run {self._command}: {error.strerror}", _EXIT_UNAVAILABLE) from None
         if done.returncode:
             said = done.stderr.decode(errors="replace").replace(f"{self._folder / 'job.json'}: ", "")
             raise CommandError(said, done.returncode)

@@ -63,6 +63,7 @@ class Process:
     steps: list[Step] = field(default_factory=list)
     tensors: list[TensorSample] = field(default_factory=list)
     files: list[SavedFile] = field(default_factory=list)
+    replaced_buffers: list[str] = field(default_factory=list)  # between two steps, again and again
     warnings: list[str] = field(default_factory=list)
     facts: set[str] = field(default_factory=set)  # "joined", "plateau", "ready" and "ended"
 
@@ -112,6 +113,7 @@ _READERS: dict[str, Callable[[Process, Any], None]] = {
     "step": _add_step,
     "tensor": _add_tensor,
     "file": _add_file,
+    "buffer": lambda process, value: process.replaced_buffers.append(str(value)),
     "warning": lambda process, value: process.warnings.append(str(value)),
     "fact": lambda process, value: process.facts.add(str(value)),
 }

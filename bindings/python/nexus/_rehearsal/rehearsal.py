@@ -123,6 +123,7 @@ class Rehearsal:
             return
         self._runner.rank_steps = calm.rank_steps
         self._compare(Comparison(baseline, calm, calm))
+        self._report.add(calm.name, "buffers", weights.check_buffers(Comparison(baseline, calm, calm)))
         for fault in faults:
             self._try_fault(baseline, calm, calm_plan, fault, victim)
 

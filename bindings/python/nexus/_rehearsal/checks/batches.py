@@ -236,5 +236,5 @@ def check_batches(comparison: Comparison) -> Finding:
         text = f"each epoch has each of the {len(_count_names(comparison.baseline.steps))} samples"
     else:
         searches += [_find_repeated_batches]
-        text = "no rank repeats the batches of another. Single samples are not counted: they do not recur in epochs"
+        text = "the ranks train different batches. Samples are not counted: they are random, copies, or few of many"
     return next(filter(None, (search(comparison) for search in searches)), passed(text))

@@ -161,7 +161,8 @@ def check_same_result(calm: Trial, killed: Trial, again: Trial) -> Finding:
             f"The file has state that is not restored, such as a moving average: {NAME_THE_STATE}",
         )
     if not any(noise):
-        return passed("each step and the saved weights have the same bits as without the kill")
+        saved = ", and so have the saved weights" if list_results(calm.leaders[0]) else ""
+        return passed(f"each step has the same bits as without the kill{saved}")
     wanted = calm.list_attempts(killed.victim)[0].steps
     covered = max(_compare_numbers(wanted[0].weights, step.weights) for step in wanted if not step.optimizer)
     if _NOISE_FACTOR * weight_noise > _NOISE_SHARE_MAX * covered:

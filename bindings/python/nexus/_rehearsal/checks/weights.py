@@ -119,6 +119,18 @@ def check_saved_files(comparison: Comparison) -> Finding:
     return passed(f"rank 0 writes {newest.path} at the end")
 
 
+def check_buffers(comparison: Comparison) -> Finding:
+    """An exchange averages the buffers. That destroys one that has unrelated values on the ranks."""
+    by_script = {name for process in comparison.baseline.processes for name in process.replaced_buffers}
+    replaced = [name for one in comparison.trial.processes for name in one.replaced_buffers if name not in by_script]
+    if not replaced:
+        return passed("no exchange replaces a buffer by very different values")
+    return failed(
+        f"the buffer {replaced[0]} has unrelated values on the ranks, as a queue has, and each exchange averages them",
+        'Let each rank keep its own: pass buffers="local" to diloco. In an elastic job, use a plain attribute',
+    )
+
+
 def check_continuity(comparison: Comparison) -> Finding:
     """For a restart that need not give the same bits."""
     before, *_, after = comparison.trial.list_attempts(comparison.trial.victim)

@@ -17,6 +17,7 @@ import torch
 
 from nexus._rehearsal import records
 from nexus._rehearsal.observer import samples, saved_files
+from nexus._rehearsal.observer.buffers import Buffers
 from nexus._rehearsal.observer.faults import Fault
 from nexus._rehearsal.observer.weights import Weights
 from nexus._rehearsal.plan import Plan
@@ -42,6 +43,7 @@ class Recorder:
         self._output = os.dup(1)  # the program may redirect its own
         self._fault = Fault(plan)
         self._weights = Weights()
+        self._buffers = Buffers()
         self._model: weakref.ref[torch.nn.Module] | None = None  # that has got the last batch
         self._batch: records.Batch | None = None  # since the last backward pass
         self._is_test_batch = False  # its module was in the mode for tests
@@ -61,6 +63,7 @@ class Recorder:
         is_wanted = self._batch is None or (self._is_test_batch and module.training)
         if is_wanted and next(module.parameters(), None) is not None:
             self.note_batch(arguments)
+            self._buffers.note_forward(module)
             self._model = weakref.ref(module)
             self._is_test_batch = not module.training
 
@@ -77,7 +80,10 @@ class Recorder:
             self._losses.append(loss)
         self._batches.append(self._batch or [])
         self._batch = self._unscaled_loss = None
-        if not self.has_optimizer and self._model and (model := self._model()) is not None:
+        if (model := self._model() if self._model else None) is None:
+            return
+        self._buffers.note_backward(model)
+        if not self.has_optimizer:
             parameters = list(model.parameters())
             self._weights.note_before_step(parameters)
             self._end_step(parameters, rate=None, optimizer=0)
@@ -125,6 +131,8 @@ class Recorder:
             return
         for tensor in self._weights.describe():
             self.write("tensor", tensor)
+        for name in self._buffers.list_replaced():
+            self.write("buffer", name)
         for file in saved_files.find_saved():
             self.write("file", file)
         self.write("fact", "ended")

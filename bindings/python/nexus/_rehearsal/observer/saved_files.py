@@ -12,7 +12,7 @@ from pathlib import Path
 
 from nexus._rehearsal.records import SavedFile
 
-SUFFIXES = (".safetensors", ".pt", ".pth", ".ckpt", ".bin", ".npz")
+SUFFIXES = (".safetensors", ".pt", ".pth", ".ckpt", ".tar", ".pkl", ".bin", ".npz")
 _ENTRIES_MAX = 20_000
 _FILES_MAX = 32
 _BLOCKS, _BLOCK_SIZE = 256, 4096

@@ -27,7 +27,7 @@ def _find_stride(tensor: torch.Tensor) -> int:
     return _find_local(tensor).numel() // _ELEMENTS | 1  # odd, so that the elements are in different columns
 
 
-def _sample(tensor: torch.Tensor | None) -> list[float]:
+def sample(tensor: torch.Tensor | None) -> list[float]:
     if tensor is None:
         return []
     try:
@@ -61,7 +61,7 @@ class Weights:
         for parameter in parameters:
             if len(self._followed) >= _TENSORS_MAX or self._find(parameter) or not parameter.is_floating_point():
                 continue
-            if first := _sample(parameter):
+            if first := sample(parameter):
                 self._followed[id(parameter)] = _Followed(
                     weakref.ref(parameter), parameter.numel(), _find_stride(parameter), first, first
                 )
@@ -71,7 +71,7 @@ class Weights:
         values = []
         for parameter in parameters:
             if followed := self._find(parameter):
-                followed.last = _sample(parameter)
+                followed.last = sample(parameter)
                 followed.is_trained |= parameter.grad is not None
                 values += followed.last
         finite = [value for value in values if math.isfinite(value)]
@@ -80,4 +80,4 @@ class Weights:
     def describe(self) -> Iterator[TensorSample]:
         for one in self._followed.values():
             if one.is_trained:
-                yield TensorSample(one.size, one.stride, one.first, one.last, _sample(one.reference()))
+                yield TensorSample(one.size, one.stride, one.first, one.last, sample(one.reference()))
