@@ -45,5 +45,6 @@ def start(on_import: OnImport) -> None:
     if wanted.is_baseline and "PET_NODE_RANK" not in os.environ:  # a torchrun in the command, as in a job with diloco
         for name, value in ("PET_STANDALONE", "1"), ("PET_LOCAL_ADDR", "127.0.0.1"), ("GLOO_SOCKET_IFNAME", "lo"):
             os.environ.setdefault(name, value)
-    if wanted.is_repeatable:  # a restart from the first snapshot would hide the state that is not saved
-        on_import("nexus.torch.fixed.store", lambda store: setattr(store, "SNAPSHOT_SHARE", 1.0))
+    # A short training would have only its first snapshot. A restart from there hides the state that is not saved.
+    share = 1.0 if wanted.is_repeatable else 0.5
+    on_import("nexus.torch.fixed.store", lambda store: setattr(store, "SNAPSHOT_SHARE", share))
