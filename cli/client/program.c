@@ -208,7 +208,7 @@ static bool contains_any (const char *path, const char *const *words)
 
 bool program_needs_aggregators (const char *path)
 {
-    static const char *const trains[] = {"diloco", "push_pull", "nexus.elastic",
+    static const char *const trains[] = {"diloco", "DiLoCo(", "push_pull", "nexus.elastic",
                                          "nexus_elastic_new", NULL};
     static const char *const sums[] = {"all_reduce", "DistributedDataParallel", NULL};
     /*  These have calls of the same names, and need none. */
