@@ -26,7 +26,7 @@ from nexus.torch.auto.holders import FoundHolders, find_schedulers
 from nexus.torch.auto.passes import ScriptPasses
 from nexus.torch.core.data.passes import Position
 from nexus.torch.core.data.loaders import as_loader, can_divide, copy_loader
-from nexus.torch.core.data.share import Division, divide, find_divider
+from nexus.torch.core.data.share import Division, divide, explain_stream, find_divider
 from nexus.torch.elastic.batches import Batches
 from nexus.torch.core.state.packing import pack, unpack
 from nexus.torch.auto.steps import call_after_step
@@ -505,3 +505,11 @@ def test_random_generators_continue() -> None:
     assert draw() != expected
     generators.set(state)
     assert draw() == expected
+
+
+@pytest.mark.parametrize(("module", "name", "has_callbacks"), [
+    ("fastai.data.load", "DataLoader", True), ("ultralytics.data.build", "InfiniteDataLoader", True),
+    ("script", "DataLoader", False)])
+def test_the_user_of_a_framework_is_not_told_to_divide_its_loader(module: str, name: str, has_callbacks: bool) -> None:
+    text = explain_stream(type("Derived", (type(name, (), {"__module__": module}),), {})(), 2)
+    assert ("docs/use/frameworks.md" in text, "the script must give" in text) == (has_callbacks, not has_callbacks)

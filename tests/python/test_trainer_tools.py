@@ -87,6 +87,9 @@ FIT = ["python3", "main.py", "fit", "--config", "fit.yaml"]
 TRL = ["trl", "sft", "--config", "sft.yaml"]
 TRL_LOSS = 0.75  # of that command alone; only the nightly tier measures it
 FACTORY = ["llamafactory-cli", "train", "factory.yaml"]
+SWIFT = ["swift", "pt", "swift.yaml"]
+AXOLOTL = ["axolotl", "train", "axolotl.yaml"]
+ENVIRONMENTS = {"llamafactory-cli": "llamafactory", "swift": "swift", "axolotl": "axolotl"}  # of tests/pypi
 
 
 def make_texts():
@@ -121,6 +124,16 @@ def project(tmp_path_factory):
              "dataset_info.json": json.dumps({"words": {"file_name": "data/train.jsonl", "columns": {"prompt": "text"}}}),
              "factory.yaml": json.dumps({**common, "stage": "pt", "do_train": True, "finetuning_type": "full", "dataset": "words",
                                          "dataset_dir": ".", "packing": False, "disable_gradient_checkpointing": True}),
+             "swift.yaml": json.dumps({**{name: common[name] for name in common.keys() - {"model_name_or_path"}},
+                                       "model": "model", "model_type": "llama", "template": "default",
+                                       "tuner_type": "full", "torch_dtype": "float32", "dataset": "data/train.jsonl",
+                                       "check_model": False, "add_version": False, "save_strategy": "steps",
+                                       "gradient_accumulation_steps": 1, "gradient_checkpointing": False}),
+             "axolotl.yaml": json.dumps({"base_model": "model", "output_dir": "out", "micro_batch_size": BATCH,
+                                         "num_epochs": EPOCHS, "learning_rate": 0.02, "bf16": False, "sequence_len": 32,
+                                         "datasets": [{"path": "data/train.jsonl", "type": "completion"}],
+                                         "gradient_accumulation_steps": 1, "optimizer": "adamw_torch",
+                                         "dataset_num_proc": 1, "warmup_steps": 0, "save_strategy": "no"}),
              "fit.yaml": json.dumps({"trainer": {"max_epochs": EPOCHS, "accelerator": "cpu", "logger": False,
                                                  "enable_progress_bar": False, "enable_checkpointing": False}}),
              "main.py": LIGHTNING, "requirements.txt": "--no-index\ntrl\n"}  # the worker's packages count as installed
@@ -132,12 +145,15 @@ def project(tmp_path_factory):
     return folder
 
 
+def find_programs(environment):
+    return Path(subprocess.check_output([ROOT / "tests/pypi", environment], text=True).strip(), "bin")
+
+
 def make_environment(project, command):
-    programs = Path(sys.executable).parent
-    if command == FACTORY:
-        programs = Path(subprocess.check_output([ROOT / "tests/pypi", "llamafactory"], text=True).strip(), "bin")
+    programs = find_programs(ENVIRONMENTS[command[0]]) if command[0] in ENVIRONMENTS else Path(sys.executable).parent
     return {"PATH": f"{programs}:/usr/bin:/bin", "PYTHONPATH": str(project.parent / "observer"), "OMP_NUM_THREADS": "1",
-            "HF_HUB_OFFLINE": "1", "HF_HUB_DISABLE_TELEMETRY": "1", "HF_HOME": ".hub", "GLOO_SOCKET_IFNAME": "lo"}
+            "HF_HUB_OFFLINE": "1", "HF_HUB_DISABLE_TELEMETRY": "1", "HF_HOME": ".hub", "GLOO_SOCKET_IFNAME": "lo",
+            "DO_NOT_TRACK": "1", "AXOLOTL_DO_NOT_TRACK": "1", "USE_HF": "1", "MODELSCOPE_CACHE": ".hub"}
 
 
 def measure(folder):
@@ -151,6 +167,7 @@ def measure(folder):
         state = torch.load(folder / "model.ckpt", weights_only=True)["state_dict"]
         return float((x @ state["net.weight"].T + state["net.bias"] - y).square().mean())
     ids = torch.tensor([[WORDS.index(word) for word in text.split()] for text in make_texts()])
+    folder = next(folder.rglob("model.safetensors")).parent  # ms-swift only writes a checkpoint
     return transformers.AutoModelForCausalLM.from_pretrained(folder)(ids, labels=ids).loss.item()
 
 
@@ -204,6 +221,8 @@ def nightly(name, *values):
     nightly("lightning-killed", FIT, "2", [], "0 0 0"),
     nightly("lightning-devices-elastic", FIT, "1:2", ["--trainer.devices=2"], ""),
     nightly("llamafactory-killed", FACTORY, "2", [], "1 0 0"),
+    nightly("swift-killed", SWIFT, "2", [], "1 0 0"),
+    nightly("axolotl-killed", AXOLOTL, "2", [], "0 0 0"),
 ])
 def test_a_tool_trains_one_model(cluster, project, judge, tmp_path, request, command, ranks, more, dies):
     is_nightly = request.node.get_closest_marker("nightly")
