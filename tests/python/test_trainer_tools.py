@@ -133,7 +133,7 @@ def project(tmp_path_factory):
                                          "num_epochs": EPOCHS, "learning_rate": 0.02, "bf16": False, "sequence_len": 32,
                                          "datasets": [{"path": "data/train.jsonl", "type": "completion"}],
                                          "gradient_accumulation_steps": 1, "optimizer": "adamw_torch",
-                                         "dataset_num_proc": 1, "warmup_steps": 0, "save_strategy": "no"}),
+                                         "dataset_num_proc": 1, "warmup_steps": 0, "save_strategy": "no", "seed": 1}),
              "fit.yaml": json.dumps({"trainer": {"max_epochs": EPOCHS, "accelerator": "cpu", "logger": False,
                                                  "enable_progress_bar": False, "enable_checkpointing": False}}),
              "main.py": LIGHTNING, "requirements.txt": "--no-index\ntrl\n"}  # the worker's packages count as installed
@@ -237,7 +237,9 @@ def test_a_tool_trains_one_model(cluster, project, judge, tmp_path, request, com
     print(f"loss {loss:.3f}, alone {alone:.3f}; steps {counts}")
     assert alone < (0.4 if command == FIT else 0.9) and loss < 1.15 * alone
     assert {place[:3] for place in counts} == {f"{rank} {process}" for rank in (0, 1) for process in range(1 + bool(more))}
-    assert STEPS <= sum(counts.values()) < STEPS * (1.5 if dies or ":" in ranks else 1.01)
+    steps = STEPS * (2 if command == AXOLOTL else 1)  # axolotl turns its epochs into max_steps
+    assert ("so 2 ranks train 8 epochs. For 4 epochs, set max_steps to 64" in log) == (command == AXOLOTL)
+    assert steps <= sum(counts.values()) < steps * (1.5 if dies or ":" in ranks else 1.01)
     assert not dies or ":" in ranks or dies[:-1] + "1" in counts
     assert not dies or counts[dies] == 10
     assert not more or diaries["1 0 0"] == diaries["1 1 0"]

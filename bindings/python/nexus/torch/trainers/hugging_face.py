@@ -204,9 +204,20 @@ class _Fixed(_Hooks):
             self._load_callbacks()
             if "resumed" in self._saved and hasattr(state, "compute_steps"):  # the intervals of the script count
                 state.compute_steps(args, state.max_steps)
+        elif self._whole and not self._run.rank:
+            self._warn_of_more_epochs(args, self._whole[1], len(self._whole[0]))
         self._run.steps = state.global_step
         if length := find_length(objects["train_dataloader"]):
             self._number = state.global_step // -(-length // args.gradient_accumulation_steps)
+
+    def _warn_of_more_epochs(self, args: Any, whole: int, own: int) -> None:
+        """A tool may derive ``max_steps`` from the epochs, as axolotl does. whole, own: the batches of an epoch."""
+        epochs = args.num_train_epochs
+        alone = epochs * whole / args.gradient_accumulation_steps
+        if args.max_steps > 0 and own < whole and math.isclose(args.max_steps, alone, rel_tol=0.05):
+            log.warning("max_steps is %d, which are %g epochs on one rank. Each rank makes so many steps, so %d ranks "
+                        "train %.3g epochs. For %g epochs, set max_steps to %d", args.max_steps, epochs,
+                        self._run.world, epochs * whole / own, epochs, math.ceil(args.max_steps * own / whole))
 
     def on_epoch_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         self._is_in_epoch = True
