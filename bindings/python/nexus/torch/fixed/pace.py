@@ -184,12 +184,17 @@ class Pace:
         overlap = self._choose(self._describe(notes), notes).overlap
         return Timing(overlap, notes.delay, is_eager=notes.first.release > 0)
 
-    def choose(self, notes: Notes, inner: tuple[int, float]) -> str | None:
-        """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one."""
+    def choose(self, notes: Notes, inner: tuple[int, float], timing: Timing) -> str | None:
+        """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one.
+
+        timing: of the exchange with these notes. An eager rank may have ended that exchange early. It must not begin
+        the next one before the last rank can, or the ranks would make different numbers of exchanges.
+        """
         period, inner_momentum = inner
         situation = replace(self._describe(notes), period=period, inner_momentum=inner_momentum)
         choice = self._choose(situation, notes)
-        self.choice = replace(choice, every=notes.delay + choice.every)
+        earliest = timing.overlap + 1 if timing.is_eager else 0
+        self.choice = replace(choice, every=notes.delay + max(choice.every, earliest))
         self._times = self._add_times(notes)
         self._recent = [*self._recent, max(notes.first.batches - self.batches, 0)][-policy.RECENT_CYCLES:]
         self._skipped = round(situation.total) - choice.last_steps + 1, round(situation.total) + choice.last_steps

@@ -277,7 +277,7 @@ class Streaming(Exchange):
             checksums = {note.checksum for note in notes.training.values()}
             self.learned_the_same = len(notes.training) > 1 and len(checksums) == 1 and 0 not in checksums
             self._complete(notes, window.result)
-            line = self._pace.choose(notes, cycle.inner)
+            line = self._pace.choose(notes, cycle.inner, window.timing)
             if line and not self._group.rank and not window.result:
                 log.info("%s", line)
             return True

@@ -63,7 +63,7 @@ class Window:
     def __init__(self, base: Base, rank: int, timing: Timing, codec: Callable[[Notes], str], notes: Board | Notes,
                  check: Callable[[Notes], None], merged: Collection[Fragment] = (), result: Result | None = None,
                  is_lost: bool = False, watch: LinkWatch | None = None):
-        self._base, self._rank, self._timing, self._codec = base, rank, timing, codec
+        self._base, self._rank, self.timing, self._codec = base, rank, timing, codec
         self._source, self._check, self._watch = notes, check, watch
         self._merged, self.result, self._is_lost = base.travelling if result else merged, result, is_lost
         trained, buffers = base.fragments.trained, base.fragments.buffers
@@ -123,7 +123,7 @@ class Window:
         batch, leaves, fragment = self._events[0]
         if batch <= batches:
             return True
-        if leaves or not self._timing.is_eager:
+        if leaves or not self.timing.is_eager:
             return False
         push = self._pushes[fragment]
         return push.has_started and push.done()
@@ -158,7 +158,7 @@ class Window:
         _ = self.notes
         for push in self._pushes.values():
             if not push.has_started and push.fragment not in self._merged:
-                self._base.send(push, self._rule, float(not self._is_lost), measures=self._timing.overlap > 0)
+                self._base.send(push, self._rule, float(not self._is_lost), measures=self.timing.overlap > 0)
 
     def _receive(self, fragment: Fragment, applies: bool, replaces: bool, has_trained: bool) -> None:
         fragments, push = self._base.fragments, self._pushes.pop(fragment)
