@@ -106,9 +106,10 @@ def describe_job(name, setting, arguments, folder):
     }
 
 
-def check_findings(result):
+def check_findings(program, result):
+    optional = (*OPTIONAL, "batches") if program.length == "draws" else OPTIONAL
     for check in result["checks"]:
-        if check["result"] == "failed" or (check["result"] != "passed" and check["check"] not in OPTIONAL):
+        if check["result"] == "failed" or (check["result"] != "passed" and check["check"] not in optional):
             yield "{result}: {trial}: {check}: {text}".format(**check)
 
 
@@ -187,7 +188,7 @@ def run(name, setting, folder, pretrained):
             )
         )
         trials = result["trials"]
-        problems = list(check_findings(result))
+        problems = list(check_findings(program, result))
         if result["passed"]:
             problems += [
                 *check_amount(program, setting, trials),

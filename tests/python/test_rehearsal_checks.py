@@ -118,6 +118,15 @@ def test_data_that_is_divided_twice_is_found(elastic):
     assert "steps" in find_failed(train(draw_batches(0), 1), train(draw_batches(1, 64), is_elastic=elastic))
 
 
+def test_samples_with_many_copies_are_counted():
+    baseline, job, other = (
+        train([[name[-1] + end for name in batch] for batch in shuffle(seed)], ranks)
+        for seed, ranks, end in [(0, 1, ""), (1, 2, ""), (1, 2, "!")]
+    )
+    results = [checks.batches.check_batches(Comparison(baseline, one, one)).result for one in (job, other)]
+    assert results == ["passed", "not judged"]
+
+
 def test_data_without_a_seed_is_found():
     job = train([batch if at % 2 else [f"other {name}" for name in batch] for at, batch in enumerate(shuffle(1))])
     assert "seed" in checks.batches.check_batches(Comparison(BASELINE, job, job)).advice

@@ -54,6 +54,9 @@ def main(request: dict[str, Any]) -> int:
         except CommandError as error:
             report.say(str(error))
             return error.status
+        except SystemExit:
+            report.say(f"interrupted; stopping these jobs: {' '.join(cluster.jobs)}")
+            raise
         finally:
             _clean_up(cluster, report, keeps=request["keep"] or report.has_failed)
     remains = ""

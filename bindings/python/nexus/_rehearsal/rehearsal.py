@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from nexus._rehearsal import checks, specs
 from nexus._rehearsal.checks import course, same_result, weights
+from nexus._rehearsal.checks.advice import fit_advice
 from nexus._rehearsal.checks.comparison import Comparison
 from nexus._rehearsal.checks.finding import FAILED, PASSED, Finding, not_judged
 from nexus._rehearsal.cluster import Cluster, Spec
@@ -34,11 +35,14 @@ class Rehearsal:
         self._shares_gpus = False
         self._failed_when_calm: set[str] = set()
 
+    def _add(self, trial: Trial, check: str, finding: Finding) -> None:
+        self._report.add(trial.name, check, fit_advice(finding, trial))
+
     def _add_course(self, trial: Trial, finding: Finding) -> bool:
         """Returns whether the trial can be compared."""
         if trial.error and self._shares_gpus and not trial.fault:
             finding = replace(finding, advice=_SHARED_GPUS)
-        self._report.add(trial.name, "job", finding)
+        self._add(trial, "job", finding)
         self._report.add_warnings(trial)
         return finding.result == PASSED
 
@@ -51,7 +55,7 @@ class Rehearsal:
                 finding = checks.WITH_BASELINE[name](comparison)
             if finding.result == FAILED and trial is comparison.calm:
                 self._failed_when_calm.add(name)
-            self._report.add(trial.name, name, finding)
+            self._add(trial, name, finding)
 
     def _make_room(self, baseline: Trial) -> None:
         """Lets two ranks share what one has had, if the cluster has no more room."""
@@ -79,7 +83,7 @@ class Rehearsal:
             if not self._add_course(again, course.check_calm(again)):
                 return
         finding = same_result.check_same_result(calm, killed, again)
-        self._report.add(killed.name, "same result", finding)
+        self._add(killed, "same result", finding)
         if finding.result not in (PASSED, FAILED):
             self._compare(comparison, [name for name in checks.WITH_BASELINE if name != "model"])
 
@@ -97,13 +101,13 @@ class Rehearsal:
         trial = self._runner.run(_NAMES[fault], specs.make_pair(self._spec, _NAMES[fault], wanted, workers))
         if not self._add_course(trial, course.check_fault(trial)):
             if is_repeatable and (cause := same_result.explain_failed_restart(calm, trial)):
-                self._report.add(trial.name, "same result", cause)
+                self._add(trial, "same result", cause)
             return
         comparison = Comparison(baseline, calm, trial)
         if is_repeatable:
             self._check_kill(comparison, calm_plan)
         else:
-            self._report.add(trial.name, "weights", weights.check_continuity(comparison))
+            self._add(trial, "weights", weights.check_continuity(comparison))
             self._compare(comparison)
 
     def run(self, faults: Sequence[str], victim: int) -> None:
@@ -123,7 +127,7 @@ class Rehearsal:
             return
         self._runner.rank_steps = calm.rank_steps
         self._compare(Comparison(baseline, calm, calm))
-        self._report.add(calm.name, "buffers", weights.check_buffers(Comparison(baseline, calm, calm)))
+        self._add(calm, "buffers", weights.check_buffers(Comparison(baseline, calm, calm)))
         for fault in faults:
             self._try_fault(baseline, calm, calm_plan, fault, victim)
 

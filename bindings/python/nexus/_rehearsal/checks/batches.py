@@ -53,6 +53,8 @@ def _list_early_repeats(trial: Trial, samples: int) -> list[int]:
 def _has_epochs(baseline: Trial) -> bool:
     """Whether the baseline trains all its samples before it repeats one."""
     samples = len(_count_names(baseline.steps))
+    if samples < 3 * baseline.step_samples:  # any order would pass
+        return False
     return len(_list_early_repeats(baseline, samples)) <= _COPIES_MAX * samples + baseline.step_samples
 
 
@@ -227,14 +229,29 @@ def _find_wrong_counts(comparison: Comparison) -> Finding | None:
     )
 
 
+def _has_equal_counts(comparison: Comparison) -> bool:
+    """For samples that have many copies, as the IDs of users have. Padding and a fault add some samples."""
+    wanted, trained = (
+        Counter(name for batch in list_batches(one.steps) for name in batch)
+        for one in (comparison.baseline, comparison.trial)
+    )
+    missing = (wanted - trained).total() - comparison.trial.skipped_samples
+    return comparison.amount == 1 and missing <= 0.01 * wanted.total()
+
+
 def check_batches(comparison: Comparison) -> Finding:
     if not any(list_batches(comparison.baseline.steps)):
         return not_judged("no module gets its batch as a tensor")
     searches = [_find_other_sizes, _find_undivided_data]
     if _can_count_samples(comparison):
         searches += [_find_other_samples, _find_torn_batches, _find_wrong_counts]
-        text = f"each epoch has each of the {len(_count_names(comparison.baseline.steps))} samples"
+        otherwise = passed(f"each epoch has each of the {len(_count_names(comparison.baseline.steps))} samples")
+    elif _has_equal_counts(comparison):
+        otherwise = passed("the job trains each sample as often as the baseline")
     else:
         searches += [_find_repeated_batches]
-        text = "the ranks train different batches. Samples are not counted: they are random, copies, or few of many"
-    return next(filter(None, (search(comparison) for search in searches)), passed(text))
+        otherwise = not_judged(
+            "the ranks train different batches, but the samples cannot be counted: the model's input "
+            "is random, or the baseline trains only a part of the data"
+        )
+    return next(filter(None, (search(comparison) for search in searches)), otherwise)

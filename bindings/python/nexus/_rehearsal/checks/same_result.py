@@ -139,6 +139,11 @@ def _describe_kill(killed: Trial) -> str:
     return f"rank {killed.victim} was killed after step {len(killed.list_attempts(killed.victim)[0].steps)}"
 
 
+def _describe_place(killed: Trial, pair: _Pair) -> str:
+    is_repeated = pair.rank == killed.victim and pair.number <= len(killed.list_attempts(pair.rank)[0].steps)
+    return f"step {pair.number} of rank {pair.rank}" + (", which it repeats" if is_repeated else "")
+
+
 def check_same_result(calm: Trial, killed: Trial, again: Trial) -> Finding:
     """again: a second calm job, or ``calm`` itself if ``is_identical``."""
     if killed.skipped_samples:
@@ -154,7 +159,7 @@ def check_same_result(calm: Trial, killed: Trial, again: Trial) -> Finding:
         for effect, usual in zip(_EFFECTS, noise):
             if effect.measure(pair.step, pair.wanted) > _NOISE_FACTOR * usual:
                 difference = effect.describe(pair.step, pair.wanted)
-                return failed(f"{restart}. At step {pair.number} of rank {pair.rank}, {difference}", effect.advice)
+                return failed(f"{restart}. At {_describe_place(killed, pair)}, {difference}", effect.advice)
     if changed := sorted(set(_list_changed_files(calm, killed)) - set(_list_changed_files(calm, again))):
         return failed(
             f"{restart}. All steps are the same, but {changed[0]} has other tensors, or is missing",

@@ -98,7 +98,7 @@ def check_saved_files(comparison: Comparison) -> Finding:
     """A model that has nearly learned its task hides its age from the loss."""
     results = [file for file in list_results(comparison.baseline.leaders[0]) if "best" not in file.path]
     if not results:
-        return not_judged("the baseline saves no weights into its working directory after its last step")
+        return not_judged("the baseline saves no weights after its last step, or only its best ones")
     trial = comparison.trial
     process = _find_last_process(trial)
     if "ended" not in process.facts:
@@ -138,7 +138,6 @@ def check_continuity(comparison: Comparison) -> Finding:
     if _measure(after.steps[0].weights, start) < 0.1**2 * _measure(reached, start):
         return failed(
             f"after the fault, rank {after.rank} has the weights of its first step again",
-            "Do not load or set weights after the call of diloco. Without Nexus's training, the script must "
-            "save its checkpoints into the folder checkpoints, and load the newest one",
+            "Do not load or set weights after the call of diloco",
         )
     return passed("the rank continues with trained weights")
