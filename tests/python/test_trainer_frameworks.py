@@ -61,7 +61,7 @@ def see(module, inputs):
 
 after(DiLoCo.begin_step, lambda run: expected.update(batch=run))
 after(DiLoCo.step, end_step)
-after(DiLoCo.finish, lambda run: (note(run, "end", describe_model(run)), die_at("end")))
+after(DiLoCo.finish, lambda run: (note(run, "end", describe_model(run)), expected.update(test=run), die_at("end")))
 torch.nn.modules.module.register_module_forward_pre_hook(see)
 del sys.argv[0]
 runpy.run_path(sys.argv[0], run_name="__main__")
