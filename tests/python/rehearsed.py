@@ -59,8 +59,11 @@ generator, average = hide(random.Random(0)), hide(torch.zeros(32, 8))
 if "restart-fails" in FAULTS and run.attempt:
     raise RuntimeError("the restart has \x1b[2Jfailed")
 
+weight = 0.0
 for epoch in range(EPOCHS):
     for x, y in loader:
+        if "annealing" in FAULTS:
+            weight += 1 / 132
         optimizer.zero_grad()
         if "forgets" in FAULTS and run.world > 1:
             y = torch.randint(2, y.shape)
@@ -71,7 +74,7 @@ for epoch in range(EPOCHS):
             loss = loss * generator().uniform(0.5, 1.5)
         if "noise" in FAULTS:  # as on a GPU
             loss = loss * (1 + 1e-6 * os.urandom(1)[0] / 256)
-        loss.backward()
+        (loss + 0.01 * weight * model[0].weight.norm()).backward()
         optimizer.step()
         scheduler.step()
         average().lerp_(model[0].weight.detach(), 0.01)

@@ -98,6 +98,7 @@ def test_noise_is_no_failure(cluster, tmp_path):
         ("early-scheduler", "none", "two ranks: learning rate", "at step", "after the call of diloco"),
         ("forgets", "none", "two ranks: loss", "The baseline has", ""),
         ("queue", "none", "two ranks: buffers", "the buffer queue", 'buffers="local"'),
+        ("annealing", "none", "two ranks: schedules", "weight follows the steps of one rank", "len(loader)"),
         ("early-save", "none", "two ranks: saved files", "model.pt, after", "after the loop"),
         ("generator", "kill", "kill: same result", "the same batch has the loss", "state="),
         ("generator noise", "kill", "kill: same result", "the same batch has the loss", "state="),

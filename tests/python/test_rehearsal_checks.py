@@ -13,7 +13,7 @@ import pytest
 from nexus._rehearsal import checks, records, safetensors
 from nexus._rehearsal.checks import same_result, weights
 from nexus._rehearsal.checks.comparison import Comparison
-from nexus._rehearsal.records import Process, SavedFile, Step, TensorSample
+from nexus._rehearsal.records import Process, SavedFile, Step, TensorSample, Variable
 from nexus._rehearsal.trial import Trial
 
 SAMPLES, SIZE, EPOCHS = 256, 8, 4
@@ -250,6 +250,15 @@ def with_process(trial, at=0, **fields):
     return replace(
         trial, processes=[replace(one, **fields) if number == at else one for number, one in enumerate(trial.processes)]
     )
+
+
+@pytest.mark.parametrize(
+    "early, last, result", [([0, 1, 3], 64, "failed"), ([0, 1, 3], 120, "passed"), ([0, 2, 5], 64, "passed")]
+)
+def test_a_schedule_of_own_steps_must_reach_its_end(early, last, result):
+    baseline = with_process(BASELINE, variables=[Variable("beta", [0, 1, 3, 7], 128)])
+    job = with_process(CALM, 1, variables=[Variable("beta", early, last)])
+    assert checks.schedules.check_schedules(Comparison(baseline, job, job)).result == result
 
 
 @pytest.mark.parametrize("of_again, result", [("a", "failed"), ("c", "passed")])

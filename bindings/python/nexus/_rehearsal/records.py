@@ -53,6 +53,15 @@ class SavedFile:
     digest: str
 
 
+@dataclass(frozen=True)
+class Variable:
+    """A float of the script."""
+
+    name: str
+    early: list[float]  # at the steps 1, 2, 4, 8 and so on
+    last: float
+
+
 @dataclass
 class Process:
     """All that one process has reported."""
@@ -63,6 +72,7 @@ class Process:
     steps: list[Step] = field(default_factory=list)
     tensors: list[TensorSample] = field(default_factory=list)
     files: list[SavedFile] = field(default_factory=list)
+    variables: list[Variable] = field(default_factory=list)
     replaced_buffers: list[str] = field(default_factory=list)  # between two steps, again and again
     warnings: list[str] = field(default_factory=list)
     facts: set[str] = field(default_factory=set)  # "joined", "plateau", "ready" and "ended"
@@ -108,11 +118,16 @@ def _add_file(process: Process, value: Any) -> None:
     process.files.append(SavedFile(str(value["path"]), float(value["time"]), str(value["digest"])))
 
 
+def _add_variable(process: Process, value: Any) -> None:
+    process.variables.append(Variable(str(value["name"]), _read_floats(value["early"]), float(value["last"])))
+
+
 _READERS: dict[str, Callable[[Process, Any], None]] = {
     "number": lambda process, value: setattr(process, "number", int(value)),
     "step": _add_step,
     "tensor": _add_tensor,
     "file": _add_file,
+    "variable": _add_variable,
     "buffer": lambda process, value: process.replaced_buffers.append(str(value)),
     "warning": lambda process, value: process.warnings.append(str(value)),
     "fact": lambda process, value: process.facts.add(str(value)),

@@ -127,7 +127,8 @@ class Rehearsal:
             return
         self._runner.rank_steps = calm.rank_steps
         self._compare(Comparison(baseline, calm, calm))
-        self._add(calm, "buffers", weights.check_buffers(Comparison(baseline, calm, calm)))
+        for name, check in checks.ONLY_WHEN_CALM.items():
+            self._add(calm, name, check(Comparison(baseline, calm, calm)))
         for fault in faults:
             self._try_fault(baseline, calm, calm_plan, fault, victim)
 

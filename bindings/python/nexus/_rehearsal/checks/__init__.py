@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from nexus._rehearsal.checks import batches, course, loss, rates, weights
+from nexus._rehearsal.checks import batches, course, loss, rates, schedules, weights
 from nexus._rehearsal.checks.comparison import Comparison
 from nexus._rehearsal.checks.finding import Finding
 
@@ -16,4 +16,9 @@ WITH_BASELINE: dict[str, Callable[[Comparison], Finding]] = {
     "loss": loss.check_loss,
     "model": weights.check_model,
     "saved files": weights.check_saved_files,
+}
+#: A fault changes nothing of these.
+ONLY_WHEN_CALM: dict[str, Callable[[Comparison], Finding]] = {
+    "schedules": schedules.check_schedules,
+    "buffers": weights.check_buffers,
 }

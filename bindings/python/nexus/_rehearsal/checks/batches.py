@@ -72,7 +72,9 @@ def _can_count_samples(comparison: Comparison) -> bool:
     baseline = comparison.baseline
     if not _has_epochs(baseline):
         return False
-    return _count_epochs(baseline) > 1 or _find_known_share(baseline, comparison.calm) >= _KNOWN_MIN
+    # No row is known if the samples are the columns, as in a sequence that begins with the dimension of time.
+    known_min = 1 - _KNOWN_MIN if _count_epochs(baseline) > 1 else _KNOWN_MIN
+    return _find_known_share(baseline, comparison.calm) >= known_min
 
 
 def _locate(trial: Trial, batches: Iterable[Batch]) -> str:
@@ -250,8 +252,5 @@ def check_batches(comparison: Comparison) -> Finding:
         otherwise = passed("the job trains each sample as often as the baseline")
     else:
         searches += [_find_repeated_batches]
-        otherwise = not_judged(
-            "the ranks train different batches, but the samples cannot be counted: the model's input "
-            "is random, or the baseline trains only a part of the data"
-        )
+        otherwise = not_judged("the rows of the model's input are random, are less than an epoch, or are no samples")
     return next(filter(None, (search(comparison) for search in searches)), otherwise)

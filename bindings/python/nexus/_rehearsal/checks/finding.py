@@ -10,7 +10,10 @@ CONTINUE_THE_LOOP = (
     "the steps in a while loop. Or, without a loader, begin the range at run.steps; nested loops begin "
     "at divmod(run.steps, steps_of_an_epoch)"
 )
-NAME_THE_STATE = 'pass what holds it to Nexus by name, as in diloco(..., state={"average": average})'
+NAME_THE_STATE = (
+    'pass what holds it to Nexus by name, as in diloco(..., state={"average": average}). That takes tensors, lists, '
+    "dicts, generators, and objects with the methods state_dict and load_state_dict"
+)
 
 
 @dataclass(frozen=True)

@@ -19,6 +19,7 @@ from nexus._rehearsal import records
 from nexus._rehearsal.observer import samples, saved_files
 from nexus._rehearsal.observer.buffers import Buffers
 from nexus._rehearsal.observer.faults import Fault
+from nexus._rehearsal.observer.variables import Variables
 from nexus._rehearsal.observer.weights import Weights
 from nexus._rehearsal.plan import Plan
 
@@ -44,6 +45,7 @@ class Recorder:
         self._fault = Fault(plan)
         self._weights = Weights()
         self._buffers = Buffers()
+        self._variables = Variables()
         self._model: weakref.ref[torch.nn.Module] | None = None  # that has got the last batch
         self._batch: records.Batch | None = None  # since the last backward pass
         self._is_test_batch = False  # its module was in the mode for tests
@@ -118,6 +120,7 @@ class Recorder:
             "step", records.Step(time.time(), batches, rate, sum(losses) if losses else None, weights, optimizer)
         )
         self._steps += 1
+        self._variables.note_step(self._steps)
         self._fault.note_step(self._steps, lambda: self.write("fact", "ready"))
 
     def note_log(self, record: logging.LogRecord) -> bool:
@@ -131,6 +134,8 @@ class Recorder:
             return
         for tensor in self._weights.describe():
             self.write("tensor", tensor)
+        for variable in self._variables.describe():
+            self.write("variable", variable)
         for name in self._buffers.list_replaced():
             self.write("buffer", name)
         for file in saved_files.find_saved():

@@ -1,0 +1,33 @@
+"""Checks that the script's other schedules reach their end, such as the weight of a loss or a temperature."""
+
+from __future__ import annotations
+
+import re
+
+from nexus._rehearsal.checks.comparison import Comparison
+from nexus._rehearsal.checks.finding import Finding, failed, passed
+from nexus._rehearsal.records import Variable
+
+#: As a share of the distance that the baseline's schedule covers.
+_ERROR_MAX = 0.15
+_OF_RATE = re.compile(r"(^|_)(lr|learning_rate)($|_)", re.IGNORECASE)  # another check judges that
+
+
+def _ends_early(found: Variable, wanted: Variable) -> bool:
+    """A variable that has the baseline's bits at each step follows the number of the step, and not the data."""
+    follows_steps = len(set(found.early)) >= 3 and found.early == wanted.early[: len(found.early)]
+    return follows_steps and abs(found.last - wanted.last) > _ERROR_MAX * abs(wanted.last - wanted.early[0]) > 0
+
+
+def check_schedules(comparison: Comparison) -> Finding:
+    wanted = {variable.name: variable for variable in comparison.baseline.leaders[0].variables}
+    process = comparison.trial.leaders[-1]  # rank 0 may have the baseline's first batches
+    for found in process.variables:
+        if found.name in wanted and not _OF_RATE.search(found.name) and _ends_early(found, wanted[found.name]):
+            source = "run.progress" if comparison.trial.is_elastic else "len(loader) after the call of diloco"
+            return failed(
+                f"{found.name} follows the steps of one rank. At the last one, step {len(process.steps)}, it is "
+                f"{found.last:.3g}, and the baseline ends with {wanted[found.name].last:.3g}",
+                f"Compute it from {source}. If it is a warm-up, shorten that for a rehearsal",
+            )
+    return passed("no variable of the script ends halfway through its curve")
