@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import math
 import struct
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import BinaryIO
 
@@ -15,15 +14,14 @@ _HEADER_BYTES_MAX = 100_000_000
 @dataclass(frozen=True)
 class _Type:
     size: int
-    read: Callable[[bytes], float]
+    format: str  # of the module struct
+
+    def read(self, data: bytes) -> float:
+        """A bfloat16 is the upper half of a float32."""
+        return float(struct.unpack(self.format, data.rjust(struct.calcsize(self.format), b"\0"))[0])
 
 
-_TYPES = {
-    "F64": _Type(8, lambda data: struct.unpack("<d", data)[0]),
-    "F32": _Type(4, lambda data: struct.unpack("<f", data)[0]),
-    "F16": _Type(2, lambda data: struct.unpack("<e", data)[0]),
-    "BF16": _Type(2, lambda data: struct.unpack("<f", b"\0\0" + data)[0]),
-}
+_TYPES = {"F64": _Type(8, "<d"), "F32": _Type(4, "<f"), "F16": _Type(2, "<e"), "BF16": _Type(2, "<f")}
 
 
 @dataclass(frozen=True)

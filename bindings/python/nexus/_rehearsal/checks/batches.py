@@ -79,12 +79,12 @@ def _can_count_samples(comparison: Comparison) -> bool:
 
 def _locate(trial: Trial, batches: Iterable[Batch]) -> str:
     """Names the first step that has one of these batches."""
-    wanted = set(map(tuple, batches))
+    wanted = {tuple(batch) for batch in batches}
     places = [
         (step.time, number, process)
         for process in trial.processes
         for number, step in enumerate(process.steps, 1)
-        if wanted.intersection(map(tuple, step.batches))
+        if any(tuple(batch) in wanted for batch in step.batches)
     ]
     _, number, process = min(places, key=lambda place: place[0])
     return f"step {number} of rank {process.rank}" + (" after its restart" if process.attempt else "")

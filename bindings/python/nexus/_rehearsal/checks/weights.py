@@ -45,7 +45,8 @@ def _match(file: BinaryIO, samples: Sequence[TensorSample]) -> list[list[float] 
             read[key] = [
                 one.sample(file, sample.stride, len(sample.last)) for one in tensors if one.size == sample.size
             ]
-        matches.append(min(read[key], key=lambda found: _measure(found, sample.final or sample.last), default=None))
+        distances = [_measure(found, sample.final or sample.last) for found in read[key]]
+        matches.append(read[key][distances.index(min(distances))] if distances else None)
     return matches
 
 

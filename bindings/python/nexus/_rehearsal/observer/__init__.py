@@ -30,6 +30,10 @@ def find_seed() -> int:
     return zlib.crc32(repr(place).encode())
 
 
+def _seed_numpy(generators: Any) -> None:
+    generators.seed(find_seed())
+
+
 def _observe(torch: Any, wanted: plan.Plan, on_import: OnImport) -> None:
     torch.manual_seed(find_seed())
     importlib.import_module("nexus._rehearsal.observer.hooks").install(wanted, on_import)
@@ -38,7 +42,7 @@ def _observe(torch: Any, wanted: plan.Plan, on_import: OnImport) -> None:
 def start(on_import: OnImport) -> None:
     wanted = plan.Plan.decode(os.environ[plan.VARIABLE])
     random.seed(find_seed())
-    on_import("numpy.random", lambda generators: generators.seed(find_seed()))
+    on_import("numpy.random", _seed_numpy)
     on_import("torch", lambda torch: _observe(torch, wanted, on_import))
     if wanted.is_baseline:
         on_import("nexus.group", lambda group: setattr(group, "in_job", lambda: False))

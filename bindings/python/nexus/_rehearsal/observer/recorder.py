@@ -86,7 +86,7 @@ class Recorder:
             return
         self._buffers.note_backward(model)
         if not self.has_optimizer:
-            parameters = list(model.parameters())
+            parameters: list[torch.Tensor] = list(model.parameters())
             self._weights.note_before_step(parameters)
             self._end_step(parameters, rate=None, optimizer=0)
 
