@@ -1,4 +1,7 @@
-"""``nexus job rehearse`` with real ranks. test_rehearsal_checks.py has its rules."""
+"""``nexus job rehearse`` with real ranks. test_rehearsal_checks.py has its rules.
+
+The ranks have PyTorch 1.13, which starts quickly. test_trainer_programs.py rehearses with PyTorch 2.
+"""
 
 import json
 import os
@@ -11,8 +14,6 @@ from pathlib import Path
 
 import pytest
 from conftest import NEXUS, Cluster, until
-
-pytest.importorskip("torch")
 
 
 def start(cluster, folder, *words):
@@ -80,6 +81,11 @@ def test_a_right_script_passes_on_one_gpu_and_leaves_nothing(one_gpu, tmp_path):
 )
 def test_other_right_scripts_pass(cluster, tmp_path, words):
     assert not list_others(rehearse(cluster, tmp_path, *words)[0])
+
+
+def test_a_stop_spares_the_workers_of_a_loader(cluster, tmp_path):
+    checks, result = rehearse(cluster, tmp_path, "--faults", "stop", "--", "workers")
+    assert not list_others(checks) and not any("newer than the rest" in warning for warning in result["warnings"])
 
 
 @pytest.mark.nightly

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from nexus.errors import Error
+from nexus.torch.core.rank import loader_workers
 from nexus.torch.core.rank.activity import activity
 from nexus.torch.core.rank.ending import call_at_any_exit, has_failed
 from nexus.torch.core.rank.task_files import job_ends
@@ -51,6 +52,7 @@ class LastModel:
             return
         if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
             signal.signal(signal.SIGTERM, self)
+            loader_workers.spare_at_stop()
         self._signal = signal.SIGRTMIN + 7  # only the main thread can save, because the script runs in it
         if signal.getsignal(self._signal) == signal.SIG_DFL:
             signal.signal(self._signal, self._save_meanwhile)
@@ -94,7 +96,7 @@ class LastModel:
         if self._has_come:
             return self._end_wait()
         self._has_come = self.is_waiting = True
-        sys.excepthook = lambda *_: None  # the signal has ended the workers of a loader, and that ends the script
+        sys.excepthook = lambda *_: None  # the signal may have ended other processes, and that ends the script
         goes_on = job_ends() or self._is_alone
         if not goes_on:
             self.offer()
