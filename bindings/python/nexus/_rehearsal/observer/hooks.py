@@ -5,8 +5,8 @@ from __future__ import annotations
 import atexit
 import functools
 import logging
-import operator
 import os
+import pkgutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -67,14 +67,22 @@ def _watch_modules(recorder: Recorder) -> None:
     setattr(torch.nn.Module, "__call__", observe_call)  # noqa: B010 - mypy refuses an assignment
 
 
-def _watch_method(recorder: Recorder, module: Any, path: str) -> None:
+def _watch_method(recorder: Recorder, path: str) -> None:
     def observe_method(method: _Function, thing: Any, /, *arguments: Any, **options: Any) -> Any:
         if torch.is_grad_enabled():
             recorder.note_batch((arguments, options))
         return method(thing, *arguments, **options)
 
-    class_name, _, name = path.rpartition(".")
-    _wrap(operator.attrgetter(class_name)(module), name, observe_method)
+    @functools.cache
+    def wrap_once() -> None:
+        class_name, _, name = path.rpartition(".")
+        _wrap(pkgutil.resolve_name(class_name), name, observe_method)
+
+    def observe_init(init: _Function, /, *arguments: Any, **options: Any) -> None:
+        wrap_once()  # earlier, the method's library may be in the middle of its import
+        init(*arguments, **options)
+
+    _wrap(torch.optim.Optimizer, "__init__", observe_init)
 
 
 def _watch_backward(recorder: Recorder) -> None:
@@ -156,8 +164,7 @@ def _watch_runs(recorder: Recorder, plan: Plan, on_import: OnImport) -> None:
 def install(plan: Plan, on_import: OnImport) -> None:
     recorder = Recorder(plan)
     if watched := os.environ.get(WATCH_VARIABLE):
-        module_name, _, path = watched.partition(":")
-        on_import(module_name, lambda module: _watch_method(recorder, module, path))
+        _watch_method(recorder, watched)
     else:
         _watch_modules(recorder)
     _watch_backward(recorder)
