@@ -6,7 +6,6 @@ The ranks have PyTorch 1.13, which starts quickly. test_trainer_programs.py rehe
 import json
 import os
 import re
-import shutil
 import signal
 import subprocess
 import sys
@@ -17,7 +16,8 @@ from conftest import NEXUS, Cluster, until
 
 
 def start(cluster, folder, *words):
-    shutil.copy(Path(__file__).with_name("rehearsed.py"), folder)
+    script = Path(__file__).with_name("rehearsed.py").read_text()
+    (folder / "rehearsed.py").write_text(f"{script}# {folder}\n")  # the purge of another test must not delete it
     path = f"PATH={Path(sys.executable).parent}:/usr/bin:/bin"
     command = [NEXUS, "job", "rehearse", "rehearsed.py", "--dir", cluster, "--env", path, *words]
     return subprocess.Popen(

@@ -18,6 +18,8 @@ Spec = dict[str, Any]
 #: Exit codes of the command: the cluster is not there, or does not accept the user.
 _EXITS_OF_ACCESS = (69, 75, 77)
 _EXIT_UNAVAILABLE = 69
+#: A purge waits for one master. Until the others have deleted the files, a job with the same files may be refused.
+_SETTLE_S = 1.5
 
 
 class CommandError(Exception):
@@ -151,3 +153,4 @@ class Cluster:
                 time.sleep(0.3)
         if self.jobs:
             self.call("job", "purge", *self.jobs)
+            time.sleep(_SETTLE_S)
