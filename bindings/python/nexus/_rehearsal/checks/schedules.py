@@ -21,8 +21,8 @@ def _ends_early(found: Variable, wanted: Variable) -> bool:
 
 def check_schedules(comparison: Comparison) -> Finding:
     wanted = {variable.name: variable for variable in comparison.baseline.leaders[0].variables}
-    process = comparison.trial.leaders[-1]  # rank 0 may have the baseline's first batches
-    for found in process.variables:
+    variables = [(process, found) for process in comparison.trial.leaders for found in process.variables]
+    for process, found in variables:
         if found.name in wanted and not _OF_RATE.search(found.name) and _ends_early(found, wanted[found.name]):
             source = "run.progress" if comparison.trial.is_elastic else "len(loader) after the call of diloco"
             return failed(
