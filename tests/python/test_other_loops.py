@@ -112,6 +112,12 @@ def test_moving_averages_without_state_dict_are_restored(caplog):
         assert [average.ema.weight[0, 0].item(), average.shadow["bias"].item()] == pytest.approx([decay] * 2)
 
 
+def test_the_average_of_a_progress_bar_is_no_state():
+    of_bar, of_script = (type("EMA", (), {"__module__": module})() for module in ("tqdm.std", "train"))
+    found = FoundHolders().averages
+    assert of_script in found and of_bar not in found
+
+
 def test_a_frozen_parameter_with_a_gradient_has_thawed_if_an_optimizer_has_it():
     model = nn.Linear(4, 1).requires_grad_(False)
     tensors, optimizers = Tensors.find([model], 2, True), [torch.optim.SGD([model.weight], 0.1)]

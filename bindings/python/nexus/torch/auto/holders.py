@@ -12,6 +12,7 @@ from typing import Any
 
 import torch
 
+from nexus._classes import is_class
 from nexus.errors import Invalid
 from nexus.torch.auto import frames
 from nexus.torch.auto.changes import Changes
@@ -36,9 +37,14 @@ def _has_state(kind: type) -> bool:
     return all(any(name in vars(base) for base in kind.__mro__) for name in ("state_dict", "load_state_dict"))
 
 
+def _is_average(kind: type) -> bool:
+    """A progress bar of tqdm smooths its speed with a class EMA."""
+    return bool(_AVERAGES.search(kind.__name__)) and not is_class(kind, "tqdm.EMA")
+
+
 def _list_candidates() -> Iterable[Any]:
     things = gc.get_objects()
-    kinds = {kind for kind in set(map(type, things)) if _has_state(kind) or _AVERAGES.search(kind.__name__)}
+    kinds = {kind for kind in set(map(type, things)) if _has_state(kind) or _is_average(kind)}
     return (thing for thing in things if type(thing) in kinds)
 
 
