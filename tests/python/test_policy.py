@@ -95,6 +95,11 @@ def test_only_a_long_training_waits_longer_in_its_first_cycles():
     assert not any(choice.overlap for choice in long) and choices(fast(2, total=1500))[0].overlap
 
 
+def test_in_a_long_training_the_outer_rate_falls_while_the_momentum_rises():
+    halfway = choices(fast(0.7, total=1500), 400)[-1]
+    assert 0.3 < halfway.outer_momentum < 0.5 and halfway.outer_lr == 1 - halfway.outer_momentum / 4
+
+
 def test_idle_cores_let_the_link_set_the_cycle():
     situation = Situation(4, 10**9, 16, steps=1, step_seconds=1, link_rate=100 * MBIT)
     assert [policy.choose(Wishes(), replace(situation, cores=cores)).every for cores in (2, 16)] == [467, 69]

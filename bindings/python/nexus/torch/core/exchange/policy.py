@@ -23,7 +23,7 @@ ELEMENTS_MIN = 1 << 14
 SLOW_RATIO = 8
 #: The shares of a cycle: for the work of its exchange, and for waiting that costs less than a late result.
 WORK_SHARE, LATENESS_SHARE = 0.15, 0.08
-#: A training that is long enough to reach steady cycles repays waiting for this share of its first ones.
+#: A long training repays waiting for this share of its first cycles.
 START_SHARE = 0.25
 #: A single wait is costly if it takes this share of its epoch, or of the training.
 WAITING_SHARE = 0.03
@@ -84,6 +84,11 @@ class Situation:
     def work_seconds(self) -> float:
         """The time in which the cores beside the training thread do the work for all parameters."""
         return ELEMENT_WORK_S * self.elements / max(self.cores - 1, 1)
+
+    @property
+    def is_long(self) -> bool:
+        """Whether the training is known to reach steady cycles."""
+        return self.total >= GROWTH * STEADY_STEPS
 
     @property
     def is_slow(self) -> bool:
@@ -171,7 +176,7 @@ def _choose_cycle(wishes: Wishes, situation: Situation, cost: float) -> tuple[in
     work = min(cost, (FIXED_WORK_S + situation.work_seconds) / (situation.step_seconds or 1))
     every = max(min(int(situation.steps / GROWTH), STEADY_STEPS), 1)
     waits_when_steady = cost <= LATENESS_SHARE * STEADY_STEPS and wishes.overlap is None
-    if waits_when_steady and situation.total >= GROWTH * STEADY_STEPS:
+    if waits_when_steady and situation.is_long:
         return max(every, math.ceil(cost / START_SHARE)), 0
     every = max(every, math.ceil(work / WORK_SHARE))
     if wishes.overlap is not None:
@@ -207,13 +212,14 @@ def choose_outer_step(wishes: Wishes, situation: Situation, every: int) -> tuple
     lag = situation.period * round(0.02 / (1 - min(max(situation.inner_momentum, 0.9), 0.99))**2)
     # Without a known end the inner rate may never fall. Then the noise that momentum adds stays in the result.
     momentum = min((0.8 if situation.total else 0.7) * risen, every / (every + lag))
-    if not situation.total:
+    has_long_cycles = situation.is_slow and wishes.every is None
+    if not situation.total or (risen < 1 and situation.is_long and not has_long_cycles):
         return 1 - momentum / 4, momentum
     # No later cycle corrects what the last ones overshoot, so the momentum fades.
     later_cycles = max((situation.total - situation.steps) / every - 1, 0)
     momentum = min(momentum, max(later_cycles / (later_cycles + 6), 0.3))
     rate = min(1, 4 * (1 - momentum))
-    if not (situation.is_slow and wishes.every is None):
+    if not has_long_cycles:
         return rate, momentum
     # The cycles of a slow link are too few to build up momentum, so they begin with longer steps.
     shares = (every / max(situation.period, 1) - 10) / 30, later_cycles, (situation.ranks - 1) / 3
