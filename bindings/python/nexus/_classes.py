@@ -1,7 +1,7 @@
 """Recognizes the classes of other libraries, without importing these.
 
-A name alone does not identify a class: ms-swift has a ``BatchSamplerShard`` that is not Accelerate's. The module does not
-count, because libraries move their classes between releases.
+A name alone does not identify a class: ms-swift has a ``BatchSamplerShard`` that is not Accelerate's. The module does
+not count, because libraries move their classes between releases.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ def find_package(kind: type) -> str:
 
 
 def is_class(kind: type, *names: str) -> bool:
-    """Returns whether it is one of these classes. names: each with its package, as in "accelerate.BatchSamplerShard"."""
+    """Returns whether it is one of these classes. Each name has its package: "accelerate.BatchSamplerShard"."""
     return f"{find_package(kind)}.{kind.__name__}" in names
 
 
