@@ -115,7 +115,7 @@ def main() -> None:
         measure(options, runner, wanted)
     runs = report(options, runner, wanted)
     if options.picture:
-        drawn = [run for run in runs if run.row in compared and run.row.has_equal_homes]
+        drawn = [run for run in runs if run.row in compared and run.row.has_equal_homes and run.row.epochs == 1]
         if not drawn:
             raise RuntimeError("cannot draw the picture: no row of the table speed-up with equal homes is measured")
         options.picture.write_text(picture.draw(drawn))
