@@ -1,7 +1,7 @@
 """rivals_bench - the same training under Nexus, torchft, torchrun and Ray Train
 
-docs/benchmarks.md describes the method. In rivals/, work.py is the training, systems.py and learn_*.py set the systems up,
-trial.py measures times, and judge.py accuracy.
+rivals/README.md describes the method. In rivals/, work.py is the training, systems.py and learn_*.py set the systems
+up, trial.py measures times, and judge.py accuracy.
 """
 
 import argparse

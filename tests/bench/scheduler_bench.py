@@ -1,4 +1,4 @@
-"""How fast jobs start, beside Slurm. docs/benchmarks.md describes the method.
+"""How fast jobs start, beside Slurm. scheduler/README.md describes the method.
 
 sections:
   latency     one short job on an idle cluster

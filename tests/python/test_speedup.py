@@ -153,6 +153,17 @@ def test_a_stored_result_serves_only_the_same_job(tmp_path: Path) -> None:
     assert not results.find_run(ROW, 2)
 
 
+def test_the_published_picture_shows_the_published_table() -> None:
+    docs = Path(__file__).parents[2] / "docs"
+    points = picture.read_published()
+    assert (docs / "speed-up.svg").read_text() == picture.draw_points(points)
+    page = (docs / "benchmarks.md").read_text()
+    for point in points:
+        if point.kind != "limit":
+            worker = "yes" if point.has_fast_worker else "no"
+            assert f"| {point.ratio:g} | {point.kind} | {worker} | **{point.mean:g}**" in page
+
+
 def test_the_picture_rises_with_the_uplink() -> None:
     runs = [make_run(), make_run(row=replace(ROW, ratio=400), model=250)]
     lines = ElementTree.fromstring(picture.draw(runs)).findall("{*}polyline")

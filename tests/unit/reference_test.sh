@@ -41,7 +41,7 @@ while read -r message; do
         { echo "docs/operate/troubleshooting.md: no message contains \"$message\""; bad=1; }
 done < <(sed -n 's/^| \(`[^|]*\) | .* | .*/\1/p' docs/operate/troubleshooting.md | grep -oE '`[^`]+`' | tr -d '`')
 
-for page in README.md CONTRIBUTING.md docs/*.md docs/*/*.md docs/examples/*/README.md; do
+for page in README.md CONTRIBUTING.md docs/*.md docs/*/*.md docs/examples/*/README.md tests/bench/{,*/}README.md; do
     for link in $(grep -oE '\]\([^) ]+' "$page" | cut -c3- | grep -vE '^https?:' | sort -u); do
         file=$page
         [ -z "${link%%#*}" ] || file=$(dirname "$page")/${link%%#*}
