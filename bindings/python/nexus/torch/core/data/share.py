@@ -214,8 +214,8 @@ def find_divider(loader: Any, rank: int, world: int) -> str:
 
 def explain_stream(loader: Any, world: int) -> str:
     if derives_from(type(loader), "fastai.DataLoader", "ultralytics.InfiniteDataLoader"):
-        return (f"Nexus cannot divide a {type(loader).__name__}, so each of the {world} ranks trains on all of its data. "
-                "Use the callbacks for fastai or Ultralytics instead, which docs/use/frameworks.md describes")
+        return (f"Nexus cannot divide a {type(loader).__name__}, so each of the {world} ranks trains on all of its "
+                "data. Use the callbacks for fastai or Ultralytics instead, which docs/use/frameworks.md describes")
     text = f"the script must give each of the {world} ranks its own part, and the same number of batches"
     if base_loader(loader) is not loader and can_divide(base_loader(loader)):
         return (f"Nexus does not divide the data of the {type(loader).__name__} around the loader. Pass the DataLoader in "
