@@ -11,6 +11,7 @@ import importlib
 import os
 import signal
 import threading
+from typing import Any
 
 from nexus.torch.core.rank.task_files import job_ends
 
@@ -32,7 +33,7 @@ def _take_signals(parent: int) -> None:
 @functools.cache
 def spare_at_stop() -> None:
     """Holds for the workers that this process forks from now on."""
-    module = importlib.import_module("torch.utils.data._utils.signal_handling")
+    module: Any = importlib.import_module("torch.utils.data._utils.signal_handling")
     set_handlers = module._set_worker_signal_handlers
 
     def set_handlers_and_wait() -> None:
@@ -40,4 +41,4 @@ def spare_at_stop() -> None:
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
         threading.Thread(target=_take_signals, args=(os.getppid(),), name="stop signal", daemon=True).start()
 
-    vars(module)["_set_worker_signal_handlers"] = set_handlers_and_wait
+    module._set_worker_signal_handlers = set_handlers_and_wait
