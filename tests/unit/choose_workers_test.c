@@ -538,8 +538,14 @@ static bool has_lost_gpus (const char *job)
 static void test_ranks_share_only_the_gpus_that_their_owner_holds (void **state)
 {
     (void)state;
-    add_worker (1, "", (resources_t){.cpu = 5, .gpus = 1}, "");
+    add_plain (1, "", 5);
     add_plain (2, "", 2);
+    const worker_t with_gpu = {.key = key_of (1),
+                               .name = "w1",
+                               .session = 1,
+                               .resources = {.cpu = 5, .gpus = 1},
+                               .gpus = {&(gpu_t){.name = "A100", .fault = ""}, 1}};
+    assert_int_equal (COMMAND (&fixture, set_worker, .worker = with_gpu, .heard = true), NEXUS_OK);
     job_spec_t spec = spec_of (1, 0);
     spec.resources.gpus = 1;
     const char *holder = submit (&spec);
