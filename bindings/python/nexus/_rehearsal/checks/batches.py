@@ -252,5 +252,7 @@ def check_batches(comparison: Comparison) -> Finding:
         otherwise = passed("the job trains each sample as often as the baseline")
     else:
         searches += [_find_repeated_batches]
-        otherwise = not_judged("the rows of the model's input are random, are less than an epoch, or are no samples")
+        otherwise = not_judged(
+            "the samples cannot be counted. That needs a whole epoch, and one unchanged sample in each row of the input"
+        )
     return next(filter(None, (search(comparison) for search in searches)), otherwise)

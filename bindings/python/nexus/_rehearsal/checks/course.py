@@ -18,7 +18,7 @@ _PADDING_MAX, _DROPPED_MAX = 0.35, 0.15
 
 def check_baseline(baseline: Trial) -> Finding:
     if baseline.error:
-        return failed(baseline.error, "Let the job succeed on one rank first")
+        return failed(baseline.error, "Fix this error first. It happens without Nexus's training")
     if not baseline.steps:
         return failed(
             "no process has reported a step",

@@ -30,4 +30,4 @@ def check_schedules(comparison: Comparison) -> Finding:
                 f"{found.last:.3g}, and the baseline ends with {wanted[found.name].last:.3g}",
                 f"Compute it from {source}. If it is a warm-up, shorten that for a rehearsal",
             )
-    return passed("no variable of the script ends halfway through its curve")
+    return passed("no schedule in a variable of the script ends too early")

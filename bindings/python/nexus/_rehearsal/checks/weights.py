@@ -125,7 +125,7 @@ def check_buffers(comparison: Comparison) -> Finding:
     by_script = {name for process in comparison.baseline.processes for name in process.replaced_buffers}
     replaced = [name for one in comparison.trial.processes for name in one.replaced_buffers if name not in by_script]
     if not replaced:
-        return passed("no exchange replaces a buffer by very different values")
+        return passed("averaging the buffers changes them little")
     return failed(
         f"the buffer {replaced[0]} has unrelated values on the ranks, as a queue has, and each exchange averages them",
         'Let each rank keep its own: pass buffers="local" to diloco. In an elastic job, use a plain attribute',

@@ -1,4 +1,7 @@
-"""Follows the floats in the variables of the script. Some are schedules, such as the weight of a loss."""
+"""Follows the floats in the variables of the script. Some are schedules, such as the weight of a loss.
+
+It only reads them, and only in a rehearsal. No effect shows such a schedule: a smaller weight even lowers the loss.
+"""
 
 from __future__ import annotations
 
