@@ -30,8 +30,12 @@ def build_wheel_files(stage: Path) -> str:
         return "This folder is not inside the repository of Nexus."
     if not shutil.which("cmake"):
         return "cmake is missing: sudo apt-get install cmake make"
-    configure = subprocess.run(["cmake", "-S", ROOT, "-B", BUILD, "-DNEXUS_WHEEL=ON", "-DCMAKE_BUILD_TYPE=Release"],
-                               stderr=subprocess.PIPE, text=True, check=False)
+    configure = subprocess.run(
+        ["cmake", "-S", ROOT, "-B", BUILD, "-DNEXUS_WHEEL=ON", "-DCMAKE_BUILD_TYPE=Release"],
+        stderr=subprocess.PIPE,
+        text=True,
+        check=False,
+    )
     if configure.returncode:
         return configure.stderr.strip()
     jobs = os.environ.get("CMAKE_BUILD_PARALLEL_LEVEL") or str(len(os.sched_getaffinity(0)))
@@ -52,8 +56,10 @@ def setup_wheel(stage: Path) -> None:
     options = {"build": {"build_base": str(stage / "build")}}
     reason = build_wheel_files(stage)
     if reason:
-        warn("nexus: only the Python client is installed, without libnexus and the nexus command. To get them, run "
-             f"pip install at the root of the repository, on Linux.\n{reason}")
+        warn(
+            "nexus: only the Python client is installed, without libnexus and the nexus command. To get them, run "
+            f"pip install at the root of the repository, on Linux.\n{reason}"
+        )
         setup(options=options)
         return
 
@@ -62,9 +68,11 @@ def setup_wheel(stage: Path) -> None:
             super().run()
             shutil.copytree(stage / "nexus", Path(self.build_lib, "nexus"), dirs_exist_ok=True)
 
-    setup(options={**options, "bdist_wheel": {"plat_name": sysconfig.get_platform()}},
-          cmdclass={"build_py": BuildWithLibrary},
-          data_files=[("bin", [os.path.relpath(path) for path in (stage / "bin").iterdir()])])
+    setup(
+        options={**options, "bdist_wheel": {"plat_name": sysconfig.get_platform()}},
+        cmdclass={"build_py": BuildWithLibrary},
+        data_files=[("bin", [os.path.relpath(path) for path in (stage / "bin").iterdir()])],
+    )
 
 
 if "bdist_wheel" in sys.argv:

@@ -20,8 +20,12 @@ import time
 from pathlib import Path
 
 BUILD = Path(os.environ["NEXUS_BUILD"]).absolute()
-SYSTEMS = {"gloo": "gloo", "Nexus": "nexus", "Nexus, without optimizer and loader": "plain",
-           "DDP of PyTorch, backend nexus": "backend"}
+SYSTEMS = {
+    "gloo": "gloo",
+    "Nexus": "nexus",
+    "Nexus, without optimizer and loader": "plain",
+    "DDP of PyTorch, backend nexus": "backend",
+}
 LAYERS, STEPS = 30, 30
 
 
@@ -56,8 +60,14 @@ def train(system: str, width: int, store: str) -> None:
 
 
 def run_nexus(folder: str, *arguments: str, text: str = "") -> None:
-    done = subprocess.run([BUILD / "nexus", *arguments], input=text, capture_output=True, text=True, check=False,
-                          env={**os.environ, "NEXUS_DIR": folder})
+    done = subprocess.run(
+        [BUILD / "nexus", *arguments],
+        input=text,
+        capture_output=True,
+        text=True,
+        check=False,
+        env={**os.environ, "NEXUS_DIR": folder},
+    )
     if done.returncode:
         raise SystemExit(f"nexus {' '.join(arguments)}: {done.stdout}{done.stderr}")
 
@@ -66,15 +76,27 @@ def measure(folder: str, system: str, width: int) -> list[list[float]]:
     """Returns the peak in GiB and the seconds of each step, for each rank."""
     job = {
         "name": "memory",
-        "command": [os.environ.get("TORCH_PYTHON", sys.executable), str(Path(__file__).absolute()), "--width", str(width),
-                    "--rank-of", system, "--store", f"{folder}.store"],
+        "command": [
+            os.environ.get("TORCH_PYTHON", sys.executable),
+            str(Path(__file__).absolute()),
+            "--width",
+            str(width),
+            "--rank-of",
+            system,
+            "--store",
+            f"{folder}.store",
+        ],
         "gang": {"min": 2},
         "resources": {"cpu": 1},  # a whole worker
         "aggregation": {"shards": 1},
         "restart": {"attempts": 0},
         "max_runtime": "600s",
-        "env": {"NEXUS_BUILD": str(BUILD), "PYTHONPATH": str(BUILD / "python"), "OMP_NUM_THREADS": "1",
-                "PYTHONDONTWRITEBYTECODE": "1"},
+        "env": {
+            "NEXUS_BUILD": str(BUILD),
+            "PYTHONPATH": str(BUILD / "python"),
+            "OMP_NUM_THREADS": "1",
+            "PYTHONDONTWRITEBYTECODE": "1",
+        },
     }
     run_nexus(folder, "job", "submit", "-", "--wait", text=json.dumps(job))
     return [json.loads(Path(f"{folder}.store.{rank}").read_text()) for rank in range(2)]
@@ -91,11 +113,15 @@ def main() -> None:
         train(options.rank_of, options.width, options.store)
         return
     millions = LAYERS * options.width * (options.width + 1) / 1e6
-    print(f"| DDP, {millions:.0f} million parameters | peak of the larger rank, GiB | of the other | median step, s | mean, s | slowest, s |")
+    print(
+        f"| DDP, {millions:.0f} million parameters | peak of the larger rank, GiB | of the other | median step, s | mean, s | slowest, s |"
+    )
     print("| --- " * 6 + "|")
     with tempfile.TemporaryDirectory() as temporary:
         folder = f"{temporary}/nexus"
-        run_nexus(folder, "up", "--port", "0", "--masters", "1", "--workers", "2", "--cpu", "1", "--detach", "--dir", folder)
+        run_nexus(
+            folder, "up", "--port", "0", "--masters", "1", "--workers", "2", "--cpu", "1", "--detach", "--dir", folder
+        )
         try:
             for name, system in SYSTEMS.items():
                 if options.only in (None, system):

@@ -27,17 +27,23 @@ WIDTHS, STEP_SECONDS, GIB = (632, 1184, 2048), 1.0, 2**30
 
 def train(width: int, steps: int, every: int | None) -> dict[str, Any]:
     """Returns what rank 0 has measured, with the peak of the larger rank."""
-    job = Job([PYTHON, str(HERE / "rank.py"), json.dumps([width, steps, STEP_SECONDS, every])], gang={"min": 2},
-              aggregation={"shards": 2})
+    job = Job(
+        [PYTHON, str(HERE / "rank.py"), json.dumps([width, steps, STEP_SECONDS, every])],
+        gang={"min": 2},
+        aggregation={"shards": 2},
+    )
     print(*(line for line in job.wait().splitlines() if line.startswith("nexus:")), sep="\n", file=sys.stderr)
-    first, second = (json.loads(nexus("job", "logs", job.id, "--rank", rank).split("result ")[-1].splitlines()[0])
-                     for rank in "01")
+    first, second = (
+        json.loads(nexus("job", "logs", job.id, "--rank", rank).split("result ")[-1].splitlines()[0]) for rank in "01"
+    )
     return {**first, "peak": max(first["peak"], second["peak"])}
 
 
 def memory(result: dict[str, Any]) -> str:
-    return (f"{result['bytes'] / 4e6:.0f} | {result['alone'] / GIB:.2f} | {result['peak'] / GIB:.2f} | "
-            f"{(result['peak'] - result['alone']) / result['bytes']:.2f}")
+    return (
+        f"{result['bytes'] / 4e6:.0f} | {result['alone'] / GIB:.2f} | {result['peak'] / GIB:.2f} | "
+        f"{(result['peak'] - result['alone']) / result['bytes']:.2f}"
+    )
 
 
 def computing(result: dict[str, Any], steps: slice) -> str:
@@ -46,13 +52,18 @@ def computing(result: dict[str, Any], steps: slice) -> str:
 
 
 def measure_sizes(options: argparse.Namespace) -> None:
-    print("| million parameters | alone, GiB | with diloco, GiB | extra copies | pause of an exchange, s | longest, s | "
-          "copies written for each |\n" + "| --- " * 7 + "|")
+    print(
+        "| million parameters | alone, GiB | with diloco, GiB | extra copies | pause of an exchange, s | longest, s | "
+        "copies written for each |\n" + "| --- " * 7 + "|"
+    )
     with local_cluster():
         for width in options.widths or WIDTHS:
             result = train(width, options.steps or 24, 3)
-            print(f"| {memory(result)} | {statistics.median(result['pauses'][2::3]):.2f} | {max(result['pauses']):.2f} | "
-                  f"{result['written'] / result['exchanges'] / result['bytes']:.1f} |", flush=True)
+            print(
+                f"| {memory(result)} | {statistics.median(result['pauses'][2::3]):.2f} | {max(result['pauses']):.2f} | "
+                f"{result['written'] / result['exchanges'] / result['bytes']:.1f} |",
+                flush=True,
+            )
 
 
 def measure_link(options: argparse.Namespace) -> None:
@@ -60,13 +71,18 @@ def measure_link(options: argparse.Namespace) -> None:
         others = [word for word in sys.argv[1:] if word not in options.parts]
         subprocess.run([HERE / "sites", BUILD, sys.executable, sys.argv[0], "link", *others], check=True)
         return
-    print("\n| million parameters | alone, GiB | with diloco, GiB | extra copies | computing, first half | "
-          "second half, without the last exchange | last exchange, s |\n" + "| --- " * 7 + "|")
+    print(
+        "\n| million parameters | alone, GiB | with diloco, GiB | extra copies | computing, first half | "
+        "second half, without the last exchange | last exchange, s |\n" + "| --- " * 7 + "|"
+    )
     steps = options.steps or 500
     for width in options.widths or WIDTHS[-1:]:
         result = train(width, steps, None)
-        print(f"| {memory(result)} | {computing(result, slice(steps // 2))} | {computing(result, slice(steps // 2, -1))} | "
-              f"{result['pauses'][-1]:.1f} |", flush=True)
+        print(
+            f"| {memory(result)} | {computing(result, slice(steps // 2))} | {computing(result, slice(steps // 2, -1))} | "
+            f"{result['pauses'][-1]:.1f} |",
+            flush=True,
+        )
 
 
 def main() -> None:

@@ -37,7 +37,7 @@ def make_data(folder: Path, size: int, count: int) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.open("wb") as stream:
             for at in range(0, size // count, CHUNK):
-                stream.write((os.urandom(16) + block)[:min(CHUNK, size // count - at)])
+                stream.write((os.urandom(16) + block)[: min(CHUNK, size // count - at)])
 
 
 def run_rank(size: int, count: int) -> None:
@@ -64,7 +64,7 @@ class Server:
 
     def cpu(self) -> float:
         fields = Path(f"/proc/{self.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return sum(map(int, fields[11:15 if self.forks else 13])) / os.sysconf("SC_CLK_TCK")
+        return sum(map(int, fields[11 : 15 if self.forks else 13])) / os.sysconf("SC_CLK_TCK")
 
     def begin(self) -> float:
         Path(f"/proc/{self.pid}/clear_refs").write_text("5")  # resets the peak
@@ -83,12 +83,16 @@ class Step:
 
     def report(self, seconds: float, cpu: float = 0, peak: int = 0) -> None:
         cpus = [("client", cpu)] * bool(peak) + [(server.name, server.cpu() - then) for server, then in self._servers]
-        peaks = [("client", peak)] * bool(peak) + [(server.name, server.peak()) for server, _ in self._servers
-                                                   if not server.forks]
-        print(f"| {self._name} | {'yes' if self._flushes else 'no'} | {seconds:.2f} | "
-              f"{self._size / 1e6 / seconds:.0f} | "
-              f"{', '.join(f'{name} {value * 1e9 / self._size:.1f}' for name, value in cpus)} | "
-              f"{', '.join(f'{name} {value / 1e6:.0f}' for name, value in peaks)} |", flush=True)
+        peaks = [("client", peak)] * bool(peak) + [
+            (server.name, server.peak()) for server, _ in self._servers if not server.forks
+        ]
+        print(
+            f"| {self._name} | {'yes' if self._flushes else 'no'} | {seconds:.2f} | "
+            f"{self._size / 1e6 / seconds:.0f} | "
+            f"{', '.join(f'{name} {value * 1e9 / self._size:.1f}' for name, value in cpus)} | "
+            f"{', '.join(f'{name} {value / 1e6:.0f}' for name, value in peaks)} |",
+            flush=True,
+        )
 
     def run(self, *command: str | Path) -> None:
         os.sync()  # of earlier steps
@@ -117,7 +121,8 @@ def start_sshd(folder: Path, host: str = "127.0.0.1", enter: Sequence[str] = ())
     (folder / "config").write_text(
         f"ListenAddress {host}:{port}\nHostKey {folder}/host\nAuthorizedKeysFile {folder}/user.pub\n"
         f"AllowUsers {pwd.getpwuid(os.getuid()).pw_name}\nAuthenticationMethods publickey\nPermitOpen 127.0.0.1:*\n"
-        f"StrictModes no\nPidFile none\nSetEnv HOME={folder}\n")  # the user's .bashrc would take time
+        f"StrictModes no\nPidFile none\nSetEnv HOME={folder}\n"
+    )  # the user's .bashrc would take time
     if os.getuid() == 0:
         os.makedirs("/run/sshd", 0o755, exist_ok=True)  # sshd needs this empty folder
     with subprocess.Popen([*enter, SSHD, "-D", "-f", folder / "config", "-E", folder / "log"]) as sshd:
@@ -126,9 +131,13 @@ def start_sshd(folder: Path, host: str = "127.0.0.1", enter: Sequence[str] = ())
                 if sshd.poll() is not None:
                     sys.exit(f"files_bench: sshd has ended: {(folder / 'log').read_text()}")
                 time.sleep(0.05)
-            yield Server("sshd", sshd.pid, forks=True), (
-                f"ssh -F none -p {port} -i {folder}/user -o IdentitiesOnly=yes -o IdentityAgent=none -o BatchMode=yes "
-                f"-o UserKnownHostsFile={folder}/known")
+            yield (
+                Server("sshd", sshd.pid, forks=True),
+                (
+                    f"ssh -F none -p {port} -i {folder}/user -o IdentitiesOnly=yes -o IdentityAgent=none -o BatchMode=yes "
+                    f"-o UserKnownHostsFile={folder}/known"
+                ),
+            )
         finally:
             sshd.terminate()
 
@@ -139,10 +148,11 @@ def measure_peers(work: Path, size: int, count: int) -> None:
     with start_sshd(work / "ssh") as (sshd, ssh):
         there, back = ["data/", f"127.0.0.1:{work}/copy"], [f"127.0.0.1:{work}/data/", "copy"]
         for name, flushes, arguments in (
-                ("rsync over ssh, there", False, ["-e", ssh, *there]),
-                ("rsync --fsync over ssh, there", True, ["--fsync", "-e", ssh, *there]),
-                ("rsync over ssh with AES-GCM, there", False, ["-e", f"{ssh} -c aes128-gcm@openssh.com", *there]),
-                ("rsync over ssh, back", False, ["-e", ssh, *back])):
+            ("rsync over ssh, there", False, ["-e", ssh, *there]),
+            ("rsync --fsync over ssh, there", True, ["--fsync", "-e", ssh, *there]),
+            ("rsync over ssh with AES-GCM, there", False, ["-e", f"{ssh} -c aes128-gcm@openssh.com", *there]),
+            ("rsync over ssh, back", False, ["-e", ssh, *back]),
+        ):
             Step(name, flushes, size, [sshd]).run("rsync", "-a", *arguments)
             check_size(Path("copy"), size, count)
             shutil.rmtree("copy")
@@ -174,8 +184,12 @@ def measure_job(size: int, count: int, servers: list[Server]) -> None:
     os.sync()
     step, begun = Step("master to worker", False, size, servers), time.time()
     nexus("worker", "undrain", "w1")
-    with subprocess.Popen([BUILD / "nexus", "job", "logs", "bench-1", "--follow"], stdout=subprocess.PIPE,
-                          stderr=subprocess.DEVNULL, text=True) as logs:
+    with subprocess.Popen(
+        [BUILD / "nexus", "job", "logs", "bench-1", "--follow"],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+        text=True,
+    ) as logs:
         assert logs.stdout
         step.report(float(logs.stdout.readline()) - begun)
         step = Step("outputs to master", True, size, servers)
@@ -191,16 +205,20 @@ def measure_nexus(work: Path, size: int, count: int) -> None:
         Step("Python: submit", True, size, [master]).run(python, "-c", SUBMIT)
     shutil.rmtree(work / "user-cache", ignore_errors=True)  # the command must hash the data, too
     shutil.copy(__file__, "rank.py")
-    Path("job.yaml").write_text(f"name: bench\ncommand: [{python}, -u, rank.py, --rank, '{size}', '{count}']\n"
-                                "files: [rank.py, data]\noutputs: [result]\nrestart: {attempts: 0}\n")
+    Path("job.yaml").write_text(
+        f"name: bench\ncommand: [{python}, -u, rank.py, --rank, '{size}', '{count}']\n"
+        "files: [rank.py, data]\noutputs: [result]\nrestart: {attempts: 0}\n"
+    )
     with start_cluster(work / "cluster") as (master, worker):
         Step("nexus job submit", True, size, [master]).run(command, "job", "submit", "job.yaml")
         Step("nexus job submit, again", False, size, [master]).run(command, "job", "submit", "job.yaml")
         nexus("job", "stop", "bench-2")
         shutil.rmtree("data")
         measure_job(size, count, [master, worker])
-        for name, *fetch in (("nexus job fetch", str(command), "job", "fetch", "bench-1", "fetched"),
-                             ("Python: fetch", python, "-c", FETCH)):
+        for name, *fetch in (
+            ("nexus job fetch", str(command), "job", "fetch", "bench-1", "fetched"),
+            ("Python: fetch", python, "-c", FETCH),
+        ):
             Step(name, False, size, [master]).run(*fetch)
             Step(f"{name}, again", False, size, [master]).run(*fetch)
             check_size(Path("fetched"), size, count)
@@ -217,9 +235,12 @@ def main() -> None:
     os.environ["PYTHONPATH"] = str(BUILD / "python")
     for gigabytes in options.gigabytes:
         size = int(gigabytes * 1e9)
-        print(f"\n{gigabytes:g} GB in {options.files} file{'s' * (options.files != 1)}\n\n"
-              "| way | flushes to disk | seconds | MB/s | processor seconds per GB | peak memory, MB |\n"
-              "| --- | --- | --- | --- | --- | --- |", flush=True)
+        print(
+            f"\n{gigabytes:g} GB in {options.files} file{'s' * (options.files != 1)}\n\n"
+            "| way | flushes to disk | seconds | MB/s | processor seconds per GB | peak memory, MB |\n"
+            "| --- | --- | --- | --- | --- | --- |",
+            flush=True,
+        )
         with tempfile.TemporaryDirectory(prefix="nexus-bench-") as folder:
             os.chdir(folder)
             make_data(Path("data"), size, options.files)

@@ -27,8 +27,13 @@ def main(runs: str = "15") -> None:
 
         def run(*command: str) -> float:
             began = time.perf_counter()
-            subprocess.run(command, env={**os.environ, "NEXUS_DIR": f"{folder}/cluster"}, cwd=folder, check=True,
-                           capture_output=True)
+            subprocess.run(
+                command,
+                env={**os.environ, "NEXUS_DIR": f"{folder}/cluster"},
+                cwd=folder,
+                check=True,
+                capture_output=True,
+            )
             return (time.perf_counter() - began) * 1e3
 
         run(nexus, "up", "--detach", "--port", "0", "--masters", "3", "--workers", "3")

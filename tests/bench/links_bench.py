@@ -70,8 +70,10 @@ class Result(NamedTuple):
 def set_link(link: Link) -> None:
     """Both directions of home's link get these rules. The queue has room for a round trip, as a good router's."""
     queue_kib = max(64, link.mbit * 1000 * link.round_trip_ms // 8 // 1024)
-    rules = (f"rate_kbit={link.mbit * 1000} delay_ms={link.round_trip_ms / 2} queue_kib={queue_kib} "
-             f"loss_percent={link.loss_percent}")
+    rules = (
+        f"rate_kbit={link.mbit * 1000} delay_ms={link.round_trip_ms / 2} queue_kib={queue_kib} "
+        f"loss_percent={link.loss_percent}"
+    )
     path = Path(os.environ["BENCH_RULES"])
     path.with_suffix(".new").write_text(f"home up {rules}\nhome down {rules}\n")
     path.with_suffix(".new").rename(path)
@@ -81,6 +83,7 @@ def set_link(link: Link) -> None:
 @contextlib.contextmanager
 def sites_apart() -> Iterator[None]:
     """Lets hq and home reach only the master, so that their workers need a tunnel."""
+
     def route(verb: str) -> None:
         for site, other in zip(SITES, reversed(SITES.values())):
             subprocess.run(["ip", "-n", site, "route", verb, "prohibit", other], check=True)
@@ -93,10 +96,22 @@ def sites_apart() -> Iterator[None]:
 
 
 def run_job(command: list[str]) -> None:
-    job = {"name": "bench", "gang": {"min": 2}, "resources": {"cpu": 2}, "restart": {"attempts": 0},
-           "max_runtime": f"{TIMEOUT_S}s", "aggregation": {"shards": 2, "codec": "none"}, "command": command}
-    ended = subprocess.run([os.environ["BENCH_NEXUS"], "job", "submit", "-", "--wait"], input=json.dumps(job),
-                           text=True, capture_output=True, check=False)
+    job = {
+        "name": "bench",
+        "gang": {"min": 2},
+        "resources": {"cpu": 2},
+        "restart": {"attempts": 0},
+        "max_runtime": f"{TIMEOUT_S}s",
+        "aggregation": {"shards": 2, "codec": "none"},
+        "command": command,
+    }
+    ended = subprocess.run(
+        [os.environ["BENCH_NEXUS"], "job", "submit", "-", "--wait"],
+        input=json.dumps(job),
+        text=True,
+        capture_output=True,
+        check=False,
+    )
     if ended.returncode:
         raise RuntimeError((ended.stdout + ended.stderr).strip().rpartition("\n")[2].strip())
 
@@ -120,7 +135,14 @@ def measure(name: str, link: Link, options: argparse.Namespace) -> Result:
     system = SYSTEMS[name]
     size = int(options.megabytes * 1e6 or options.seconds * link.guess_rate(system.flows or 32)) // 4 * 4
     with tempfile.TemporaryDirectory(prefix="nexus-bench-") as folder:
-        command = [str(BUILD / "tests" / system.program), f"{folder}/round", str(size), str(1 + options.rounds), "1", "0"]
+        command = [
+            str(BUILD / "tests" / system.program),
+            f"{folder}/round",
+            str(size),
+            str(1 + options.rounds),
+            "1",
+            "0",
+        ]
         with sites_apart() if system.tunnel else contextlib.nullcontext():
             if system.program == "nexus_rank":
                 run_job([*command, "ordinary"])
@@ -130,8 +152,14 @@ def measure(name: str, link: Link, options: argparse.Namespace) -> Result:
     rate = link.mbit * 1e6 / 8
     print(f"{link}: {system.title}, {size / 1e6:.1f} MB:", *(f"{line[0]:.2f} s" for line in lines), file=sys.stderr)
     rounds = [line[0] for line in lines[1:]]
-    return Result(name, link, size, rounds, size / statistics.median(rounds) / rate,
-                  statistics.median(line[1] / line[0] for line in lines[1:]) / rate)
+    return Result(
+        name,
+        link,
+        size,
+        rounds,
+        size / statistics.median(rounds) / rate,
+        statistics.median(line[1] / line[0] for line in lines[1:]) / rate,
+    )
 
 
 def print_table(results: list[Result], names: list[str], links: list[Link]) -> None:
@@ -143,14 +171,25 @@ def print_table(results: list[Result], names: list[str], links: list[Link]) -> N
 
 
 def parse_options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="tests/bench/run links", description="""Sums a tensor over an emulated link
-        with Nexus, directly and through a tunnel, and with gloo, beside plain TCP flows. Takes four minutes.""")
-    parser.add_argument("--loss", nargs="+", type=float, default=[0, 0.1, 1], metavar="PERCENT",
-                        help="packets that are lost in each direction, for each row; default: 0 0.1 1")
+    parser = argparse.ArgumentParser(
+        prog="tests/bench/run links",
+        description="""Sums a tensor over an emulated link
+        with Nexus, directly and through a tunnel, and with gloo, beside plain TCP flows. Takes four minutes.""",
+    )
+    parser.add_argument(
+        "--loss",
+        nargs="+",
+        type=float,
+        default=[0, 0.1, 1],
+        metavar="PERCENT",
+        help="packets that are lost in each direction, for each row; default: 0 0.1 1",
+    )
     parser.add_argument("--only", nargs="+", choices=SYSTEMS, default=list(SYSTEMS), help="these columns")
     parser.add_argument("--mbit", type=float, default=100, help="rate of the link; default: 100")
     parser.add_argument("--round-trip", type=float, default=100, metavar="MS", help="default: 100")
-    parser.add_argument("--seconds", type=float, default=4, help="a tensor is so large that a round should take this long")
+    parser.add_argument(
+        "--seconds", type=float, default=4, help="a tensor is so large that a round should take this long"
+    )
     parser.add_argument("--megabytes", type=float, default=0, help="one size for all tensors instead")
     parser.add_argument("--rounds", type=int, default=2, metavar="N", help="that count; default: 2")
     parser.add_argument("--quick", dest="rounds", action="store_const", const=1, help="one round")

@@ -53,17 +53,25 @@ def measure_training(job: Job, repeats: int) -> None:
             os.unlink("model")
             begins = wait_for_rounds(job, 2)
     rounds = list(pairwise(begins[first:]))
-    disturbed = {span: [(a, b) for a, b in rounds if a < span[1] and b > span[0]] for way in WAYS for span in spans[way]}
+    disturbed = {
+        span: [(a, b) for a, b in rounds if a < span[1] and b > span[0]] for way in WAYS for span in spans[way]
+    }
     quiet = sorted(b - a for a, b in rounds if not any((a, b) in some for some in disturbed.values()))
     usual = statistics.median(quiet)
-    print(f"An undisturbed round takes {usual:.2f} s ({quiet[0]:.2f} to {quiet[-1]:.2f}).\n\n"
-          "| while it trains | seconds | the training loses, s | range, s | with one every 10 minutes | every hour |\n"
-          + "| --- " * 6 + "|")
+    print(
+        f"An undisturbed round takes {usual:.2f} s ({quiet[0]:.2f} to {quiet[-1]:.2f}).\n\n"
+        "| while it trains | seconds | the training loses, s | range, s | with one every 10 minutes | every hour |\n"
+        + "| --- " * 6
+        + "|"
+    )
     for way in WAYS:
         losses = [sum(b - a - usual for a, b in disturbed[span]) for span in spans[way]]
         lost = statistics.median(losses)
-        print(f"| {way} | {statistics.median(end - begun for begun, end in spans[way]):.1f} | {lost:.2f} | "
-              f"{min(losses):.2f} to {max(losses):.2f} | {lost / 600:.2%} | {lost / 3600:.2%} |", flush=True)
+        print(
+            f"| {way} | {statistics.median(end - begun for begun, end in spans[way]):.1f} | {lost:.2f} | "
+            f"{min(losses):.2f} to {max(losses):.2f} | {lost / 600:.2%} | {lost / 3600:.2%} |",
+            flush=True,
+        )
 
 
 def measure_download(job: Job) -> None:
@@ -71,11 +79,15 @@ def measure_download(job: Job) -> None:
     master = Server("master", int((folder / "m1/node.lock").read_text()))
     nexus("job", "model", job.id, "original")
     size = Path("original").stat().st_size
-    print(f"\n| after the stop, {size / 1e6:.0f} MB | flushes to disk | seconds | MB/s | processor seconds per GB | "
-          "peak memory, MB |\n" + "| --- " * 6 + "|")
+    print(
+        f"\n| after the stop, {size / 1e6:.0f} MB | flushes to disk | seconds | MB/s | processor seconds per GB | "
+        "peak memory, MB |\n" + "| --- " * 6 + "|"
+    )
     Step("cp, sync", True, size, []).run("sh", "-c", "cp --reflink=never original model && sync model")
-    for name, *command in (("nexus job model", str(BUILD / "nexus"), "job", "model", job.id, "model"),
-                           ("the same from Python", sys.executable, "-c", TAKE, job.id)):
+    for name, *command in (
+        ("nexus job model", str(BUILD / "nexus"), "job", "model", job.id, "model"),
+        ("the same from Python", sys.executable, "-c", TAKE, job.id),
+    ):
         os.unlink("model")
         Step(name, True, size, [master]).run(*command)
         if Path("model").stat().st_size != size:
@@ -94,8 +106,11 @@ def main() -> None:
         every, step_seconds = 10, 0.1 if options.quick else max(0.3, millions / 125)
         print(f"\n{millions:g} million parameters, an exchange after {every} steps of {step_seconds:g} s", flush=True)
         with tempfile.TemporaryDirectory(prefix="nexus-bench-") as folder, chdir(folder), local_cluster(2):
-            job = Job([PYTHON, str(RANK), json.dumps([millions, every, step_seconds, options.sgd])], gang={"min": 2},
-                      aggregation={"shards": 2})
+            job = Job(
+                [PYTHON, str(RANK), json.dumps([millions, every, step_seconds, options.sgd])],
+                gang={"min": 2},
+                aggregation={"shards": 2},
+            )
             try:
                 measure_training(job, 1 if options.quick else options.repeats)
             finally:

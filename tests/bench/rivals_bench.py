@@ -52,29 +52,41 @@ VARIANTS = {
     "accuracy": JUDGED,
     "accuracy-link": JUDGED._replace(title="the same at 100 Mbit/s", mbit=100, overlap=19),
     "equal": Variant("equal settings", scenarios=("calm", "slow", "vanish"), is_equal=True, warm_up=1, seconds=15),
-    "equal-large": Variant("equal settings, 100 million", is_equal=True, width=6340, step=2, every=10, warm_up=1,
-                           seconds=15),
+    "equal-large": Variant(
+        "equal settings, 100 million", is_equal=True, width=6340, step=2, every=10, warm_up=1, seconds=15
+    ),
 }
-ROWS = (("useful", "useful steps, % of the ideal", 0), ("pause", "pause of an exchange, s", 2),
-        ("processor", "processor time of a step, ms", 0), ("between", "loss between exchanges, ms a step", 1),
-        ("every", "steps of a cycle", 0), ("sent", "sent in a cycle, MB", 0), ("memory", "memory, GB", 1),
-        ("slow", "one learner 3 times slower: useful steps, %", 0),
-        ("stand", "a machine vanishes: the others stand, s", 1),
-        ("accuracy", "until the accuracy, s", 0))
+ROWS = (
+    ("useful", "useful steps, % of the ideal", 0),
+    ("pause", "pause of an exchange, s", 2),
+    ("processor", "processor time of a step, ms", 0),
+    ("between", "loss between exchanges, ms a step", 1),
+    ("every", "steps of a cycle", 0),
+    ("sent", "sent in a cycle, MB", 0),
+    ("memory", "memory, GB", 1),
+    ("slow", "one learner 3 times slower: useful steps, %", 0),
+    ("stand", "a machine vanishes: the others stand, s", 1),
+    ("accuracy", "until the accuracy, s", 0),
+)
 
 
 def format_range(values, digits, middle=statistics.median, at_least=0.0):
     """An infinite value is a wait whose end was not seen."""
     if not values:
         return ""
-    usual, low, high = (f"over {int(at_least)}" if math.isinf(one) else f"{round(one, digits) + 0:.{digits}f}"
-                        for one in (middle(values), min(values), max(values)))
+    usual, low, high = (
+        f"over {int(at_least)}" if math.isinf(one) else f"{round(one, digits) + 0:.{digits}f}"
+        for one in (middle(values), min(values), max(values))
+    )
     return usual if low == high else f"{usual} ({low} to {high})"
 
 
 def describe_times(runs):
     at_least = min((run["at least"] for run in runs if "at least" in run), default=0)
-    cells = {title: format_range([run[key] for run in runs if key in run], digits, at_least=at_least) for key, title, digits in ROWS}
+    cells = {
+        title: format_range([run[key] for run in runs if key in run], digits, at_least=at_least)
+        for key, title, digits in ROWS
+    }
     counts = [sum(key in run for run in runs) for key in SCENARIOS.values()]
     return {**cells, "runs": ", ".join(str(count) for count in counts if count)}
 
@@ -84,7 +96,11 @@ def print_table(name, runs):
     columns = {SYSTEMS[system].title: describe_times(own) for system, own in found.items()}
     if columns:
         rows = [[title, *(cells[title] for cells in columns.values())] for title in next(iter(columns.values()))]
-        for row in [[VARIANTS[name].title, *columns], ["---"] * (len(columns) + 1), *(row for row in rows if any(row[1:]))]:
+        for row in [
+            [VARIANTS[name].title, *columns],
+            ["---"] * (len(columns) + 1),
+            *(row for row in rows if any(row[1:])),
+        ]:
             print("| " + " | ".join(row) + " |")
         print()
 
@@ -100,19 +116,47 @@ def parse_options():
                 raise argparse.ArgumentTypeError(f"there is no {unknown[0]!r}: choose from {', '.join(known)}")
             return text.split(",")
 
-        return {"type": parse, "default": list(known), "metavar": "NAMES", "help": f"of {','.join(known)}; default: all"}
+        return {
+            "type": parse,
+            "default": list(known),
+            "metavar": "NAMES",
+            "help": f"of {','.join(known)}; default: all",
+        }
 
-    parser = argparse.ArgumentParser(prog="tests/bench/run rivals", description="""Runs the same training under Nexus and its rivals,
-        and prints tables of all runs in the results. It needs root and a quiet machine.""")
+    parser = argparse.ArgumentParser(
+        prog="tests/bench/run rivals",
+        description="""Runs the same training under Nexus and its rivals,
+        and prints tables of all runs in the results. It needs root and a quiet machine.""",
+    )
     parser.add_argument("--variants", **names(VARIANTS))
     parser.add_argument("--systems", **names(SYSTEMS))
     parser.add_argument("--scenarios", **names(SCENARIOS))
-    parser.add_argument("--repeats", type=int, default=3, metavar="N",
-                        help="make runs until the results have so many of each; 0 only prints; default: 3")
-    parser.add_argument("--results", type=Path, default=BUILD / "rivals", metavar="FOLDER",
-                        help="keeps each finished run as a line of runs.jsonl, and the newest logs; default: %(default)s")
-    parser.add_argument("--again", action="store_true", help="first remove the selected variants of the selected systems from the results")
-    parser.add_argument("--patience", type=float, default=45, metavar="SECONDS", help="wait so long after a machine has vanished; default: 45")
+    parser.add_argument(
+        "--repeats",
+        type=int,
+        default=3,
+        metavar="N",
+        help="make runs until the results have so many of each; 0 only prints; default: 3",
+    )
+    parser.add_argument(
+        "--results",
+        type=Path,
+        default=BUILD / "rivals",
+        metavar="FOLDER",
+        help="keeps each finished run as a line of runs.jsonl, and the newest logs; default: %(default)s",
+    )
+    parser.add_argument(
+        "--again",
+        action="store_true",
+        help="first remove the selected variants of the selected systems from the results",
+    )
+    parser.add_argument(
+        "--patience",
+        type=float,
+        default=45,
+        metavar="SECONDS",
+        help="wait so long after a machine has vanished; default: 45",
+    )
     options = parser.parse_args()
     if options.repeats and not Path(DATA).exists():
         parser.exit(69, f"{parser.prog}: {DATA} is missing: cmake/packages build bench installs it\n")
@@ -124,14 +168,21 @@ def parse_options():
 def measure(options, name, system, runs, repeat):
     """Makes a run unless the results have enough. Returns its figures: none if it was not needed, and None if it has failed."""
     variant = VARIANTS[name]
-    scenarios = [one for one in variant.scenarios if one in options.scenarios and (one != "vanish" or SYSTEMS[system].merges)
-                 and sum(SCENARIOS[one] in run for run in runs) <= repeat]
+    scenarios = [
+        one
+        for one in variant.scenarios
+        if one in options.scenarios
+        and (one != "vanish" or SYSTEMS[system].merges)
+        and sum(SCENARIOS[one] in run for run in runs) <= repeat
+    ]
     if not scenarios:
         return {}
     environment = subprocess.check_output([Path(__file__).parents[1] / "pypi", "rivals"], text=True).strip()
     settings = {"environment": environment, "data": str(DATA)}
-    return trial.run({**settings, **variant._asdict(), "system": system, "scenarios": scenarios, "patience": options.patience},
-                     options.results / f"{name}-{system}")
+    return trial.run(
+        {**settings, **variant._asdict(), "system": system, "scenarios": scenarios, "patience": options.patience},
+        options.results / f"{name}-{system}",
+    )
 
 
 def main():
@@ -140,12 +191,14 @@ def main():
     options.results.mkdir(parents=True, exist_ok=True)
     path = options.results / "runs.jsonl"
     runs = [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
-    chosen = [(name, system) for name in options.variants for system in options.systems if system in VARIANTS[name].systems]
+    chosen = [
+        (name, system) for name in options.variants for system in options.systems if system in VARIANTS[name].systems
+    ]
     if options.again:
         runs = [run for run in runs if (run["variant"], run["system"]) not in chosen]
         path.write_text("".join(json.dumps(run) + "\n" for run in runs))
     for repeat in range(options.repeats):
-        for name, system in chosen[::-1 if repeat % 2 else 1]:  # so that a drift of the machine's speed favours none
+        for name, system in chosen[:: -1 if repeat % 2 else 1]:  # so that a drift of the machine's speed favours none
             began, figures = time.time(), measure(options, name, system, select(runs, name, system), repeat)
             if figures is None:
                 has_failed = True

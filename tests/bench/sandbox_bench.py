@@ -27,7 +27,9 @@ def run(command: str) -> str:
 
 
 def start_registry(stack: ExitStack) -> str:
-    Path("registry.yaml").write_text('version: 0.1\nstorage: {filesystem: {rootdirectory: images}}\nhttp: {addr: "127.0.0.1:0"}')
+    Path("registry.yaml").write_text(
+        'version: 0.1\nstorage: {filesystem: {rootdirectory: images}}\nhttp: {addr: "127.0.0.1:0"}'
+    )
     stack.callback(subprocess.Popen("exec docker-registry serve registry.yaml >registry.log 2>&1", shell=True).kill)
     for _ in range(100):
         time.sleep(0.2)
@@ -37,8 +39,10 @@ def start_registry(stack: ExitStack) -> str:
 
 
 def push(folder: str, name: str) -> None:
-    run(f"umoci insert --rootless --image layout:image {folder} / && rm -r {folder} && "
-        f"skopeo copy --quiet --dest-tls-verify=false oci:layout:image docker://{name}")
+    run(
+        f"umoci insert --rootless --image layout:image {folder} / && rm -r {folder} && "
+        f"skopeo copy --quiet --dest-tls-verify=false oci:layout:image docker://{name}"
+    )
 
 
 def time_start(command: str) -> float:
@@ -54,7 +58,9 @@ def count_memory(pid: str) -> int:
     """Returns the proportional set size of a process and its descendants, in bytes."""
     with suppress(OSError, TypeError):  # it has ended
         children = " ".join(file.read_text() for file in Path(f"/proc/{pid}/task").glob("*/children")).split()
-        return 1024 * int(re.search(r"Pss: *(\d+)", Path(f"/proc/{pid}/smaps_rollup").read_text())[1]) + sum(map(count_memory, children))
+        return 1024 * int(re.search(r"Pss: *(\d+)", Path(f"/proc/{pid}/smaps_rollup").read_text())[1]) + sum(
+            map(count_memory, children)
+        )
     return 0
 
 
@@ -62,8 +68,10 @@ def main(runs: str = "31", gigabytes: str = "5") -> None:
     with ExitStack() as stack:
         os.chdir(stack.enter_context(tempfile.TemporaryDirectory()))
         registry = start_registry(stack)
-        run("umoci init --layout layout && umoci new --image layout:image && mkdir small && "
-            "cp --parents /bin/date $(ldd /bin/date | grep -o '/[^ ]*') small")
+        run(
+            "umoci init --layout layout && umoci new --image layout:image && mkdir small && "
+            "cp --parents /bin/date $(ldd /bin/date | grep -o '/[^ ]*') small"
+        )
         push("small", f"{registry}/small")
         digest = run(f"skopeo inspect --tls-verify=false --format '{{{{.Digest}}}}' docker://{registry}/small")
         for name, option in (("plain", ""), ("isolated", "--isolate")):
@@ -71,16 +79,22 @@ def main(runs: str = "31", gigabytes: str = "5") -> None:
             stack.callback(run, f"{NEXUS} down --dir {name}")
         Path("job.yaml").write_text('{name: date, command: [/bin/date, "+%s.%N"]}')
         submit = f"{NEXUS} job submit job.yaml --dir "
-        commands = {"by itself": "/bin/date +%s.%N", "bubblewrap": f"{BUBBLEWRAP} /bin/date +%s.%N",
-                    "job": submit + "plain", "isolated job": submit + "isolated",
-                    "cached image, by digest": f"{submit}isolated --image {registry}/small@{digest}",
-                    "cached image, by tag": f"{submit}isolated --image {registry}/small"}
+        commands = {
+            "by itself": "/bin/date +%s.%N",
+            "bubblewrap": f"{BUBBLEWRAP} /bin/date +%s.%N",
+            "job": submit + "plain",
+            "isolated job": submit + "isolated",
+            "cached image, by digest": f"{submit}isolated --image {registry}/small@{digest}",
+            "cached image, by tag": f"{submit}isolated --image {registry}/small",
+        }
         turns = [[time_start(command) for command in commands.values()] for _ in range(int(runs) + 1)][1:]
         for name, times in zip(commands, zip(*turns, strict=True), strict=True):
             print(f"{name:24} {statistics.median(times):6.1f} ms ({min(times):.1f} to {max(times):.1f})", flush=True)
 
         for layer in range(int(gigabytes)):
-            run(f"mkdir large && head -c 500MB /dev/urandom >large/{layer} && head -c 500MB /dev/urandom | split -b 50kB -a 4 - large/{layer}-")
+            run(
+                f"mkdir large && head -c 500MB /dev/urandom >large/{layer} && head -c 500MB /dev/urandom | split -b 50kB -a 4 - large/{layer}-"
+            )
             push("large", f"{registry}/large")
         if int(gigabytes):
             run("rm -r layout")
@@ -90,7 +104,9 @@ def main(runs: str = "31", gigabytes: str = "5") -> None:
                 peak = max(peak, count_memory(worker))
                 time.sleep(0.1)
             assert not job.returncode
-            print(f"a pull of {gigabytes} GB: {time.time() - began:.0f} s; the worker and its processes need {peak / 1e6:.0f} MB")
+            print(
+                f"a pull of {gigabytes} GB: {time.time() - began:.0f} s; the worker and its processes need {peak / 1e6:.0f} MB"
+            )
 
 
 if __name__ == "__main__":

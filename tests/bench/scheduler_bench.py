@@ -35,21 +35,40 @@ def numbers(text: str) -> list[int]:
 
 
 def parse_options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser("tests/bench/run scheduler", description=__doc__,
-                                     formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        "tests/bench/run scheduler", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     add = parser.add_argument
     add("sections", nargs="*", metavar="SECTION", help="default: all")
     add("--only", type=lambda text: text.split(","), default=list(SYSTEMS), metavar="SYSTEMS", help="default: all")
-    add("--slots", type=numbers, default=[8, 128],
-        help="cores that the worker and slurmd offer; only throughput uses more than the lowest; default: 8,128")
+    add(
+        "--slots",
+        type=numbers,
+        default=[8, 128],
+        help="cores that the worker and slurmd offer; only throughput uses more than the lowest; default: 8,128",
+    )
     add("--runs", type=int, default=15, help="runs for each time; default: 15")
     add("--jobs", type=int, default=300, help="jobs for each rate; default: 300")
-    add("--queues", type=numbers, default=[0, 5000, 50000], metavar="LENGTHS",
-        help="numbers of waiting gangs; default: 0,5000,50000")
-    add("--slurm-queue", type=int, default=5000, metavar="LENGTH",
-        help="the longest queue for Slurm, which needs an sbatch for each gang; default: 5000")
-    add("--slurm-parameters", default="batch_sched_delay=0,sched_min_interval=0", metavar="TEXT",
-        help="its SchedulerParameters; default: %(default)s")
+    add(
+        "--queues",
+        type=numbers,
+        default=[0, 5000, 50000],
+        metavar="LENGTHS",
+        help="numbers of waiting gangs; default: 0,5000,50000",
+    )
+    add(
+        "--slurm-queue",
+        type=int,
+        default=5000,
+        metavar="LENGTH",
+        help="the longest queue for Slurm, which needs an sbatch for each gang; default: 5000",
+    )
+    add(
+        "--slurm-parameters",
+        default="batch_sched_delay=0,sched_min_interval=0",
+        metavar="TEXT",
+        help="its SchedulerParameters; default: %(default)s",
+    )
     add("--workers", type=int, default=5000, help="simulated workers; default: 5000")
     options = parser.parse_args()
     for name in sorted({*options.sections} - {*SECTIONS} | {*options.only} - {*SYSTEMS}):
@@ -112,14 +131,23 @@ class Bench:
     def throughput(self) -> None:
         print_head("jobs a second", "slots", "run each job and wait", "submit each job", "submit one array")
         for name in self.systems():
-            for slots in self.options.slots[:None if name in ("nexus", "slurm") else 1]:
+            for slots in self.options.slots[: None if name in ("nexus", "slurm") else 1]:
                 with self.start(name, slots) as system:
-                    print_row(SYSTEMS[name], str(slots) if system else "",
-                              *real_jobs.throughput(system, self.work, self.options.jobs))
+                    print_row(
+                        SYSTEMS[name],
+                        str(slots) if system else "",
+                        *real_jobs.throughput(system, self.work, self.options.jobs),
+                    )
 
     def queue(self) -> None:
-        print_head("", "waiting gangs", "urgent job, ms", "memory, MB (without mapped files)", "peak, MB",
-                   "gangs submitted a second")
+        print_head(
+            "",
+            "waiting gangs",
+            "urgent job, ms",
+            "memory, MB (without mapped files)",
+            "peak, MB",
+            "gangs submitted a second",
+        )
         for name in self.systems(("nexus", "slurm")):
             lengths = [n for n in self.options.queues if name != "slurm" or n <= self.options.slurm_queue]
             with self.start(name, self.slots) as system:

@@ -101,8 +101,9 @@ def measure(nexus: str, site: str, host: str, folder: str) -> None:
     with start_sshd(Path(folder), host, ["nsenter", f"--net=/run/netns/{site}"]) as (_, line):
         ssh = [*line.split(), "-q", host]
         for name, run, shell, forwarder in (
-                ("Nexus", inside, inside, [nexus, "job", "forward", "serve-1", str(PORT), "--port", str(PORT + 1)]),
-                ("ssh", ssh, [*ssh, "-t"], [*ssh, "-N", "-L", f"{PORT + 1}:127.0.0.1:{PORT}"])):
+            ("Nexus", inside, inside, [nexus, "job", "forward", "serve-1", str(PORT), "--port", str(PORT + 1)]),
+            ("ssh", ssh, [*ssh, "-t"], [*ssh, "-N", "-L", f"{PORT + 1}:127.0.0.1:{PORT}"]),
+        ):
             start = statistics.median(time_start([*run, "true"]) for _ in range(5))
             key = time_terminal([*shell, "printf !; exec cat"])
             print(f"| {link} | {name} | {start:.0f} | {key:.2f} | {forward(forwarder):.1f} |", flush=True)
@@ -114,9 +115,19 @@ def measure(nexus: str, site: str, host: str, folder: str) -> None:
 def main() -> None:
     print("| link | | a command, ms | a keystroke, ms | a port, MB/s |\n| --- | --- | --- | --- | --- |", flush=True)
     for link in ("", "rate_kbit=100000 delay_ms=20 queue_kib=512"):
-        subprocess.run(["unshare", "-nm", "bash", "-c", SITES, "tests/topologies/sites",
-                        os.path.abspath(os.environ["NEXUS_BUILD"])], check=True,
-                       env={**os.environ, "WAN_INSIDE": "yes", "LINK": link, "BENCH": os.path.abspath(__file__)})
+        subprocess.run(
+            [
+                "unshare",
+                "-nm",
+                "bash",
+                "-c",
+                SITES,
+                "tests/topologies/sites",
+                os.path.abspath(os.environ["NEXUS_BUILD"]),
+            ],
+            check=True,
+            env={**os.environ, "WAN_INSIDE": "yes", "LINK": link, "BENCH": os.path.abspath(__file__)},
+        )
 
 
 if __name__ == "__main__":

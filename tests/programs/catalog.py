@@ -38,13 +38,21 @@ class Program:
 PROGRAMS = {
     "sft_lora": Program("language", "texts", "language", Size(128, 3e-2, 96), Size(64, 3e-3, 64), "steps"),
     "dpo": Program("language", "preferences", "preference", Size(132, 3e-3), Size(52, 3e-4)),
-    "grpo": Program("language", "prompts", "reward", Size(66, 1e-2), Size(22, 2e-4), watch="trl:GRPOTrainer.compute_loss"),
+    "grpo": Program(
+        "language", "prompts", "reward", Size(66, 1e-2), Size(22, 2e-4), watch="trl:GRPOTrainer.compute_loss"
+    ),
     "seq2seq": Program("translator", "translations", "translation", Size(268, 1e-2), Size(60, 1e-3)),
     "embeddings": Program("encoder", "pairs", "ranking", Size(260, 1e-2), Size(132, 3e-4)),
     "whisper": Program("whisper", "speech", "transcription", Size(128, 1e-2, 96), Size(32, 3e-4, 48), "steps"),
     "timm_classifier": Program("resnet", "images", "image_classes", Size(260, 3e-3), Size(196, 5e-3, side=40)),
-    "diffusion": Program("unet", "images", "denoising", Size(260, 1e-2), Size(100, 1e-3, side=8),
-                         watch="diffusers:DDPMScheduler.add_noise"),
+    "diffusion": Program(
+        "unet",
+        "images",
+        "denoising",
+        Size(260, 1e-2),
+        Size(100, 1e-3, side=8),
+        watch="diffusers:DDPMScheduler.add_noise",
+    ),
     "lightning_classifier": Program("resnet", "images", "image_classes", Size(260, 3e-3), Size(196, 5e-3, side=40)),
     "accelerate_classifier": Program("encoder", "labelled", "text_classes", Size(260, 1e-2), Size(388, 1e-3)),
     "nanogpt": Program("language", "book", "language", Size(512, 1e-2, 80), Size(512, 1e-3, 40), "draws"),
@@ -62,7 +70,9 @@ class Setting:
     victim: int = 0
 
     def __str__(self):
-        return f"{'elastic' if self.elastic else 'fixed'}-{self.processes}-{self.fault}" + f"-{self.victim}" * (self.fault in ("kill", "drain"))
+        return f"{'elastic' if self.elastic else 'fixed'}-{self.processes}-{self.fault}" + f"-{self.victim}" * (
+            self.fault in ("kill", "drain")
+        )
 
 
 def cover(seed):

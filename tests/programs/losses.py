@@ -33,6 +33,7 @@ def load(kind, folder):
 
 def read_images(data):
     from torchvision import datasets, transforms
+
     images = datasets.ImageFolder(data, transforms.ToTensor())
     return torch.stack([x for x, _ in images]), torch.tensor(images.targets)
 
@@ -41,6 +42,7 @@ def language(saved, model, data):
     net = hf.AutoModelForCausalLM.from_pretrained(model)
     if saved and (saved / "adapter_config.json").exists():
         import peft
+
         net = peft.PeftModel.from_pretrained(net, saved)
     elif saved:
         net.load_state_dict(torch.load(saved / "model.pt"))
@@ -68,18 +70,23 @@ def reward(saved, model, data):
     net, tokenizer = load(hf.AutoModelForCausalLM, saved or model), hf.AutoTokenizer.from_pretrained(model)
     batch = encode(model, [row["prompt"] for row in read_rows(data)])
     logits = net(**batch).logits[range(len(batch.input_ids)), batch.attention_mask.sum(1) - 1]
-    is_short = [float(len(tokenizer.decode([token], skip_special_tokens=True)) <= 5) for token in range(logits.shape[1])]
+    is_short = [
+        float(len(tokenizer.decode([token], skip_special_tokens=True)) <= 5) for token in range(logits.shape[1])
+    ]
     return (logits.softmax(1) @ torch.tensor(is_short)).mean()
 
 
 def translation(saved, model, data):
     rows = read_rows(data)
-    return load(hf.AutoModelForSeq2SeqLM, saved or model)(**encode(model, [row["source"] for row in rows]),
-                                                          labels=as_labels(encode(model, [row["target"] for row in rows]))).loss
+    return load(hf.AutoModelForSeq2SeqLM, saved or model)(
+        **encode(model, [row["source"] for row in rows]),
+        labels=as_labels(encode(model, [row["target"] for row in rows])),
+    ).loss
 
 
 def ranking(saved, model, data):
     from sentence_transformers import SentenceTransformer
+
     net, rows = SentenceTransformer(str(saved or model)), read_rows(data)
     anchors, positives = (net.encode([row[column] for row in rows]) for column in ("anchor", "positive"))
     return functional.cross_entropy(20 * net.similarity(anchors, positives), torch.arange(len(rows)))
@@ -87,13 +94,16 @@ def ranking(saved, model, data):
 
 def transcription(saved, model, data):
     rows = read_rows(data)[:16]
-    features = hf.AutoFeatureExtractor.from_pretrained(model)([row["audio"] for row in rows], sampling_rate=16000, return_tensors="pt")
+    features = hf.AutoFeatureExtractor.from_pretrained(model)(
+        [row["audio"] for row in rows], sampling_rate=16000, return_tensors="pt"
+    )
     labels = as_labels(encode(model, [row["sentence"] for row in rows]))
     return load(hf.WhisperForConditionalGeneration, saved or model)(features.input_features, labels=labels).loss
 
 
 def image_classes(saved, model, data):
     import timm
+
     net, (x, y) = timm.create_model(f"local-dir:{model}", pretrained=True, num_classes=3).eval(), read_images(data)
     if saved and (checkpoint := next(saved.glob("*.ckpt"), None)):
         torch.nn.ModuleDict({"net": net}).load_state_dict(torch.load(checkpoint)["state_dict"])
@@ -104,6 +114,7 @@ def image_classes(saved, model, data):
 
 def denoising(saved, model, data):
     import diffusers
+
     clean = read_images(data)[0][::4] * 2 - 1
     noise, timesteps = torch.randn_like(clean), torch.linspace(0, 999, len(clean)).long()
     noisy = diffusers.DDPMScheduler().add_noise(clean, noise, timesteps)

@@ -33,17 +33,23 @@ def _command(function: Callable[..., None], arguments: tuple[object, ...]) -> li
 
 def _environment() -> dict[str, str]:
     libraries = f"{BUILD / 'tests/doubles'}:{os.environ.get('LD_LIBRARY_PATH', '')}".strip(":")
-    return {"PYTHONPATH": f"{BUILD / 'python'}:{Path(__file__).parent}:{FOLDER}", "LD_LIBRARY_PATH": libraries,
-            "STANDIN_CACHE": os.environ["STANDIN_CACHE"], "OMP_NUM_THREADS": "1"}
+    return {
+        "PYTHONPATH": f"{BUILD / 'python'}:{Path(__file__).parent}:{FOLDER}",
+        "LD_LIBRARY_PATH": libraries,
+        "STANDIN_CACHE": os.environ["STANDIN_CACHE"],
+        "OMP_NUM_THREADS": "1",
+    }
 
 
 class DeviceCluster(Cluster):
     """Each rank of its jobs has the stand-in."""
 
-    def submit(self, function: Callable[..., None], *arguments: object, env: dict[str, str] | None = None,
-               **fields: Any) -> str:
-        return super().submit(function, *arguments, command=_command(function, arguments),
-                              env={**_environment(), **(env or {})}, **fields)
+    def submit(
+        self, function: Callable[..., None], *arguments: object, env: dict[str, str] | None = None, **fields: Any
+    ) -> str:
+        return super().submit(
+            function, *arguments, command=_command(function, arguments), env={**_environment(), **(env or {})}, **fields
+        )
 
 
 @pytest.fixture(scope="session")
@@ -66,9 +72,15 @@ def device_cluster(standin_path: Path, cluster: Cluster) -> DeviceCluster:
 @pytest.fixture(scope="session")
 def on_device(standin_path: Path) -> Callable[..., str]:
     """Calls a function outside a job, and returns what it has printed."""
+
     def run(function: Callable[..., None], *arguments: object) -> str:
-        done = subprocess.run(_command(function, arguments), env={**os.environ, **_environment()}, capture_output=True,
-                              text=True, timeout=300)
+        done = subprocess.run(
+            _command(function, arguments),
+            env={**os.environ, **_environment()},
+            capture_output=True,
+            text=True,
+            timeout=300,
+        )
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 

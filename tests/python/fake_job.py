@@ -46,8 +46,14 @@ class Parameters:
 class Job:
     """fault: is called before each turn of a rank, with the number of that turn."""
 
-    def __init__(self, folder: Path, world: int, program: Callable[[Rank], Any], seed: int = 0,
-                 fault: Callable[[Job, int], None] = lambda job, turn: None):
+    def __init__(
+        self,
+        folder: Path,
+        world: int,
+        program: Callable[[Rank], Any],
+        seed: int = 0,
+        fault: Callable[[Job, int], None] = lambda job, turn: None,
+    ):
         self.folder, self.world, self.program = folder, world, program
         self._fault, self._chance = fault, random.Random(seed)
         self.parameters: dict[str, Parameters] = defaultdict(Parameters)
@@ -152,8 +158,17 @@ class Rank:
         base.fill_(float("nan"))  # it belongs to the call
         return SimpleNamespace(done=done, wait=wait, add_done_callback=lambda _: None)
 
-    def base(self, base: torch.Tensor, *, name: str, create: bool = True, version: int | None = None,
-             async_op: bool = False, known: bytes | None = None, timeline: int = 0) -> Any:
+    def base(
+        self,
+        base: torch.Tensor,
+        *,
+        name: str,
+        create: bool = True,
+        version: int | None = None,
+        async_op: bool = False,
+        known: bytes | None = None,
+        timeline: int = 0,
+    ) -> Any:
         def close(held: Parameters, pushes: list[Any]) -> None:
             held.values = pushes[0]
 
@@ -176,11 +191,22 @@ class Rank:
         if create and known and all(known) and held.version == 0 and torch.equal(base, held.values):
             self._versions[name] = 0
             return SimpleNamespace(wait=lambda _seconds=None: 0, done=lambda: True)
-        call = self._push(name, base, base.clone(), close) if create and held.version < 0 else SimpleNamespace(wait=read)
+        call = (
+            self._push(name, base, base.clone(), close) if create and held.version < 0 else SimpleNamespace(wait=read)
+        )
         return call if async_op else call.wait()
 
-    def merge(self, base: torch.Tensor, sent: torch.Tensor, *, name: str, learning_rate: float, momentum: float,
-              weight: float = 1.0, codec: str) -> Any:
+    def merge(
+        self,
+        base: torch.Tensor,
+        sent: torch.Tensor,
+        *,
+        name: str,
+        learning_rate: float,
+        momentum: float,
+        weight: float = 1.0,
+        codec: str,
+    ) -> Any:
         def close(held: Parameters, pushes: list[Any]) -> None:
             assert {rule for _, _, rule in pushes} == {(learning_rate, momentum)}
             mean = sum(change * share for change, share, _ in pushes) / (sum(share for _, share, _ in pushes) or 1)

@@ -19,9 +19,11 @@ WINDOWS = SYSTEM == "win32"
 O_BINARY = 1 << 30
 #: For each module, the names that both systems lack, and those that only Windows lacks.
 LACKS = {
-    "os": (r".*xattr|sched_.*|memfd_create|O_PATH|O_TMPFILE|posix_f.*|fdatasync|pipe2",
-           r"pread|pwrite|f?statvfs|fchmod|f?chown|gete?[ug]id|fork|register_at_fork|killpg|uname|sysconf|EX_.*|"
-           r"O_(NOFOLLOW|DIRECTORY|CLOEXEC|NONBLOCK)"),
+    "os": (
+        r".*xattr|sched_.*|memfd_create|O_PATH|O_TMPFILE|posix_f.*|fdatasync|pipe2",
+        r"pread|pwrite|f?statvfs|fchmod|f?chown|gete?[ug]id|fork|register_at_fork|killpg|uname|sysconf|EX_.*|"
+        r"O_(NOFOLLOW|DIRECTORY|CLOEXEC|NONBLOCK)",
+    ),
     "fcntl": ("F_.*SEAL.*", ".*"),
     "select": ("epoll", "poll|POLL.*"),
     "selectors": ("EpollSelector", "PollSelector"),
@@ -42,7 +44,9 @@ def load_library(name):
 
 def without_descriptors(function, refuses_open_files=False):
     def call(path, *arguments, **options):
-        if isinstance(path, int) or any(value is not None for name, value in options.items() if name.endswith("dir_fd")):
+        if isinstance(path, int) or any(
+            value is not None for name, value in options.items() if name.endswith("dir_fd")
+        ):
             raise NotImplementedError("dir_fd unavailable on this platform")
         if refuses_open_files and os.path.realpath(path) in map(os.path.realpath, Path("/proc/self/fd").iterdir()):
             raise PermissionError(errno.EACCES, "the file is being used", path)
@@ -73,9 +77,16 @@ def lock(fd, *_):
 DIFFERS = {"sys": {"platform": SYSTEM}, "ctypes": {"CDLL": load_library}}
 if WINDOWS:
     DIFFERS["os"] = {
-        "O_BINARY": O_BINARY, "open": without_descriptors(open_file), "fsync": flush, "access": lambda path, _: os.path.exists(path),
-        **{name: without_descriptors(getattr(os, name)) for name in ("chmod", "listdir", "mkdir", "rmdir", "stat", "utime")},
-        **{name: without_descriptors(getattr(os, name), True) for name in ("rename", "replace", "unlink")}}
+        "O_BINARY": O_BINARY,
+        "open": without_descriptors(open_file),
+        "fsync": flush,
+        "access": lambda path, _: os.path.exists(path),
+        **{
+            name: without_descriptors(getattr(os, name))
+            for name in ("chmod", "listdir", "mkdir", "rmdir", "stat", "utime")
+        },
+        **{name: without_descriptors(getattr(os, name), True) for name in ("rename", "replace", "unlink")},
+    }
 
 
 class Module:
@@ -84,7 +95,7 @@ class Module:
 
     def __getattr__(self, name):
         module = self._real.__name__
-        if re.fullmatch("|".join(LACKS[module][:1 + WINDOWS]), name):
+        if re.fullmatch("|".join(LACKS[module][: 1 + WINDOWS]), name):
             raise AttributeError(f"module {module!r} has no attribute {name!r} on {SYSTEM}")
         return DIFFERS.get(module, {}).get(name) or getattr(self._real, name)
 

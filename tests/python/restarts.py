@@ -19,8 +19,27 @@ from conftest import NEXUS, Cluster, until
 def own_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One master and two workers, which run a copy of the program beside the cluster's directory."""
     cluster = Cluster(tmp_path_factory.mktemp("restart") / "cluster")
-    subprocess.run([shutil.copy(NEXUS, program_of(cluster)), "up", "--port", "0", "--masters", "1", "--workers", "2",
-                    "--sites", "1", "--cpu", "4", "--detach", "--dir", cluster], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run(
+        [
+            shutil.copy(NEXUS, program_of(cluster)),
+            "up",
+            "--port",
+            "0",
+            "--masters",
+            "1",
+            "--workers",
+            "2",
+            "--sites",
+            "1",
+            "--cpu",
+            "4",
+            "--detach",
+            "--dir",
+            cluster,
+        ],
+        check=True,
+        stdout=subprocess.DEVNULL,
+    )
     try:
         yield cluster
     finally:
@@ -47,12 +66,14 @@ def assert_ran_once(cluster: Cluster, job: str) -> None:
     assert all(len(task["runs"]) == 1 for task in show(cluster, job)["tasks"])
 
 
-def assert_same_bits(cluster: Cluster, function: Callable[..., None], stop: Path, *arguments: object, ranks: int,
-                     **fields: Any) -> None:
+def assert_same_bits(
+    cluster: Cluster, function: Callable[..., None], stop: Path, *arguments: object, ranks: int, **fields: Any
+) -> None:
     """Restarts the workers while a job exchanges data without a pause, and compares it with an undisturbed one.
 
     function(stop, steps, *arguments) prints "step N" and, at its end, "result STEPS HASH". It ends after so many
     steps, or when the file stop exists."""
+
     def results(job: str) -> list[tuple[str, str]]:
         assert_ran_once(cluster, job)
         return [re.findall(r"result (\d+) (\w+)", cluster.logs(job, rank))[0] for rank in range(ranks)]

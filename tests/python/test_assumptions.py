@@ -128,8 +128,14 @@ def accumulate(kill, method, stream):
     show(model, *scheduler.get_last_lr())
 
 
-@pytest.mark.parametrize("method, stream", [("diloco", False), pytest.param("diloco", True, marks=pytest.mark.nightly),
-                                            pytest.param("ddp", True, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize(
+    "method, stream",
+    [
+        ("diloco", False),
+        pytest.param("diloco", True, marks=pytest.mark.nightly),
+        pytest.param("ddp", True, marks=pytest.mark.nightly),
+    ],
+)
 def test_a_restart_changes_no_bit(cluster, method, stream):
     check_restart(cluster, accumulate, method, stream)
 
@@ -166,13 +172,22 @@ def draw_batches(kill):
     run = nexus.torch.diloco(model, optimizer, every=4, state=state)
     model.load_state_dict(weights)
     scheduler = torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, 22)
-    scaler = torch.amp.GradScaler("cpu") if hasattr(torch.amp, "GradScaler") else torch.cuda.amp.GradScaler(enabled=False)
+    scaler = (
+        torch.amp.GradScaler("cpu") if hasattr(torch.amp, "GradScaler") else torch.cuda.amp.GradScaler(enabled=False)
+    )
     number = 0
     while number < 22:
         die(kill and number == 14)
         state["drawn"] += 1
-        x, y = DATA[(torch.randint(256, (8,)) + torch.randint(256, (8,), generator=state["source"])
-                     + state["drawn"] + state["done"]) % 256]
+        x, y = DATA[
+            (
+                torch.randint(256, (8,))
+                + torch.randint(256, (8,), generator=state["source"])
+                + state["drawn"]
+                + state["done"]
+            )
+            % 256
+        ]
         optimizer.zero_grad()
         scaler.scale(loss(model, x, y)).backward()
         state["mean"].lerp_(x[0], 0.1)
@@ -217,7 +232,9 @@ def follow_averages(kill):
 @pytest.mark.nightly
 def test_a_restarted_script_sees_the_state_of_each_pass_and_is_told_what_it_has_lost(cluster):
     printed = check_restart(cluster, follow_averages)
-    assert "has not restored: lost. " in printed and re.search("variables of the script are restored: .*total, twin", printed)
+    assert "has not restored: lost. " in printed and re.search(
+        "variables of the script are restored: .*total, twin", printed
+    )
 
 
 class Textbook:
@@ -291,10 +308,14 @@ def count_steps(method, slow_disk=False):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(("method", "slow_disk"), [
-    ("diloco", False),
-    pytest.param("diloco", True, marks=pytest.mark.nightly),
-    pytest.param("ddp", False, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize(
+    ("method", "slow_disk"),
+    [
+        ("diloco", False),
+        pytest.param("diloco", True, marks=pytest.mark.nightly),
+        pytest.param("ddp", False, marks=pytest.mark.nightly),
+    ],
+)
 def test_a_rate_that_a_restart_has_changed_fails_the_job(cluster, method, slow_disk):
     printed = failure(cluster, count_steps, method, slow_disk, restart={"attempts": 1, "delay": "100ms"})
     assert "learning rate" in printed and "state={" in printed
@@ -375,7 +396,9 @@ def test_a_rank_may_load_its_best_model(cluster, method):
 
 def make_mistake(kind):
     model, optimizer, loader = make()
-    net = connect("ddp" if kind == "ddp ends early" else "diloco", model, optimizer, None if kind == "short" else loader)
+    net = connect(
+        "ddp" if kind == "ddp ends early" else "diloco", model, optimizer, None if kind == "short" else loader
+    )
     batches = {"cycle": itertools.islice(itertools.cycle(loader), 100), "short": [DATA[:8]] * 3}
     for _ in range(1 + RANK if "ends early" in kind else 1):
         for batch in batches.get(kind, loader):
@@ -383,11 +406,17 @@ def make_mistake(kind):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("kind, text", [
-    pytest.param("cycle", "steps without batches of the loader", marks=pytest.mark.nightly),
-    pytest.param("short", "each rank has trained alone", marks=pytest.mark.nightly),
-    ("ends early", "the script of rank 0 has ended at step 16, but rank 1 trains on"),
-    pytest.param("ddp ends early", "the script of rank 0 has ended, but other ranks train on", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize(
+    "kind, text",
+    [
+        pytest.param("cycle", "steps without batches of the loader", marks=pytest.mark.nightly),
+        pytest.param("short", "each rank has trained alone", marks=pytest.mark.nightly),
+        ("ends early", "the script of rank 0 has ended at step 16, but rank 1 trains on"),
+        pytest.param(
+            "ddp ends early", "the script of rank 0 has ended, but other ranks train on", marks=pytest.mark.nightly
+        ),
+    ],
+)
 def test_loops_that_cannot_end_with_one_model(cluster, kind, text):
     assert text in failure(cluster, make_mistake, kind)
 
@@ -462,7 +491,9 @@ def compare_loaders():
             self.prefix = prefix
 
         def __getattr__(self, method):
-            return lambda *arrays, name, **options: getattr(nexus.join(), method)(*arrays, name=self.prefix + name, **options)
+            return lambda *arrays, name, **options: getattr(nexus.join(), method)(
+                *arrays, name=self.prefix + name, **options
+            )
 
     numbers = itertools.count()
 

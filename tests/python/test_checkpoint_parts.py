@@ -37,7 +37,7 @@ def write(path: Path, suffices: bool = False) -> dict[str, Any]:
 def leave_out_optional(path: Path) -> None:
     """Does what the worker does."""
     regions, data = read_state(path).regions, path.read_bytes()
-    path.write_bytes(data[:regions.optional] + data[regions.index:])
+    path.write_bytes(data[: regions.optional] + data[regions.index :])
 
 
 def test_each_part_begins_with_a_chunk_and_the_optional_region_may_be_missing(tmp_path: Path) -> None:
@@ -85,8 +85,9 @@ def test_a_file_without_gaps_is_valid_without_its_regions(tmp_path: Path, monkey
 
 
 @pytest.mark.parametrize(("has_whole", "suffices", "expected"), [(True, False, 1), (True, True, 2), (False, False, 2)])
-def test_a_restart_prefers_the_checkpoint_with_optimizers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
-                                                          has_whole: bool, suffices: bool, expected: int) -> None:
+def test_a_restart_prefers_the_checkpoint_with_optimizers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_whole: bool, suffices: bool, expected: int
+) -> None:
     from test_group_checkpoint import Rank
 
     rank, warnings = Rank(tmp_path, monkeypatch), []
@@ -161,14 +162,19 @@ def count_sent(cluster: Cluster, job: str) -> list[int]:
     return [int(sizes[-1]) for sizes in found if sizes]
 
 
-@pytest.mark.parametrize(("gang", "width"), [
-    ({"min": 2}, 1100),
-    pytest.param({"min": 2, "max": 2, "elastic": True}, 10, marks=pytest.mark.nightly),
-    pytest.param({"min": 2}, 10, marks=pytest.mark.nightly),
-    pytest.param({"min": 2, "max": 2, "elastic": True}, 1100, marks=pytest.mark.nightly),
-], ids=["fixed-large", "elastic-small", "fixed-small", "elastic-large"])
-def test_killed_ranks_leave_their_last_exchange(cluster: Cluster, tmp_path: Path, gang: dict[str, Any],
-                                                width: int) -> None:
+@pytest.mark.parametrize(
+    ("gang", "width"),
+    [
+        ({"min": 2}, 1100),
+        pytest.param({"min": 2, "max": 2, "elastic": True}, 10, marks=pytest.mark.nightly),
+        pytest.param({"min": 2}, 10, marks=pytest.mark.nightly),
+        pytest.param({"min": 2, "max": 2, "elastic": True}, 1100, marks=pytest.mark.nightly),
+    ],
+    ids=["fixed-large", "elastic-small", "fixed-small", "elastic-large"],
+)
+def test_killed_ranks_leave_their_last_exchange(
+    cluster: Cluster, tmp_path: Path, gang: dict[str, Any], width: int
+) -> None:
     job = cluster.submit(train, str(tmp_path), width, gang=gang, aggregation={"shards": 2})
     for rank in (0, 1):
         cluster.wait_for(job, rank, "stands at")

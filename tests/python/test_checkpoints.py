@@ -76,8 +76,16 @@ def trainer():
 
     if sys.modules["transformers"].__version__.startswith("5.17."):  # the advice of docs/use/torchrun.md
         torch.serialization.register_package(0, lambda _: None, lambda data, place: data if place == "cpu:0" else None)
-    arguments = TrainingArguments(FOLDER, max_steps=9, save_steps=2, save_total_limit=2, use_cpu=True,
-                                  report_to=[], disable_tqdm=True, ddp_backend="gloo")
+    arguments = TrainingArguments(
+        FOLDER,
+        max_steps=9,
+        save_steps=2,
+        save_total_limit=2,
+        use_cpu=True,
+        report_to=[],
+        disable_tqdm=True,
+        ddp_backend="gloo",
+    )
     if attempt():
         print("found", sorted(os.listdir(FOLDER)), sorted(path.name for path in FOLDER.glob("*-6/rng*")))
     run = Trainer(Model(4, 1), arguments, train_dataset=[{"x": torch.ones(4)}] * 200, callbacks=[Stop()])

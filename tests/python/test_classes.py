@@ -19,6 +19,10 @@ def test_no_code_compares_only_the_name_of_a_class():
     def is_name(node):
         return isinstance(node, ast.Attribute) and node.attr == "__name__"
 
-    found = [ast.unparse(node) for file in PACKAGE.rglob("*.py") for node in ast.walk(ast.parse(file.read_text()))
-             if isinstance(node, ast.Compare) and is_name(node.left) and isinstance(node.comparators[0], ast.Constant)]
+    found = [
+        ast.unparse(node)
+        for file in PACKAGE.rglob("*.py")
+        for node in ast.walk(ast.parse(file.read_text()))
+        if isinstance(node, ast.Compare) and is_name(node.left) and isinstance(node.comparators[0], ast.Constant)
+    ]
     assert not found

@@ -12,16 +12,23 @@ import nexus
 
 
 def run(cluster, *words):
-    return subprocess.run([NEXUS, *words], capture_output=True, text=True, timeout=120, check=False,
-                          env={**os.environ, "NEXUS_DIR": str(cluster)})
+    return subprocess.run(
+        [NEXUS, *words],
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+        env={**os.environ, "NEXUS_DIR": str(cluster)},
+    )
 
 
 def test_the_output_of_a_rank_is_quoted_as_text(cluster, caplog):
     output = r"\033]0;title\007\033[2J\302\233\000boom\n\t10%%\r99%%\r\n"
     shown = "\\x1b]0;title\\x07\\x1b[2J{}\\x00boom\n{}"
     with nexus.Client(dir=cluster) as client:
-        job = client.submit(nexus.Job("fails", ["sh", "-c", f"printf '{output}\\ta\\n'; exit 1"], cpu=0.25,
-                                      restart={"attempts": 0}))
+        job = client.submit(
+            nexus.Job("fails", ["sh", "-c", f"printf '{output}\\ta\\n'; exit 1"], cpu=0.25, restart={"attempts": 0})
+        )
         with pytest.raises(nexus.JobFailed) as failure:
             job.wait(120)
     assert shown.format("\\x9b", "99%\n\ta\n") in str(failure.value)
@@ -43,12 +50,32 @@ def test_errors_quote_arguments_as_text(cluster):
 def test_the_command_warns_of_empty_values(cluster, tmp_path):
     (script := tmp_path / "a.sh").write_text("true")
     submit = f"job submit {script} --dry-run"
-    for line in (f"{submit} --requirements", f"{submit} --site", f"{submit} --near", f"{submit} --setup",
-                 "job list --owner", "worker token --site", "site list", "worker paths"):
+    for line in (
+        f"{submit} --requirements",
+        f"{submit} --site",
+        f"{submit} --near",
+        f"{submit} --setup",
+        "job list --owner",
+        "worker token --site",
+        "site list",
+        "worker paths",
+    ):
         done = run(cluster, *line.split(), "")
-        assert (done.returncode, "warning: " in done.stderr, "found an empty value" in done.stderr) == (0, True, True), line
-    for line in (f"{submit} --workers", f"{submit} --array", "job stop --owner", "job purge --older-than 1 --owner",
-                 "job show", "job stop a-1", "kv get", "api get-job"):
+        assert (done.returncode, "warning: " in done.stderr, "found an empty value" in done.stderr) == (
+            0,
+            True,
+            True,
+        ), line
+    for line in (
+        f"{submit} --workers",
+        f"{submit} --array",
+        "job stop --owner",
+        "job purge --older-than 1 --owner",
+        "job show",
+        "job stop a-1",
+        "kv get",
+        "api get-job",
+    ):
         done = run(cluster, *line.split(), "")
         assert (done.returncode, "found an empty value" in done.stderr) == (64, True), line
     for line in ("kv put nothing", "kv list", "kv list --after", "token list --after", "api list-jobs --cursor"):
@@ -67,8 +94,12 @@ def test_python_warns_of_empty_values(cluster, caplog):
             assert f"{name}: found an empty" in caplog.text
         assert client.list_jobs(owner="").jobs == client.list_jobs().jobs
         assert "owner: found an empty" in caplog.text
-        for call in (lambda: client.purge_jobs(owner="", older_than=1000), lambda: client.job("").detail(),
-                     lambda: nexus.Job("a", ["true"], workers=""), lambda: nexus.Job("a", ["true"], image="")):
+        for call in (
+            lambda: client.purge_jobs(owner="", older_than=1000),
+            lambda: client.job("").detail(),
+            lambda: nexus.Job("a", ["true"], workers=""),
+            lambda: nexus.Job("a", ["true"], image=""),
+        ):
             with pytest.raises(nexus.Invalid, match="empty"):
                 call()
 

@@ -57,7 +57,7 @@ def train(method: str) -> None:
     loader = DataLoader(torch.randn(16, 4), batch_size=2)
     if method == "diloco":  # without a loader, the step of the last optimizer begins each exchange
         run = nexus.torch.diloco([one.net for one in variants], [one.optimizer for one in variants], every=2, overlap=0)
-        loader = list(loader)[run.rank::2]
+        loader = list(loader)[run.rank :: 2]
     else:
         for one in variants:
             restarts = (one.optimizer, loader) if one.place == "around" else ()

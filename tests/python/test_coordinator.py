@@ -52,9 +52,19 @@ class Loop:
         while due := self.coordinator.next_round():
             assert self.group.rank in due.expected and due.grace > 0
             sent = self.model[due.fragment].copy()
-            call = self.group.merge(self.base[due.fragment], sent, name=f"f{due.fragment}", learning_rate=due.learning_rate,
-                                    momentum=due.momentum, weight=self.coordinator.send(due), codec="none",
-                                    timeline=self.timeline, round=due.number, grace=due.grace, expected=due.expected)
+            call = self.group.merge(
+                self.base[due.fragment],
+                sent,
+                name=f"f{due.fragment}",
+                learning_rate=due.learning_rate,
+                momentum=due.momentum,
+                weight=self.coordinator.send(due),
+                codec="none",
+                timeline=self.timeline,
+                round=due.number,
+                grace=due.grace,
+                expected=due.expected,
+            )
             self.flying.append((due, sent, call))
 
     def run_pass(self, number: int) -> None:
@@ -66,7 +76,7 @@ class Loop:
                 if (number, lease.start) == (0, 0):  # near the end of a pass, another rank may take a lease over
                     with pytest.raises(nexus.Invalid, match="expected at most"):
                         self.coordinator.trained(lease, lease.stop - lease.start + 1)
-                self.model[:, lease.origin * BATCHES:][:, lease.start:lease.stop] += 1
+                self.model[:, lease.origin * BATCHES :][:, lease.start : lease.stop] += 1
                 self.coordinator.trained(lease, lease.stop - lease.start)
             else:
                 self.coordinator.wait(0.005)
@@ -145,10 +155,30 @@ def train_among_many(folder: str) -> None:
 def test_workers_of_a_large_job_follow_the_changes_of_its_view(tmp_path: Path) -> None:
     """With more than 32 workers, the leader sends only what has changed. The aggregators must learn of each new attempt that way."""
     cluster, ranks, killed = Cluster(tmp_path / "nexus"), 36, (5, 17, 35)
-    cluster.nexus("up", "--port", "0", "--masters", "1", "--workers", str(ranks), "--sites", "3", "--cpu", "0.25", "--detach", "--dir", str(cluster))
+    cluster.nexus(
+        "up",
+        "--port",
+        "0",
+        "--masters",
+        "1",
+        "--workers",
+        str(ranks),
+        "--sites",
+        "3",
+        "--cpu",
+        "0.25",
+        "--detach",
+        "--dir",
+        str(cluster),
+    )
     try:
-        job = cluster.submit(train_among_many, str(tmp_path), gang={"min": 2, "max": ranks, "elastic": True}, across_sites=True,
-                             restart={"attempts": 10})
+        job = cluster.submit(
+            train_among_many,
+            str(tmp_path),
+            gang={"min": 2, "max": ranks, "elastic": True},
+            across_sites=True,
+            restart={"attempts": 10},
+        )
         for rank in range(ranks):
             cluster.wait_for(job, rank, "trains")
         for rank in killed:

@@ -62,8 +62,9 @@ def train(faults, dropout=0.1):
     """faults: by rank and attempt, a step and what happens before it. The named state changes before each exchange."""
     model, optimizer, loader = make(dropout)
     scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.8)
-    net = nexus.torch.DistributedDataParallel(model, optimizer, loader,
-                                              state={"scheduler": scheduler, "steps": 0, "scale": torch.ones(1)})
+    net = nexus.torch.DistributedDataParallel(
+        model, optimizer, loader, state={"scheduler": scheduler, "steps": 0, "scale": torch.ones(1)}
+    )
     state, (moment, fault) = net.nexus_state, faults.get((RANK, ATTEMPT), (0, ""))
     checkpoint_when(lambda: state["steps"] == CHECKPOINT + 1)
     forgotten = {"batches": 0}
@@ -103,19 +104,31 @@ def test_all_ranks_are_killed_and_then_one_after_the_end(cluster, calm):
     job = cluster.submit(train, {**both(0, 40, "kill"), (0, 1): (END, "kill")}, restart=RESTART)
     assert result(cluster, job) == calm
     assert f"rank 1 continues at step {CHECKPOINT}\n" in cluster.logs(job, 1)
-    assert "restored: the model, the optimizer, state['scheduler'], state['steps'], state['scale'], the" in cluster.logs(job, 1)
+    assert (
+        "restored: the model, the optimizer, state['scheduler'], state['steps'], state['scale'], the"
+        in cluster.logs(job, 1)
+    )
     assert "has not restored: forgotten." in cluster.logs(job, 1)
     assert f"rank 0 continues at step {STEPS}\n" in cluster.logs(job, 0)
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("faults, step", [
-    ({(0, 0): (33, "kill"), (1, 0): (49, "kill")}, 48), (both(0, 10, "kill"), 0), (both(0, 40, "exit"), 39),
-    (both(0, END, "kill"), STEPS)], ids=["one by one", "no checkpoint", "all exit", "all after the end"])
+@pytest.mark.parametrize(
+    "faults, step",
+    [
+        ({(0, 0): (33, "kill"), (1, 0): (49, "kill")}, 48),
+        (both(0, 10, "kill"), 0),
+        (both(0, 40, "exit"), 39),
+        (both(0, END, "kill"), STEPS),
+    ],
+    ids=["one by one", "no checkpoint", "all exit", "all after the end"],
+)
 def test_other_losses_change_no_bit(cluster, calm, faults, step):
     job = cluster.submit(train, faults, restart=RESTART)
     assert result(cluster, job) == calm
-    assert f"rank 1 continues at step {step}\n" in cluster.logs(job, 1) if step else "begins anew" in cluster.logs(job, 0)
+    assert (
+        f"rank 1 continues at step {step}\n" in cluster.logs(job, 1) if step else "begins anew" in cluster.logs(job, 0)
+    )
 
 
 def kill_aggregator(cluster, job):
@@ -158,8 +171,9 @@ def test_the_aggregators_are_lost_after_the_end(cluster, calm, rank):
 def test_all_ranks_move_and_then_one_after_the_end(cluster, tmp_path):
     expected = result(cluster, cluster.submit(train, {}, 0))
     (tmp_path / "hold").touch()
-    job = cluster.submit(train, {**both(0, 40, "move"), (0, 1): (END, "move")}, 0, restart=RESTART,
-                         env={"HOLD": str(tmp_path / "hold")})
+    job = cluster.submit(
+        train, {**both(0, 40, "move"), (0, 1): (END, "move")}, 0, restart=RESTART, env={"HOLD": str(tmp_path / "hold")}
+    )
     wait_for_copy(cluster, job)
     (tmp_path / "hold").unlink()
     assert result(cluster, job) == expected
@@ -214,7 +228,9 @@ def test_ranks_of_two_releases_give_each_other_their_state(cluster):
     old, faults = build_release("ffc1543a"), {(0, 0): (1, 5), (1, 0): (2, 0)}
     choose = f'[ "$NEXUS_RANK" != 0 ] || export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}"; exec "$@"'
     program = f"{QUICK_START}; import {__name__}, nexus; print(nexus.__file__); {__name__}.train_plainly({faults})"
-    job = cluster.submit(train_plainly, command=["sh", "-c", choose, "sh", sys.executable, "-c", program], restart=RESTART)
+    job = cluster.submit(
+        train_plainly, command=["sh", "-c", choose, "sh", sys.executable, "-c", program], restart=RESTART
+    )
     calm = ["sh", "-c", choose.partition("||")[2], "sh", sys.executable, "-c", program.replace(str(faults), "{}")]
     assert result(cluster, job) == result(cluster, cluster.submit(train_plainly, command=calm))
     assert old in cluster.logs(job, 0) and old not in cluster.logs(job, 1)

@@ -39,8 +39,10 @@ def test_a_healthy_training_has_no_spike(tmp_path, kind, dtype):
         for number in range(30):
             scale = 65536 if number >= 10 * (seed % 2) else 1
             losses = [scale * loss(model, words, targets[words]) for words in (300 * torch.rand(2, 16) ** 4).long()]
-            mean = exchange(ranks, [torch.cat([one.flatten() for one in torch.autograd.grad(own, tensors)]).float()
-                                    for own in losses])
+            mean = exchange(
+                ranks,
+                [torch.cat([one.flatten() for one in torch.autograd.grad(own, tensors)]).float() for own in losses],
+            )
             for tensor, gradient in zip(tensors, mean.split([one.numel() for one in tensors])):
                 tensor.grad = gradient.view_as(tensor).to(dtype) / scale
             optimizer.step()

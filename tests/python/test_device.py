@@ -63,8 +63,12 @@ def check_the_generators():
     first = draw()
     other = torch.cuda.get_rng_state()
     earlier = {key: value for key, value in own.items() if key != "current gpu"}
-    for state in (own, earlier, {**earlier, "cuda": [*own["cuda"], other]},  # the rank has seen two GPUs
-                  {**own, "cuda": [other, *own["cuda"]], "current gpu": 1}):
+    for state in (
+        own,
+        earlier,
+        {**earlier, "cuda": [*own["cuda"], other]},  # the rank has seen two GPUs
+        {**own, "cuda": [other, *own["cuda"]], "current gpu": 1},
+    ):
         generators.set(state)
         assert draw() == first
     drawn = [first]
@@ -166,8 +170,10 @@ def train(device, form, story="", folder="", is_default=False):
     model = Net().to(device)
     if is_default:
         torch.set_default_device(device)
-    optimizers = [torch.optim.AdamW(model.convolution.parameters(), 0.05, fused=True),
-                  torch.optim.SGD([model.waves, model.short], 0.02, momentum=0.5, foreach=False)]
+    optimizers = [
+        torch.optim.AdamW(model.convolution.parameters(), 0.05, fused=True),
+        torch.optim.SGD([model.waves, model.short], 0.02, momentum=0.5, foreach=False),
+    ]
     state = {"total": torch.zeros(2, device=device)}
     options = {"every": 3, "codec": "none", "state": state}
     if story == "late" and RANK:
@@ -223,7 +229,9 @@ def test_a_killed_rank_returns_with_the_bits_of_the_processor(device_cluster, on
 
 @pytest.mark.nightly
 def test_a_moved_rank_returns_with_the_bits_of_the_processor(device_cluster):
-    there, here = (device_cluster.run(train, device, "explicit", "moved", restart=RESTART) for device in ("cuda", "cpu"))
+    there, here = (
+        device_cluster.run(train, device, "explicit", "moved", restart=RESTART) for device in ("cuda", "cpu")
+    )
     assert "has got the state of rank 0" in there[1] and finals(there) == finals(here)
 
 
@@ -271,7 +279,9 @@ def count_waits():
     print("waits", waits[4], waits[6], "copies")
 
 
-@pytest.mark.parametrize("gang", [{"min": 2}, pytest.param({"min": 1, "max": 1, "elastic": True}, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize(
+    "gang", [{"min": 2}, pytest.param({"min": 1, "max": 1, "elastic": True}, marks=pytest.mark.nightly)]
+)
 def test_an_exchange_in_the_background_has_no_waiting_copy(device_cluster, gang):
     printed = device_cluster.run(count_waits, ranks=gang["min"], gang=gang)
     assert re.search(r"waits (\d+) \1 ", printed[0])

@@ -64,17 +64,25 @@ def fakes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Store, "has_time_for_snapshot", property(lambda self: self._written % 3 == 2))
 
 
-def train(wishes: Wishes, rank: Rank, on_step: Callable[[int], None] = lambda _: None,
-          thaws: tuple[int, ...] = (), spread: int = 100) -> tuple[list[float], int]:
+def train(
+    wishes: Wishes,
+    rank: Rank,
+    on_step: Callable[[int], None] = lambda _: None,
+    thaws: tuple[int, ...] = (),
+    spread: int = 100,
+) -> tuple[list[float], int]:
     """Returns the model, and the step at which this attempt has begun. With MEAN, each step adds 1 to all numbers.
 
     thaws: for each frozen tensor, the step after which it does. spread: by which the first models of the ranks differ.
     """
     weights, mean = torch.arange(8.0) + spread * rank.rank, torch.zeros(1)
-    frozen = [torch.zeros(3 ** number) for number in range(len(thaws))]
-    exchange = streaming.Streaming(rank, Store(rank.folder, rank.rank),  # type: ignore[arg-type]
-                                   Tensors({"weights": weights}, {"mean": mean}, frozen=dict(enumerate(frozen[::-1]))),
-                                   wishes)
+    frozen = [torch.zeros(3**number) for number in range(len(thaws))]
+    exchange = streaming.Streaming(
+        rank,
+        Store(rank.folder, rank.rank),  # type: ignore[arg-type]
+        Tensors({"weights": weights}, {"mean": mean}, frozen=dict(enumerate(frozen[::-1]))),
+        wishes,
+    )
     own = exchange.join(lambda: None)
     exchange.write_model()
 
@@ -89,7 +97,10 @@ def train(wishes: Wishes, rank: Rank, on_step: Callable[[int], None] = lambda _:
 
     def begin(is_closing: bool) -> None:
         level = sum(step < own["steps"] for step in thaws)
-        exchange.begin(Cycle(Signs(False, 0, 0), own["since"], False, is_closing or level > exchange.level, level=level), lambda _: None)
+        exchange.begin(
+            Cycle(Signs(False, 0, 0), own["since"], False, is_closing or level > exchange.level, level=level),
+            lambda _: None,
+        )
         own["since"] = 0
 
     if own:
@@ -124,8 +135,9 @@ def train(wishes: Wishes, rank: Rank, on_step: Callable[[int], None] = lambda _:
     return [*weights.tolist(), *mean.tolist(), *(number for tensor in frozen for number in tensor.tolist())], first
 
 
-def disturb(folder: Path, wishes: Wishes, world: int, stride: int, *faults: Fault,
-            **options: Any) -> Iterator[tuple[Job, list[Any]]]:
+def disturb(
+    folder: Path, wishes: Wishes, world: int, stride: int, *faults: Fault, **options: Any
+) -> Iterator[tuple[Job, list[Any]]]:
     """Runs a job for each stride-th moment of the first fault. The others follow soon. NEXUS_TEST_STRIDE=1 tries all."""
     calm = Job(folder / "calm", world, partial(train, wishes, **options))
     calm.run()
@@ -160,6 +172,7 @@ def move(*ranks: int) -> Fault:
 
 def lose(names: str, fault: Fault) -> Fault:
     """Aggregators lose the parameters whose names begin so."""
+
     def both(job: Job) -> None:
         fault(job)
         for name in [name for name in job.parameters if name.startswith(names)]:
@@ -252,14 +265,18 @@ def test_each_step_counts_once_if_ranks_fail_while_the_first_model_travels(tmp_p
 
 
 @pytest.mark.parametrize("name", ["moved", "all nodes"])
-def test_ranks_also_recover_with_the_notes_of_release_0_4(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+def test_ranks_also_recover_with_the_notes_of_release_0_4(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
     monkeypatch.setattr(Rank, "oldest_release", 4)
     for job, results in disturb(tmp_path, MEAN, 3, 97, *FAULTS[name], thaws=(4, 10)):
         assert [model for model, _ in results] == [[*FINAL, STEPS - 4, *[STEPS - 10] * 3]] * 3, job.folder
         assert "notes" in job.parameters and not {"hello of 3 ranks", "named notes"} & job.parameters.keys()
 
 
-def test_each_step_counts_once_if_a_rank_of_release_0_4_comes_later(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_step_counts_once_if_a_rank_of_release_0_4_comes_later(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def go_back(job: Job) -> None:
         if not any(rank.has_ended for rank in job.ranks.values()):
             kill(0, 1)(job)
@@ -273,10 +290,13 @@ def test_each_step_counts_once_if_a_rank_of_release_0_4_comes_later(tmp_path: Pa
 @pytest.mark.parametrize("donor", [0, 1])
 def test_the_aggregators_get_the_momentum_of_release_0_1(tmp_path: Path, donor: int) -> None:
     """The other rank is one exchange behind. The donor fails at each moment of the start."""
+
     def start(rank: Rank) -> None:
         files, cycle = Store(rank.folder, rank.rank), 5 + (rank.rank == donor)
         if not files.find_trail():
-            files.write_snapshot(cycle, dict, store.Result(torch.ones(3) * cycle, torch.ones(1), momentum=torch.ones(3) / 4))
+            files.write_snapshot(
+                cycle, dict, store.Result(torch.ones(3) * cycle, torch.ones(1), momentum=torch.ones(3) / 4)
+            )
         tensors = Tensors({"weights": torch.zeros(3)}, {"mean": torch.zeros(1)})
         exchange = streaming.Streaming(rank, files, tensors, MOMENTUM)
         exchange.join(lambda: None)
@@ -310,21 +330,30 @@ FINAL = [*range(STEPS, STEPS + 8), STEPS]
 
 def run_and_strike_last(folder: Path, number: int, fault: Fault) -> tuple[Job, list[Any]]:
     """One of three ranks tests its model until the others have succeeded. Then the fault comes."""
+
     def linger(rank: Rank) -> Any:
         result = train(MEAN, rank)
         rank.wait(lambda: rank.rank != number or not left)
         return result
 
     left = [fault]
-    job = Job(folder, 3, linger,
-              fault=lambda job, _: left.pop()(job) if left and sum(one.has_ended for one in job.ranks.values()) == 2 else None)
+    job = Job(
+        folder,
+        3,
+        linger,
+        fault=lambda job, _: (
+            left.pop()(job) if left and sum(one.has_ended for one in job.ranks.values()) == 2 else None
+        ),
+    )
     return job, job.run()
 
 
 @pytest.mark.parametrize("number", [0, 2])
 @pytest.mark.parametrize("fault", [kill, move])
 @pytest.mark.parametrize("lost", ["nothing", "fragment 1", ""])
-def test_the_last_rank_gets_the_final_model(tmp_path: Path, number: int, fault: Callable[[int], Fault], lost: str) -> None:
+def test_the_last_rank_gets_the_final_model(
+    tmp_path: Path, number: int, fault: Callable[[int], Fault], lost: str
+) -> None:
     job, results = run_and_strike_last(tmp_path, number, lose(lost, fault(number)))
     assert [model for model, _ in results] == [FINAL] * 3 and job.ranks[number].attempt == 1
 
@@ -347,6 +376,7 @@ def test_a_fault_at_each_of_the_last_moments(tmp_path: Path, name: str) -> None:
 
 def test_a_rank_that_gives_up_waiting_keeps_the_final_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rank 0 tests its model before it says that it has finished, for longer than the others wait. Then it moves."""
+
     def program(rank: Rank) -> Any:
         with suppress(Deadline):
             return train(MEAN, rank)
@@ -393,8 +423,9 @@ def test_aggregators_that_return_with_an_old_state_are_not_used(tmp_path: Path) 
     assert all(model == [*range(STEPS, STEPS + 8), STEPS] and first >= 9 for model, first in results)
 
 
-def test_a_replay_that_the_others_would_not_wait_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
-                                                     caplog: pytest.LogCaptureFixture) -> None:
+def test_a_replay_that_the_others_would_not_wait_for(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     monkeypatch.setenv("NEXUS_TIMEOUT", "1e-9")
     results = Job(tmp_path, 2, partial(train, MEAN), fault=when(2, kill(1))).run()
     assert "the others would not wait" in caplog.text and results[0][0] == results[1][0] and results[1][1] > 6

@@ -24,14 +24,25 @@ def start(folder: Path, gpus: str, *options: str, **variables: str) -> subproces
     (own := folder / "own").mkdir()
     (folder / "gpus").write_text(gpus)
     (folder / "torch.py").write_text("raise ImportError('it is hidden')")
-    environment = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "PYTHONPATH": str(folder),
-                   "HOME": str(own), "TMPDIR": str(own), "XDG_CACHE_HOME": str(own), "LD_LIBRARY_PATH": str(DOUBLES),
-                   "NEXUS_TEST_GPUS": str(folder / "gpus"), "NEXUS_API_ENDPOINT": "https://127.0.0.1:1",
-                   "NEXUS_TOKEN": "top-secret", "HF_TOKEN": "top-secret", **variables}
+    environment = {
+        **os.environ,
+        "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+        "PYTHONPATH": str(folder),
+        "HOME": str(own),
+        "TMPDIR": str(own),
+        "XDG_CACHE_HOME": str(own),
+        "LD_LIBRARY_PATH": str(DOUBLES),
+        "NEXUS_TEST_GPUS": str(folder / "gpus"),
+        "NEXUS_API_ENDPOINT": "https://127.0.0.1:1",
+        "NEXUS_TOKEN": "top-secret",
+        "HF_TOKEN": "top-secret",
+        **variables,
+    }
     if "CUDA_VISIBLE_DEVICES" not in variables:
         environment.pop("CUDA_VISIBLE_DEVICES", None)
-    return subprocess.Popen([NEXUS, "doctor", "--gpus", *options], env=environment, cwd=own,
-                            stdout=subprocess.PIPE, text=True)
+    return subprocess.Popen(
+        [NEXUS, "doctor", "--gpus", *options], env=environment, cwd=own, stdout=subprocess.PIPE, text=True
+    )
 
 
 def count_processes(folder: Path) -> int:
@@ -59,11 +70,17 @@ def examine(folder: Path, gpus: str, status: int, **variables: str) -> dict[str,
 
 def test_two_gpus_pass_and_the_report_admits_the_doubles(tmp_path: Path) -> None:
     lines = [" ".join(line.split()) for line in finish(start(tmp_path, "ok ok"), tmp_path, 0).splitlines()]
-    assert {"Driver test double", "CUDA 13.0", "NCCL 2.28.9", "PyTorch none", "GPU 1 Test double, 1 GiB",
-            "ok kernels each codec gives the same bits on 2 GPUs as on the processor",
-            "ok NCCL 2 GPUs give the same sums as the processor",
-            "skipped PyTorch python3 cannot import PyTorch: it is hidden",
-            "skipped DDP python3 cannot import PyTorch: it is hidden"} <= set(lines), lines
+    assert {
+        "Driver test double",
+        "CUDA 13.0",
+        "NCCL 2.28.9",
+        "PyTorch none",
+        "GPU 1 Test double, 1 GiB",
+        "ok kernels each codec gives the same bits on 2 GPUs as on the processor",
+        "ok NCCL 2 GPUs give the same sums as the processor",
+        "skipped PyTorch python3 cannot import PyTorch: it is hidden",
+        "skipped DDP python3 cannot import PyTorch: it is hidden",
+    } <= set(lines), lines
     assert "NOTHING HAS RUN ON A GPU" in lines[-1]
 
 
@@ -72,7 +89,9 @@ def test_an_isolated_job_has_a_part_of_the_gpus(tmp_path: Path) -> None:
     found = examine(tmp_path, "ok ok ok", 0)["isolation"]
     if found.startswith("skipped: no worker starts"):
         pytest.skip(found)
-    assert found.startswith("ok: with ") and found.endswith("on 2 of 3 GPUs: 2 GPUs give the same sums as the processor")
+    assert found.startswith("ok: with ") and found.endswith(
+        "on 2 of 3 GPUs: 2 GPUs give the same sums as the processor"
+    )
 
 
 def test_quoted_errors_lose_their_secrets(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:

@@ -56,8 +56,15 @@ class Coordinator:
         return self.leases.pop(0) if self.leases else None
 
 
-@pytest.mark.parametrize("options", [{"batch_size": 7, "num_workers": 1}, {"batch_size": 7, "drop_last": True},
-                                     {"batch_size": None}, {"batch_sampler": [[3, 1], [0], [2, 4, 5], [6]]}])
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"batch_size": 7, "num_workers": 1},
+        {"batch_size": 7, "drop_last": True},
+        {"batch_size": None},
+        {"batch_sampler": [[3, 1], [0], [2, 4, 5], [6]]},
+    ],
+)
 def test_the_leases_of_a_pass_give_each_batch_of_the_loader_once(options):
     loader = DataLoader(range(30), shuffle="batch_sampler" not in options, **options)
     coordinator, found = Coordinator(), []
@@ -77,7 +84,10 @@ def test_a_step_of_a_replica_has_a_unit_for_each_process(monkeypatch, process, e
     monkeypatch.setattr(replica, "size", 3)
     monkeypatch.setattr(replica, "process", process)
     coordinator = Coordinator()
-    coordinator.leases, leases = [Lease(2, 2, 0, 2), Lease(2, 2, 2, 9)], Leases(coordinator, 2, lambda unit: not unit[2])
+    coordinator.leases, leases = (
+        [Lease(2, 2, 0, 2), Lease(2, 2, 2, 9)],
+        Leases(coordinator, 2, lambda unit: not unit[2]),
+    )
     assert [[unit[2] for unit in leases] for _ in range(2)] == expected
     assert [len(step) for step in leases.steps] == [2]  # the repeated unit does not count
 
@@ -105,7 +115,12 @@ def test_a_trainer_leases_whole_steps_of_a_loader_or_a_stream():
 
     assert load(Batches(DataLoader(range(8)), 2, size=3), 2, 0) == [[6, 7], [0, 1, 2]]
     assert load(StreamBatches(range(9), 2, 20), 1, 3, 0, 5) == [[2, 3], [6, 7], [0, 1], [1, 2]]
-    assert [find_step(old, reached, [10, 0, 25]) for old, reached in ((3, 7), (18, 28), (20, 28), (9, 8))] == [7, 20, 25, 9]
+    assert [find_step(old, reached, [10, 0, 25]) for old, reached in ((3, 7), (18, 28), (20, 28), (9, 8))] == [
+        7,
+        20,
+        25,
+        9,
+    ]
 
 
 def test_data_that_is_divided_by_rank_is_found():
@@ -137,7 +152,12 @@ def curve(schedule, steps):
 
 
 def make_rates(optimizer, progress=int, tally=None):
-    rates = Rates(FoundHolders([optimizer], []), tally or Tally(), progress, lambda scheduler: intercept_steps(rates, type(scheduler)))
+    rates = Rates(
+        FoundHolders([optimizer], []),
+        tally or Tally(),
+        progress,
+        lambda scheduler: intercept_steps(rates, type(scheduler)),
+    )
     return rates
 
 
@@ -324,14 +344,21 @@ def train(folder, story, epochs=6, accumulation=1, workers=0):
 
 
 def submit(cluster, function, *arguments, ranks=(1, 2), **fields):
-    return cluster.submit(function, *arguments, gang={"min": ranks[0], "max": ranks[1], "elastic": True},
-                          **{"restart": {"attempts": 3, "delay": "100ms"}, **fields})
+    return cluster.submit(
+        function,
+        *arguments,
+        gang={"min": ranks[0], "max": ranks[1], "elastic": True},
+        **{"restart": {"attempts": 3, "delay": "100ms"}, **fields},
+    )
 
 
 def printed(cluster, job, ranks=2, attempts=2):
     """Returns the output of each attempt of each rank."""
-    return {(rank, attempt): cluster.nexus("job", "logs", job, "--rank", str(rank), "--attempt", str(attempt), check=False)
-            for rank in range(ranks) for attempt in range(attempts)}
+    return {
+        (rank, attempt): cluster.nexus("job", "logs", job, "--rank", str(rank), "--attempt", str(attempt), check=False)
+        for rank in range(ranks)
+        for attempt in range(attempts)
+    }
 
 
 def finish(cluster, job, phase="succeeded", **options):
@@ -491,6 +518,7 @@ def test_after_the_loss_of_the_model_the_training_continues_from_a_checkpoint(cl
 
 def limited(folder, how):
     """Loops that end after a number of steps. Rank 1 joins in the middle, and rank 0 is killed then."""
+
     class Stream(IterableDataset):
         def __iter__(self):
             return (NUMBERED[index] for index in torch.randint(len(NUMBERED), (8 * 50,)).tolist())
@@ -566,7 +594,9 @@ def share_a_stream(folder, accumulation, is_late):
         for index, (x, y, more) in enumerate(loader, 1):
             loss(model, x, y).backward()
             numbers += more.tolist()
-            is_awaited = epoch == 2 and not Path(folder, f"trained {1 - RANK}").exists()  # both must share all of the last pass
+            is_awaited = (
+                epoch == 2 and not Path(folder, f"trained {1 - RANK}").exists()
+            )  # both must share all of the last pass
             time.sleep(0.5 if is_awaited else 0.04)
             if not index % accumulation:
                 optimizer.step()
@@ -701,10 +731,16 @@ def test_a_script_that_ends_well_after_a_foreign_signal_has_not_finished(cluster
 
 
 @nightly
-@pytest.mark.parametrize(("how", "reason"), [
-    ("ddp", "needs all ranks in every step"), ("sampler", "DistributedSampler divides the data by rank"),
-    ("data", "has other data"), ("weights", "has loaded or set weights"),
-    ("buffers", 'buffers="local"')])
+@pytest.mark.parametrize(
+    ("how", "reason"),
+    [
+        ("ddp", "needs all ranks in every step"),
+        ("sampler", "DistributedSampler divides the data by rank"),
+        ("data", "has other data"),
+        ("weights", "has loaded or set weights"),
+        ("buffers", 'buffers="local"'),
+    ],
+)
 def test_what_cannot_be_elastic_is_refused(cluster, how, reason):
     job = submit(cluster, refused, how)
     logs = finish(cluster, job, "failed", attempts=1)
@@ -767,10 +803,15 @@ def train_unseen(how):
             replay()
 
 
-@pytest.mark.parametrize(("how", "reason"), [
-    ("replay", "Nexus has seen no step with a batch"),
-    pytest.param("capture", "captures optimizer.step in a CUDA graph", marks=nightly),
-    pytest.param("test", "", marks=nightly), pytest.param("convert", "", marks=nightly)])
+@pytest.mark.parametrize(
+    ("how", "reason"),
+    [
+        ("replay", "Nexus has seen no step with a batch"),
+        pytest.param("capture", "captures optimizer.step in a CUDA graph", marks=nightly),
+        pytest.param("test", "", marks=nightly),
+        pytest.param("convert", "", marks=nightly),
+    ],
+)
 def test_a_rank_that_trains_with_unseen_steps_fails(cluster, how, reason):
     job = submit(cluster, train_unseen, how, ranks=(1, 1))
     finish(cluster, job, "failed" if reason else "succeeded", ranks=1, attempts=1)

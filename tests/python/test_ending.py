@@ -42,8 +42,12 @@ def move_after_the_end(gate: str) -> None:
 @pytest.mark.nightly
 def test_a_rank_gets_the_final_model_after_the_others_have_succeeded(cluster: Cluster, tmp_path: Path) -> None:
     job = cluster.submit(move_after_the_end, str(tmp_path / "gate"), restart={"attempts": 1, "delay": "100ms"})
-    until(lambda: json.loads(cluster.nexus("job", "show", job, "--json"))["tasks"][1]["phase"] != "running"
-          and "final" in cluster.logs(job, 1))
+    until(
+        lambda: (
+            json.loads(cluster.nexus("job", "show", job, "--json"))["tasks"][1]["phase"] != "running"
+            and "final" in cluster.logs(job, 1)
+        )
+    )
     assert list(cluster.glob(f"w*/tasks/{job}.1/state-{job}/end"))
     (tmp_path / "gate").touch()
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
@@ -78,8 +82,13 @@ group = types.SimpleNamespace(job="j", stopping=False, quorum=1, world_size=2)
 
 def test_only_an_error_that_no_restart_mends_ends_with_78(tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, "-c", ERRORS], cwd=tmp_path, capture_output=True, text=True, check=True)
-    assert done.stdout.splitlines() == ["set-up 78 True", "other 1 False", "later 1 True", "quorum 78 True",
-                                        "at-exit 78 True"], done.stderr
+    assert done.stdout.splitlines() == [
+        "set-up 78 True",
+        "other 1 False",
+        "later 1 True",
+        "quorum 78 True",
+        "at-exit 78 True",
+    ], done.stderr
 
 
 @pytest.mark.nightly
@@ -94,8 +103,12 @@ def test_a_single_rank_that_has_finished_continues_at_its_end(cluster: Cluster, 
 
 @pytest.mark.nightly
 def test_an_elastic_job_keeps_its_final_model_without_aggregators(cluster: Cluster, tmp_path: Path) -> None:
-    job = cluster.submit(move_after_the_end, str(tmp_path / "gate"), gang={"min": 2, "max": 2, "elastic": True},
-                         restart={"attempts": 1, "delay": "100ms"})
+    job = cluster.submit(
+        move_after_the_end,
+        str(tmp_path / "gate"),
+        gang={"min": 2, "max": 2, "elastic": True},
+        restart={"attempts": 1, "delay": "100ms"},
+    )
     cluster.wait_for(job, 0, "\nfinal")
     until(lambda: json.loads(cluster.nexus("job", "show", job, "--json"))["tasks"][1]["phase"] == "succeeded")
     before = finals([cluster.logs(job, rank) for rank in range(2)])

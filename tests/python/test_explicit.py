@@ -38,9 +38,16 @@ def through_file(state, folder):
 
 
 def make_state(seed=0):
-    return {"best": float("inf"), "average": {"weight": torch.zeros(3)}, "losses": deque(maxlen=2), "seen": set(),
-            "parts": [nn.Linear(1, 1), (numpy.zeros(2), 0)], "torch": torch.Generator().manual_seed(seed),
-            "random": random.Random(seed), "numpy": numpy.random.default_rng(seed)}
+    return {
+        "best": float("inf"),
+        "average": {"weight": torch.zeros(3)},
+        "losses": deque(maxlen=2),
+        "seen": set(),
+        "parts": [nn.Linear(1, 1), (numpy.zeros(2), 0)],
+        "torch": torch.Generator().manual_seed(seed),
+        "random": random.Random(seed),
+        "numpy": numpy.random.default_rng(seed),
+    }
 
 
 def draw(state):
@@ -197,11 +204,18 @@ def late_object(run):
         run.step()
 
 
-@pytest.mark.parametrize(("loop", "words"), [
-    (without_step, "does not call run.step"), (step_outside, "inside a loop over run.batches"),
-    (without_batches, "epoch 0 has no loop"), (two_loops, "epoch 0 has a second loop"),
-    (used_iterator, "no batch for epoch 1"),
-    (late_object, "name it before the with statement"), (lambda run: run.batches(0), "a number of batches above 0")])
+@pytest.mark.parametrize(
+    ("loop", "words"),
+    [
+        (without_step, "does not call run.step"),
+        (step_outside, "inside a loop over run.batches"),
+        (without_batches, "epoch 0 has no loop"),
+        (two_loops, "epoch 0 has a second loop"),
+        (used_iterator, "no batch for epoch 1"),
+        (late_object, "name it before the with statement"),
+        (lambda run: run.batches(0), "a number of batches above 0"),
+    ],
+)
 def test_a_wrong_loop_fails_already_outside_a_job(loop, words):
     with pytest.raises(nexus.Invalid, match=words), nexus.torch.DiLoCo(make()[0]) as run:
         loop(run)
@@ -226,8 +240,10 @@ def slip(kind):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(("kind", "words"), [("keyword", "outer_rate"), ("no batch", "the loader gives no batch"),
-                                             ("no step", "does not call run.step")])
+@pytest.mark.parametrize(
+    ("kind", "words"),
+    [("keyword", "outer_rate"), ("no batch", "the loader gives no batch"), ("no step", "does not call run.step")],
+)
 def test_a_slip_fails_the_job_without_a_restart(cluster, kind, words):
     job = cluster.submit(slip, kind, restart={"attempts": 3})
     assert cluster.wait(job) == "failed"
@@ -239,7 +255,7 @@ def test_a_slip_fails_the_job_without_a_restart(cluster, kind, words):
 
 def die_at(place, deaths):
     """deaths: the place at which each attempt of rank 1 ends."""
-    if RANK == 1 and deaths[ATTEMPT:ATTEMPT + 1] == [place]:
+    if RANK == 1 and deaths[ATTEMPT : ATTEMPT + 1] == [place]:
         os.kill(os.getpid(), 9)
 
 
@@ -267,7 +283,9 @@ def two_lines():
 def explicit(deaths):
     model, optimizer, loader = make(Noisy(*DATA.tensors), shuffle=True)
     before = torch.save, sys.exit, type(loader), loader.batch_sampler, OneCycleLR.step
-    run = nexus.torch.DiLoCo(model, optimizer, state={"average": torch.zeros(16), "epochs": 0, "batches": 0}, every=5, overlap=2)
+    run = nexus.torch.DiLoCo(
+        model, optimizer, state={"average": torch.zeros(16), "epochs": 0, "batches": 0}, every=5, overlap=2
+    )
     batches, state = run.batches(loader), run.state
     scheduler = state["scheduler"] = OneCycleLR(optimizer, 0.03, total_steps=4 * len(batches) // 2)
     with run:
@@ -292,14 +310,22 @@ def test_both_forms_give_the_same_bits_also_after_restarts(cluster):
     phase, logs = cluster.wait(job), [cluster.logs(job, 1, "--attempt", str(attempt)) for attempt in range(5)]
     assert phase == "succeeded", "\n".join(logs)
     assert [finals([cluster.logs(job, 0)]), finals(logs)] == [finals([text]) for text in calm]
-    assert [re.findall(r"^epoch (\d)", text, re.MULTILINE) for text in logs] == [["0", "1"], ["1", "2"], ["2"], ["2", "3"], []]
+    assert [re.findall(r"^epoch (\d)", text, re.MULTILINE) for text in logs] == [
+        ["0", "1"],
+        ["1", "2"],
+        ["2"],
+        ["2", "3"],
+        [],
+    ]
     assert "has restored: the model, the optimizer, state['average'], state['epochs']" in logs[1]
 
 
 def draw_batches(is_explicit, deaths):
     model, optimizer, _ = make()
     scheduler = CosineAnnealingLR(optimizer, 40)
-    run = (nexus.torch.DiLoCo if is_explicit else nexus.torch.diloco)(model, optimizer, every=4, state={"rate": scheduler})
+    run = (nexus.torch.DiLoCo if is_explicit else nexus.torch.diloco)(
+        model, optimizer, every=4, state={"rate": scheduler}
+    )
     for _ in run.batches(80) if is_explicit else range(run.steps, 40):
         die_at(run.steps, deaths)
         train_batch(model, optimizer, scheduler, torch.zeros(16), 1, DATA[torch.randint(256, (8,))])
@@ -354,7 +380,11 @@ def elastic(folder):
                 Path(folder, "joined" if RANK else "restarted" if ATTEMPT else "begun").touch()
                 if train_batch(model, optimizer, scheduler, torch.zeros(16), 1, (x, y)):
                     run.step()
-                if epoch == 1 and not RANK and not any(Path(os.environ["NEXUS_TASK_FILE"]).parent.glob(".nexus-group/*.state")):
+                if (
+                    epoch == 1
+                    and not RANK
+                    and not any(Path(os.environ["NEXUS_TASK_FILE"]).parent.glob(".nexus-group/*.state"))
+                ):
                     time.sleep(0.2)
                 if epoch == 2 and not RANK and not ATTEMPT:
                     os.kill(os.getpid(), 9)
@@ -370,7 +400,10 @@ def test_ranks_of_an_elastic_job_begin_in_the_open_epoch_with_the_named_state(cl
     logs = first, again, late = [cluster.logs(job, rank, "--attempt", attempt) for rank, attempt in ("00", "01", "10")]
     assert phase == "succeeded", "\n".join(logs)
     assert "starts with 0.0 False" in first and "starts with 1.0 True" in again
-    assert "restored: the model, what the model has beside its trained weights, OneCycleLR, state['epochs'], state['large']" in again
+    assert (
+        "restored: the model, what the model has beside its trained weights, OneCycleLR, state['epochs'], state['large']"
+        in again
+    )
     batches = [[[*map(int, line.split())] for line in re.findall(r"^batch (.*)$", text, re.MULTILINE)] for text in logs]
     assert batches[1][0][0] == 2 and batches[2][0][0] in (2, 3)
     counts = Counter(number for some in batches for batch in some for number in batch[3:])
@@ -411,11 +444,17 @@ def test_the_framework_of_the_manual(cluster, capsys):
     assert elastic.endswith(" 96 True")
 
 
-@pytest.mark.parametrize(("model", "call", "words"), [
-    (None, lambda run: run.start(), "run.start needs a model"), (None, lambda run: run.batches(3), "has got its model"),
-    (None, lambda run: run.step(), "call run.begin_step"), (None, lambda run: run.attach(None), "expected a model"),
-    (None, lambda run: run.attach(nn.Tanh()) or run.lease([], 0), "call run.divide"),
-    (nn.Tanh(), lambda run: run.begin_step(), "is for a framework")])
+@pytest.mark.parametrize(
+    ("model", "call", "words"),
+    [
+        (None, lambda run: run.start(), "run.start needs a model"),
+        (None, lambda run: run.batches(3), "has got its model"),
+        (None, lambda run: run.step(), "call run.begin_step"),
+        (None, lambda run: run.attach(None), "expected a model"),
+        (None, lambda run: run.attach(nn.Tanh()) or run.lease([], 0), "call run.divide"),
+        (nn.Tanh(), lambda run: run.begin_step(), "is for a framework"),
+    ],
+)
 def test_the_calls_of_scripts_and_of_frameworks_do_not_mix(model, call, words):
     with pytest.raises(nexus.torch.Refusal, match=words):
         call(nexus.torch.DiLoCo(model))
@@ -425,8 +464,18 @@ def test_the_calls_of_scripts_and_of_frameworks_do_not_mix(model, call, words):
 @pytest.mark.parametrize("ranks", ["2", "1:2"])
 def test_the_script_of_the_manual(cluster, tmp_path, ranks):
     (tmp_path / "train.py").write_text(read_example(1))
-    printed = cluster.nexus("job", "submit", str(tmp_path / "train.py"), "--ranks", ranks, "--outputs", "model.pt", "--wait",
-                            "--env", f"PATH={Path(sys.executable).parent}:{os.defpath}")
+    printed = cluster.nexus(
+        "job",
+        "submit",
+        str(tmp_path / "train.py"),
+        "--ranks",
+        ranks,
+        "--outputs",
+        "model.pt",
+        "--wait",
+        "--env",
+        f"PATH={Path(sys.executable).parent}:{os.defpath}",
+    )
     assert "best loss 0.00" in cluster.logs(re.findall(r"train-\d+", printed)[0], 0)
 
 

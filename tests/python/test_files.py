@@ -18,39 +18,132 @@ NEXUSIGNORE = ".nexusignore"
 # Each case: the files (None: a folder; Path: a link; a text or bytes: its content), the names for --files,
 # what arrives apart from the rules themselves, and what is named as not sent.
 CASES = {
-    "byte order mark": ({NEXUSIGNORE: b"\xef\xbb\xbf.env\r\n*.log\r\n", ".env": "", "a.log": "", "a": ""},
-                        ".", "a", ".env, a.log (.nexusignore)"),
-    "utf-16": ({".gitignore": "größe\r\nb\r\n".encode("utf-16"), "größe": "", "a": "", "b": ""},
-               ".", "a", "b, größe (.gitignore)"),
-    "carriage returns, latin-1": ({NEXUSIGNORE: b"# gr\xf6\xdfe\ra  \rb", "a": "", "b": "", "c": ""},
-                                  ".", "c", "a, b (.nexusignore)"),
-    "patterns": ({NEXUSIGNORE: "\\#a\n[^a-c]1\n[[:digit:]]x\nk\\ \n[]]\n\\*\n[z\n/d/**/y\n",
-                  "#a": "", "a1": "", "d1": "", "7x": "", "k ": "", "k": "", "]": "", "d/e/y": "", "y": ""},
-                 ".", "a1 d/ d/e/ k y", "#a, 7x, ], d/e/y, d1, k  (.nexusignore)"),
-    "git": ({".gitignore": ".env\ndata/\n*.pt\n", ".git/info/exclude": "mine", "src/.gitignore": "!a.pt",
-             NEXUSIGNORE: "!b.pt", ".env": "", "data/x": "", "mine": "", "src/a.pt": "", "b.pt": "", "c.pt": ""},
-            ".", "b.pt src/ src/a.pt", ".env, c.pt, data/, mine (.gitignore)"),
-    "named although ignored": ({".gitignore": ".env\ndata\n*.csv", ".env": "", "data/a.csv": "", "b.csv": ""},
-                               ". .env data", ".env data/ data/a.csv", "b.csv (.gitignore)"),
-    "below a repository": ({"../.git/HEAD": "", "../.gitignore": "/project/a\n.env", "a": "", ".env": "", "b": ""},
-                           ".", "b", ".env, a (.gitignore)"),
+    "byte order mark": (
+        {NEXUSIGNORE: b"\xef\xbb\xbf.env\r\n*.log\r\n", ".env": "", "a.log": "", "a": ""},
+        ".",
+        "a",
+        ".env, a.log (.nexusignore)",
+    ),
+    "utf-16": (
+        {".gitignore": "größe\r\nb\r\n".encode("utf-16"), "größe": "", "a": "", "b": ""},
+        ".",
+        "a",
+        "b, größe (.gitignore)",
+    ),
+    "carriage returns, latin-1": (
+        {NEXUSIGNORE: b"# gr\xf6\xdfe\ra  \rb", "a": "", "b": "", "c": ""},
+        ".",
+        "c",
+        "a, b (.nexusignore)",
+    ),
+    "patterns": (
+        {
+            NEXUSIGNORE: "\\#a\n[^a-c]1\n[[:digit:]]x\nk\\ \n[]]\n\\*\n[z\n/d/**/y\n",
+            "#a": "",
+            "a1": "",
+            "d1": "",
+            "7x": "",
+            "k ": "",
+            "k": "",
+            "]": "",
+            "d/e/y": "",
+            "y": "",
+        },
+        ".",
+        "a1 d/ d/e/ k y",
+        "#a, 7x, ], d/e/y, d1, k  (.nexusignore)",
+    ),
+    "git": (
+        {
+            ".gitignore": ".env\ndata/\n*.pt\n",
+            ".git/info/exclude": "mine",
+            "src/.gitignore": "!a.pt",
+            NEXUSIGNORE: "!b.pt",
+            ".env": "",
+            "data/x": "",
+            "mine": "",
+            "src/a.pt": "",
+            "b.pt": "",
+            "c.pt": "",
+        },
+        ".",
+        "b.pt src/ src/a.pt",
+        ".env, c.pt, data/, mine (.gitignore)",
+    ),
+    "named although ignored": (
+        {".gitignore": ".env\ndata\n*.csv", ".env": "", "data/a.csv": "", "b.csv": ""},
+        ". .env data",
+        ".env data/ data/a.csv",
+        "b.csv (.gitignore)",
+    ),
+    "below a repository": (
+        {"../.git/HEAD": "", "../.gitignore": "/project/a\n.env", "a": "", ".env": "", "b": ""},
+        ".",
+        "b",
+        ".env, a (.gitignore)",
+    ),
     "ignored by a repository": ({"../.git/HEAD": "", "../.gitignore": "*", "a": ""}, ".", "a", ""),
-    "virtual environments": ({"my-env/pyvenv.cfg": "", "my-env/python": Path("/usr/bin/python3"), "venv/a": "",
-                              "s/c/conda-meta/history": "", "s/a": "", "../e/pyvenv.cfg": "", ".venv": Path("../e")},
-                             ".", "s/ s/a venv/ venv/a", ".venv, my-env/, s/c/ (virtual environment)"),
+    "virtual environments": (
+        {
+            "my-env/pyvenv.cfg": "",
+            "my-env/python": Path("/usr/bin/python3"),
+            "venv/a": "",
+            "s/c/conda-meta/history": "",
+            "s/a": "",
+            "../e/pyvenv.cfg": "",
+            ".venv": Path("../e"),
+        },
+        ".",
+        "s/ s/a venv/ venv/a",
+        ".venv, my-env/, s/c/ (virtual environment)",
+    ),
     "searched twice": ({".gitignore": "a", "a": "", "b": ""}, ". ./", "b", "a (.gitignore)"),
-    "keys": ({"c/root.key": "", "c/cluster.yaml": "", "m/node.key": "", "m/master.yaml": "", "w/node.key": "",
-              "w/membership": "", "x/node.key": ""}, ".", "x/ x/node.key", "c/, m/, w/ (keys of a cluster)"),
-    "named environments": ({"a/pyvenv.cfg": "", "b/pyvenv.cfg": "", NEXUSIGNORE: "!b"},
-                           ". a", "a/ a/pyvenv.cfg b/ b/pyvenv.cfg", ""),
-    "empty folders": ({"results": None, "a/b": None, "runs/.gitignore": "*", "runs/1": "", "__pycache__/x": ""},
-                      ".", "a/ a/b/ results/ runs/", "runs/* (.gitignore)"),
-    "links": ({"a/f": "", "a/up": Path("../b"), "b": Path("a/f"), "c": Path("a"), "d": Path("none"),
-               "a/full": Path("/PROJECT/b")},
-              ".", "a/ a/f a/full>../b a/up>../b b>a/f c>a d>none", ""),
+    "keys": (
+        {
+            "c/root.key": "",
+            "c/cluster.yaml": "",
+            "m/node.key": "",
+            "m/master.yaml": "",
+            "w/node.key": "",
+            "w/membership": "",
+            "x/node.key": "",
+        },
+        ".",
+        "x/ x/node.key",
+        "c/, m/, w/ (keys of a cluster)",
+    ),
+    "named environments": (
+        {"a/pyvenv.cfg": "", "b/pyvenv.cfg": "", NEXUSIGNORE: "!b"},
+        ". a",
+        "a/ a/pyvenv.cfg b/ b/pyvenv.cfg",
+        "",
+    ),
+    "empty folders": (
+        {"results": None, "a/b": None, "runs/.gitignore": "*", "runs/1": "", "__pycache__/x": ""},
+        ".",
+        "a/ a/b/ results/ runs/",
+        "runs/* (.gitignore)",
+    ),
+    "links": (
+        {
+            "a/f": "",
+            "a/up": Path("../b"),
+            "b": Path("a/f"),
+            "c": Path("a"),
+            "d": Path("none"),
+            "a/full": Path("/PROJECT/b"),
+        },
+        ".",
+        "a/ a/f a/full>../b a/up>../b b>a/f c>a d>none",
+        "",
+    ),
     "a link to what is not sent": ({"a/l": Path("../b"), "b": ""}, "a", "a/ a/l>../b", "the target of a/l (a link)"),
-    "named links that lead out": ({"../far/f": "", "a": Path("../far"), "b": Path("../far"), ".gitignore": "b"},
-                                  ". a b", "a/ a/f b/ b/f", ""),
+    "named links that lead out": (
+        {"../far/f": "", "a": Path("../far"), "b": Path("../far"), ".gitignore": "b"},
+        ". a b",
+        "a/ a/f b/ b/f",
+        "",
+    ),
     "a named link is followed": ({"a/f": "", "b": Path("a")}, ". b", "a/ a/f b/ b/f", ""),
 }
 REFUSED = {
@@ -81,8 +174,15 @@ def create(project, files):
 
 
 def command(cluster, *arguments, text=""):
-    return subprocess.run([NEXUS, *arguments], input=text, capture_output=True, text=True, timeout=120, check=False,
-                          env={**os.environ, "NEXUS_DIR": str(cluster)})
+    return subprocess.run(
+        [NEXUS, *arguments],
+        input=text,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+        env={**os.environ, "NEXUS_DIR": str(cluster)},
+    )
 
 
 def submit(cluster, names):
@@ -222,11 +322,15 @@ def test_the_output_that_was_written_last_arrives(cluster, project):
 def test_an_output_that_no_rank_has_written_is_named_with_the_place_of_the_files(cluster, project, caplog):
     create(project, {"o.sh": "mkdir out; touch out/m.pt; [ $NEXUS_RANK = 0 ] || touch log"})
     options = ["job", "submit", "o.sh", "--ranks", "2", "--cpu", "0.1", "--wait", "--dir", cluster, "--outputs"]
-    quiet, done = (subprocess.run([NEXUS, *options, name], capture_output=True, text=True, check=True, timeout=120)
-                   for name in ("log", "m.pt"))
+    quiet, done = (
+        subprocess.run([NEXUS, *options, name], capture_output=True, text=True, check=True, timeout=120)
+        for name in ("log", "m.pt")
+    )
     assert "missing" not in quiet.stderr
     job = done.stdout.split()[1]
-    fetched = subprocess.run([NEXUS, "job", "fetch", job, "--dir", cluster], capture_output=True, text=True, check=False)
+    fetched = subprocess.run(
+        [NEXUS, "job", "fetch", job, "--dir", cluster], capture_output=True, text=True, check=False
+    )
     with Client(dir=cluster) as client:
         client.job(job).wait()
         with pytest.raises(nexus.NotFound) as error:

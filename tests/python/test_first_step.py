@@ -43,10 +43,19 @@ def make_step(group, rank, seed, kind=torch.optim.AdamW, rate=0.1, scale=1.0, cl
         first.after_step()
 
 
-@pytest.mark.parametrize(("options", "is_noticed"), [
-    ({}, True), ({"rate": 0.0}, True), ({"kind": torch.optim.SGD}, True), ({"kind": torch.optim.SGD, "clears": False}, True),
-    ({"late": True, "named": True}, True), ({"kind": torch.optim.SGD, "rate": 0.0}, False), ({"scale": 0.0}, False),
-    ({"scale": float("nan")}, False)])
+@pytest.mark.parametrize(
+    ("options", "is_noticed"),
+    [
+        ({}, True),
+        ({"rate": 0.0}, True),
+        ({"kind": torch.optim.SGD}, True),
+        ({"kind": torch.optim.SGD, "clears": False}, True),
+        ({"late": True, "named": True}, True),
+        ({"kind": torch.optim.SGD, "rate": 0.0}, False),
+        ({"scale": 0.0}, False),
+        ({"scale": float("nan")}, False),
+    ],
+)
 def test_only_equal_batches_cause_a_warning(monkeypatch, options, is_noticed):
     warned, group = [], Aggregators()
     monkeypatch.setattr(first_step.log, "warning", lambda text, *ranks: warned.append(ranks))
@@ -77,4 +86,7 @@ def draw(folder):
 def test_the_explicit_loop_warns(cluster, tmp_path):
     job = cluster.submit(draw, str(tmp_path), gang={"min": 1, "max": 2, "elastic": True})
     phase, logs = cluster.wait(job), [cluster.logs(job, rank) for rank in range(2)]
-    assert phase == "succeeded" and [text.count("ranks 0 and 1 train on the same batches") for text in logs] == [0, 1], logs
+    assert phase == "succeeded" and [text.count("ranks 0 and 1 train on the same batches") for text in logs] == [
+        0,
+        1,
+    ], logs

@@ -12,11 +12,13 @@ def model(monkeypatch):
     monkeypatch.setattr(fragments, "_PIECE", 16)
     monkeypatch.setattr(copies, "_PIECE", 16)
     torch.manual_seed(1)
-    return {"plain": torch.nn.Parameter(torch.randn(7, 11)),
-            "empty": torch.nn.Parameter(torch.zeros(0)),
-            "channels last": torch.nn.Parameter(torch.randn(2, 3, 4, 5).to(memory_format=torch.channels_last)),
-            "half": torch.nn.Parameter(torch.randn(33).bfloat16()),
-            "scalar": torch.nn.Parameter(torch.tensor(2.0))}
+    return {
+        "plain": torch.nn.Parameter(torch.randn(7, 11)),
+        "empty": torch.nn.Parameter(torch.zeros(0)),
+        "channels last": torch.nn.Parameter(torch.randn(2, 3, 4, 5).to(memory_format=torch.channels_last)),
+        "half": torch.nn.Parameter(torch.randn(33).bfloat16()),
+        "scalar": torch.nn.Parameter(torch.tensor(2.0)),
+    }
 
 
 def flat(model):
@@ -29,8 +31,12 @@ def test_fragments_cover_the_model(model):
     assert torch.equal(found.base, flat(model))
     assert all(torch.equal(found.find(tensor), tensor.float()) for tensor in model.values())
     assert len(fragments.Fragments({"large": torch.zeros(5000)}, {}).trained) == 16
-    for size, name, sizes in ((4, "fragment 0", [4]), (9, "fine fragment 0", [4, 4, 1]),
-                              (60, "fine fragment 0", [8] * 7 + [4]), (450, "fragment 0", [50] * 9)):
+    for size, name, sizes in (
+        (4, "fragment 0", [4]),
+        (9, "fine fragment 0", [4, 4, 1]),
+        (60, "fine fragment 0", [8] * 7 + [4]),
+        (450, "fragment 0", [50] * 9),
+    ):
         trained = fragments.Fragments({"weights": torch.zeros(size)}, {}, grain=4).trained
         assert (trained[0].name, [len(one.base) for one in trained]) == (name, sizes)
 
@@ -98,6 +104,7 @@ def test_rounding_to_16_bits_does_not_count_as_learned(dtype):
 def test_the_base_of_16_bit_weights_follows_that_of_32_bit_ones(late):
     """Four ranks make the same steps in both types. One rank moves a weight in a round, and some pushes count a round
     later, as in an elastic job."""
+
     def train(dtype):
         chance = torch.Generator().manual_seed(1)
         weights = [torch.full((64,), 1.5, dtype=dtype) for _ in range(4)]

@@ -64,8 +64,10 @@ def by_exception(make):
 
 
 @pytest.mark.parametrize("wrap", [iter, enumerate, wrapped])
-@pytest.mark.parametrize(("loop", "ending"), [(by_break, (True, True)), (by_return, (True, True)),
-                                              (by_islice, (False, True)), (by_exception, (False, False))])
+@pytest.mark.parametrize(
+    ("loop", "ending"),
+    [(by_break, (True, True)), (by_return, (True, True)), (by_islice, (False, True)), (by_exception, (False, False))],
+)
 def test_a_generator_knows_how_its_loop_was_left(loop, ending, wrap):
     endings = []
     for _ in range(100):  # the interpreter replaces instructions that run often
@@ -86,8 +88,9 @@ def test_only_the_enumerate_of_the_loop_skips_numbers(wrap):
     assert numbers == [1, 0, 12, 1]
 
 
-@pytest.mark.parametrize(("version", "name", "warns"), [(None, "CPython", False), ((3, 99), "CPython", True),
-                                                        (None, "PyPy", True)])
+@pytest.mark.parametrize(
+    ("version", "name", "warns"), [(None, "CPython", False), ((3, 99), "CPython", True), (None, "PyPy", True)]
+)
 def test_an_untested_interpreter_is_named(monkeypatch, caplog, version, name, warns):
     monkeypatch.setattr(frames, "sys", SimpleNamespace(version_info=version or sys.version_info, abiflags=""))
     monkeypatch.setattr(frames.platform, "python_implementation", lambda: name)
@@ -124,7 +127,9 @@ def test_locals_cells_globals_and_attributes_are_restored():
     assert restart(Trainer().run) == (1, 2, 3, 4, 0.5, 6, 1)
 
 
-@pytest.mark.parametrize("small_ids", [0, 1 << 22])  # all are small in a container, and when the IDs have wrapped around
+@pytest.mark.parametrize(
+    "small_ids", [0, 1 << 22]
+)  # all are small in a container, and when the IDs have wrapped around
 def test_what_belongs_to_the_process_stays(tmp_path, caplog, monkeypatch, small_ids):
     monkeypatch.setattr("nexus.torch.auto.process._CHANCE_MAX", small_ids)
     caplog.set_level("INFO", "nexus")
@@ -154,7 +159,9 @@ def test_what_belongs_to_the_process_stays(tmp_path, caplog, monkeypatch, small_
     finally:
         for thing in things:
             thing.close()
-    assert "stay as they are: began, deadline, descriptor, lazy, listener, nanoseconds, pid, port, tick\n" in caplog.text
+    assert (
+        "stay as they are: began, deadline, descriptor, lazy, listener, nanoseconds, pid, port, tick\n" in caplog.text
+    )
 
 
 def test_a_sum_returns_to_the_device_of_the_model():
@@ -202,10 +209,17 @@ def test_the_variables_that_hold_unsaved_state_are_named():
     model = torch.nn.Sequential(torch.nn.Linear(8, 8), torch.nn.BatchNorm1d(8))
     optimizer = torch.optim.Adam(model.parameters())
     scheduler, twin = torch.optim.lr_scheduler.StepLR(optimizer, 1), copy.deepcopy(model)
-    in_place, rebound, named = ({name: one.detach().clone() for name, one in model.named_parameters()} for _ in range(3))
+    in_place, rebound, named = (
+        {name: one.detach().clone() for name, one in model.named_parameters()} for _ in range(3)
+    )
     alias, context, constant = twin.state_dict(), {"model": model, "size": 8}, torch.randn(8)
     center, losses, meter, counter, best = torch.ones(8), [], Meter(), itertools.count(), None
-    of_torch, of_numpy, of_python, array = torch.Generator(), numpy.random.default_rng(0), random.Random(0), numpy.zeros(3)
+    of_torch, of_numpy, of_python, array = (
+        torch.Generator(),
+        numpy.random.default_rng(0),
+        random.Random(0),
+        numpy.zeros(3),
+    )
     norm, lazy, sparse = torch.nn.BatchNorm1d(8, affine=False), torch.nn.LazyLinear(1), torch.eye(2).to_sparse()
     holders = FoundHolders([optimizer], state={"named": named})
     holders.untrained.models = [model]
@@ -231,6 +245,18 @@ def test_the_variables_that_hold_unsaved_state_are_named():
         best = copy.deepcopy(model.state_dict()) if number == 3 else best
         holders.changes.step()
     holders.changes.end()
-    assert holders.find_unsaved() == ["array", "best", "center", "counter", "in_place", "losses", "meter", "norm", "of_numpy",
-                                      "of_python", "of_torch", "rebound"]
+    assert holders.find_unsaved() == [
+        "array",
+        "best",
+        "center",
+        "counter",
+        "in_place",
+        "losses",
+        "meter",
+        "norm",
+        "of_numpy",
+        "of_python",
+        "of_torch",
+        "rebound",
+    ]
     assert gradients and lazy and sparse.is_sparse

@@ -29,8 +29,12 @@ EPOCHS = 8
 
 def test_each_level_is_an_end_of_the_model_with_twice_the_elements():
     sizes = {"a": 50, "b": 9, "c": 1, "steps": 1000, "d": 3, "e": 4}
-    tensors = Tensors(frozen={name: torch.zeros(size, dtype=torch.int8 if name == "steps" else torch.float32)
-                              for name, size in sizes.items()})
+    tensors = Tensors(
+        frozen={
+            name: torch.zeros(size, dtype=torch.int8 if name == "steps" else torch.float32)
+            for name, size in sizes.items()
+        }
+    )
     assert ["".join(names) for names in tensors.list_levels()] == ["", "e", "bcde", "abcde"]
     tensors.set_level(2)
     tensors.frozen["a"].requires_grad_(True), tensors.frozen["c"].requires_grad_(True)
@@ -62,8 +66,13 @@ class Quantized(torch.Tensor):
 @pytest.mark.parametrize("size", [4, 70_000])
 def test_quantized_and_offloaded_weights_are_compared_and_never_sent(size):
     def make(code, scale):
-        return Tensors(frozen={"quantized": Quantized(torch.full((size,), code).char(), torch.tensor(scale)),
-                               "offloaded": torch.empty(size, device="meta"), "plain": torch.ones(1)})
+        return Tensors(
+            frozen={
+                "quantized": Quantized(torch.full((size,), code).char(), torch.tensor(scale)),
+                "offloaded": torch.empty(size, device="meta"),
+                "plain": torch.ones(1),
+            }
+        )
 
     sums = [make(*values).describe_frozen()[0] for values in ((1, 1.0), (1, 1.0), (2, 1.0), (1, 3.0))]
     assert sums[0] == sums[1] and len(set(sums)) == 3
@@ -74,7 +83,10 @@ def test_quantized_and_offloaded_weights_are_compared_and_never_sent(size):
 
 
 def test_small_tensors_with_equal_sums_have_different_checksums():
-    one, other = (Tensors(frozen={"bias": torch.tensor(values, dtype=torch.uint8)}).describe_frozen() for values in ([1, 3], [2, 2]))
+    one, other = (
+        Tensors(frozen={"bias": torch.tensor(values, dtype=torch.uint8)}).describe_frozen()
+        for values in ([1, 3], [2, 2])
+    )
     assert one[0] == other[0] and one[1] != other[1]
 
 
@@ -90,12 +102,17 @@ def fine_tune(inside, is_explicit, death, holds=""):
     first, net = model[2].weight.clone(), model
     if inside:
         from torch.distributed.fsdp import fully_shard
+
         dist.init_process_group("gloo")
         fully_shard(model[2])
         fully_shard(model)
     optimizer = torch.optim.AdamW(model[4].parameters(), 0.01)
     torch.manual_seed(1)
-    run = nexus.torch.DiLoCo(net, optimizer, every=4) if is_explicit else nexus.torch.diloco(net, optimizer, loader, every=4)
+    run = (
+        nexus.torch.DiLoCo(net, optimizer, every=4)
+        if is_explicit
+        else nexus.torch.diloco(net, optimizer, loader, every=4)
+    )
     if not is_explicit and not holds and not PROCESS:
         torch.save(ATTEMPT, "best.pt")
         assert torch.load("best.pt") == 0 and (inside or torch.equal(model[2].weight, first))
@@ -112,7 +129,9 @@ def fine_tune(inside, is_explicit, death, holds=""):
                 os.kill(os.getpid(), signal.SIGKILL)
             if holds and RANK:
                 Path(holds, "joined").touch()
-            if holds and not run.replaying:  # rank 0 sends its frozen layer only while it trains, so it must not reach its hold before
+            if (
+                holds and not run.replaying
+            ):  # rank 0 sends its frozen layer only while it trains, so it must not reach its hold before
                 time.sleep(0.02 if Path(holds, "joined").exists() else 0.5)
         hold(holds, epoch)
     run.finish()
@@ -158,9 +177,19 @@ def test_a_fixed_job_has_the_same_bits_after_a_restart(cluster, inside, is_expli
 @pytest.mark.parametrize(("inside", "is_explicit"), VARIANTS)
 def test_a_rank_of_an_elastic_job_gets_them_when_it_joins(cluster, tmp_path, inside, is_explicit):
     (held,) = make_holds(tmp_path, (0, 0, 5))
-    job = cluster.submit(fine_tune, inside, is_explicit, 3, str(tmp_path), restart=RESTART, gang={**ELASTIC, "min": 2},
-                         **({"processes": 2} if inside else {}))
-    until(lambda: "rank 1 has restored" in cluster.logs(job, 1, "--attempt", "1"))  # a late first attempt says that, too
+    job = cluster.submit(
+        fine_tune,
+        inside,
+        is_explicit,
+        3,
+        str(tmp_path),
+        restart=RESTART,
+        gang={**ELASTIC, "min": 2},
+        **({"processes": 2} if inside else {}),
+    )
+    until(
+        lambda: "rank 1 has restored" in cluster.logs(job, 1, "--attempt", "1")
+    )  # a late first attempt says that, too
     held.unlink()
     printed = finish(cluster, job)
     one, other = read_models(printed)

@@ -25,12 +25,29 @@ from nexus.torch.core.state.state_file import read_state, write_state
 
 def test_a_state_comes_back_as_it_was(tmp_path: Path) -> None:
     large = torch.arange(1_200_000.0).view(2, 1000, 600)
-    tensors = [large, large[0].t(), large[:, :, ::2].transpose(1, 2), large.view(-1)[::2], torch.tensor(3),
-               torch.empty(0, 4), torch.tensor([True, False]), torch.randn(5).bfloat16(),
-               torch.randn(3, requires_grad=True), torch.randn(2, dtype=torch.complex64)]
+    tensors = [
+        large,
+        large[0].t(),
+        large[:, :, ::2].transpose(1, 2),
+        large.view(-1)[::2],
+        torch.tensor(3),
+        torch.empty(0, 4),
+        torch.tensor([True, False]),
+        torch.randn(5).bfloat16(),
+        torch.randn(3, requires_grad=True),
+        torch.randn(2, dtype=torch.complex64),
+    ]
     values = {"none": None, 7: (1.5, "é", b"\0"), "set": {1, 2}, "queue": deque([1, 2], 5)}
-    write_state(tmp_path / "new/s", {"tensors": tensors, "values": values, "function": print,
-                                     "array": numpy.arange(6)[::-1], "sparse": torch.eye(3).to_sparse()})
+    write_state(
+        tmp_path / "new/s",
+        {
+            "tensors": tensors,
+            "values": values,
+            "function": print,
+            "array": numpy.arange(6)[::-1],
+            "sparse": torch.eye(3).to_sparse(),
+        },
+    )
     state = read_state(tmp_path / "new/s")
     assert state["values"] == values and "function" not in state and list(state["array"]) == [5, 4, 3, 2, 1, 0]
     assert state["sparse"].is_sparse and torch.equal(state["sparse"].to_dense(), torch.eye(3))
@@ -68,8 +85,14 @@ def test_damage_is_noticed_and_no_code_runs(tmp_path: Path) -> None:
     path = tmp_path / "s"
     write_state(path, {"tensor": torch.ones(100), "text": "x"})
     whole = path.read_bytes()
-    for data in (b"", whole[:-1], whole + b"\0", whole[:-99] + b"\7" + whole[-98:],
-                 with_description(pickle.dumps({"code": Code()})), with_description(pickle.dumps([1]))):
+    for data in (
+        b"",
+        whole[:-1],
+        whole + b"\0",
+        whole[:-99] + b"\7" + whole[-98:],
+        with_description(pickle.dumps({"code": Code()})),
+        with_description(pickle.dumps([1])),
+    ):
         path.write_bytes(data)
         with pytest.raises(Corrupt, match="is damaged"):
             read_state(path)
@@ -97,8 +120,7 @@ class Rank:
         (folder / "task").write_text(f'rank: 0\ncheckpoints: "{shared or folder / "checkpoints"}"\n')
         patch.setenv("NEXUS_TASK_FILE", str(folder / "task"))
         patch.setattr(group_checkpoint.time, "sleep", lambda _: self.serve())
-        self.group: Any = SimpleNamespace(**{"rank": 0, "attempt": 1, "min_ranks": 0, "stopping": False,
-                                             **fields})
+        self.group: Any = SimpleNamespace(**{"rank": 0, "attempt": 1, "min_ranks": 0, "stopping": False, **fields})
         self.checkpoint = GroupCheckpoint(self.group)
         self.folder = (shared or folder) / ".nexus-group"
         self.masters: dict[int, bool] = {}  # progress: it is whole
@@ -121,16 +143,25 @@ class Rank:
             (self.folder / "sending").rename(self.folder / self.answer)
 
 
-@pytest.mark.parametrize(("own", "masters", "expected", "fetched"), [
-    ({}, {}, None, [None]),
-    ({9: True, 10: True}, {9: True}, 10, [None]),
-    ({9: True}, {9: True, 30: True, 20: True}, 30, [30]),
-    ({9: True, 10: False}, {10: True}, 10, [10]),
-    ({9: True}, {30: False, 20: True}, 20, [30, 20]),
-    ({9: True}, {30: False, 20: False}, 9, [30, 20, None]),
-])
-def test_the_newest_whole_file_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, own: dict[int, bool],
-                                      masters: dict[int, bool], expected: int | None, fetched: list[int]) -> None:
+@pytest.mark.parametrize(
+    ("own", "masters", "expected", "fetched"),
+    [
+        ({}, {}, None, [None]),
+        ({9: True, 10: True}, {9: True}, 10, [None]),
+        ({9: True}, {9: True, 30: True, 20: True}, 30, [30]),
+        ({9: True, 10: False}, {10: True}, 10, [10]),
+        ({9: True}, {30: False, 20: True}, 20, [30, 20]),
+        ({9: True}, {30: False, 20: False}, 9, [30, 20, None]),
+    ],
+)
+def test_the_newest_whole_file_counts(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    own: dict[int, bool],
+    masters: dict[int, bool],
+    expected: int | None,
+    fetched: list[int],
+) -> None:
     rank = Rank(tmp_path, monkeypatch)
     rank.masters = masters
     for progress, whole in own.items():
@@ -141,8 +172,11 @@ def test_the_newest_whole_file_counts(tmp_path: Path, monkeypatch: pytest.Monkey
 
 
 def test_only_the_first_start_asks_nobody(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, fields, asks in (("first", {}, False), ("fixed", {"rank": 1}, False),
-                               ("late", {"rank": 1, "min_ranks": 1}, True)):
+    for name, fields, asks in (
+        ("first", {}, False),
+        ("fixed", {"rank": 1}, False),
+        ("late", {"rank": 1, "min_ranks": 1}, True),
+    ):
         rank = Rank(tmp_path / name, monkeypatch, attempt=0, **fields)
         assert rank.checkpoint.newest() is None and bool(rank.fetched) == asks
     rank.group.stopping = True
@@ -160,10 +194,13 @@ def test_two_files_of_each_rank_stay_until_the_end(tmp_path: Path, monkeypatch: 
     assert sorted(os.listdir(first.folder)) == ["1-1.state", "10-0.state", "9-0.state"]
 
 
-@pytest.mark.parametrize(("answer", "warning"), [("done", ""), ("unsent", "raise files.checkpoints"),
-                                                 ("", "does not answer"), ("sending", "takes more than")])
-def test_the_final_state_is_sent_or_the_log_says_why_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answer: str,
-                                                         warning: str) -> None:
+@pytest.mark.parametrize(
+    ("answer", "warning"),
+    [("done", ""), ("unsent", "raise files.checkpoints"), ("", "does not answer"), ("sending", "takes more than")],
+)
+def test_the_final_state_is_sent_or_the_log_says_why_not(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, answer: str, warning: str
+) -> None:
     rank, warnings = Rank(tmp_path, monkeypatch), []
     monkeypatch.setattr(group_checkpoint.log, "warning", lambda text, *values: warnings.append(text % values))
     monkeypatch.setenv("NEXUS_TIMEOUT", "0.1" if answer == "sending" else "300")

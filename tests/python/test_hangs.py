@@ -23,7 +23,9 @@ def train(kind: str, hung: int) -> None:
     torch.manual_seed(0)
     model: torch.nn.Module = torch.nn.Linear(4, 1)
     optimizer = torch.optim.SGD(model.parameters(), lr=0.01)
-    loader = torch.utils.data.DataLoader(torch.utils.data.TensorDataset(torch.randn(256, 4)), batch_size=4, num_workers=1)
+    loader = torch.utils.data.DataLoader(
+        torch.utils.data.TensorDataset(torch.randn(256, 4)), batch_size=4, num_workers=1
+    )
     if kind == "backend":
         dist.init_process_group("nexus")
         model = torch.nn.parallel.DistributedDataParallel(model)
@@ -42,7 +44,11 @@ def train(kind: str, hung: int) -> None:
 
 @pytest.mark.parametrize("kind", ["diloco", "ddp", "backend"])
 def test_only_the_hung_rank_fails(cluster: Cluster, kind: str) -> None:
-    fields = {"launch": "torchrun", "aggregation": {"shards": 0}, "labels": {"backend": "nexus"}} if kind == "backend" else {}
+    fields = (
+        {"launch": "torchrun", "aggregation": {"shards": 0}, "labels": {"backend": "nexus"}}
+        if kind == "backend"
+        else {}
+    )
     job = cluster.submit(train, kind, 1, hang_timeout="6s", restart={"attempts": 1}, **fields)
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
     healthy, hung = json.loads(cluster.nexus("job", "show", job, "--json"))["tasks"]

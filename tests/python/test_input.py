@@ -64,8 +64,10 @@ def save(files):
 def compare(master, arguments, make_job, expected):
     """Submits a job in both ways. expected has fields of the stored job, or is a pattern of the error."""
     with Client(dir=master) as client:
-        ways = [lambda: command("job", "submit", "--dir", master, *arguments).strip(),
-                lambda: client.submit(make_job()).id]
+        ways = [
+            lambda: command("job", "submit", "--dir", master, *arguments).strip(),
+            lambda: client.submit(make_job()).id,
+        ]
         if isinstance(expected, str):
             for way in ways:
                 with pytest.raises(nexus.Error, match=expected):
@@ -114,8 +116,12 @@ VALUES = [
     ("outputs", "./", re.compile(r"expected a relative path.*'\*' names all")),
     ("checkpoint.copy", "checkpoints/", ["checkpoints"]),
 ]
-OPTIONS = {"resources.memory": "--memory", "resources.cpu": "--cpu", "outputs": "--outputs",
-           "checkpoint.copy": "--checkpoints"}
+OPTIONS = {
+    "resources.memory": "--memory",
+    "resources.cpu": "--cpu",
+    "outputs": "--outputs",
+    "checkpoint.copy": "--checkpoints",
+}
 
 
 @pytest.mark.parametrize(("path", "text", "value"), VALUES)
@@ -124,7 +130,11 @@ def test_values(master, path, text, value):
     section, _, name = path.rpartition(".")
     fields = {section: {name: text}} if section else {name: text}
     for written in (text, f'"{text}"'):
-        save({"a.yaml": f"name: a\ncommand: [x]\n{f'{section}:' if section else ''}\n{'  ' * bool(section)}{name}: {written}"})
+        save(
+            {
+                "a.yaml": f"name: a\ncommand: [x]\n{f'{section}:' if section else ''}\n{'  ' * bool(section)}{name}: {written}"
+            }
+        )
         compare(master, ["a.yaml"], lambda: "a.yaml", expected)
     save({"a.json": json.dumps({"name": "a", "command": ["x"], **fields})})
     compare(master, ["a.json"], lambda: Job("a", ["x"], **fields), expected)
@@ -136,8 +146,12 @@ def test_values(master, path, text, value):
 
 def test_values_of_python(master):
     save({"data/a": "", "a.yaml": "{name: a, command: [x, data, 6], max_runtime: 90s, files: data, env: {'N': 4}}"})
-    compare(master, ["a.yaml"], lambda: Job("a", ["x", Path("data"), 6], max_runtime=timedelta(seconds=90),
-                                            files="data", env={"N": 4}), {"files": ["data"], "env.N": "4"})
+    compare(
+        master,
+        ["a.yaml"],
+        lambda: Job("a", ["x", Path("data"), 6], max_runtime=timedelta(seconds=90), files="data", env={"N": 4}),
+        {"files": ["data"], "env.N": "4"},
+    )
     save({"a.py": ""})
     compare(master, ["a.py", "--memory", "16"], lambda: Job.program("a.py", memory=16), "16 bytes are too few")
 
@@ -147,7 +161,11 @@ def test_values_of_python(master):
 # The line, its words (None: it needs the shell), and what it prints (None: it fails).
 LINES = [
     ("echo a  b", ["echo", "a", "b"], "a b\n"),
-    ("echo 'a  $b' \"c\\\" &\" d\\ e '' --x=1\n", ["echo", "a  $b", 'c" &', "d e", "", "--x=1"], 'a  $b c" & d e  --x=1\n'),
+    (
+        "echo 'a  $b' \"c\\\" &\" d\\ e '' --x=1\n",
+        ["echo", "a  $b", 'c" &', "d e", "", "--x=1"],
+        'a  $b c" & d e  --x=1\n',
+    ),
     ("cd / && pwd", None, "/\n"),
     ("A=1 printenv A", None, "1\n"),
     ('echo "$WORD" | tr a b', None, "bb\n"),
@@ -162,7 +180,9 @@ LINES = [
 def test_command_lines(master, line, words, printed):
     save({"a.json": json.dumps({"name": "a", "command": line})})
     spec = compare(master, ["a.json"], lambda: Job("a", line), {"command": words or [*BASH, line]})
-    done = subprocess.run(spec["command"], capture_output=True, text=True, env={**os.environ, "WORD": "ab"}, check=False)
+    done = subprocess.run(
+        spec["command"], capture_output=True, text=True, env={**os.environ, "WORD": "ab"}, check=False
+    )
     assert (None if done.returncode else done.stdout) == printed
 
 
@@ -189,13 +209,22 @@ JOB_FILES = {
     "JSON named YAML": ("a.yaml", ROCKET, {"command": ["echo", "\N{ROCKET}"]}),
     "JSON in UTF-16": ("a.json", json.dumps(yaml.safe_load(PLAIN)).encode("utf-16"), {"command": ["echo", "é"]}),
     "JSON with a field twice": ("a.json", '{"name": "a", "name": "b", "command": ["x"]}', "duplicate"),
-    "booleans": ("a.yaml", PLAIN + "restart: {replace_lost: FALSE}\naggregation: {exact: Yes}",
-                 {"restart.replace_lost": False, "aggregation.exact": True}),
-    "anchors and merge keys": ("a.yaml", "x-base: &base\n  files: data\n  name: base\n  env: &env {A: 1, B: 2}\n"
-                               "<<: *base\nname: a\ncommand: x\nlabels: {<<: *env, B: 3}\n",
-                               {"name": "a", "files": ["data"], "labels": {"A": "1", "B": "3"}}),
-    "billion laughs": ("a.yaml", PLAIN + "x-0: &0 [a]\n" + "".join(f"x-{i + 1}: &{i + 1} [{f'*{i}, ' * 20}]\n" for i in range(6)),
-                       "too large"),
+    "booleans": (
+        "a.yaml",
+        PLAIN + "restart: {replace_lost: FALSE}\naggregation: {exact: Yes}",
+        {"restart.replace_lost": False, "aggregation.exact": True},
+    ),
+    "anchors and merge keys": (
+        "a.yaml",
+        "x-base: &base\n  files: data\n  name: base\n  env: &env {A: 1, B: 2}\n"
+        "<<: *base\nname: a\ncommand: x\nlabels: {<<: *env, B: 3}\n",
+        {"name": "a", "files": ["data"], "labels": {"A": "1", "B": "3"}},
+    ),
+    "billion laughs": (
+        "a.yaml",
+        PLAIN + "x-0: &0 [a]\n" + "".join(f"x-{i + 1}: &{i + 1} [{f'*{i}, ' * 20}]\n" for i in range(6)),
+        "too large",
+    ),
     "deep nesting": ("a.yaml", "name: a\ncommand: " + "[" * 200000, "nested too deeply"),
     "unknown field": ("a.yaml", PLAIN + "comand: x", '4: comand: .*did you mean "command"'),
     "gpu": ("a.yaml", PLAIN + "resources: {gpu: 1}", 'resources.gpu: unknown field: did you mean "gpus"'),
@@ -230,27 +259,37 @@ WRAPPED = TORCHRUN + "command: [python3, -m, nexus.torch, gloo.py]\n"
 NEXUS_LABEL = {"backend": "nexus"}
 
 
-@pytest.mark.parametrize(("content", "labels"), [
-    (WRAPPED, NEXUS_LABEL),
-    (WRAPPED + "labels:\n", NEXUS_LABEL),
-    (WRAPPED + "labels: {}", NEXUS_LABEL),
-    (WRAPPED + "labels: {team: a}", {"team": "a", **NEXUS_LABEL}),
-    ("labels: # ours\r\n  team: a\r\n" + WRAPPED, {"team": "a", **NEXUS_LABEL}),
-    (WRAPPED + "labels: {backend: gloo}", {"backend": "gloo"}),
-    ("labels:\n  team: a\n" + WRAPPED + "colour: red", "6: colour: unknown field"),
-    (TORCHRUN + "command: date && python3 -m  nexus.torch gloo.py", NEXUS_LABEL),
-    (TORCHRUN + "command: python3 own.py; date", NEXUS_LABEL),
-    (TORCHRUN + "command: python3 -m own", NEXUS_LABEL),
-    (TORCHRUN + "command: [python3, gloo.py, missing.py]", {}),
-    (TORCHRUN + "command: [python3, -c, import nexus.torch]", {}),
-    ("name: a\ncommand: [python3, own.py]", {}),
-])
+@pytest.mark.parametrize(
+    ("content", "labels"),
+    [
+        (WRAPPED, NEXUS_LABEL),
+        (WRAPPED + "labels:\n", NEXUS_LABEL),
+        (WRAPPED + "labels: {}", NEXUS_LABEL),
+        (WRAPPED + "labels: {team: a}", {"team": "a", **NEXUS_LABEL}),
+        ("labels: # ours\r\n  team: a\r\n" + WRAPPED, {"team": "a", **NEXUS_LABEL}),
+        (WRAPPED + "labels: {backend: gloo}", {"backend": "gloo"}),
+        ("labels:\n  team: a\n" + WRAPPED + "colour: red", "6: colour: unknown field"),
+        (TORCHRUN + "command: date && python3 -m  nexus.torch gloo.py", NEXUS_LABEL),
+        (TORCHRUN + "command: python3 own.py; date", NEXUS_LABEL),
+        (TORCHRUN + "command: python3 -m own", NEXUS_LABEL),
+        (TORCHRUN + "command: [python3, gloo.py, missing.py]", {}),
+        (TORCHRUN + "command: [python3, -c, import nexus.torch]", {}),
+        ("name: a\ncommand: [python3, own.py]", {}),
+    ],
+)
 def test_the_label_of_the_backend(master, content, labels):
-    save({"jobs/a.yaml": content, "jobs/own.py": "init_process_group('nexus')",
-          "jobs/gloo.py": "init_process_group('nexus'); new_group(backend='gloo')"})
+    save(
+        {
+            "jobs/a.yaml": content,
+            "jobs/own.py": "init_process_group('nexus')",
+            "jobs/gloo.py": "init_process_group('nexus'); new_group(backend='gloo')",
+        }
+    )
     with Client(dir=master) as client:
-        for submit in (lambda: command("job", "submit", "--dir", master, "jobs/a.yaml").strip(),
-                       lambda: client.submit("jobs/a.yaml").id):
+        for submit in (
+            lambda: command("job", "submit", "--dir", master, "jobs/a.yaml").strip(),
+            lambda: client.submit("jobs/a.yaml").id,
+        ):
             if isinstance(labels, str):
                 with pytest.raises(nexus.Error, match=labels):
                     submit()
@@ -260,8 +299,12 @@ def test_the_label_of_the_backend(master, content, labels):
 
 def test_a_program_gets_the_label_of_its_backend(master):
     save({"a.py": "init_process_group('nexus')"})
-    compare(master, ["a.py", "--launch", "torchrun"], lambda: Job.program("a.py", launch="torchrun"),
-            {"labels.backend": "nexus"})
+    compare(
+        master,
+        ["a.py", "--launch", "torchrun"],
+        lambda: Job.program("a.py", launch="torchrun"),
+        {"labels.backend": "nexus"},
+    )
 
 
 # ---- programs -----------------------------------------------------------------------------------
@@ -279,13 +322,18 @@ PROGRAMS = [
     ({"a.c": "int main;"}, "is not executable"),
     ({"a.py": "import nexus"}, {"aggregation.shards": 2, "launch": "plain"}),
     ({"a.py": "init_process_group()"}, {"aggregation.shards": 0, "launch": "torchrun"}),
-    ({"a.py": "import nexus.torch; init_process_group('nexus')"}, {"launch": "torchrun", "labels": {"backend": "nexus", "shards": "auto"}}),
+    (
+        {"a.py": "import nexus.torch; init_process_group('nexus')"},
+        {"launch": "torchrun", "labels": {"backend": "nexus", "shards": "auto"}},
+    ),
     ({"a.py": "import nexus.torch; init_process_group('gloo')"}, {"launch": "plain"}),
     ({"a.py": "import b", "b.py": "import nexus; nexus.join()"}, {"aggregation.shards": 2}),
     ({"a.sh": "python3 -m src.b", "src/b.py": "def f():\r\n\tfrom nexus.torch import x"}, {"aggregation.shards": 2}),
     ({"a.sh": "./b", "b*": b"\x7fELF\0libnexus.so.0\0"}, {"aggregation.shards": 2}),
-    ({"a.py": "import b", "b.py": "import nexusx # later: import nexus\nurl = 'nexus'", "c.md": "import nexus"},
-     {"aggregation.shards": 0}),
+    (
+        {"a.py": "import b", "b.py": "import nexusx # later: import nexus\nurl = 'nexus'", "c.md": "import nexus"},
+        {"aggregation.shards": 0},
+    ),
 ]
 
 
@@ -293,18 +341,25 @@ PROGRAMS = [
 def test_programs(master, files, expected):
     save(files)
     program, *others = (name.rstrip("*").split("/")[0] for name in files)
-    compare(master, [program, "--ranks", "2", *(f"--files={name}" for name in others)],
-            lambda: Job.program(program, ranks=2, files=others), expected)
+    compare(
+        master,
+        [program, "--ranks", "2", *(f"--files={name}" for name in others)],
+        lambda: Job.program(program, ranks=2, files=others),
+        expected,
+    )
 
 
-@pytest.mark.parametrize(("text", "ranks", "program", "expected"), [
-    ("2:16", (2, 16), "import nexus", {"gang": {"min": 2, "max": 16, "elastic": True}, "aggregation.shards": 16}),
-    ("1:3", "1:3", "import nexus", {"gang.elastic": True, "aggregation.shards": 3}),
-    ("4:2", [4, 2], "", "MAX is below MIN"),
-    ("2:", "2:", "", "from 1 to 4096"),
-    ("1:2:3", (1, 2, 3), "", "from 1 to 4096"),
-    ("2:4", (2, 4), "init_process_group()", {"gang.elastic": True, "launch": "torchrun"}),
-])
+@pytest.mark.parametrize(
+    ("text", "ranks", "program", "expected"),
+    [
+        ("2:16", (2, 16), "import nexus", {"gang": {"min": 2, "max": 16, "elastic": True}, "aggregation.shards": 16}),
+        ("1:3", "1:3", "import nexus", {"gang.elastic": True, "aggregation.shards": 3}),
+        ("4:2", [4, 2], "", "MAX is below MIN"),
+        ("2:", "2:", "", "from 1 to 4096"),
+        ("1:2:3", (1, 2, 3), "", "from 1 to 4096"),
+        ("2:4", (2, 4), "init_process_group()", {"gang.elastic": True, "launch": "torchrun"}),
+    ],
+)
 def test_a_range_of_ranks(master, text, ranks, program, expected):
     save({"a.py": program})
     compare(master, ["a.py", "--ranks", text], lambda: Job.program("a.py", ranks=ranks), expected)
@@ -312,36 +367,63 @@ def test_a_range_of_ranks(master, text, ranks, program, expected):
 
 def test_a_chosen_number_of_aggregators_stays(master):
     save({"a.py": "import b", "b.py": "import nexus"})
-    compare(master, ["a.py", "--files", "b.py", "--shards", "0"],
-            lambda: Job.program("a.py", files="b.py", shards=0), {"aggregation.shards": 0})
+    compare(
+        master,
+        ["a.py", "--files", "b.py", "--shards", "0"],
+        lambda: Job.program("a.py", files="b.py", shards=0),
+        {"aggregation.shards": 0},
+    )
 
 
 TRAINS = "import nexus.torch; nexus.torch.diloco(trainer)"
 
 
-@pytest.mark.parametrize(("name", "files", "expected"), [
-    ("p.my_train", {"p/my_train.py": "import nexus"},
-     {"name": "my-train", "command": ["python3", "-m", "p.my_train", "-x", "t.py"], "files": ["p"], "aggregation.shards": 2}),
-    ("p.__main__", {"p/__main__.py": "import p.a", "p/a.py": "import nexus"}, {"name": "p", "aggregation.shards": 2}),
-    ("a", {"a.py": "init_process_group()"}, {"files": ["a.py"], "launch": "torchrun", "aggregation.shards": 0}),
-    ("p", {"p/__main__.py": "init_process_group('nexus')"}, {"launch": "torchrun", "labels.backend": "nexus"}),
-    ("installed.train", {}, {"name": "train", "bundle": False, "launch": "plain", "aggregation.shards": 2}),
-    ("nexus.torch", {"t.py": ""}, {"files": ["t.py"], "launch": "torchrun", "labels.backend": "nexus"}),
-    ("p.trian", {"p/train.py": ""}, "there is no file p/trian.py"),
-    ("p/train.py", {"p/train.py": ""}, "expected the name of a module"),
-])
+@pytest.mark.parametrize(
+    ("name", "files", "expected"),
+    [
+        (
+            "p.my_train",
+            {"p/my_train.py": "import nexus"},
+            {
+                "name": "my-train",
+                "command": ["python3", "-m", "p.my_train", "-x", "t.py"],
+                "files": ["p"],
+                "aggregation.shards": 2,
+            },
+        ),
+        (
+            "p.__main__",
+            {"p/__main__.py": "import p.a", "p/a.py": "import nexus"},
+            {"name": "p", "aggregation.shards": 2},
+        ),
+        ("a", {"a.py": "init_process_group()"}, {"files": ["a.py"], "launch": "torchrun", "aggregation.shards": 0}),
+        ("p", {"p/__main__.py": "init_process_group('nexus')"}, {"launch": "torchrun", "labels.backend": "nexus"}),
+        ("installed.train", {}, {"name": "train", "bundle": False, "launch": "plain", "aggregation.shards": 2}),
+        ("nexus.torch", {"t.py": ""}, {"files": ["t.py"], "launch": "torchrun", "labels.backend": "nexus"}),
+        ("p.trian", {"p/train.py": ""}, "there is no file p/trian.py"),
+        ("p/train.py", {"p/train.py": ""}, "expected the name of a module"),
+    ],
+)
 def test_modules(master, name, files, expected):
     save(files)
-    compare(master, ["-m", name, "--ranks", "2", "--", "-x", "t.py"], lambda: Job.module(name, "-x", "t.py", ranks=2), expected)
+    compare(
+        master,
+        ["-m", name, "--ranks", "2", "--", "-x", "t.py"],
+        lambda: Job.module(name, "-x", "t.py", ranks=2),
+        expected,
+    )
 
 
-@pytest.mark.parametrize(("text", "shards"), [
-    ("gang: {min: 2}\nresources:\n  cpu: 2000m", 4),
-    ("gang: {min: 2, max: 16, elastic: yes}\naggregation:\n  codec: none", 16),
-    ("aggregation: {shards: 0}", 0),
-    ("x-a: &a {shards: 0}\naggregation: {<<: *a}", 0),
-    ("aggregation: {shards: 3}", 3),
-])
+@pytest.mark.parametrize(
+    ("text", "shards"),
+    [
+        ("gang: {min: 2}\nresources:\n  cpu: 2000m", 4),
+        ("gang: {min: 2, max: 16, elastic: yes}\naggregation:\n  codec: none", 16),
+        ("aggregation: {shards: 0}", 0),
+        ("x-a: &a {shards: 0}\naggregation: {<<: *a}", 0),
+        ("aggregation: {shards: 3}", 3),
+    ],
+)
 def test_a_job_file_that_trains_gets_aggregators(master, text, shards):
     save({"p/train.py": TRAINS, "a.yaml": f"name: a\ncommand: python -m p.train\nfiles: p\n{text}"})
     compare(master, ["a.yaml"], lambda: "a.yaml", {"aggregation.shards": shards})
@@ -359,7 +441,11 @@ def test_fields_get_aggregators_as_a_job_file_does(master, program, shards):
 
 # The file that is submitted, its content, and the note (None: there is none). t.py and src/u.py lie beside it.
 NOTES = [
-    ("a.sbatch", "#!/bin/bash\n#SBATCH --nodes=2\n#SBATCH --time=5\n", "#SBATCH lines of jobs/a.sbatch are not read.*ranks.*gpus"),
+    (
+        "a.sbatch",
+        "#!/bin/bash\n#SBATCH --nodes=2\n#SBATCH --time=5\n",
+        "#SBATCH lines of jobs/a.sbatch are not read.*ranks.*gpus",
+    ),
     ("a.sh", "#SBATCH --nodes=2\n", "#SBATCH lines"),
     ("a.sh", "echo '#SBATCH'\n", None),
     ("a.yaml", "name: a\ncommand: python3 t.py", r"add to jobs/a.yaml: files: \[t.py\]"),
@@ -402,7 +488,9 @@ def put_with_python(value):
         client.put_entry("colour", data=value.encode())
 
 
-@pytest.fixture(params=[lambda value: command("kv", "put", "colour", value), put_with_python], ids=["command", "python"])
+@pytest.fixture(
+    params=[lambda value: command("kv", "put", "colour", value), put_with_python], ids=["command", "python"]
+)
 def put(request, master):
     """Writes to the cluster that the environment names, and checks that the value has arrived."""
 
@@ -513,7 +601,9 @@ def test_an_error_names_the_proxy(put, proxy, monkeypatch):
         deaf.bind(("127.0.0.1", 0))
         for name in (proxy.name, f"127.0.0.1:{deaf.getsockname()[1]}"):
             monkeypatch.setenv("HTTPS_PROXY", f"http://alice:secret@{name}")
-            with pytest.raises(nexus.Error, match=f"through the proxy {name}.*add closed.invalid to NO_PROXY") as caught:
+            with pytest.raises(
+                nexus.Error, match=f"through the proxy {name}.*add closed.invalid to NO_PROXY"
+            ) as caught:
                 put()
             assert "secret" not in str(caught.value)
     assert proxy.targets == ["closed.invalid:7443"]
@@ -570,7 +660,9 @@ def test_python_works_through_a_proxy(master, proxy):
 
 def test_text_stays_on_its_line(cluster):
     forged = "x\nforged\u2028\u202e"
-    job = cluster.nexus("job", "submit", "-", text=json.dumps({"name": "a", "command": [forged], "restart": {"attempts": 0}})).strip()
+    job = cluster.nexus(
+        "job", "submit", "-", text=json.dumps({"name": "a", "command": [forged], "restart": {"attempts": 0}})
+    ).strip()
     cluster.wait(job)
     for arguments in (["events"], ["job", "show", job], ["job", "watch", job]):
         printed = cluster.nexus(*arguments, check=False)
@@ -580,8 +672,12 @@ def test_text_stays_on_its_line(cluster):
 
 def test_a_long_reason_is_cut_after_a_word(cluster):
     error = json.dumps({"message": "seventeen " * 50})
-    spec = {"name": "a", "command": f"echo '{error}' | tee $TORCHELASTIC_ERROR_FILE; exit 1", "launch": "torchrun",
-            "restart": {"attempts": 0}}
+    spec = {
+        "name": "a",
+        "command": f"echo '{error}' | tee $TORCHELASTIC_ERROR_FILE; exit 1",
+        "launch": "torchrun",
+        "restart": {"attempts": 0},
+    }
     job = cluster.nexus("job", "submit", "-", text=json.dumps(spec)).strip()
     cluster.wait(job)
     printed = cluster.nexus("job", "show", job)

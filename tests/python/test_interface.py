@@ -41,8 +41,11 @@ def find_breaks(then, now, exceptions):
 
 @pytest.fixture(scope="module")
 def today():
-    owners = read(subprocess.run([sys.executable, RELEASES / "interface.py", BUILD], stdout=subprocess.PIPE, text=True,
-                                 check=True).stdout)
+    owners = read(
+        subprocess.run(
+            [sys.executable, RELEASES / "interface.py", BUILD], stdout=subprocess.PIPE, text=True, check=True
+        ).stdout
+    )
     # A route with {name...} takes every request that it took with {name}.
     return {owner.replace("...}", "}"): facts for owner, facts in owners.items()} | owners
 
@@ -56,8 +59,11 @@ def test_nothing_was_removed(today, path):
 def test_the_command_of_0_1_0_gets_nothing_new(today):
     """It rejects an answer with an unknown field or value. A new field needs a .since of 2 or more."""
     then = read((RELEASES / "7317fe0" / "interface.txt").read_text())
-    new = {owner: today[f"to 0.1.0, {owner}"] - facts for owner, facts in then.items()
-           if " answer" in owner or owner.startswith("problem")}
+    new = {
+        owner: today[f"to 0.1.0, {owner}"] - facts
+        for owner, facts in then.items()
+        if " answer" in owner or owner.startswith("problem")
+    }
     assert len(new) > 30
     # Only a query that names these or sets all_topics gets them: net_anomalies_test.sh checks that.
     new["GET /api/v1/events answer.events"] -= {"topic = anomaly", "topic = scaling", "topic = site"}
@@ -68,8 +74,11 @@ def test_the_command_of_0_1_0_gets_nothing_new(today):
 def test_masters_and_commands_get_nothing_that_they_reject(today, version, commit):
     """A master rejects an unknown field, so a new one needs a higher .since. A command rejects an unknown value of an enum."""
     then = read((RELEASES / commit / "interface.txt").read_text())
-    new = {owner: {fact for fact in today[f"to {version}, {owner}"] - facts if " = " not in fact or " body" not in owner}
-           for owner, facts in then.items() if " answer" in owner or " body" in owner or owner.startswith("problem")}
+    new = {
+        owner: {fact for fact in today[f"to {version}, {owner}"] - facts if " = " not in fact or " body" not in owner}
+        for owner, facts in then.items()
+        if " answer" in owner or " body" in owner or owner.startswith("problem")
+    }
     assert len(new) > 100
     assert not {owner: facts for owner, facts in new.items() if facts}
 

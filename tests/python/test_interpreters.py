@@ -17,13 +17,30 @@ def run(version, *arguments):
     if found.returncode == 69:
         pytest.skip("the machine has no micromamba")
     assert found.returncode == 0, found.stderr
-    subprocess.run([f"{found.stdout.strip()}/bin/python", "-m", "pytest", "-q", "-p", "no:cacheprovider", *arguments],
-                   cwd=HERE, check=True)
+    subprocess.run(
+        [f"{found.stdout.strip()}/bin/python", "-m", "pytest", "-q", "-p", "no:cacheprovider", *arguments],
+        cwd=HERE,
+        check=True,
+    )
 
 
 @pytest.mark.parametrize("version", [OLDEST, "3.13", NEWEST])
 def test_restarts(version):
-    run(version, "test_frames.py", "test_assumptions.py", "test_elastic.py", "-m", "not nightly", "-k",
-        "test_frames or restart or returns or variables or after_a_break or joins or late_rank or replaying")
-    run(version, "test_assumptions.py", "-m", "nightly", "-k",
-        "(changes_no_bit and ddp) or restarted_script or a_rate or returns")
+    run(
+        version,
+        "test_frames.py",
+        "test_assumptions.py",
+        "test_elastic.py",
+        "-m",
+        "not nightly",
+        "-k",
+        "test_frames or restart or returns or variables or after_a_break or joins or late_rank or replaying",
+    )
+    run(
+        version,
+        "test_assumptions.py",
+        "-m",
+        "nightly",
+        "-k",
+        "(changes_no_bit and ddp) or restarted_script or a_rate or returns",
+    )

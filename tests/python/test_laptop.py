@@ -26,10 +26,16 @@ SYSTEMS = ["win32", pytest.param("darwin", marks=pytest.mark.nightly)]
 def venv(tmp_path_factory):
     """The programs of an environment with the wheel. The double loads before each of them."""
     folder, environment = tmp_path_factory.mktemp("wheel"), {"PATH": os.environ["PATH"], "PIP_NO_INDEX": "1"}
-    wheel = subprocess.check_output([ROOT / "bindings/python/wheel", "--pure", folder], text=True, env=environment).strip()
+    wheel = subprocess.check_output(
+        [ROOT / "bindings/python/wheel", "--pure", folder], text=True, env=environment
+    ).strip()
     assert wheel.endswith("-py3-none-any.whl")
-    subprocess.run([sys.executable, "-m", "venv", "--system-site-packages", "--without-pip", folder / "env"], check=True)
-    subprocess.run([folder / "env/bin/python3", "-m", "pip", "install", "-q", "--no-compile", wheel], check=True, env=environment)
+    subprocess.run(
+        [sys.executable, "-m", "venv", "--system-site-packages", "--without-pip", folder / "env"], check=True
+    )
+    subprocess.run(
+        [folder / "env/bin/python3", "-m", "pip", "install", "-q", "--no-compile", wheel], check=True, env=environment
+    )
     site = next(folder.glob("env/lib/*/site-packages"))
     shutil.copy(HERE / "laptop.py", site)
     (site / "laptop.pth").write_text("import os; 'DOUBLE_SYSTEM' in os.environ and __import__('laptop')\n")
@@ -39,9 +45,20 @@ def venv(tmp_path_factory):
 @pytest.fixture
 def run(venv, tmp_path):
     def run(system, program, *arguments, code=0, text="", path=""):
-        done = subprocess.run([venv / program, *arguments], input=text, capture_output=True, text=True, cwd=tmp_path, timeout=200,
-                              env={"HOME": str(tmp_path / "home"), "PATH": f"{venv}:{path}", "OMP_NUM_THREADS": "1",
-                                   **({"DOUBLE_SYSTEM": system} if system else {})})
+        done = subprocess.run(
+            [venv / program, *arguments],
+            input=text,
+            capture_output=True,
+            text=True,
+            cwd=tmp_path,
+            timeout=200,
+            env={
+                "HOME": str(tmp_path / "home"),
+                "PATH": f"{venv}:{path}",
+                "OMP_NUM_THREADS": "1",
+                **({"DOUBLE_SYSTEM": system} if system else {}),
+            },
+        )
         assert done.returncode == code, done.stdout + done.stderr
         return done.stdout + done.stderr
 
@@ -88,7 +105,12 @@ def test_a_user_logs_in_submits_follows_and_fetches(cluster, run, tmp_path, syst
     fetched = {path.name: path.read_bytes() for path in (tmp_path / "results/out").iterdir() if not path.is_symlink()}
     special = ["12:30.log", "nul.txt", "..\\..\\up"]
     local = ["12%3A30.log", "%6Eul.txt", "..%5C..%5Cup"] if system == "win32" else special
-    assert fetched == {"large": large, "A": b"A\n", "a (2)": b"a\n", **{new: f"{old}\n".encode() for new, old in zip(local, special)}}
+    assert fetched == {
+        "large": large,
+        "A": b"A\n",
+        "a (2)": b"a\n",
+        **{new: f"{old}\n".encode() for new, old in zip(local, special)},
+    }
     assert "out/a as out/a (2)" in said and ("out/latest -> a" in said) == (system == "win32")
     assert os.listdir(tmp_path / "results") == ["out"]
 
@@ -193,30 +215,68 @@ def test_a_certificate_must_be_strict_der(data):
 
 
 def test_each_output_gets_a_file_of_its_own_in_the_folder():
-    paths = ["C:/x", "C:x", "a\\..\\..\\b", "\\\\host\\share", "a:stream", "a%3Astream", "CON", "aux .tar.gz", "com1/x", "end.", "end ", "end",
-             "D/x", "d/x", "d/X", "d/x (2)", "\u00e9", "e\u0301", 'q?*"<>|\n', "console", ".hidden"]
+    paths = [
+        "C:/x",
+        "C:x",
+        "a\\..\\..\\b",
+        "\\\\host\\share",
+        "a:stream",
+        "a%3Astream",
+        "CON",
+        "aux .tar.gz",
+        "com1/x",
+        "end.",
+        "end ",
+        "end",
+        "D/x",
+        "d/x",
+        "d/X",
+        "d/x (2)",
+        "\u00e9",
+        "e\u0301",
+        'q?*"<>|\n',
+        "console",
+        ".hidden",
+    ]
     local = names.choose_local(paths, windows=True)
     assert len({PureWindowsPath(path) for path in local.values()}) == len(paths)
     for path in map(PureWindowsPath, local.values()):
-        assert not path.anchor and not any(part.endswith((".", " ")) or set(part) & set(':?*"<>|\n') for part in path.parts)
+        assert not path.anchor and not any(
+            part.endswith((".", " ")) or set(part) & set(':?*"<>|\n') for part in path.parts
+        )
     assert [local[path] for path in ("CON", "aux .tar.gz", "com1/x", "console", ".hidden", "d/x", "\u00e9")] == [
-        "%43ON", "%61ux .tar.gz", "%63om1/x", "console", ".hidden", "d (2)/x (2)", "\u00e9 (2)"]
-    assert list(names.choose_local(["../x", "/x"], windows=True).values()) == ["../x", "/x"]  # download.choose refuses them
+        "%43ON",
+        "%61ux .tar.gz",
+        "%63om1/x",
+        "console",
+        ".hidden",
+        "d (2)/x (2)",
+        "\u00e9 (2)",
+    ]
+    assert list(names.choose_local(["../x", "/x"], windows=True).values()) == [
+        "../x",
+        "/x",
+    ]  # download.choose refuses them
 
 
 def test_workers_get_the_paths_of_windows_with_slashes(monkeypatch):
     assert names.for_workers("a\\b") == "a\\b"
     monkeypatch.setattr(_system, "WINDOWS", True)
-    assert [names.for_workers(PureWindowsPath(path)) for path in ("a/b.txt", "C:/a/b.txt", "C:b.txt", "//host/share/b.txt")] == [
-        "a/b.txt", "/C/a/b.txt", "/C/b.txt", "//host/share/b.txt"]
+    assert [
+        names.for_workers(PureWindowsPath(path)) for path in ("a/b.txt", "C:/a/b.txt", "C:b.txt", "//host/share/b.txt")
+    ] == ["a/b.txt", "/C/a/b.txt", "/C/b.txt", "//host/share/b.txt"]
     fields = nexus.Job("a", ["true"], files=["data\\x"], outputs=PureWindowsPath("out/*.pt")).fields
     assert (fields["files"], fields["outputs"]) == (["data/x"], ["out/*.pt"])
 
 
 def test_an_old_python_is_told_which_one_it_needs(tmp_path):
     """It is a double, too: only its version is old."""
-    done = subprocess.run([sys.executable, "-c", "import sys; sys.version_info = (3, 9, 0); import nexus.torch"],
-                          capture_output=True, text=True, env={**os.environ, "NEXUS_TASK_FILE": str(tmp_path / "task")})
+    done = subprocess.run(
+        [sys.executable, "-c", "import sys; sys.version_info = (3, 9, 0); import nexus.torch"],
+        capture_output=True,
+        text=True,
+        env={**os.environ, "NEXUS_TASK_FILE": str(tmp_path / "task")},
+    )
     message = json.loads((tmp_path / "task.error").read_text())["message"]
     assert message.startswith("Nexus needs Python 3.10 or newer") and done.stderr.endswith(f"ImportError: {message}\n")
 
@@ -227,7 +287,7 @@ def test_a_damaged_certificate_gives_an_error_or_a_fingerprint(cluster):
     original, rng, outcomes = ssl.PEM_cert_to_DER_cert(pem), random.Random(1), set()
     for _ in range(3000):
         data, at = bytearray(original), rng.randrange(len(original))
-        data[at:at + rng.choice((0, 1, 1, 1, 4, 1000))] = rng.randbytes(rng.choice((0, 1, 1, 1, 4)))
+        data[at : at + rng.choice((0, 1, 1, 1, 4, 1000))] = rng.randbytes(rng.choice((0, 1, 1, 1, 4)))
         try:
             outcomes.add(login.find_fingerprint(ssl.DER_cert_to_PEM_cert(data)) == login.find_fingerprint(pem))
         except nexus.Invalid:

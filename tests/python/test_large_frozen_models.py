@@ -38,8 +38,13 @@ class Quantized(nn.Linear):
 
     def _save_to_state_dict(self, destination, prefix, keep_vars):
         super()._save_to_state_dict(destination, prefix, keep_vars)
-        destination.update({f"{prefix}weight.absmax": self.scales.detach(), f"{prefix}level": self.level,
-                            f"{prefix}weight.state": torch.tensor([self.in_features], dtype=torch.uint8)})
+        destination.update(
+            {
+                f"{prefix}weight.absmax": self.scales.detach(),
+                f"{prefix}level": self.level,
+                f"{prefix}weight.state": torch.tensor([self.in_features], dtype=torch.uint8),
+            }
+        )
 
 
 def make_model(scales=SCALES):
@@ -58,7 +63,9 @@ def test_only_registered_buffers_are_averaged_unless_the_layout_is_the_former_on
 
     model = make_model(5)
     tensors = find(model)
-    assert list(tensors.averaged) == ["1.running_mean", "1.running_var"] and list(tensors.own) == ["1.num_batches_tracked"]
+    assert list(tensors.averaged) == ["1.running_mean", "1.running_var"] and list(tensors.own) == [
+        "1.num_batches_tracked"
+    ]
     layout = Layout(tensors)
     lean = layout.fragments.buffers.base.clone()
     former = torch.cat([model[0].scales, model[0].level, model[1].running_mean, model[1].running_var])
@@ -119,7 +126,9 @@ def test_equal_models_need_no_copy_at_the_start_of_ddp():
         return 1024 * int(Path("/proc/self/status").read_text().split(f"{kind}:")[1].split()[0])
 
     model = nn.Embedding.from_pretrained(torch.ones(4096, 4096).t())
-    group = SimpleNamespace(rank=0, world_size=1, broadcast=lambda *_: None, all_gather=lambda own, name=None: own[None])
+    group = SimpleNamespace(
+        rank=0, world_size=1, broadcast=lambda *_: None, all_gather=lambda own, name=None: own[None]
+    )
     Path("/proc/self/clear_refs").write_text("5")  # resets the peak
     before = resident("VmRSS")
     assert same_model.equalize(group, model, lambda _: None, hello.OWN)
@@ -223,7 +232,10 @@ def test_an_elastic_job_neither_sends_nor_saves_constant_entries(cluster):
 
 @pytest.mark.nightly
 def test_ddp_sends_only_the_tensors_that_differ(cluster):
-    job, restarted = cluster.submit(train_synchronously, True), cluster.submit(train_synchronously, False, True, restart=RESTART)
+    job, restarted = (
+        cluster.submit(train_synchronously, True),
+        cluster.submit(train_synchronously, False, True, restart=RESTART),
+    )
     assert len({*results(cluster, job), *results(cluster, restarted)}) == 1
     assert 1 << 18 < largest(cluster, job, "start") < 1 << 20  # the bias, and not the weight
 
@@ -246,8 +258,10 @@ def adapt_synchronously(dying, other_file):
 
 @pytest.mark.nightly
 def test_ddp_gives_a_restarted_rank_only_the_frozen_weights_that_have_changed(cluster):
-    calm, killed, other = (cluster.submit(adapt_synchronously, *arguments, restart=RESTART)
-                           for arguments in (((), False), ((1,), False), ((1,), True)))
+    calm, killed, other = (
+        cluster.submit(adapt_synchronously, *arguments, restart=RESTART)
+        for arguments in (((), False), ((1,), False), ((1,), True))
+    )
     assert results(cluster, killed) == results(cluster, calm) and "continues at step" in cluster.logs(killed, 1)
     assert largest(cluster, killed, "traffic") < 8 << 20  # the bias has 2 MiB, and the weight 16
     assert cluster.wait(other) == "failed" and "other values in the frozen 0.weight" in cluster.logs(other, 1)
@@ -259,11 +273,16 @@ def mix(cluster):
     old = build_release("ff1c2ee2")
 
     def submit(pattern, function, *arguments, **fields):
-        choose = (f'case $NEXUS_RANK-$NEXUS_ATTEMPT in {pattern}) echo "old release"; '
-                  f'export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}";; esac; exec "$@"')
+        choose = (
+            f'case $NEXUS_RANK-$NEXUS_ATTEMPT in {pattern}) echo "old release"; '
+            f'export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}";; esac; exec "$@"'
+        )
         program = f"{QUICK_START}; import {__name__}; {__name__}.{function.__name__}(*{arguments})"
-        return cluster.submit(function, command=["sh", "-c", choose, "sh", sys.executable, "-c", program],
-                              **{"restart": RESTART, **fields})
+        return cluster.submit(
+            function,
+            command=["sh", "-c", choose, "sh", sys.executable, "-c", program],
+            **{"restart": RESTART, **fields},
+        )
 
     return submit
 
@@ -276,10 +295,15 @@ def test_a_fixed_job_keeps_the_layout_of_release_0_2_0(cluster, mix):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("old, dying, gang, text", [
-    ("*-0", (0, 1), {"min": 2}, "has read the checkpoint"), ("none", (0, 1), {"min": 2}, "has read the checkpoint"),
-    ("*-0", (0, 1), {**ELASTIC, "min": 2}, "from the checkpoint"),
-    ("none", (0, 1), {**ELASTIC, "min": 2}, "from the checkpoint")])
+@pytest.mark.parametrize(
+    "old, dying, gang, text",
+    [
+        ("*-0", (0, 1), {"min": 2}, "has read the checkpoint"),
+        ("none", (0, 1), {"min": 2}, "has read the checkpoint"),
+        ("*-0", (0, 1), {**ELASTIC, "min": 2}, "from the checkpoint"),
+        ("none", (0, 1), {**ELASTIC, "min": 2}, "from the checkpoint"),
+    ],
+)
 def test_ranks_without_files_find_the_layout(cluster, mix, old, dying, gang, text):
     job = mix(old, train, dying, True, False, False, 0.15, gang=gang)
     assert len(set(results(cluster, job))) == 1 and text in cluster.logs(job, 0) + cluster.logs(job, 1)

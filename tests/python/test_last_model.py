@@ -24,8 +24,13 @@ from nexus.torch.core.rank import log
 from nexus.torch.elastic import rates
 
 nightly = pytest.mark.nightly
-GANGS = {"one": {"min": 1}, "fixed": {"min": 2}, "elastic": {"min": 2, "max": 2, "elastic": True},
-         "lone elastic": {"min": 1, "max": 1, "elastic": True}, "ddp": {"min": 2}}
+GANGS = {
+    "one": {"min": 1},
+    "fixed": {"min": 2},
+    "elastic": {"min": 2, "max": 2, "elastic": True},
+    "lone elastic": {"min": 1, "max": 1, "elastic": True},
+    "ddp": {"min": 2},
+}
 
 
 def test_weights_of_a_step_are_told_from_others():
@@ -71,7 +76,7 @@ def take(cluster, job, path, *options):
     """Returns the values of a model with one tensor."""
     cluster.nexus("job", "model", job, str(path), *options)
     data = path.read_bytes()
-    return torch.tensor(array.array("f", data[8 + int.from_bytes(data[:8], "little"):]))
+    return torch.tensor(array.array("f", data[8 + int.from_bytes(data[:8], "little") :]))
 
 
 class Counter(nn.Module):
@@ -159,8 +164,13 @@ def test_a_single_rank_repeats_no_step_when_it_restarts_after_an_error(cluster, 
 def test_a_preempted_job_leaves_its_model(cluster, tmp_path, kind):
     job = cluster.submit(count, kind, "tests", gang=GANGS[kind], preemptible=True)
     cluster.wait_for(job, 0, "weight")
-    spec = {"name": "urgent", "command": ["sh", "-c", "echo here; sleep 600"], "priority": 10, "gang": {"min": 2},
-            "resources": {"cpu": 4}}
+    spec = {
+        "name": "urgent",
+        "command": ["sh", "-c", "echo here; sleep 600"],
+        "priority": 10,
+        "gang": {"min": 2},
+        "resources": {"cpu": 4},
+    }
     urgent = re.search(r"urgent-\d+", cluster.nexus("job", "submit", "-", text=json.dumps(spec)))[0]
     cluster.wait_for(urgent, 0, "here")
     for one in (job, urgent):
@@ -198,8 +208,13 @@ def fit_with_an_average():
         def configure_optimizers(self):
             return torch.optim.SGD(self.parameters(), 1)
 
-    trainer = lightning.Trainer(max_epochs=2, callbacks=[lightning.pytorch.callbacks.WeightAveraging()], logger=False,
-                                enable_checkpointing=False, enable_progress_bar=False)
+    trainer = lightning.Trainer(
+        max_epochs=2,
+        callbacks=[lightning.pytorch.callbacks.WeightAveraging()],
+        logger=False,
+        enable_checkpointing=False,
+        enable_progress_bar=False,
+    )
     nexus.torch.diloco(trainer, every=10, outer_lr=1, outer_momentum=0)
     trainer.fit(module := Module(), DataLoader(range(74)))
     print("weight", module.net.weight.item())
@@ -270,8 +285,13 @@ def mark_columns(folder):
 @pytest.mark.parametrize("seed", [int(os.environ.get("NEXUS_SEED", "1"))])
 def test_no_merge_is_torn_or_repeated_while_ranks_are_killed(cluster, tmp_path, seed):
     dice, taken = random.Random(seed), []
-    job = cluster.submit(mark_columns, str(tmp_path), gang={"min": 1, "max": 3, "elastic": True},
-                         aggregation={"shards": SHARDS}, restart={"attempts": 20, "delay": "100ms"})
+    job = cluster.submit(
+        mark_columns,
+        str(tmp_path),
+        gang={"min": 1, "max": 3, "elastic": True},
+        aggregation={"shards": SHARDS},
+        restart={"attempts": 20, "delay": "100ms"},
+    )
     attempts = [0, 0, 0]
     for _ in range(4):
         rank = dice.randrange(3)

@@ -65,9 +65,21 @@ def check_int2(group: nexus.Group) -> None:
         group.base(base, name=name)
         sent = steps_of(0, 1) * (1 if group.rank else 1e9)
         sent[1000:1010] = 0
-        group.merge(base, sent, name=name, learning_rate=1, momentum=0, codec=codecs[group.rank], weight=1 if group.rank else 2.0**-64).wait()
-        assert (max(len(set(block)) for block in base[:COUNT // 128 * 128].reshape(-1, 128)) <= 4) == ("auto" not in codecs)
-        assert (base - steps_of(0, 1)).std() < 0.5 and not base[1000:1010].any() and (group.all_gather(base) == base).all()
+        group.merge(
+            base,
+            sent,
+            name=name,
+            learning_rate=1,
+            momentum=0,
+            codec=codecs[group.rank],
+            weight=1 if group.rank else 2.0**-64,
+        ).wait()
+        assert (max(len(set(block)) for block in base[: COUNT // 128 * 128].reshape(-1, 128)) <= 4) == (
+            "auto" not in codecs
+        )
+        assert (
+            (base - steps_of(0, 1)).std() < 0.5 and not base[1000:1010].any() and (group.all_gather(base) == base).all()
+        )
 
 
 def check_misuse(group: nexus.Group) -> None:
@@ -122,8 +134,19 @@ def take_part() -> None:
         assert group.base(base, name="model", timeline=2, create=False) == 0
     assert (base == steps_of(0, 0)).all()
     sent = base - 4 * group.rank
-    merged = group.merge(base, sent, name="model", learning_rate=1, momentum=0, weight=1 + 2 * group.rank, codec="int8",
-                         timeline=2, round=1, grace=600, expected=range(4)).wait()
+    merged = group.merge(
+        base,
+        sent,
+        name="model",
+        learning_rate=1,
+        momentum=0,
+        weight=1 + 2 * group.rank,
+        codec="int8",
+        timeline=2,
+        round=1,
+        grace=600,
+        expected=range(4),
+    ).wait()
     assert merged == nexus.Merged(1, late=False, rejected=False)
     assert numpy.allclose(base, steps_of(0, 0) - 3, atol=0.05)
     assert numpy.allclose(read_momentum(group, "model", timeline=2), 3, atol=0.05)
@@ -135,27 +158,45 @@ def test_an_elastic_job_needs_no_vacant_rank(cluster: Cluster) -> None:
 
 def count_levels(values: numpy.ndarray) -> int:
     """Returns the most different values that a block has."""
-    return max(len(set(block)) for block in values[:COUNT // 128 * 128].reshape(-1, 128).round(4))
+    return max(len(set(block)) for block in values[: COUNT // 128 * 128].reshape(-1, 128).round(4))
 
 
 def change_codecs() -> None:
     group = nexus.join()
     base = numpy.zeros(COUNT, "float32")
     group.base(base, name="model", timeline=1)
-    rounds = [("int2", "int2", 4), ("int4", "int2", 16), ("int2", "int4", 16), ("none", "none", 128),
-              ("auto", "int2", 0), ("int2", "none", 0), ("int2", "int2", 4)]
+    rounds = [
+        ("int2", "int2", 4),
+        ("int4", "int2", 16),
+        ("int2", "int4", 16),
+        ("none", "none", 128),
+        ("auto", "int2", 0),
+        ("int2", "none", 0),
+        ("int2", "int2", 4),
+    ]
     for number, (*codecs, levels) in enumerate(rounds, 1):
         before = base.copy()
-        merged = group.merge(base, base - steps_of(group.rank, number), name="model", learning_rate=1, momentum=0,
-                             codec=str(codecs[group.rank]), timeline=1, round=number, grace=600, expected=[0, 1]).wait()
+        merged = group.merge(
+            base,
+            base - steps_of(group.rank, number),
+            name="model",
+            learning_rate=1,
+            momentum=0,
+            codec=str(codecs[group.rank]),
+            timeline=1,
+            round=number,
+            grace=600,
+            expected=[0, 1],
+        ).wait()
         assert merged == nexus.Merged(number, late=False, rejected=False)
         assert (before - base - (steps_of(0, number) + steps_of(1, number)) / 2).std() < 0.6
         assert not levels or levels / 2 < count_levels(base - before) <= 2 * levels - 1, codecs
 
 
 def test_ranks_of_an_elastic_job_name_any_codec_in_any_round(cluster: Cluster) -> None:
-    cluster.run(change_codecs, gang={"min": 2, "max": 2, "elastic": True}, aggregation={"shards": 2},
-                resources={"cpu": 3})
+    cluster.run(
+        change_codecs, gang={"min": 2, "max": 2, "elastic": True}, aggregation={"shards": 2}, resources={"cpu": 3}
+    )
 
 
 def follow_the_job_file(wanted: str) -> None:

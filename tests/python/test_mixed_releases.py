@@ -47,7 +47,9 @@ def learn_behind_a_frozen_layer(folder, every=4):
 def train_in_any_way(kind, dies):
     """Has dropout, a scheduler, and in a loop over a loader accumulated gradients."""
     torch.manual_seed(0)
-    model = torch.nn.Sequential(torch.nn.Linear(4, 16), torch.nn.BatchNorm1d(16), torch.nn.Dropout(0.2), torch.nn.Linear(16, 1))
+    model = torch.nn.Sequential(
+        torch.nn.Linear(4, 16), torch.nn.BatchNorm1d(16), torch.nn.Dropout(0.2), torch.nn.Linear(16, 1)
+    )
     inputs, optimizer = torch.randn(96, 4), torch.optim.AdamW(model.parameters(), 0.01)
     loader, scheduler = DataLoader(inputs, BATCH, shuffle=True), torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.98)
     options, trained = {"every": 5, "overlap": 2}, model
@@ -89,6 +91,7 @@ def train_in_any_way(kind, dies):
 
 def thaw_or_stream(kind):
     """Ranks of the last release read these from the marks in a gather."""
+
     class Samples(torch.utils.data.IterableDataset):
         def __iter__(self):
             return iter(inputs)
@@ -114,7 +117,9 @@ def thaw_or_stream(kind):
 def submit(cluster, function, *arguments, is_old, version=LAST, **fields):
     """is_old: matches RANK.ATTEMPT of those that run the old version."""
     old = build_release(COMMITS[version])
-    choose = f'case $NEXUS_RANK.$NEXUS_ATTEMPT in {is_old}) export PYTHONPATH="{old}/python:$PYTHONPATH";; esac; exec "$@"'
+    choose = (
+        f'case $NEXUS_RANK.$NEXUS_ATTEMPT in {is_old}) export PYTHONPATH="{old}/python:$PYTHONPATH";; esac; exec "$@"'
+    )
     call = f"{QUICK_START}; import {__name__}; {__name__}.{function.__name__}(*{arguments!r})"
     return cluster.submit(function, command=["sh", "-c", choose, "sh", sys.executable, "-c", call], **fields)
 
@@ -148,11 +153,15 @@ def test_this_release_has_the_bits_of_the_last_one(cluster, kind):
     alone = run_mixed(cluster, train_in_any_way, kind, False, is_old="none")
     assert find_model(*alone) == before and LAST not in alone[0], alone[0]
     new, old = run_mixed(cluster, train_in_any_way, kind, True, is_old="*.0", restart=ONE_RESTART)
-    assert has_release(new, nexus.__version__) and has_release(old, LAST) and re.search("continues at step [1-9]", new), new
+    assert (
+        has_release(new, nexus.__version__) and has_release(old, LAST) and re.search("continues at step [1-9]", new)
+    ), new
     assert find_model(new, old) == before
 
 
-@pytest.mark.parametrize("kind, is_old", [("thaw", "0.*"), ("thaw", "1.*"), ("stream", "1.*"), ("synchronous stream", "0.*")])
+@pytest.mark.parametrize(
+    "kind, is_old", [("thaw", "0.*"), ("thaw", "1.*"), ("stream", "1.*"), ("synchronous stream", "0.*")]
+)
 def test_two_releases_begin_together(cluster, kind, is_old):
     before = find_model(*run_mixed(cluster, thaw_or_stream, kind, is_old="*"))
     assert find_model(*run_mixed(cluster, thaw_or_stream, kind, is_old=is_old, restart={"attempts": 0})) == before
@@ -171,13 +180,22 @@ def test_a_rank_restarts_with_the_last_release(cluster, kind):
 @pytest.mark.parametrize("kind", ["loader", "synchronous", "elastic"])
 def test_a_rank_that_is_too_old_is_told_so_and_restarts(cluster, tmp_path, kind):
     if kind == "elastic":
-        job = submit(cluster, learn_behind_a_frozen_layer, str(tmp_path), is_old="1.0", version="0.3.0",
-                     gang={"min": 2, "max": 2, "elastic": True}, restart=ONE_RESTART)
+        job = submit(
+            cluster,
+            learn_behind_a_frozen_layer,
+            str(tmp_path),
+            is_old="1.0",
+            version="0.3.0",
+            gang={"min": 2, "max": 2, "elastic": True},
+            restart=ONE_RESTART,
+        )
     else:
         job = submit(cluster, train_in_any_way, kind, True, is_old="*.0", version="0.3.0", restart=ONE_RESTART)
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0) + cluster.logs(job, 1)
-    assert re.search("rank 1 has Nexus 0.3, which is too old for rank 0 .*: upgrade release by release, or stop all",
-                     cluster.logs(job, 1, "--attempt", "0"))
+    assert re.search(
+        "rank 1 has Nexus 0.3, which is too old for rank 0 .*: upgrade release by release, or stop all",
+        cluster.logs(job, 1, "--attempt", "0"),
+    )
     assert find_model(cluster.logs(job, 0), cluster.logs(job, 1))
 
 
@@ -212,7 +230,9 @@ def train_with_momentum(dies):
 @pytest.mark.parametrize("ranks", [1, 2])
 def test_a_training_of_the_first_release_continues_with_its_momentum(cluster, tmp_path, ranks):
     def train(dies):
-        job = submit(cluster, train_with_momentum, dies, is_old="*.0", version="0.1.0", ranks=ranks, restart=ONE_RESTART)
+        job = submit(
+            cluster, train_with_momentum, dies, is_old="*.0", version="0.1.0", ranks=ranks, restart=ONE_RESTART
+        )
         assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
         printed = cluster.logs(job, ranks - 1)
         assert not dies or "has converted its state" in printed and "continues at step 16" in printed, printed
@@ -222,13 +242,16 @@ def test_a_training_of_the_first_release_continues_with_its_momentum(cluster, tm
 
 
 def test_an_elastic_job_with_a_frozen_layer_ends_with_one_model(cluster, tmp_path):
-    old, new = run_mixed(cluster, learn_behind_a_frozen_layer, str(tmp_path), gang={"min": 2, "max": 2, "elastic": True})
+    old, new = run_mixed(
+        cluster, learn_behind_a_frozen_layer, str(tmp_path), gang={"min": 2, "max": 2, "elastic": True}
+    )
     assert sorted(os.listdir(tmp_path)) == ["0", "1"] and find_model(old, new)
     assert float(re.search("^loss (.*)", new, re.MULTILINE)[1]) < 0.01, new
 
 
 def learn_on_a_slow_link(folder, slow_rank):
     from nexus.torch.core import exchange
+
     nexus.Group.link_rate = 10 * (os.environ["NEXUS_RANK"] == slow_rank)
     (getattr(exchange, "policy", None) or exchange.slow_link).ELEMENTS_MIN = 0
     learn_behind_a_frozen_layer(folder, every=None)

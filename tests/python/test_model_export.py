@@ -32,7 +32,7 @@ class Training:
         Draft(self.path, state, (), lambda *places: index.encode(*places, False), split).finish(flush=False)
         assert read_state(self.path).keys() == state.keys()
         self.data = self.path.read_bytes()
-        found = json.loads(self.data[-16 - struct.unpack("<Q", self.data[-16:-8])[0]:-16])
+        found = json.loads(self.data[-16 - struct.unpack("<Q", self.data[-16:-8])[0] : -16])
         return SimpleNamespace(**{**found, "tensors": {one["name"]: one for one in found["tensors"]}})
 
     def has(self, offset, tensor):
@@ -58,7 +58,7 @@ def test_frozen_parameters_without_a_base_fill_the_same_chunks_in_each_checkpoin
         index = training.save(**more)
         assert not index.left_out and training.has(index.tensors["0.weight"]["offset"], model[0].weight)
         assert training.data.count(model[0].weight.numpy().tobytes()) == 1
-        chunks.append({training.data[at:at + CHUNK_BYTES] for at in range(0, len(training.data), CHUNK_BYTES)})
+        chunks.append({training.data[at : at + CHUNK_BYTES] for at in range(0, len(training.data), CHUNK_BYTES)})
         model[1].weight.data += 1
     assert len(chunks[0] & chunks[1] - {bytes(CHUNK_BYTES)}) == 2
     assert read_model(training.path, training.tensors).keys() == {"1.weight", "1.bias"}
@@ -105,8 +105,10 @@ class Shadows:
         self.state_dict = self.load_state_dict = dict
 
 
-@pytest.mark.parametrize("make", [torch.optim.swa_utils.AveragedModel, copy.deepcopy, Shadows,
-                                  lambda model: copy.deepcopy(model.state_dict())])
+@pytest.mark.parametrize(
+    "make",
+    [torch.optim.swa_utils.AveragedModel, copy.deepcopy, Shadows, lambda model: copy.deepcopy(model.state_dict())],
+)
 def test_a_moving_average_is_found(tmp_path, make):
     model = nn.Sequential(nn.Linear(2, 3), nn.Linear(3, 1))
     before, average = model[1].weight.clone(), make(model)

@@ -36,23 +36,59 @@ own = { path = "own", editable = true }
 # The files here, the option's value, and all that arrives beside a.py; or a pattern of the error.
 # The job is submitted in the folder "here".
 TRAVELS = {
-    "names and URLs": ({R: "torch==2.1 ; python_version >= '3'\n# -r no\nx @ https://example.org/x.whl  # ./no\n"
-                           "-e git+https://example.org/a.git@v1#egg=a\n--index-url https://example.org/s\n"
-                           "-f https://example.org/w\n-f ${WHEELS}\na==1 \\\n  --hash=sha256:00\n"}, f"./{R}", [R]),
-    "lists": ({"r/a.txt": "-r b.txt\n--constraint=../c.txt\n", "r/b.txt": "-ra.txt\n-r \\\n 'd e.txt'", "r/d e.txt": "",
-               "c.txt": "", "no": ""}, "r/a.txt", ["c.txt", "r/a.txt", "r/b.txt", "r/d e.txt"]),
-    "ignored wheels": ({R: "--no-index --find-links wheels/\na", "wheels/a.whl": "", ".gitignore": "*.whl"}, R,
-                       [R, "wheels/a.whl"]),
-    "packages": ({"r/a.txt": "-e lib[x]\nb.whl\nc @ file:w/c.whl\n./win.whl ; os_name == 'nt'", "lib/setup.py": "",
-                  "b.whl": "", "w/c.whl": "", "w/no": ""}, "r/a.txt", ["b.whl", "lib/setup.py", "r/a.txt", "w/c.whl"]),
+    "names and URLs": (
+        {
+            R: "torch==2.1 ; python_version >= '3'\n# -r no\nx @ https://example.org/x.whl  # ./no\n"
+            "-e git+https://example.org/a.git@v1#egg=a\n--index-url https://example.org/s\n"
+            "-f https://example.org/w\n-f ${WHEELS}\na==1 \\\n  --hash=sha256:00\n"
+        },
+        f"./{R}",
+        [R],
+    ),
+    "lists": (
+        {
+            "r/a.txt": "-r b.txt\n--constraint=../c.txt\n",
+            "r/b.txt": "-ra.txt\n-r \\\n 'd e.txt'",
+            "r/d e.txt": "",
+            "c.txt": "",
+            "no": "",
+        },
+        "r/a.txt",
+        ["c.txt", "r/a.txt", "r/b.txt", "r/d e.txt"],
+    ),
+    "ignored wheels": (
+        {R: "--no-index --find-links wheels/\na", "wheels/a.whl": "", ".gitignore": "*.whl"},
+        R,
+        [R, "wheels/a.whl"],
+    ),
+    "packages": (
+        {
+            "r/a.txt": "-e lib[x]\nb.whl\nc @ file:w/c.whl\n./win.whl ; os_name == 'nt'",
+            "lib/setup.py": "",
+            "b.whl": "",
+            "w/c.whl": "",
+            "w/no": "",
+        },
+        "r/a.txt",
+        ["b.whl", "lib/setup.py", "r/a.txt", "w/c.whl"],
+    ),
     "the project itself": ({R: "-e .", "setup.py": "", "env/pyvenv.cfg": ""}, R, [R, "setup.py"]),
-    "PowerShell": ({R: "-r größe.txt\r\n".encode("utf-16"), "größe.txt": b"\xef\xbb\xbf-f w\r\n", "w/a": ""}, R,
-                   ["größe.txt", R, "w/a"]),
+    "PowerShell": (
+        {R: "-r größe.txt\r\n".encode("utf-16"), "größe.txt": b"\xef\xbb\xbf-f w\r\n", "w/a": ""},
+        R,
+        ["größe.txt", R, "w/a"],
+    ),
     "from outside": ({f"../{R}": "-r b.txt\n-f w", "../b.txt": "", "../w/a": ""}, f"../{R}", ["b.txt", R, "w/a"]),
-    "pyproject": ({"p/pyproject.toml": PROJECT, "p/lib/a": "", "p/wheels/a": "", "p/own/a": "", "p/no": ""},
-                  "p/pyproject.toml", ["p/lib/a", "p/own/a", "p/pyproject.toml", "p/wheels/a"]),
-    "capitals": ({"pyproject.TOML": '[project]\ndependencies = [\n"a @ file:a.whl"]', "a.whl": ""}, "pyproject.TOML",
-                 ["a.whl", "pyproject.TOML"]),
+    "pyproject": (
+        {"p/pyproject.toml": PROJECT, "p/lib/a": "", "p/wheels/a": "", "p/own/a": "", "p/no": ""},
+        "p/pyproject.toml",
+        ["p/lib/a", "p/own/a", "p/pyproject.toml", "p/wheels/a"],
+    ),
+    "capitals": (
+        {"pyproject.TOML": '[project]\ndependencies = [\n"a @ file:a.whl"]', "a.whl": ""},
+        "pyproject.TOML",
+        ["a.whl", "pyproject.TOML"],
+    ),
     "conda in capitals": ({"environment.YML": ""}, "environment.YML", "create a conda environment"),
     "missing": ({}, R, "cannot read the requirements requirements.txt: No such file"),
     "a folder": ({"r/a": ""}, "r", "requirements r: expected a requirements.txt"),
@@ -81,8 +117,9 @@ def secrets(master):
 
 def submit_both(master, caplog, arguments, job):
     """Returns for each client the stored job, the paths of its files, and its notes."""
-    done = subprocess.run([NEXUS, "job", "submit", "--dir", master, *arguments], capture_output=True, text=True,
-                          check=False)
+    done = subprocess.run(
+        [NEXUS, "job", "submit", "--dir", master, *arguments], capture_output=True, text=True, check=False
+    )
     assert done.returncode == 0, done.stderr
     caplog.clear()
     results = []
@@ -97,9 +134,17 @@ def submit_both(master, caplog, arguments, job):
 @pytest.mark.parametrize("case", TRAVELS)
 def test_what_requirements_need(master, caplog, case):
     files, name, expected = TRAVELS[case]
-    save({**files, "a.json": json.dumps({"name": "a", "command": "x", "requirements": name}), ".nexusignore": "*.json\n.*"})
-    for arguments, job in ((["a.py", "--requirements", name], Job.program("a.py", requirements=Path(name))),
-                           (["a.json"], "a.json")):
+    save(
+        {
+            **files,
+            "a.json": json.dumps({"name": "a", "command": "x", "requirements": name}),
+            ".nexusignore": "*.json\n.*",
+        }
+    )
+    for arguments, job in (
+        (["a.py", "--requirements", name], Job.program("a.py", requirements=Path(name))),
+        (["a.json"], "a.json"),
+    ):
         if isinstance(expected, str):
             compare(master, arguments, lambda job=job: job, expected)
             continue
@@ -109,8 +154,15 @@ def test_what_requirements_need(master, caplog, case):
 
 
 def test_paths_of_a_job_file_are_relative_to_it(master, caplog):
-    save({"j/a.yaml": f"name: a\ncommand: x\nrequirements: {R}\nsetup: sh get.sh\nsecrets: A", f"j/{R}": "-f w",
-          "j/w/a": "", "j/get.sh": "", R: "-f no"})
+    save(
+        {
+            "j/a.yaml": f"name: a\ncommand: x\nrequirements: {R}\nsetup: sh get.sh\nsecrets: A",
+            f"j/{R}": "-f w",
+            "j/w/a": "",
+            "j/get.sh": "",
+            R: "-f no",
+        }
+    )
     for spec, arrived, notes in submit_both(master, caplog, ["j/a.yaml"], "j/a.yaml"):
         assert (spec["files"], spec["setup"], arrived, notes) == ([], ["sh", "get.sh"], ["get.sh", R, "w/a"], [])
 
@@ -122,8 +174,9 @@ def test_fetched_outputs_stay_behind_unless_they_are_named(master, caplog):
             os.setxattr(name, "user.nexus.fetched", name.encode())
         except OSError:
             pytest.skip("this file system has no extended attributes")
-    for _, arrived, notes in submit_both(master, caplog, ["a.py", "-f", ".", "-f", "b-2"],
-                                         Job.program("a.py", files=[".", "b-2"])):
+    for _, arrived, notes in submit_both(
+        master, caplog, ["a.py", "-f", ".", "-f", "b-2"], Job.program("a.py", files=[".", "b-2"])
+    ):
         assert arrived == ["b-2/model"]
         assert "not sent: a-1/, out/.nexus-fetch/ (fetched outputs)" in notes[0]
 
@@ -154,8 +207,12 @@ def test_with_workdir_they_name_files_of_the_workers(master):
 
 @pytest.mark.parametrize("option", ["--setup", "--requirements"])
 def test_a_second_option_does_not_replace_the_first(master, option):
-    done = subprocess.run([NEXUS, "job", "submit", "--dir", master, "a.py", option, "a", option, "b"],
-                          capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [NEXUS, "job", "submit", "--dir", master, "a.py", option, "a", option, "b"],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 64
     assert f"{option}: give it once" in done.stderr
 
@@ -172,7 +229,12 @@ NOTES = [
     ({"s/b.py": "", "s/pyproject.toml": PROJECT, R: "torch"}, "s/b.py", {}, "in s/pyproject.toml are not"),
     ({f"s/{R}": "-r b.txt"}, "a.py", {"files": "s/"}, "in s/requirements.txt are not"),
     ({R: "torch"}, "a.py", {"setup": "curl x"}, "in requirements.txt are not"),
-    ({R: "# none\n--pre\n", "pyproject.toml": "[project]\ndependencies = []\n[a]\ndependencies = ['x']"}, "a.py", {}, None),
+    (
+        {R: "# none\n--pre\n", "pyproject.toml": "[project]\ndependencies = []\n[a]\ndependencies = ['x']"},
+        "a.py",
+        {},
+        None,
+    ),
     ({R: "torch", "b.txt": ""}, "a.py", {"requirements": "b.txt"}, None),
     ({R: "torch"}, "a.py", {"setup": f"pip download -r {R}", "files": R}, None),
     ({R: "torch"}, "a.py", {"setup": f"pip download -r {R}"}, "requirements.txt is not sent with the job; if setup"),
@@ -210,9 +272,11 @@ def test_show_quotes_the_words_of_a_command(master):
     assert shlex.split(shown) == [*BASH, "echo \"it's\" '' | cat"]
 
 
-@pytest.mark.parametrize(("words", "noted"), [("a.py --outputs x y", True), ("a.py --outputs x -- y", False),
-                                              ("--outputs x a.py y", False)])
+@pytest.mark.parametrize(
+    ("words", "noted"), [("a.py --outputs x y", True), ("a.py --outputs x -- y", False), ("--outputs x a.py y", False)]
+)
 def test_a_second_value_of_an_option_gets_a_note(master, words, noted):
-    done = subprocess.run([NEXUS, "job", "submit", "--dir", master, *words.split()], capture_output=True, text=True,
-                          check=True)
+    done = subprocess.run(
+        [NEXUS, "job", "submit", "--dir", master, *words.split()], capture_output=True, text=True, check=True
+    )
     assert ("repeat --outputs" in done.stderr) == noted

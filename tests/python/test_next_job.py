@@ -35,8 +35,13 @@ def test_the_next_job_has_another_number_of_ranks(cluster, tmp_path):
     (tmp_path / "train.py").write_text(SCRIPT)
     for command in commands.splitlines():
         is_first = "submit" in command
-        subprocess.run(["sh", "-ec", f"{command} {options * is_first}"], cwd=tmp_path, check=True, timeout=400,
-                       env={"PATH": f"{Path(NEXUS).parent}:/usr/bin:/bin", "NEXUS_DIR": str(cluster), "HOME": str(tmp_path)})
+        subprocess.run(
+            ["sh", "-ec", f"{command} {options * is_first}"],
+            cwd=tmp_path,
+            check=True,
+            timeout=400,
+            env={"PATH": f"{Path(NEXUS).parent}:/usr/bin:/bin", "NEXUS_DIR": str(cluster), "HOME": str(tmp_path)},
+        )
         if is_first:
             cluster.wait_for("train-1", 0, "saved 2")
     assert cluster.wait("train-2") == "succeeded" and f"resumed 1 {list(range(12))}" in cluster.logs("train-2", 0)

@@ -25,8 +25,9 @@ def coordinates():
 
 @pytest.mark.parametrize("program", [sums, sums_in_a_hook, coordinates])
 def test_the_rank_is_refused(cluster, program):
-    job = cluster.submit(program, gang={"min": 1, "max": 1, "elastic": True}, aggregation={"shards": 0},
-                         restart={"attempts": 3})
+    job = cluster.submit(
+        program, gang={"min": 1, "max": 1, "elastic": True}, aggregation={"shards": 0}, restart={"attempts": 3}
+    )
     assert cluster.wait(job) == "failed"
     detail = json.loads(cluster.nexus("job", "show", job, "--json"))
     assert len(detail["tasks"][0]["runs"]) == 1

@@ -151,12 +151,16 @@ def test_the_advice_for_an_optimizer_fits_the_mistake():
 # ---- loops ----
 
 
-@pytest.mark.parametrize(("before", "values", "outcome"), [
-    (4, [100, 5], "stops"),  # a for loop over the steps
-    (80, [81], "warns"),  # it has lost only the batches of the open pass
-    (4, [101, 102], ""),  # a while loop
-    (4, [101, 0, 1], ""),  # a second training begins
-    (4, [101, 102, 103, 5], "")])
+@pytest.mark.parametrize(
+    ("before", "values", "outcome"),
+    [
+        (4, [100, 5], "stops"),  # a for loop over the steps
+        (80, [81], "warns"),  # it has lost only the batches of the open pass
+        (4, [101, 102], ""),  # a while loop
+        (4, [101, 0, 1], ""),  # a second training begins
+        (4, [101, 102, 103, 5], ""),
+    ],
+)
 def test_a_count_that_falls_after_a_restart(caplog, before, values, outcome):
     saved = SavedVariables({"main:step": 100, "main:size": 50}, first={"main:step": 0})
     counts = Counts({"main:step": before, "main:size": 1}, saved, [100], 3, WHILE, harmless=20)
@@ -217,7 +221,7 @@ def test_a_restarted_script_may_leave_out_spare_iterators(tmp_path, monkeypatch,
 
     calm = list(train())
     *_, saved, target = calm[2 * BATCHES + 2]
-    assert [one[:2] for one in train(copy.deepcopy(saved), target)] == [one[:2] for one in calm[2 * BATCHES + 3:]]
+    assert [one[:2] for one in train(copy.deepcopy(saved), target)] == [one[:2] for one in calm[2 * BATCHES + 3 :]]
 
 
 class Engine:

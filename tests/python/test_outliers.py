@@ -44,9 +44,11 @@ def divide(model):
     return fragments.Fragments(dict(model.named_parameters()), buffers)
 
 
-OPTIMIZERS = {"sgd": lambda tensors: torch.optim.SGD(tensors, 0.2),
-              "momentum": lambda tensors: torch.optim.SGD(tensors, 0.03, momentum=0.9),
-              "adam": lambda tensors: torch.optim.AdamW(tensors, 0.1)}
+OPTIMIZERS = {
+    "sgd": lambda tensors: torch.optim.SGD(tensors, 0.2),
+    "momentum": lambda tensors: torch.optim.SGD(tensors, 0.03, momentum=0.9),
+    "adam": lambda tensors: torch.optim.AdamW(tensors, 0.1),
+}
 SCHEDULES = [lambda step: 1, lambda step: min(step / 30, 1), lambda step: 1e-5 if step < 25 else 1]
 
 
@@ -84,7 +86,12 @@ def test_each_tensor_has_its_own_scale(monkeypatch):
     monkeypatch.setattr(fragments, "FRAGMENT_ELEMENTS", 7)
     chance = random.Random(0)
     for _ in range(50):
-        tensors = {"empty": torch.zeros(0), "zeros": torch.zeros(9), "large": torch.full((2, 6), 1e4), "one": torch.ones(())}
+        tensors = {
+            "empty": torch.zeros(0),
+            "zeros": torch.zeros(9),
+            "large": torch.full((2, 6), 1e4),
+            "one": torch.ones(()),
+        }
         buffers = {"variance": torch.ones(3)}
         parts, name = fragments.Fragments(tensors, buffers), chance.choice(["zeros", "large", "one", "variance"])
         values = {**tensors, **buffers}[name].view(-1)
@@ -101,14 +108,16 @@ def test_only_a_rank_that_was_alone_is_accused(outer_lr):
     weights = torch.full((4,), 0.5)
     parts = fragments.Fragments({"weights": weights}, {})
     weights[1] = 3e4
-    jump, = find_jumps(parts)
+    (jump,) = find_jumps(parts)
     with pytest.raises(nexus.Invalid, match=r"rank 3: weights has jumped to 3e\+04 on this rank only"):
         jump.check_result(outer_lr)
     parts.base.lerp_(weights / 2, outer_lr)
     jump.check_result(outer_lr)
 
 
-@pytest.mark.parametrize(("value", "text"), [(torch.nan, "contains NaN"), (-torch.inf, "contains NaN"), (1e37, "has jumped")])
+@pytest.mark.parametrize(
+    ("value", "text"), [(torch.nan, "contains NaN"), (-torch.inf, "contains NaN"), (1e37, "has jumped")]
+)
 def test_what_no_weight_can_stop_is_not_sent(value, text):
     half = torch.zeros(33).bfloat16()
     parts = fragments.Fragments({"plain": torch.ones(5), "half": half}, {})
@@ -117,15 +126,24 @@ def test_what_no_weight_can_stop_is_not_sent(value, text):
         find_jumps(parts)
 
 
-@pytest.mark.parametrize(("size", "attempt", "cycle", "is_sent"),
-                         [(50, 0, 99, True), (3e4, 0, 0, False), (3e4, 1, 0, True), (3e4, 1, 99, False)])
+@pytest.mark.parametrize(
+    ("size", "attempt", "cycle", "is_sent"),
+    [(50, 0, 99, True), (3e4, 0, 0, False), (3e4, 1, 0, True), (3e4, 1, 99, False)],
+)
 def test_an_elastic_rank_sends_only_a_plausible_jump(size, attempt, cycle, is_sent):
     """The group and the coordinator are mocks, because a test cannot choose who is in a real round."""
     weights, group, coordinator = torch.ones(4), Mock(rank=3, attempt=attempt), Mock()
     coordinator.next_round.side_effect = [Mock(grace=0.0, fragment=0, learning_rate=1.0, momentum=0.0), None]
     coordinator.send.return_value, coordinator.status.return_value = 5, Mock(cycle=cycle)
-    merger = Merger(group, coordinator, fragments.Fragments({"weights": weights}, {}), Mock(thawed=[]),
-                    Wishes(codec="none"), Mock(), Mock(is_open=False))
+    merger = Merger(
+        group,
+        coordinator,
+        fragments.Fragments({"weights": weights}, {}),
+        Mock(thawed=[]),
+        Wishes(codec="none"),
+        Mock(),
+        Mock(is_open=False),
+    )
     weights[1] = size
     with pytest.raises(nexus.Invalid, match="on this rank only" if is_sent else "If all ranks report this"):
         merger.start()
@@ -144,7 +162,9 @@ def jump_together():
         for base, weight in zip(bases, (1.0, outliers.JUMP_WEIGHT)):
             group.base(base, name=f"{codec} {weight}")
             sent = torch.randn(999, generator=torch.Generator().manual_seed(RANK)) * torch.logspace(-6, 9, 999)
-            group.merge(base, sent, name=f"{codec} {weight}", learning_rate=0.7, momentum=0.9, weight=weight, codec=codec).wait()
+            group.merge(
+                base, sent, name=f"{codec} {weight}", learning_rate=0.7, momentum=0.9, weight=weight, codec=codec
+            ).wait()
         assert torch.equal(*bases) and bases[0].max() > 1e6
     model, optimizer, loader = make()
     nexus.torch.diloco(model, optimizer, loader, every=6)
@@ -177,8 +197,10 @@ ALONE = {"min": 1, "max": 1, "elastic": True}
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(("name", "overlap", "gang"), [
-    ("3.weight", 2, {"min": 2}), ("3.weight", None, ALONE), ("mean", 0, {"min": 2}), ("mean", None, ALONE)])
+@pytest.mark.parametrize(
+    ("name", "overlap", "gang"),
+    [("3.weight", 2, {"min": 2}), ("3.weight", None, ALONE), ("mean", 0, {"min": 2}), ("mean", None, ALONE)],
+)
 def test_a_rank_with_an_accident_is_named_and_the_model_stays_good(cluster, name, overlap, gang):
     job = cluster.submit(have_an_accident, name, overlap, gang=gang, restart=RESTART)
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)

@@ -47,10 +47,23 @@ def choices(*arguments, **options):
 
 # ---- the codec ----
 
-@pytest.mark.parametrize(("elements", "mbit", "wishes", "codec"), [
-    (10**7, 0, {}, "int4"), (10**9, 0, {}, "int4"), (10**5, 0, {}, "none"), (10**7, 0, {"every": 20}, "int4"),
-    (10**7, 900, {}, "int4"), (10**7, 20, {}, "int2"), (10**5, 20, {}, "int4"), (10**4, 1, {}, "none"),
-    (10**7, 20, {"every": 20}, "int4"), (10**7, 20, {"codec": "none"}, "none"), (10, 0, {"codec": "int2"}, "int2")])
+
+@pytest.mark.parametrize(
+    ("elements", "mbit", "wishes", "codec"),
+    [
+        (10**7, 0, {}, "int4"),
+        (10**9, 0, {}, "int4"),
+        (10**5, 0, {}, "none"),
+        (10**7, 0, {"every": 20}, "int4"),
+        (10**7, 900, {}, "int4"),
+        (10**7, 20, {}, "int2"),
+        (10**5, 20, {}, "int4"),
+        (10**4, 1, {}, "none"),
+        (10**7, 20, {"every": 20}, "int4"),
+        (10**7, 20, {"codec": "none"}, "none"),
+        (10, 0, {"codec": "int2"}, "int2"),
+    ],
+)
 def test_the_codec_follows_the_time_of_the_bytes(elements, mbit, wishes, codec):
     assert policy.choose(Wishes(**wishes), Situation(4, elements, step_seconds=1, link_rate=mbit * MBIT)).codec == codec
 
@@ -63,6 +76,7 @@ def test_a_long_first_step_does_not_hide_a_slow_link(steps, is_slow):
 
 # ---- cycles ----
 
+
 def test_cheap_exchanges_grow_from_a_plain_mean_after_each_step():
     found = choices(fast(0.02, total=9000))
     assert found[:98] == [Choice(1, 0, 1, 0, "int4")] * 98
@@ -70,8 +84,9 @@ def test_cheap_exchanges_grow_from_a_plain_mean_after_each_step():
     assert (found[-1].every, found[-1].overlap, found[-1].outer_momentum) == (20, 0, 0.8)
 
 
-@pytest.mark.parametrize(("cost", "first", "later"), [
-    (0.2, (2, 1), (20, 0)), (2, (14, 6), (20, 6)), (9, (60, 27), (60, 27))])
+@pytest.mark.parametrize(
+    ("cost", "first", "later"), [(0.2, (2, 1), (20, 0)), (2, (14, 6), (20, 6)), (9, (60, 27), (60, 27))]
+)
 def test_on_a_fast_link_the_work_of_an_exchange_sets_the_shortest_cycle(cost, first, later):
     found = choices(fast(cost))
     assert [(choice.every, choice.overlap) for choice in (found[0], found[-1])] == [first, later]
@@ -82,8 +97,9 @@ def test_on_a_fast_link_the_work_of_an_exchange_sets_the_shortest_cycle(cost, fi
 @pytest.mark.parametrize("mbit", [0, 900, 100, 20, 5, 1])
 def test_ranks_wait_8_percent_at_most_from_the_first_step(mbit, fragments, is_elastic):
     for step_seconds in (0.05, 0.5, 5, 50):
-        situation = Situation(4, fragments * 4_000_000, fragments, is_elastic, step_seconds=step_seconds,
-                              link_rate=mbit * MBIT)
+        situation = Situation(
+            4, fragments * 4_000_000, fragments, is_elastic, step_seconds=step_seconds, link_rate=mbit * MBIT
+        )
         cost = policy.estimate_cost(Wishes(), situation)
         for choice in choices(situation, 2000):
             assert cost - choice.overlap <= 0.08 * choice.every + 1e-9 or choice.every == policy.STEPS_MAX
@@ -126,8 +142,10 @@ def test_each_choice_is_possible_and_stable(cost, total):
             assert 0 < gain < (1.45 if link is fast else 1.75)
 
 
-@pytest.mark.parametrize(("cost", "fragments", "every"), [
-    (1.9, 1, 9), (2, 16, 10), (7, 16, 14), (49.9, 16, 56), (49.9, 1, 76), (900, 16, 500)])
+@pytest.mark.parametrize(
+    ("cost", "fragments", "every"),
+    [(1.9, 1, 9), (2, 16, 10), (7, 16, 14), (49.9, 16, 56), (49.9, 1, 76), (900, 16, 500)],
+)
 def test_a_slow_link_is_kept_busy_unless_results_would_be_late(cost, fragments, every):
     choice = policy.choose(Wishes(), slow(cost, steps=1, fragments=fragments, is_elastic=True))
     assert (choice.every, choice.outer_lr) == (every, 1) and choice.overlap >= min(cost, every - 1)
@@ -160,9 +178,17 @@ def test_after_a_decayed_rate_the_last_exchange_arrives_with_the_last_step():
     assert not any(choice.last_steps for step, choice in earlier if step < 660)
 
 
-@pytest.mark.parametrize(("situation", "wishes"), [
-    (slow(5, total=1000), {}), (fast(50, total=1000), {}), (slow(50), {}), (slow(50, total=1000), {"every": 80}),
-    (slow(50, total=1000), {"overlap": 0}), (slow(900, total=1000), {})])
+@pytest.mark.parametrize(
+    ("situation", "wishes"),
+    [
+        (slow(5, total=1000), {}),
+        (fast(50, total=1000), {}),
+        (slow(50), {}),
+        (slow(50, total=1000), {"every": 80}),
+        (slow(50, total=1000), {"overlap": 0}),
+        (slow(900, total=1000), {}),
+    ],
+)
 def test_the_last_exchange_stays_if_it_is_cheap_or_needed(situation, wishes):
     step, last = train(replace(situation, fragments=8), 1000, decays=True, **wishes)[-1]
     assert not last.last_steps, step
@@ -173,6 +199,7 @@ def test_the_last_exchange_of_a_single_fragment_stays():
 
 
 # ---- options ----
+
 
 def test_every_holds_from_the_start_whatever_the_times():
     found = choices(fast(0.1, total=5000), every=50, codec="int8")
@@ -188,13 +215,20 @@ def test_overlap_holds_from_the_start(cost, overlap):
         assert choice.overlap == overlap and (cost - overlap <= 0.15 * choice.every + 1e-9 or choice.every == 500)
 
 
-@pytest.mark.parametrize(("wishes", "expected"), [({"outer_lr": 0.7, "outer_momentum": 0.9}, (0.7, 0.9)),
-                                                  ({"outer_lr": 1}, (1, 0.5)), ({"outer_momentum": 0}, (0.8, 0))])
+@pytest.mark.parametrize(
+    ("wishes", "expected"),
+    [
+        ({"outer_lr": 0.7, "outer_momentum": 0.9}, (0.7, 0.9)),
+        ({"outer_lr": 1}, (1, 0.5)),
+        ({"outer_momentum": 0}, (0.8, 0)),
+    ],
+)
 def test_a_given_outer_optimizer_is_constant(wishes, expected):
     assert {(choice.outer_lr, choice.outer_momentum) for choice in choices(slow(9, total=5000), **wishes)} == {expected}
 
 
 # ---- the outer step ----
+
 
 def test_momentum_needs_steps_and_exchanges():
     assert choices(fast(0.1), 100)[-1].outer_momentum == 0
@@ -202,8 +236,9 @@ def test_momentum_needs_steps_and_exchanges():
     assert max(choice.outer_momentum for choice in choices(fast(1), every=1)) < 0.4
 
 
-@pytest.mark.parametrize(("period", "inner", "expected"), [
-    (1, 0, 0.8), (1, 0.9, 0.8), (4, 0.9, 2 / 3), (1, 0.95, 2 / 3), (4, 0.95, 1 / 3)])
+@pytest.mark.parametrize(
+    ("period", "inner", "expected"), [(1, 0, 0.8), (1, 0.9, 0.8), (4, 0.9, 2 / 3), (1, 0.95, 2 / 3), (4, 0.95, 1 / 3)]
+)
 def test_momentum_is_lower_if_a_cycle_has_few_steps_beside_the_memory_of_the_inner_optimizer(period, inner, expected):
     situation = fast(1, steps=4000, total=5000, period=period, inner_momentum=inner)
     assert policy.choose(Wishes(every=16), situation).outer_momentum == pytest.approx(expected)
@@ -235,9 +270,18 @@ def test_a_short_cycle_moves_the_model_less_and_keeps_the_speed_of_the_training(
         assert rate * kept**2 <= (steps / 20 + 0.1) * 0.8 * kept  # the step that the old momentum makes
 
 
-@pytest.mark.parametrize(("wishes", "momentum", "steps", "recent"), [
-    ({}, 0.8, 20, [20, 2, 20]), ({}, 0.8, 5, [5, 5, 5]), ({}, 0.8, 18, [21]),
-    ({}, 0.8, 1, []), ({}, 0.8, 0, [0]), ({}, 0.0, 1, [20]),
-    ({"outer_lr": 0.8}, 0.5, 1, [20]), ({"outer_momentum": 0.5}, 0.5, 1, [20])])
+@pytest.mark.parametrize(
+    ("wishes", "momentum", "steps", "recent"),
+    [
+        ({}, 0.8, 20, [20, 2, 20]),
+        ({}, 0.8, 5, [5, 5, 5]),
+        ({}, 0.8, 18, [21]),
+        ({}, 0.8, 1, []),
+        ({}, 0.8, 0, [0]),
+        ({}, 0.0, 1, [20]),
+        ({"outer_lr": 0.8}, 0.5, 1, [20]),
+        ({"outer_momentum": 0.5}, 0.5, 1, [20]),
+    ],
+)
 def test_usual_cycles_plain_means_and_the_choice_of_the_script_stay(wishes, momentum, steps, recent):
     assert policy.fit_to_cycle(Wishes(**wishes), 0.8, momentum, steps, recent) == (0.8, momentum)

@@ -49,8 +49,14 @@ def is_held(detail):
 
 
 def test_a_preparing_rank_is_shown_and_holds_the_other(workers, tmp_path):
-    spec = {"name": "held", "command": "echo started", "launch": "torchrun", "gang": {"min": 2},
-            "resources": {"cpu": 0.25}, "setup": gated(tmp_path, 1)}
+    spec = {
+        "name": "held",
+        "command": "echo started",
+        "launch": "torchrun",
+        "gang": {"min": 2},
+        "resources": {"cpu": 0.25},
+        "setup": gated(tmp_path, 1),
+    }
     job = workers.nexus("job", "submit", "-", text=json.dumps(spec)).strip()
     tasks = wait_until(workers, job, is_held)["tasks"]
     (slow,) = [task for task in tasks if task["preparing"]]
@@ -67,8 +73,14 @@ def test_a_preparing_rank_is_shown_and_holds_the_other(workers, tmp_path):
 def test_a_failed_setup_names_its_worker_and_its_last_lines(workers):
     setup = "echo first line; echo second line; exit 3"
     spec = {"name": "fails", "command": "true", "resources": {"cpu": 0.25}, "setup": setup}
-    done = subprocess.run([NEXUS, "job", "submit", "-", "--wait", "--dir", workers], input=json.dumps(spec),
-                          capture_output=True, text=True, timeout=120, check=False)
+    done = subprocess.run(
+        [NEXUS, "job", "submit", "-", "--wait", "--dir", workers],
+        input=json.dumps(spec),
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
     assert done.returncode == 1
     job = done.stdout.split()[1]
     with nexus.Client(dir=workers) as client:
@@ -81,8 +93,13 @@ def test_a_failed_setup_names_its_worker_and_its_last_lines(workers):
 
 
 def test_the_last_lines_are_those_of_the_step_that_has_failed(workers):
-    spec = {"name": "step", "command": ["sh", "-c", "echo cause $((6 * 7)); exit 3"], "resources": {"cpu": 0.25},
-            "setup": "echo noise $((6 * 7))", "restart": {"attempts": 0}}
+    spec = {
+        "name": "step",
+        "command": ["sh", "-c", "echo cause $((6 * 7)); exit 3"],
+        "resources": {"cpu": 0.25},
+        "setup": "echo noise $((6 * 7))",
+        "restart": {"attempts": 0},
+    }
     with nexus.Client(dir=workers) as client:
         job = client.submit(spec)
         with pytest.raises(nexus.JobFailed) as failure:
@@ -94,8 +111,12 @@ def test_the_last_lines_are_those_of_the_step_that_has_failed(workers):
 
 
 def test_the_first_failure_is_shown_while_the_job_continues(workers, caplog):
-    spec = {"name": "retried", "command": ["sh", "-c", "echo cause $((6 * 7)); exit 3"], "resources": {"cpu": 0.25},
-            "restart": {"delay": "1m"}}
+    spec = {
+        "name": "retried",
+        "command": ["sh", "-c", "echo cause $((6 * 7)); exit 3"],
+        "resources": {"cpu": 0.25},
+        "restart": {"delay": "1m"},
+    }
     with nexus.Client(dir=workers) as client:
         job = client.submit(spec)
         deadline = time.monotonic() + 60
@@ -114,6 +135,7 @@ def meet_under_torchrun():
     from datetime import timedelta
 
     import torch.distributed
+
     torch.distributed.init_process_group("gloo", timeout=timedelta(seconds=LIMIT))
     torch.distributed.barrier()
 
@@ -123,9 +145,10 @@ def meet():
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(("function", "fields"), [
-    (meet_under_torchrun, {"launch": "torchrun", "aggregation": {"shards": 0}}),
-    (meet, {"max_runtime": f"{LIMIT}s"})])
+@pytest.mark.parametrize(
+    ("function", "fields"),
+    [(meet_under_torchrun, {"launch": "torchrun", "aggregation": {"shards": 0}}), (meet, {"max_runtime": f"{LIMIT}s"})],
+)
 def test_the_first_start(workers, tmp_path, function, fields):
     job = workers.submit(function, setup=gated(tmp_path, 1), env={"NEXUS_JOIN_TIMEOUT": str(LIMIT)}, **fields)
     wait_until(workers, job, is_held)
@@ -145,8 +168,13 @@ def meet_the_next_attempt(folder):
 
 @pytest.mark.nightly
 def test_a_replaced_rank(workers, tmp_path):
-    job = workers.submit(meet_the_next_attempt, str(tmp_path), setup=gated(tmp_path, 2),
-                         env={"NEXUS_TIMEOUT": str(LIMIT)}, max_runtime=f"{SLOW}s")
+    job = workers.submit(
+        meet_the_next_attempt,
+        str(tmp_path),
+        setup=gated(tmp_path, 2),
+        env={"NEXUS_TIMEOUT": str(LIMIT)},
+        max_runtime=f"{SLOW}s",
+    )
     workers.wait_for(job, 1, "joined")
     worker = wait_until(workers, job, bool)["tasks"][1]["runs"][0]["worker_name"]
     workers.nexus("worker", "drain", worker, "--force")

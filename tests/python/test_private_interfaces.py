@@ -17,12 +17,28 @@ from nexus.torch.core.rank import versions
 ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "bindings/python/nexus"
 PAGE = "docs/internals/pytorch-interfaces.md"
-ROWS = [(name, set(users.split(", ")), lacking.replace(",", " ").split())
-        for names, users, lacking in re.findall(r"^\| (`.*?) \| (.*?) \|(.*?)\|", (ROOT / PAGE).read_text(), re.MULTILINE)
-        for name in re.findall("`(.*?)`", names)]
+ROWS = [
+    (name, set(users.split(", ")), lacking.replace(",", " ").split())
+    for names, users, lacking in re.findall(r"^\| (`.*?) \| (.*?) \|(.*?)\|", (ROOT / PAGE).read_text(), re.MULTILINE)
+    for name in re.findall("`(.*?)`", names)
+]
 #: Private names of Python and of other libraries than PyTorch. "_orig" is a documented suffix of its pruning.
-OF_OTHERS = {"_abc_impl", "_asdict", "_bit_generator", "_custom_objects", "_distributed", "_exit", "_fields", "_getframe",
-             "_internal_dict", "_make", "_name_or_path", "_optimizers", "_orig", "_replace"}
+OF_OTHERS = {
+    "_abc_impl",
+    "_asdict",
+    "_bit_generator",
+    "_custom_objects",
+    "_distributed",
+    "_exit",
+    "_fields",
+    "_getframe",
+    "_internal_dict",
+    "_make",
+    "_name_or_path",
+    "_optimizers",
+    "_orig",
+    "_replace",
+}
 
 
 def list_names(node):
@@ -39,7 +55,9 @@ def find_users():
     users, own = defaultdict(set), set()
     for file in PACKAGE.rglob("*.py"):
         nodes, parts = list(ast.walk(ast.parse(file.read_text()))), file.relative_to(PACKAGE).parts
-        of_self = {node for node in nodes if isinstance(node, ast.Attribute) and getattr(node.value, "id", "") == "self"}
+        of_self = {
+            node for node in nodes if isinstance(node, ast.Attribute) and getattr(node.value, "id", "") == "self"
+        }
         stored = {node.attr for node in of_self if isinstance(node.ctx, ast.Store)}
         own |= stored | {node.name for node in nodes if isinstance(node, (ast.FunctionDef, ast.ClassDef))}
         own |= {node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
@@ -54,9 +72,13 @@ def find_users():
 def find_overrides():
     """Yields the private members of the package's classes that replace one of PyTorch, and their part."""
     for module in [module for name, module in sys.modules.items() if name.startswith("nexus.torch.")]:
-        for _, kind in inspect.getmembers(module, lambda one: inspect.isclass(one) and one.__module__.startswith("nexus")):
+        for _, kind in inspect.getmembers(
+            module, lambda one: inspect.isclass(one) and one.__module__.startswith("nexus")
+        ):
             theirs = {name for base in kind.__mro__ if base.__module__.startswith("torch") for name in vars(base)}
-            yield from ((name, kind.__module__.split(".")[2]) for name in theirs & set(vars(kind)) if re.match("_[a-z]", name))
+            yield from (
+                (name, kind.__module__.split(".")[2]) for name in theirs & set(vars(kind)) if re.match("_[a-z]", name)
+            )
 
 
 def exists(path):

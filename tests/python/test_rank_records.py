@@ -19,23 +19,30 @@ from nexus.torch.fixed.notes import ROW_BYTES, Kind, Note, Notes
 from nexus.torch.fixed.store import Result
 from nexus.torch.legacy import snapshots
 
-COMMON = {"cycle": 9, "generation": 6, "version": 8, "seed": 0xabcdef, "level": 2, "checksum": 77}
-NOTES = Notes({
-    0: Note(Kind.TRAINING, **COMMON, is_slow=True, has_time_for_snapshot=True, batches=40, total=100.0, step_seconds=0.5),
-    1: Note(Kind.TRAINING, **COMMON, grows=True, is_set=True, step_seconds=0.25, outer_lr=0.75, outer_momentum=0.5),
-    3: Note(Kind.FINISHED, **COMMON).end_with(Signs(True, 0, 0, 5, (1.0, -2.0, 3.0, 4.0, 5.0))),
-    4: Note(Kind.LOST, has_state=True),
-    5: Note(Kind.OFFER, **COMMON, has_state=True, is_lean=True, has_momentum=True),
-})
+COMMON = {"cycle": 9, "generation": 6, "version": 8, "seed": 0xABCDEF, "level": 2, "checksum": 77}
+NOTES = Notes(
+    {
+        0: Note(
+            Kind.TRAINING, **COMMON, is_slow=True, has_time_for_snapshot=True, batches=40, total=100.0, step_seconds=0.5
+        ),
+        1: Note(Kind.TRAINING, **COMMON, grows=True, is_set=True, step_seconds=0.25, outer_lr=0.75, outer_momentum=0.5),
+        3: Note(Kind.FINISHED, **COMMON).end_with(Signs(True, 0, 0, 5, (1.0, -2.0, 3.0, 4.0, 5.0))),
+        4: Note(Kind.LOST, has_state=True),
+        5: Note(Kind.OFFER, **COMMON, has_state=True, is_lean=True, has_momentum=True),
+    }
+)
 #: What release 0.4.0 writes for these notes.
-ROWS_OF_0_4 = b"".join(struct.pack("<B???BB6I5f", *row) for row in [
-    (1, 1, 0, 0, 0, 0, 9, 6, 8, 0x02abcdef, 77, 40, -100, -0.5, 0, 0, 0),
-    (1, 0, 1, 0, 0, 0, 9, 6, 8, 0x82abcdef, 77, 0, -0.0, 0.25, 0, 0.75, 0.5),
-    (0,) * 17,
-    (2, 0, 0, 0, 0, 0, 9, 6, 8, 0x02abcdef, 77, 5, 1, -2, 3, 4, 5),
-    (3, 1, 1, *(0,) * 14),
-    (4, 1, 1, 0, 0, 0, 9, 6, 8, 0x02abcdef, 77, 0, 0, 0, 0, 0, 1),
-])
+ROWS_OF_0_4 = b"".join(
+    struct.pack("<B???BB6I5f", *row)
+    for row in [
+        (1, 1, 0, 0, 0, 0, 9, 6, 8, 0x02ABCDEF, 77, 40, -100, -0.5, 0, 0, 0),
+        (1, 0, 1, 0, 0, 0, 9, 6, 8, 0x82ABCDEF, 77, 0, -0.0, 0.25, 0, 0.75, 0.5),
+        (0,) * 17,
+        (2, 0, 0, 0, 0, 0, 9, 6, 8, 0x02ABCDEF, 77, 5, 1, -2, 3, 4, 5),
+        (3, 1, 1, *(0,) * 14),
+        (4, 1, 1, 0, 0, 0, 9, 6, 8, 0x02ABCDEF, 77, 0, 0, 0, 0, 0, 1),
+    ]
+)
 
 
 def test_rows_survive_the_mean_of_many_ranks():
@@ -75,8 +82,8 @@ def test_only_an_older_rank_ends_the_wait_for_the_first_record(is_met_later):
 
 def test_notes_have_room_for_later_fields():
     rows = bytearray(NOTES.encode())
-    assert ROW_BYTES == 120 and not any(rows[ROW_BYTES - 14:ROW_BYTES])
-    rows[ROW_BYTES - 14:ROW_BYTES] = b"\xff" * 14
+    assert ROW_BYTES == 120 and not any(rows[ROW_BYTES - 14 : ROW_BYTES])
+    rows[ROW_BYTES - 14 : ROW_BYTES] = b"\xff" * 14
     assert Notes.decode(bytes(rows)) == NOTES
 
 

@@ -32,8 +32,15 @@ def make(inside, batch=4, device="cpu", dropout=0.0):
     torch.manual_seed(0)
     inputs = torch.randn(SAMPLES, 5)
     data = TensorDataset(inputs, inputs.sum(1, keepdim=True).tanh(), torch.arange(SAMPLES))
-    model = nn.Sequential(nn.Linear(5, 7).requires_grad_(False), nn.Linear(7, 131), nn.Tanh(), nn.Dropout(dropout),
-                          nn.Linear(131, 127), nn.Tanh(), nn.Linear(127, 1)).to(device)
+    model = nn.Sequential(
+        nn.Linear(5, 7).requires_grad_(False),
+        nn.Linear(7, 131),
+        nn.Tanh(),
+        nn.Dropout(dropout),
+        nn.Linear(131, 127),
+        nn.Tanh(),
+        nn.Linear(127, 1),
+    ).to(device)
     sampler = None
     if inside:
         dist.init_process_group("gloo" if device == "cpu" else "nccl")
@@ -41,6 +48,7 @@ def make(inside, batch=4, device="cpu", dropout=0.0):
         torch.manual_seed(PROCESS)
     if inside == "fsdp":
         from torch.distributed.fsdp import CPUOffloadPolicy, fully_shard
+
         options = {"offload_policy": CPUOffloadPolicy()} if "OFFLOADS" in os.environ else {}
         fully_shard(model[4], **options)
         fully_shard(model, **options)
@@ -78,7 +86,10 @@ def show_model(run, model, loader):
         plain = make(None)[0]
         plain.load_state_dict(torch.load("model.pt", map_location="cpu"))
         assert torch.allclose(plain.eval()(inputs), outputs, atol=1e-5)
-        print("model", json.dumps({"outputs": outputs.flatten().tolist(), "loss": float((outputs - targets).square().mean())}))
+        print(
+            "model",
+            json.dumps({"outputs": outputs.flatten().tolist(), "loss": float((outputs - targets).square().mean())}),
+        )
 
 
 def train(inside, form, batch=4, dies_at=-1, dropout=0.0, device="cpu"):
@@ -86,8 +97,11 @@ def train(inside, form, batch=4, dies_at=-1, dropout=0.0, device="cpu"):
     model, optimizer, loader = make(inside, batch, device, dropout)
     average = [torch.zeros_like(one) for one in model.parameters()]
     options = {"every": 5, "overlap": 3, "state": {"average": average}}
-    run = nexus.torch.DiLoCo(model, optimizer, **options) if form == "class" else nexus.torch.diloco(model, optimizer, loader,
-                                                                                                   **options)
+    run = (
+        nexus.torch.DiLoCo(model, optimizer, **options)
+        if form == "class"
+        else nexus.torch.diloco(model, optimizer, loader, **options)
+    )
     for _ in run.epochs(EPOCHS) if form == "class" else range(EPOCHS):
         model.train()
         for batch in run.batches(loader) if form == "class" else loader:
@@ -113,7 +127,9 @@ def joined(cluster):
     return read_model(cluster.run(train, None, "class", 8)[0])
 
 
-@pytest.mark.parametrize("inside, form", [("ddp", "class"), pytest.param("fsdp", "lines", marks=[needs_fsdp, pytest.mark.nightly])])
+@pytest.mark.parametrize(
+    "inside, form", [("ddp", "class"), pytest.param("fsdp", "lines", marks=[needs_fsdp, pytest.mark.nightly])]
+)
 def test_two_processes_match_one_with_the_joined_batch(cluster, joined, inside, form):
     first, second = map(read_model, cluster.run(train, inside, form, processes=2))
     assert first == second and first["outputs"] == pytest.approx(joined["outputs"], abs=2e-5)
@@ -128,8 +144,13 @@ def test_the_model_of_the_job_fits_the_plain_model(cluster, tmp_path, inside):
     job, (plain, _, loader) = cluster.submit(train, inside, "lines", processes=2), make(None)
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
     cluster.nexus("job", "model", job, str(tmp_path / "model"))
-    assert plain.load_state_dict(load_file(tmp_path / "model"), strict=False) == (["0.weight", "0.bias"], [])  # frozen ones
-    assert plain(loader.dataset.tensors[0]).flatten().tolist() == pytest.approx(read_model(cluster.logs(job, 0))["outputs"], abs=1e-5)
+    assert plain.load_state_dict(load_file(tmp_path / "model"), strict=False) == (
+        ["0.weight", "0.bias"],
+        [],
+    )  # frozen ones
+    assert plain(loader.dataset.tensors[0]).flatten().tolist() == pytest.approx(
+        read_model(cluster.logs(job, 0))["outputs"], abs=1e-5
+    )
 
 
 @pytest.mark.nightly
@@ -168,8 +189,12 @@ def train_with_offload():
 @pytest.mark.nightly
 def test_a_restart_keeps_offloaded_moments_in_main_memory(cluster, device_cluster, tmp_path):
     (tmp_path / "gpus").write_text("ok ok")
-    printed = device_cluster.run(train_with_offload, processes=2, restart=RESTART,
-                                 env={"OFFLOADS": "1", "NEXUS_TEST_GPUS": str(tmp_path / "gpus")})
+    printed = device_cluster.run(
+        train_with_offload,
+        processes=2,
+        restart=RESTART,
+        env={"OFFLOADS": "1", "NEXUS_TEST_GPUS": str(tmp_path / "gpus")},
+    )
     assert "rank 1 continues at step" in printed[1] and set(re.findall("loads on (.*)", printed[1])) == {"{'cpu'}"}
     assert read_model(printed[1]) == read_model(cluster.run(train, "fsdp", "class", processes=2)[1])
 
@@ -188,7 +213,11 @@ def train_elastic(inside, form, folder):
     """Steps take time, so each rank trains a part."""
     model, optimizer, loader = make(inside, batch=2)
     meet(folder)
-    run = nexus.torch.DiLoCo(model, optimizer, every=4) if form == "class" else nexus.torch.diloco(model, optimizer, loader, every=4)
+    run = (
+        nexus.torch.DiLoCo(model, optimizer, every=4)
+        if form == "class"
+        else nexus.torch.diloco(model, optimizer, loader, every=4)
+    )
     batches, steps = run.batches(loader) if form == "class" else loader, 0
     scheduler = run.state["scheduler"] = torch.optim.lr_scheduler.LinearLR(optimizer, 1, 0.1, 2 * EPOCHS * len(batches))
     with Path(folder, f"samples {RANK} {PROCESS} {ATTEMPT}").open("w", buffering=1) as diary:
@@ -210,11 +239,21 @@ def train_elastic(inside, form, folder):
 @pytest.mark.nightly
 @pytest.mark.parametrize("inside, form", [pytest.param("fsdp", "lines", marks=needs_fsdp), ("ddp", "class")])
 def test_an_elastic_job_trains_each_sample_with_a_killed_follower(cluster, tmp_path, inside, form):
-    printed = cluster.run(train_elastic, inside, form, str(tmp_path), processes=2, restart=RESTART, env={"VICTIM": "0"},
-                          gang={"min": 1, "max": 2, "elastic": True})
+    printed = cluster.run(
+        train_elastic,
+        inside,
+        form,
+        str(tmp_path),
+        processes=2,
+        restart=RESTART,
+        env={"VICTIM": "0"},
+        gang={"min": 1, "max": 2, "elastic": True},
+    )
     samples = Counter(" ".join(path.read_text() for path in tmp_path.glob("samples *")).split())
     assert (tmp_path / "samples 0 1 1").exists() and read_model(printed[0])["loss"] < LOSS_MAX
-    assert set(Counter(sample.split(":")[1] for sample in samples.elements()).values()) <= set(range(2 * EPOCHS, 3 * EPOCHS + 1))
+    assert set(Counter(sample.split(":")[1] for sample in samples.elements()).values()) <= set(
+        range(2 * EPOCHS, 3 * EPOCHS + 1)
+    )
     assert len(samples) > 0.95 * 2 * EPOCHS * SAMPLES and sum(samples.values()) < 1.15 * 2 * EPOCHS * SAMPLES
     assert re.findall("end 0 (.*)", printed[0]) == [f"2 {EPOCHS * SAMPLES} {SAMPLES // 2} {EPOCHS * SAMPLES}"] * 2
 
@@ -226,6 +265,7 @@ def misuse(kind):
     model, optimizer, loader = make("fsdp" if kind == "over ranks" else "no wrapper")
     if kind == "tensor parallel":
         from torch.distributed.tensor.parallel import ColwiseParallel, RowwiseParallel, parallelize_module
+
         parallelize_module(model, dist.init_device_mesh("cpu", (2,)), {"1": ColwiseParallel(), "4": RowwiseParallel()})
     run = nexus.torch.diloco(model, optimizer, loader, every=2)
     for batch in loader:
@@ -235,12 +275,28 @@ def misuse(kind):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("kind, fields, text", [
-    pytest.param("no wrapper", {"processes": 2}, "processes 0 and 1 of a rank have different values in 1.weight", marks=pytest.mark.nightly),
-    ("no wrapper", {"processes": 2, "ranks": 1}, "wrap the model in PyTorch's DistributedDataParallel"),
-    pytest.param("merges alone", {"processes": 2}, "have taken different ways", marks=pytest.mark.nightly),
-    pytest.param("tensor parallel", {"processes": 2}, "no tensor parallelism", marks=[needs_fsdp, pytest.mark.nightly]),
-    pytest.param("over ranks", {"launch": "torchrun"}, "submit the job with --processes", marks=[needs_fsdp, pytest.mark.nightly])])
+@pytest.mark.parametrize(
+    "kind, fields, text",
+    [
+        pytest.param(
+            "no wrapper",
+            {"processes": 2},
+            "processes 0 and 1 of a rank have different values in 1.weight",
+            marks=pytest.mark.nightly,
+        ),
+        ("no wrapper", {"processes": 2, "ranks": 1}, "wrap the model in PyTorch's DistributedDataParallel"),
+        pytest.param("merges alone", {"processes": 2}, "have taken different ways", marks=pytest.mark.nightly),
+        pytest.param(
+            "tensor parallel", {"processes": 2}, "no tensor parallelism", marks=[needs_fsdp, pytest.mark.nightly]
+        ),
+        pytest.param(
+            "over ranks",
+            {"launch": "torchrun"},
+            "submit the job with --processes",
+            marks=[needs_fsdp, pytest.mark.nightly],
+        ),
+    ],
+)
 def test_a_replica_that_is_not_one_model_fails_with_the_reason(cluster, kind, fields, text):
     job = cluster.submit(misuse, kind, **fields)
     assert cluster.wait(job) == "failed" and text in cluster.nexus("job", "logs", job)

@@ -16,8 +16,22 @@ from conftest import Cluster, until
 def machines(tmp_path):
     """A cluster of three workers with one core each."""
     cluster = Cluster(tmp_path / "nexus")
-    cluster.nexus("up", "--port", "0", "--masters", "1", "--workers", "3", "--sites", "1", "--cpu", "1", "--detach",
-                  "--dir", str(cluster))
+    cluster.nexus(
+        "up",
+        "--port",
+        "0",
+        "--masters",
+        "1",
+        "--workers",
+        "3",
+        "--sites",
+        "1",
+        "--cpu",
+        "1",
+        "--detach",
+        "--dir",
+        str(cluster),
+    )
     try:
         yield cluster
     finally:
@@ -27,8 +41,16 @@ def machines(tmp_path):
 
 
 def submit(cluster, function, *arguments, gang, shards=0, **fields):
-    return cluster.submit(function, *arguments, launch="torchrun", gang=gang, resources={"cpu": 1},
-                          aggregation={"shards": shards}, restart={"attempts": 1}, **fields)
+    return cluster.submit(
+        function,
+        *arguments,
+        launch="torchrun",
+        gang=gang,
+        resources={"cpu": 1},
+        aggregation={"shards": shards},
+        restart={"attempts": 1},
+        **fields,
+    )
 
 
 def detail(cluster, job):
@@ -43,8 +65,9 @@ def wait_for_copies(cluster, job, size):
     """Waits until the job has this size, and the masters have a checkpoint that rank 0 has saved at it."""
     began = time.monotonic()
     while len(tasks := detail(cluster, job)["tasks"]) != size or not tasks[0]["checkpoint"]["bytes"]:
-        assert cluster.phase(job) != "failed" and time.monotonic() < began + 400, (
-            cluster.nexus("job", "show", job) + cluster.nexus("job", "logs", job))
+        assert cluster.phase(job) != "failed" and time.monotonic() < began + 400, cluster.nexus(
+            "job", "show", job
+        ) + cluster.nexus("job", "logs", job)
         time.sleep(0.5)
 
 
@@ -55,7 +78,7 @@ def saves_parts(finish):
     print("found", size, *sorted(str(path.relative_to(folder)) for path in folder.glob("*/*")))
     for old in folder.glob("step-*"):
         shutil.rmtree(old)
-    for step in (2 * attempt, 2 * attempt + 1)[:1 if rank or size == 1 else 2]:
+    for step in (2 * attempt, 2 * attempt + 1)[: 1 if rank or size == 1 else 2]:
         (folder / f"step-{step}").mkdir(parents=True)
         (folder / f"step-{step}" / f"part{rank}").write_text("saved")
         time.sleep(0.05)

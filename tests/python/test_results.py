@@ -26,17 +26,31 @@ RESTART = {"attempts": 2, "delay": "100ms"}
 
 
 def test_a_model_file_from_before_the_end_is_named():
-    data, log, early, late = File(5, "data.bin", 900), File(30, "log.txt", 50), File(15, "early.pt", 400), File(21, "late.pt", 400)
+    data, log, early, late = (
+        File(5, "data.bin", 900),
+        File(30, "log.txt", 50),
+        File(15, "early.pt", 400),
+        File(21, "late.pt", 400),
+    )
     assert "early.pt before the training has ended" in explain([data, log, early], 10, 20, 100, False)
     assert not explain([data, log, early, late], 10, 20, 100, True) and not explain([data, log], 10, 20, 100, False)
     assert "has saved no model" in explain([data, log], 10, 20, 100, True)
 
 
-@pytest.mark.parametrize(("rates", "end", "warns"), [
-    ([0] * 30 + [1] * 200 + [0] * 5, None, False), ([1] * 100 + [0] * 30, None, True), ([1] * 200, 200, False), ([1] * 200, 100, True)])
+@pytest.mark.parametrize(
+    ("rates", "end", "warns"),
+    [
+        ([0] * 30 + [1] * 200 + [0] * 5, None, False),
+        ([1] * 100 + [0] * 30, None, True),
+        ([1] * 200, 200, False),
+        ([1] * 200, 100, True),
+    ],
+)
 def test_a_schedule_that_ends_early(caplog, rates, end, warns):
     group, scheduler = {}, SimpleNamespace(num_training_steps=end)
-    watch = ScheduleWatch(SimpleNamespace(optimizers=[SimpleNamespace(param_groups=[group])], schedulers=[scheduler]), True)
+    watch = ScheduleWatch(
+        SimpleNamespace(optimizers=[SimpleNamespace(param_groups=[group])], schedulers=[scheduler]), True
+    )
     for scheduler.last_epoch, group["lr"] in enumerate(rates):
         watch.step()
     assert caplog.text.count("schedule of the learning rate has ended") == warns
@@ -77,7 +91,9 @@ def test_a_reference_model_is_saved_once_it_changes():
 def make():
     torch.manual_seed(0)
     inputs = torch.randn(256, 4)
-    return TensorDataset(inputs, inputs.sum(1, keepdim=True)), nn.Sequential(nn.Linear(4, 8), nn.Dropout(0.1), nn.Linear(8, 1))
+    return TensorDataset(inputs, inputs.sum(1, keepdim=True)), nn.Sequential(
+        nn.Linear(4, 8), nn.Dropout(0.1), nn.Linear(8, 1)
+    )
 
 
 def step(model, optimizer, x, y):
@@ -125,7 +141,10 @@ class Numbers(IterableDataset):
 
 def slice_a_stream(workers):
     data, model = make()
-    optimizer, loader = torch.optim.SGD(model.parameters(), 0.01), DataLoader(Counted(), 4, num_workers=workers, persistent_workers=workers > 0)
+    optimizer, loader = (
+        torch.optim.SGD(model.parameters(), 0.01),
+        DataLoader(Counted(), 4, num_workers=workers, persistent_workers=workers > 0),
+    )
     run = nexus.torch.diloco(model, optimizer, loader, every=6)
     for epoch in range(3):
         seen = []
@@ -184,7 +203,9 @@ def train_as_under_torchrun():
     data, net = make()
     net[0].bias.requires_grad_(False)
     model, loader = DistributedDataParallel(net), DataLoader(Numbers(), 4)
-    optimizer = ZeroRedundancyOptimizer([one for one in net.parameters() if one.requires_grad], torch.optim.AdamW, lr=0.01)
+    optimizer = ZeroRedundancyOptimizer(
+        [one for one in net.parameters() if one.requires_grad], torch.optim.AdamW, lr=0.01
+    )
     torch.manual_seed(PROCESS)
     run, done = nexus.torch.diloco(model, optimizer, loader), 0
     if not PROCESS:
@@ -207,7 +228,9 @@ def train_as_under_torchrun():
 @pytest.mark.nightly
 def test_a_script_for_torchrun_survives_a_restart_and_is_told_its_faults(cluster):
     printed = cluster.run(train_as_under_torchrun, processes=2, restart=RESTART, env={"GLOO_SOCKET_IFNAME": "lo"})
-    assert sorted(int(word) for line in re.findall("^seen (.*)", "".join(printed), re.MULTILINE) for word in line.split()) == [*range(64)]
+    assert sorted(
+        int(word) for line in re.findall("^seen (.*)", "".join(printed), re.MULTILINE) for word in line.split()
+    ) == [*range(64)]
     assert "changed the frozen 0.bias on each rank" in printed[0]
     assert "early.pt before the training has ended" in printed[0], printed[0]
 
@@ -217,7 +240,7 @@ def repeat_batches_until_stopped():
     optimizer = torch.optim.AdamW(model.parameters(), 0.01)
     run = nexus.torch.diloco(model, optimizer, every=4)
     while not run.stopping:
-        x, y = (tensor.clone() for tensor in data[8 * (run.steps % 32):][:2])
+        x, y = (tensor.clone() for tensor in data[8 * (run.steps % 32) :][:2])
         step(model, optimizer, x, y)
     print("the loop has seen the stop")
 
@@ -228,4 +251,6 @@ def test_equal_batches_show_through_dropout_and_a_loop_sees_the_stop(cluster):
     cluster.wait_for(job, 0, "they train on the same data")
     cluster.nexus("job", "stop", job)
     assert cluster.wait(job) == "cancelled"
-    assert all("the loop has seen the stop" in cluster.logs(job, rank) for rank in range(2)), [cluster.logs(job, rank) for rank in range(2)]
+    assert all("the loop has seen the stop" in cluster.logs(job, rank) for rank in range(2)), [
+        cluster.logs(job, rank) for rank in range(2)
+    ]

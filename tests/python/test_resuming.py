@@ -21,10 +21,14 @@ SOURCE = torch.Generator().manual_seed(1)
 X = torch.randn(2 * 960, 16, generator=SOURCE)
 Y = (X @ torch.randn(16, 4, generator=SOURCE) + 2 * torch.randn(len(X), 4, generator=SOURCE)).argmax(1)
 DATA, EPOCHS, BATCH = TensorDataset(X[:960], Y[:960], torch.arange(960)), 4, 4
-CURVES = {"one cycle": lambda one, total: OneCycleLR(one, 0.1, total_steps=total), "cosine": CosineAnnealingLR,
-          "function": lambda one, total: LambdaLR(one, lambda step: 1 - step / total),
-          "chain": lambda one, total: SequentialLR(one, [LinearLR(one, 0.1, 1, total // 10), CosineAnnealingLR(one, total - total // 10)],
-                                                   [total // 10])}
+CURVES = {
+    "one cycle": lambda one, total: OneCycleLR(one, 0.1, total_steps=total),
+    "cosine": CosineAnnealingLR,
+    "function": lambda one, total: LambdaLR(one, lambda step: 1 - step / total),
+    "chain": lambda one, total: SequentialLR(
+        one, [LinearLR(one, 0.1, 1, total // 10), CosineAnnealingLR(one, total - total // 10)], [total // 10]
+    ),
+}
 
 
 def schedule(curve, total, steps):
@@ -51,7 +55,9 @@ def test_a_schedule_continues_at_the_same_place_of_its_curve(curve, total, scale
 def test_the_last_step_is_that_of_the_schedule(given):
     """A pass has 3,400 batches: 1,700 for each of two ranks, and 1,134 for each of three."""
     curve, moved = CURVES["one cycle"], given * 2 // 3
-    resizing = schedules.Resizing(schedule(curve, 3 * 1134, 0), schedules.describe(schedule(curve, 3 * 1700, 1700 + given), 2), 1, 2 / 3)
+    resizing = schedules.Resizing(
+        schedule(curve, 3 * 1134, 0), schedules.describe(schedule(curve, 3 * 1700, 1700 + given), 2), 1, 2 / 3
+    )
     resizing.align(1700 + given, given, moved)
     assert resizing.move_counts() == [1134 + moved]
 
@@ -152,13 +158,26 @@ def hugging_face(folder, _):
             return nn.functional.cross_entropy(model(inputs["x"]), inputs["y"])
 
     arguments = transformers.TrainingArguments(
-        "out", num_train_epochs=EPOCHS, per_device_train_batch_size=BATCH, learning_rate=0.005, save_strategy="no", report_to=[],
-        disable_tqdm=True, use_cpu=True, remove_unused_columns=False, max_grad_norm=0)
-    trainer = Trainer(make_model(), arguments, train_dataset=[{"x": x, "y": y, "number": number} for x, y, number in DATA])
+        "out",
+        num_train_epochs=EPOCHS,
+        per_device_train_batch_size=BATCH,
+        learning_rate=0.005,
+        save_strategy="no",
+        report_to=[],
+        disable_tqdm=True,
+        use_cpu=True,
+        remove_unused_columns=False,
+        max_grad_norm=0,
+    )
+    trainer = Trainer(
+        make_model(), arguments, train_dataset=[{"x": x, "y": y, "number": number} for x, y, number in DATA]
+    )
     nexus.torch.diloco(trainer, every=5)
     metrics = trainer.train().metrics
     if hasattr(trainer, "_initial_global_step") and os.environ.get("NEXUS_RESUMED"):
-        assert metrics["train_samples_per_second"] * metrics["train_runtime"] < 0.7 * EPOCHS * len(DATA)  # not those of the former job
+        assert metrics["train_samples_per_second"] * metrics["train_runtime"] < 0.7 * EPOCHS * len(
+            DATA
+        )  # not those of the former job
     return trainer.model
 
 
@@ -176,9 +195,14 @@ def lightning(folder, _):
 
         def configure_optimizers(self):
             optimizer = torch.optim.AdamW(self.parameters(), 0.005)
-            return [optimizer], [{"scheduler": LinearLR(optimizer, 1, 0, self.trainer.estimated_stepping_batches), "interval": "step"}]
+            return [optimizer], [
+                {"scheduler": LinearLR(optimizer, 1, 0, self.trainer.estimated_stepping_batches), "interval": "step"}
+            ]
 
-    trainer, module = lightning.Trainer(max_epochs=EPOCHS, logger=False, enable_checkpointing=False, enable_progress_bar=False), Module()
+    trainer, module = (
+        lightning.Trainer(max_epochs=EPOCHS, logger=False, enable_checkpointing=False, enable_progress_bar=False),
+        Module(),
+    )
     nexus.torch.diloco(trainer, every=5)
     trainer.fit(module, DataLoader(DATA, BATCH, shuffle=True))
     return module.net
@@ -223,7 +247,9 @@ def stop_in_the_middle(cluster, folder, job):
 
 
 def resume(cluster, job, ranks):
-    printed = cluster.nexus("job", "resume", job, "--ranks", ranks.partition("x")[0], *["--processes", "2"] * ("x" in ranks))
+    printed = cluster.nexus(
+        "job", "resume", job, "--ranks", ranks.partition("x")[0], *["--processes", "2"] * ("x" in ranks)
+    )
     return next(name for name in re.findall(r"(?:train|slide)-\d+", printed) if name != job)
 
 
@@ -236,10 +262,27 @@ def list_models(cluster, job):
     return json.loads(cluster.nexus("job", "model", job, "--list", "--json"))["models"]
 
 
-@pytest.mark.parametrize(("how", "before", "after"), [("lines", "2", "3"), *(pytest.param(*case.split(), marks=nightly) for case in (
-    "lines 1:2 3:3", "lines 2:2 1:1", "lines 1 2", "lines 2 1", "lines 2 2x2",
-    "class 3 1:2", "ddp 2 3", "trainer 2 3", "lightning 2 1:3",
-    "lines 1:2 1:2x2"))])
+@pytest.mark.parametrize(
+    ("how", "before", "after"),
+    [
+        ("lines", "2", "3"),
+        *(
+            pytest.param(*case.split(), marks=nightly)
+            for case in (
+                "lines 1:2 3:3",
+                "lines 2:2 1:1",
+                "lines 1 2",
+                "lines 2 1",
+                "lines 2 2x2",
+                "class 3 1:2",
+                "ddp 2 3",
+                "trainer 2 3",
+                "lightning 2 1:3",
+                "lines 1:2 1:2x2",
+            )
+        ),
+    ],
+)
 def test_a_stopped_training_continues_at_another_size(cluster, tmp_path, how, before, after):
     if how in ("trainer", "lightning"):
         pytest.importorskip("transformers" if how == "trainer" else how)
@@ -249,11 +292,15 @@ def test_a_stopped_training_continues_at_another_size(cluster, tmp_path, how, be
     job = resume(cluster, first, after)
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0) + cluster.logs(job, 1)
 
-    assert max(one["progress"] for one in list_models(cluster, job)) >= EPOCHS * len(DATA) / BATCH - 4  # the final model
+    assert (
+        max(one["progress"] for one in list_models(cluster, job)) >= EPOCHS * len(DATA) / BATCH - 4
+    )  # the final model
     batches, log = sorted(map(json.loads, read_batches(tmp_path))), cluster.logs(job, 0)
     counts = Counter(number for _, numbers, _ in batches for number in numbers)
     wrong = sum(abs(counts[number] - EPOCHS) for number in range(len(DATA))) / BATCH
-    assert wrong <= (130 if "1" in (before, after) or ("x" in before) != ("x" in after) else 60), log  # these have other orders
+    assert wrong <= (130 if "1" in (before, after) or ("x" in before) != ("x" in after) else 60), (
+        log
+    )  # these have other orders
     for share in (0.6, 0.8, 0.98):
         assert batches[int(share * len(batches))][2] == pytest.approx(0.005 * (1 - share), abs=0.0003), log
     result, expected = read_result(cluster, job), measure(train_alone())
@@ -269,7 +316,9 @@ def test_another_model_or_other_data_is_refused(cluster, tmp_path, how, ranks):
     first = stop_in_the_middle(cluster, tmp_path, submit(cluster, ranks, train, str(tmp_path), how))
     (tmp_path / "wider").touch()
     job = resume(cluster, first, ranks)
-    assert cluster.wait(job) == "failed" and "the checkpoint is of another model: it differs in 0.weight" in cluster.nexus("job", "show", job)
+    assert cluster.wait(
+        job
+    ) == "failed" and "the checkpoint is of another model: it differs in 0.weight" in cluster.nexus("job", "show", job)
     (tmp_path / "wider").rename(tmp_path / "other data")
     job = resume(cluster, first, ranks)
     assert cluster.wait(job) == "failed" and "has other data" in cluster.nexus("job", "show", job)

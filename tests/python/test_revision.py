@@ -33,14 +33,16 @@ def chain(one, _, total):
     return SequentialLR(one, [LinearLR(one, 0.1, 1, total // 10), CosineAnnealingLR(one, total)], [total // 10])
 
 
-CURVES = {"none": None,
-          "one cycle": lambda one, rate, total: OneCycleLR(one, rate, total_steps=total),
-          "cosine": lambda one, _, total: CosineAnnealingLR(one, total, eta_min=1e-4),
-          "closure": lambda one, _, total: LambdaLR(one, lambda step: 1 - step / total),
-          "keywords": lambda one, _, total: LambdaLR(one, partial(decline, total=total)),
-          "hidden": lambda one, _, total: LambdaLR(one, lambda step, end=total: 1 - step / end),
-          "steps": lambda one, _, total: MultiStepLR(one, [total // 4, total // 2]),
-          "chain": chain}
+CURVES = {
+    "none": None,
+    "one cycle": lambda one, rate, total: OneCycleLR(one, rate, total_steps=total),
+    "cosine": lambda one, _, total: CosineAnnealingLR(one, total, eta_min=1e-4),
+    "closure": lambda one, _, total: LambdaLR(one, lambda step: 1 - step / total),
+    "keywords": lambda one, _, total: LambdaLR(one, partial(decline, total=total)),
+    "hidden": lambda one, _, total: LambdaLR(one, lambda step, end=total: 1 - step / end),
+    "steps": lambda one, _, total: MultiStepLR(one, [total // 4, total // 2]),
+    "chain": chain,
+}
 
 
 class Script:
@@ -116,11 +118,13 @@ def test_the_log_names_each_change_once(told):
     saved = stop(curve=CURVES["keywords"])
     script.resume(saved).resume(saved)
     assert (script.group["weight_decay"], script.group["betas"]) == (0.5, (0.8, 0.9))
-    assert told == ["the script has changed the learning rate from 0.1 to 0.01",
-                    "the script has changed betas of the optimizer from (0.9, 0.999) to (0.8, 0.9)",
-                    "the script has changed weight_decay of the optimizer from 0.01 to 0.5",
-                    "the script has changed total of LambdaLR from 100 to 200",
-                    "so the learning rate continues at 0.0085 instead of 0.07"]
+    assert told == [
+        "the script has changed the learning rate from 0.1 to 0.01",
+        "the script has changed betas of the optimizer from (0.9, 0.999) to (0.8, 0.9)",
+        "the script has changed weight_decay of the optimizer from 0.01 to 0.5",
+        "the script has changed total of LambdaLR from 100 to 200",
+        "so the learning rate continues at 0.0085 instead of 0.07",
+    ]
 
 
 def plateau(one, _, total):

@@ -62,10 +62,17 @@ def change(tensor, places):
     return tensor
 
 
-@pytest.mark.parametrize("build", [
-    lambda y: TensorDataset(X, y), lambda y: TensorDataset(X, y.float()), lambda y: Arrays(y.numpy()),
-    lambda y: Arrays(y.tolist()), lambda y: list(zip(X.tolist(), y.tolist())),
-    lambda y: Subset(ConcatDataset([TensorDataset(X, Y), TensorDataset(X, y)]), range(3900))])
+@pytest.mark.parametrize(
+    "build",
+    [
+        lambda y: TensorDataset(X, y),
+        lambda y: TensorDataset(X, y.float()),
+        lambda y: Arrays(y.numpy()),
+        lambda y: Arrays(y.tolist()),
+        lambda y: list(zip(X.tolist(), y.tolist())),
+        lambda y: Subset(ConcatDataset([TensorDataset(X, Y), TensorDataset(X, y)]), range(3900)),
+    ],
+)
 def test_one_changed_target_in_an_array_is_found(build):
     newest = take(build(Y))
     assert take(build(Y)).compare(newest) is None
@@ -96,14 +103,18 @@ def test_other_processors_and_folders_give_the_same_data():
     assert compare(TensorDataset(X, X[:, 0]), TensorDataset(X.bfloat16(), X[:, 0] + 1e-6)) is None
     images = torch.randint(3, 250, (64, 3, 32, 32), generator=SOURCE)
     decoded = images + torch.randint(-2, 3, images.shape, generator=SOURCE)
-    assert compare(images.byte(), decoded.byte()) is None and compare(images.byte(), images.flip(0).byte()) is Kind.OTHER
+    assert (
+        compare(images.byte(), decoded.byte()) is None and compare(images.byte(), images.flip(0).byte()) is Kind.OTHER
+    )
     assert compare(Files(lambda i: (X[i], f"/a/{i}.png")), Files(lambda i: (X[i], f"/b/c/{i}.png"))) is None
 
 
 @pytest.mark.parametrize("chance", [0.003, 0.05, 0.5, 1])
 def test_random_augmentation_is_no_difference(chance):
     def build(source, y=Y):
-        return Files(lambda i: (-X[i] if source.random() < chance else X[i] + torch.rand(8), y[i], source.random() < chance / 2))
+        return Files(
+            lambda i: (-X[i] if source.random() < chance else X[i] + torch.rand(8), y[i], source.random() < chance / 2)
+        )
 
     assert compare(build(random), build(random)) is None
     for seed in range(3):
@@ -131,7 +142,11 @@ def test_splits_are_compared():
         return random_split(data, sizes, torch.Generator().manual_seed(seed))[0]
 
     assert compare(split(0), split(0)) is None
-    assert compare(split(0), split(1)) is compare(split(0, split(1), (180, 20)), split(0, split(2), (180, 20))) is Kind.SPLIT
+    assert (
+        compare(split(0), split(1))
+        is compare(split(0, split(1), (180, 20)), split(0, split(2), (180, 20)))
+        is Kind.SPLIT
+    )
     assert compare(split(0, sizes=(256, 0)), split(1, sizes=(256, 0))) is Kind.ORDER
     assert compare(split(0, X[:256]), split(1, X[256:512])) is Kind.OTHER  # each rank splits its own data
     one, other = (take(DATA, sampler=SubsetRandomSampler(split(seed).indices)) for seed in (0, 1))
@@ -146,7 +161,10 @@ def test_a_restarted_rank_is_compared_with_the_start(caplog):
 
     check(DATA)
     assert not caplog.text
-    for data, options in ((X, {}), (TensorDataset(INPUTS, change(DATA.tensors[1], 3)), {"own": True, "is_first": False})):
+    for data, options in (
+        (X, {}),
+        (TensorDataset(INPUTS, change(DATA.tensors[1], 3)), {"own": True, "is_first": False}),
+    ):
         with pytest.raises(nexus.Invalid, match="the restarted rank 1 has other data"):
             check(data, **options)
     check(X, own=True)
@@ -156,9 +174,13 @@ def test_a_restarted_rank_is_compared_with_the_start(caplog):
 def test_the_numbers_of_the_last_release_stay():
     """The values are those of commit ff1c2ee2."""
     data = [(index, index / 7, "text") for index in range(5000)]
-    loaders = [DataLoader(data, 8, shuffle=True), DataLoader(Subset(data, range(4000)), 8),
-               DataLoader(data, 8, sampler=range(1, 5000, 2)), DataLoader(data, batch_sampler=[[1, 2]] * 1100),
-               DataLoader(data, batch_sampler=[[1, 2, 3]] * 1100)]
+    loaders = [
+        DataLoader(data, 8, shuffle=True),
+        DataLoader(Subset(data, range(4000)), 8),
+        DataLoader(data, 8, sampler=range(1, 5000, 2)),
+        DataLoader(data, batch_sampler=[[1, 2]] * 1100),
+        DataLoader(data, batch_sampler=[[1, 2, 3]] * 1100),
+    ]
     for loader, identity in zip(loaders, [887624237, 1346176780, 2438093481, 805125402, 1625667777]):
         batches = Batches(loader, 2)
         assert batches.identity == identity and not batches.compare(identity, []) and batches.compare(identity + 1, [])

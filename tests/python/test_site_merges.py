@@ -20,8 +20,19 @@ def merges(folder):
     time.sleep(0.5)  # until all have the view with all ranks
     for number in range(1, ROUNDS + 1):
         sent = array.array("f", [base[0] + group.rank]) * ELEMENTS
-        group.merge(base, sent, name="model", learning_rate=1, momentum=0, weight=[1, 1, 2, 4][group.rank], codec="none",
-                    timeline=1, round=number, grace=30, expected=range(RANKS)).wait()
+        group.merge(
+            base,
+            sent,
+            name="model",
+            learning_rate=1,
+            momentum=0,
+            weight=[1, 1, 2, 4][group.rank],
+            codec="none",
+            timeline=1,
+            round=number,
+            grace=30,
+            expected=range(RANKS),
+        ).wait()
         assert base[0] == base[-1] == number * 17 / 8
 
 
@@ -30,8 +41,13 @@ def test_two_ranks_of_a_site_send_and_get_one_model(tmp_path):
     cluster.nexus("up", "--port", "0", "--masters", "1", "--cpu", "1", "--detach", "--dir", str(cluster))
     (tmp_path / "ready").mkdir()
     try:
-        job = cluster.submit(merges, str(tmp_path / "ready"), gang={"min": RANKS, "max": RANKS, "elastic": True},
-                             resources={"cpu": 1}, aggregation={"shards": 1, "replicas": 1})
+        job = cluster.submit(
+            merges,
+            str(tmp_path / "ready"),
+            gang={"min": RANKS, "max": RANKS, "elastic": True},
+            resources={"cpu": 1},
+            aggregation={"shards": 1, "replicas": 1},
+        )
         assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
 
         def count_models():

@@ -21,7 +21,9 @@ def show(cluster, job):
 
 def fill(cluster, share):
     """Returns the number of parameters that fill this share of one worker's memory."""
-    return int(share * json.loads(cluster.nexus("worker", "list", "--json"))["workers"][0]["worker"]["resources"]["memory"] / 4)
+    return int(
+        share * json.loads(cluster.nexus("worker", "list", "--json"))["workers"][0]["worker"]["resources"]["memory"] / 4
+    )
 
 
 def announces(parameters, stop):
@@ -67,8 +69,18 @@ def merges(stop):
         if not group.rank:
             number, before = number + 1, base[0]
             sent = array.array("f", [before - 1] * len(base))
-            group.merge(base, sent, name="model", learning_rate=1, momentum=0.5, codec="none", timeline=1, round=number,
-                        grace=5, expected=[0]).wait()
+            group.merge(
+                base,
+                sent,
+                name="model",
+                learning_rate=1,
+                momentum=0.5,
+                codec="none",
+                timeline=1,
+                round=number,
+                grace=5,
+                expected=[0],
+            ).wait()
             assert min(base) == max(base) == pytest.approx(before - 2 + 0.5**number, abs=0.01), number
             print("has a result")
 
@@ -80,12 +92,20 @@ def test_aggregators_move_to_new_workers_with_their_state(tmp_path):
     try:
         late = json.loads(cluster.nexus("worker", "list", "--json"))["workers"][-1]["worker"]
         cluster.nexus("worker", "drain", late["name"])
-        job = cluster.submit(merges, str(tmp_path / "stop"), gang={"min": 2, "max": 3, "elastic": True},
-                             resources={"cpu": 1}, aggregation={"shards": 3})
+        job = cluster.submit(
+            merges,
+            str(tmp_path / "stop"),
+            gang={"min": 2, "max": 3, "elastic": True},
+            resources={"cpu": 1},
+            aggregation={"shards": 3},
+        )
         cluster.wait_for(job, 0, "has a result")
         cluster.nexus("worker", "undrain", late["name"])
         end = time.monotonic() + 200
-        while sum(shard["worker"] == late["key"] and shard["phase"] == "ready" for shard in show(cluster, job)["shards"]) < 2:
+        while (
+            sum(shard["worker"] == late["key"] and shard["phase"] == "ready" for shard in show(cluster, job)["shards"])
+            < 2
+        ):
             assert time.monotonic() < end and cluster.phase(job) == "running", cluster.logs(job, 0)[-2000:]
             time.sleep(1)
         count = cluster.logs(job, 0).count("has a result")

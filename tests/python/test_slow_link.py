@@ -67,15 +67,25 @@ def test_a_line_says_what_was_measured_and_chosen():
     situation = Situation(4, 10**6, steps=1, step_seconds=1, exchange_seconds=0.01)
     assert advice.ChoiceLog(Wishes()).describe(policy.choose(Wishes(), situation), situation) == (
         "a step takes 1.0 s and an exchange 10 ms; from step 1 the ranks exchange after each step (1.0% of the time), "
-        "with codec int4, outer rate 1 and momentum 0")
+        "with codec int4, outer rate 1 and momentum 0"
+    )
     assert "steps, in the background" in describe_training(30, 5000)[-1]
 
 
-@pytest.mark.parametrize(("cost", "total", "wishes", "remedy"), [
-    (50, 5000, {}, None), (400, 5000, {}, None), (900, 0, {}, None), (50, 5000, {"every": 100}, None),
-    (4, 5, {}, None),  # a busy machine
-    (400, 1000, {}, "LoRA"), (1100, 0, {}, "LoRA"), (400, 1000, {"every": 10}, "LoRA"),
-    (50, 5000, {"every": 10}, "remove every")])
+@pytest.mark.parametrize(
+    ("cost", "total", "wishes", "remedy"),
+    [
+        (50, 5000, {}, None),
+        (400, 5000, {}, None),
+        (900, 0, {}, None),
+        (50, 5000, {"every": 100}, None),
+        (4, 5, {}, None),  # a busy machine
+        (400, 1000, {}, "LoRA"),
+        (1100, 0, {}, "LoRA"),
+        (400, 1000, {"every": 10}, "LoRA"),
+        (50, 5000, {"every": 10}, "remove every"),
+    ],
+)
 def test_a_link_is_too_slow_if_the_ranks_would_wait_as_long_as_they_train(cost, total, wishes, remedy):
     situation = Situation(4, 10**8, 16, steps=1, total=total, step_seconds=1, exchange_seconds=cost)
     line = advice.explain_slow_link(Wishes(**wishes), situation)
@@ -83,9 +93,18 @@ def test_a_link_is_too_slow_if_the_ranks_would_wait_as_long_as_they_train(cost, 
     assert advice.explain_slow_link(Wishes(**wishes), replace(situation, ranks=1)) is None
 
 
-@pytest.mark.parametrize(("cost", "steps", "is_slow", "cycle"), [
-    (0.1, 1, False, (1, 0)), (1, 300, False, (6, 0)), (2, 2000, False, (50, 0)), (30, 2000, False, (150, 45)),
-    (300, 1, False, (4, 0)), (7, 1, True, (14, 13)), (50, 1, True, (57, 75))])
+@pytest.mark.parametrize(
+    ("cost", "steps", "is_slow", "cycle"),
+    [
+        (0.1, 1, False, (1, 0)),
+        (1, 300, False, (6, 0)),
+        (2, 2000, False, (50, 0)),
+        (30, 2000, False, (150, 45)),
+        (300, 1, False, (4, 0)),
+        (7, 1, True, (14, 13)),
+        (50, 1, True, (57, 75)),
+    ],
+)
 def test_the_cycles_of_release_0_4_stay(cost, steps, is_slow, cycle):
     situation = Situation(4, 0, 16, steps=steps, step_seconds=1, exchange_seconds=cost)
     assert release_0_4.choose_cycle(None, situation, is_slow) == cycle
@@ -154,8 +173,10 @@ def train_with_a_decaying_rate(decay):
     print("weights", model[0].min().item(), model[0].max().item(), flush=True)
 
 
-@pytest.mark.parametrize(("is_elastic", "decay"), [
-    (False, 1), pytest.param(True, 1, marks=pytest.mark.nightly), pytest.param(False, 0, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize(
+    ("is_elastic", "decay"),
+    [(False, 1), pytest.param(True, 1, marks=pytest.mark.nightly), pytest.param(False, 0, marks=pytest.mark.nightly)],
+)
 def test_the_ranks_leave_out_the_last_exchange_after_a_decayed_rate(cluster, is_elastic, decay):
     gang = {"min": 2, "max": 2, "elastic": True} if is_elastic else {"min": 2}
     printed = cluster.run(train_with_a_decaying_rate, decay, gang=gang, restart={"attempts": 1, "delay": "100ms"})
@@ -216,9 +237,15 @@ def train_with_tests(stops_early):
             break
 
 
-@pytest.mark.parametrize(("is_elastic", "stops_early"), [
-    (False, False), pytest.param(True, False, marks=pytest.mark.nightly),
-    pytest.param(False, True, marks=pytest.mark.nightly), pytest.param(True, True, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize(
+    ("is_elastic", "stops_early"),
+    [
+        (False, False),
+        pytest.param(True, False, marks=pytest.mark.nightly),
+        pytest.param(False, True, marks=pytest.mark.nightly),
+        pytest.param(True, True, marks=pytest.mark.nightly),
+    ],
+)
 def test_the_ranks_do_not_wait_at_the_end_of_a_short_epoch(cluster, is_elastic, stops_early):
     gang = {"min": 2, "max": 2, "elastic": True} if is_elastic else {"min": 2}
     printed = cluster.run(train_with_tests, stops_early, gang=gang, restart={"attempts": 1, "delay": "100ms"})

@@ -14,9 +14,9 @@ HELD = "optimizers, schedulers, kinds, also, named, model rest, unsaved, thawed,
 DATA = "division, fingerprints, by batch, deals, trained"
 KEYS = {
     Snapshot: f"{HELD}, {DATA}, holders, generators, own, rest, batches, since, total, pace, same rates, release, sums, given, steps, "
-              "position, gradients, over, script, early, at step, ended, framework, trainer, callbacks, loop, objects, schedule",
+    "position, gradients, over, script, early, at step, ended, framework, trainer, callbacks, loop, objects, schedule",
     SynchronousSnapshot: f"{HELD}, {DATA}, model, frozen, gradients, steps, seed, agreed, position, details, script, epochs, old, checkpoint, "
-                         "schedule",
+    "schedule",
     SavedVariables: "numbers, changed, in place, first, roles, opened, devices, modules, copies, rates",
     SavedScript: "variables, idle, history, spare",
     AtStep: "variables, generators",
@@ -24,9 +24,9 @@ KEYS = {
     store.Mark: "number, notes, named notes",
     checkpoints.Checkpoint: "state, result, end, named end, at exit, momentum, model, batches, is changed",
     elastic_checkpoints.Checkpoint: "model, shapes, position, base, buffers, late, momentum, time, state, own, "
-                                    "is changed",
+    "is changed",
     notes.Note: "number, progress, steps, rates, variables, data, order, given, ended, rank, refusal, named, has_more, unsaved, "
-                "fingerprint, thawed, claims, settings",
+    "fingerprint, thawed, claims, settings",
 }
 
 
@@ -37,10 +37,23 @@ def test_the_keys_are_those_of_the_releases(kind):
 
 
 def test_a_snapshot_of_another_release_opens():
-    stored = {"steps": 7, "holders": ["optimizer", "scheduler", "average"], "script": {}, "of a later release": 1,
-              "at step": {"variables": {"in place": ["x"]}, "generators": {}}}
+    stored = {
+        "steps": 7,
+        "holders": ["optimizer", "scheduler", "average"],
+        "script": {},
+        "of a later release": 1,
+        "at step": {"variables": {"in place": ["x"]}, "generators": {}},
+    }
     snapshot = Snapshot.from_dict(stored)
     held = snapshot.find_held(optimizers=1, also=1)
     assert (held.optimizers, held.found, held.also, held.kinds) == (["optimizer"], ["scheduler"], ["average"], None)
-    assert (snapshot.steps, snapshot.release, snapshot.by_batch, snapshot.script, snapshot.at_step.variables.in_place) == (7, 3, False, None, ["x"])
-    assert Snapshot.from_dict(snapshot.to_dict()) == snapshot and not {"ended", "optimizers"} & snapshot.to_dict().keys()
+    assert (
+        snapshot.steps,
+        snapshot.release,
+        snapshot.by_batch,
+        snapshot.script,
+        snapshot.at_step.variables.in_place,
+    ) == (7, 3, False, None, ["x"])
+    assert (
+        Snapshot.from_dict(snapshot.to_dict()) == snapshot and not {"ended", "optimizers"} & snapshot.to_dict().keys()
+    )

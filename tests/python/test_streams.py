@@ -34,7 +34,7 @@ def test_the_batches_are_those_of_the_script(drop_last):
         plain = read(DataLoader(range(samples), 4, drop_last=drop_last))
         steps = zip(*(share(samples, rank, world, batch_size=4, drop_last=drop_last) for rank in range(world)))
         dealt = [batch for step in steps for batch in step]
-        assert len(dealt) - len(plain) in range(world) and dealt == (plain * world)[:len(dealt)]
+        assert len(dealt) - len(plain) in range(world) and dealt == (plain * world)[: len(dealt)]
 
 
 def test_a_rank_gets_the_steps_of_one_machine(monkeypatch):
@@ -51,7 +51,10 @@ def test_a_rank_gets_the_steps_of_one_machine(monkeypatch):
 def test_a_training_of_an_earlier_release_keeps_single_samples():
     stored = SavedData.from_dict({"division": (7, False, 0)})
     former = Data(SimpleNamespace(rank=0, world_size=2), 0, stored).agree(None)
-    assert [share(11, rank, 2, division=former, batch_size=3) for rank in range(2)] == [[[0, 2, 4], [6, 8, 10]], [[1, 3, 5], [7, 9]]]
+    assert [share(11, rank, 2, division=former, batch_size=3) for rank in range(2)] == [
+        [[0, 2, 4], [6, 8, 10]],
+        [[1, 3, 5], [7, 9]],
+    ]
     assert not Data(None, 0, stored).save().by_batch and Data(None, 7).save().by_batch
 
 
@@ -63,7 +66,9 @@ class Shuffled(IterableDataset):
 
     def __iter__(self):
         worker = get_worker_info()
-        numbers = range(self.first, self.first + self.count)[worker.id if worker else 0::worker.num_workers if worker else 1]
+        numbers = range(self.first, self.first + self.count)[
+            worker.id if worker else 0 :: worker.num_workers if worker else 1
+        ]
         return iter(random.sample(numbers, len(numbers)))
 
 
@@ -109,7 +114,11 @@ def test_the_last_round_is_filled_and_no_sample_is_lost():
         plain = read(DataLoader(Once(samples), 4, drop_last=drop_last))
         ranks = [read(deal(Once(samples), rank, world, drop_last=drop_last)[0]) for rank in range(world)]
         dealt = [batch for step in zip(*ranks, strict=True) for batch in step]
-        assert dealt[:len(plain)] == plain and len(dealt) - len(plain) in range(world) and all(batch in plain for batch in dealt)
+        assert (
+            dealt[: len(plain)] == plain
+            and len(dealt) - len(plain) in range(world)
+            and all(batch in plain for batch in dealt)
+        )
         assert len(deal(Sized(samples), 0, world, drop_last=drop_last)[0]) == len(ranks[0])
     assert read(deal(Once(22), 0, 2, together=2)[0]) == [[0, 1, 2, 3], [4, 5, 6, 7], [16, 17, 18, 19], [20, 21, 0, 1]]
 

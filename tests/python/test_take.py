@@ -25,8 +25,10 @@ while sleep 0.05; do
     [ ! -e model-wanted ] || { mv "$0"/fresh/*.state "$0" && rm model-wanted; } 2>/dev/null
     for file in "$0"/*.state; do [ ! -e "$file" ] || { cp "$file" new && mv new "${file##*/}" && rm "$file" && touch send; }; done
 done"""
-CLIENTS = {"command": [NEXUS, "job", "model"],
-           "python": [sys.executable, "-c", "import nexus, sys; nexus.Client().job(sys.argv[1]).model(sys.argv[2])"]}
+CLIENTS = {
+    "command": [NEXUS, "job", "model"],
+    "python": [sys.executable, "-c", "import nexus, sys; nexus.Client().job(sys.argv[1]).model(sys.argv[2])"],
+}
 
 
 @pytest.fixture(scope="module")
@@ -61,10 +63,20 @@ class Training:
                 offsets[values] = len(data)
                 data += values
         saved_ms = int(time.time() + 600) * 1000 if fresh else 1767000000000  # a fresh one must follow its request
-        index = json.dumps({"progress": progress, "saved_ms": saved_ms, "loss": 1 / progress,
-                            "kind": "fixed", "ranks": 1, "processes": 1, "tensors": [
-                                {"name": name, "dtype": dtype, "stored": stored, "shape": shape, "offset": offsets[values]}
-                                for name, dtype, stored, shape, values in tensors]}).encode()
+        index = json.dumps(
+            {
+                "progress": progress,
+                "saved_ms": saved_ms,
+                "loss": 1 / progress,
+                "kind": "fixed",
+                "ranks": 1,
+                "processes": 1,
+                "tensors": [
+                    {"name": name, "dtype": dtype, "stored": stored, "shape": shape, "offset": offsets[values]}
+                    for name, dtype, stored, shape, values in tensors
+                ],
+            }
+        ).encode()
         Path("new").write_bytes(data + index + struct.pack("<Q8s", len(index), b"NXMODEL\n"))
         Path("new").rename(self.folder / ("fresh" if fresh else "") / f"{progress}-0.state")
         if not fresh:
@@ -73,11 +85,23 @@ class Training:
     def save_folder(self, progress):
         """An adapter with its configuration, a moving average, and a tensor that no folder gets."""
         tensor = {"dtype": "U8", "stored": "U8", "shape": [4]}
-        index = json.dumps({"progress": progress, "saved_ms": 1, "kind": "fixed", "ranks": 1, "processes": 1,
-                            "files": [{"name": "adapter_config.json", "offset": 12, "size": 2}], "average": "ema",
-                            "left_out": "the model leaves out w", "folder_note": "it has no tokenizer",
-                            "tensors": [{**tensor, "name": "a.default", "offset": 0, "adapter": "a", "average": 8},
-                                        {**tensor, "name": "b", "offset": 4}]}).encode()
+        index = json.dumps(
+            {
+                "progress": progress,
+                "saved_ms": 1,
+                "kind": "fixed",
+                "ranks": 1,
+                "processes": 1,
+                "files": [{"name": "adapter_config.json", "offset": 12, "size": 2}],
+                "average": "ema",
+                "left_out": "the model leaves out w",
+                "folder_note": "it has no tokenizer",
+                "tensors": [
+                    {**tensor, "name": "a.default", "offset": 0, "adapter": "a", "average": 8},
+                    {**tensor, "name": "b", "offset": 4},
+                ],
+            }
+        ).encode()
         Path("new").write_bytes(b"lastrestmean{}" + index + struct.pack("<Q8s", len(index), b"NXMODEL\n"))
         Path("new").rename(self.folder / f"{progress}-0.state")
         until(lambda: progress in [model.progress for model in self.job.models()])
@@ -99,7 +123,7 @@ def training(client):
 def read(data):
     """Returns the metadata and the values of a file."""
     size = struct.unpack_from("<Q", data)[0]
-    return json.loads(data[8:8 + size])["__metadata__"], data[8 + size:]
+    return json.loads(data[8 : 8 + size])["__metadata__"], data[8 + size :]
 
 
 def take(*arguments):
@@ -117,14 +141,23 @@ def test_the_life_of_a_model(cluster, training):
     first, second = training.save_random(10, 300_000), training.save_random(20, 100)
     assert "at progress 20, saved " in take(training.id).stdout
     assert read(Path(f"{training.id}.safetensors").read_bytes()) == (
-        {"model": training.job.models()[-1].bundle, "format": "pt", "job": training.id, "progress": "20",
-         "time": "2025-12-29T09:20:00Z"}, second)
+        {
+            "model": training.job.models()[-1].bundle,
+            "format": "pt",
+            "job": training.id,
+            "progress": "20",
+            "time": "2025-12-29T09:20:00Z",
+        },
+        second,
+    )
     assert json.loads(take(training.id, "a", "--at", "10", "--json").stdout)["loss"] == 0.1
     assert read(Path("a").read_bytes())[1] == first
     assert "no model at progress 15" in take(training.id, "a", "--at", "15").stderr
     assert [line.split()[0] for line in take(training.id, "--list").stdout.splitlines()] == ["PROGRESS", "10", "20"]
 
-    with subprocess.Popen([NEXUS, "job", "model", training.id, "a", "--fresh"], stderr=subprocess.PIPE, text=True) as waiting:
+    with subprocess.Popen(
+        [NEXUS, "job", "model", training.id, "a", "--fresh"], stderr=subprocess.PIPE, text=True
+    ) as waiting:
         assert "waiting for a fresh model" in waiting.stderr.readline()
         assert "another download writes a" in take(training.id, "a").stderr
         third = training.save_random(30, 1000, fresh=True)
@@ -140,7 +173,7 @@ def test_the_life_of_a_model(cluster, training):
     assert training.job.fetch("got/python") == [Path("got/python/model.safetensors").resolve()]
     assert "(1 unchanged)" in cluster.nexus("job", "fetch", training.id, "got/python")
     cluster.nexus("job", "fetch", training.id, "got/command")
-    fetched, = training.job.fetch("got/command")
+    (fetched,) = training.job.fetch("got/command")
     assert fetched.read_bytes() == Path("a").read_bytes()
     fetched.write_bytes(fetched.read_bytes()[:-1])
     with pytest.raises(nexus.Exists):
@@ -156,8 +189,9 @@ def test_every_master_serves_ranges_of_one_model(cluster, client, training):
     values = training.save_random(1, 3 * MIB + 1)
     token = client.create_token(name="reader", role="viewer").token
     urls = [f"{master}/api/v1/jobs/{training.id}/model" for master in list_masters(cluster)]
-    with httpx.Client(verify=ssl.create_default_context(cafile=cluster / "authority.pem"), trust_env=False,
-                      timeout=60) as http:
+    with httpx.Client(
+        verify=ssl.create_default_context(cafile=cluster / "authority.pem"), trust_env=False, timeout=60
+    ) as http:
         assert http.get(urls[0]).status_code == 401
         http.headers["Authorization"] = f"Bearer {token}"
         until(lambda: all(http.head(url).status_code == 200 for url in urls))
@@ -172,7 +206,9 @@ def test_every_master_serves_ranges_of_one_model(cluster, client, training):
         rest = http.get(urls[1], headers={"Range": "bytes=1001-", "If-Range": whole.headers["ETag"]})
         assert (rest.status_code, rest.headers["Content-Range"]) == (206, f"bytes 1001-{size - 1}/{size}")
         assert rest.content == whole.content[1001:]
-        assert http.get(urls[2], params={**pin, "offset": 7, "length": 2 * MIB}).content == whole.content[7:7 + 2 * MIB]
+        assert (
+            http.get(urls[2], params={**pin, "offset": 7, "length": 2 * MIB}).content == whole.content[7 : 7 + 2 * MIB]
+        )
         assert http.get(urls[2], params=pin, headers={"Range": f"bytes={size}-"}).status_code == 416
         assert "name its model" in http.get(urls[2], headers={"Range": "bytes=1001-"}).json()["detail"]
         assert http.get(urls[2], params={"model": "0" * 64}).status_code == 404
@@ -228,7 +264,7 @@ def test_a_download_is_checked_and_treats_its_target_as_cp_does(training):
         served.parent.mkdir()
         served.touch(0o640)
         link.symlink_to("served")
-        Path(f"{served}.part").write_bytes(whole[:16 * MIB + 9] + bytes(100))
+        Path(f"{served}.part").write_bytes(whole[: 16 * MIB + 9] + bytes(100))
         said = run(client, training.id, link)
         assert "served.part was damaged, and is repaired" in said and "safetensors.torch.load_file" in said
         assert link.is_symlink() and served.read_bytes() == whole and served.stat().st_mode & 0o777 == 0o640
@@ -265,14 +301,25 @@ def test_safetensors_reads_what_pytorch_would_have_saved(training):
     import torch
 
     # Each float32 at which one of the two types rounds to even, and its neighbours.
-    bits = (torch.arange(-2**19, 2**19, dtype=torch.int32)[:, None] * 2**12 + torch.tensor([0, 1, 4095])).int()
+    bits = (torch.arange(-(2**19), 2**19, dtype=torch.int32)[:, None] * 2**12 + torch.tensor([0, 1, 4095])).int()
     wide = bits.view(torch.float32).nan_to_num(0, float("inf"), float("-inf"))
-    model = {"bf16": wide.bfloat16(), "f16": wide.half(), "mask": torch.tensor([True, False, True]),
-             'ä "steps"': torch.tensor(7), "empty": torch.empty(0, 3), **{f"layer.{i}": torch.ones(2) for i in range(4000)}}
+    model = {
+        "bf16": wide.bfloat16(),
+        "f16": wide.half(),
+        "mask": torch.tensor([True, False, True]),
+        'ä "steps"': torch.tensor(7),
+        "empty": torch.empty(0, 3),
+        **{f"layer.{i}": torch.ones(2) for i in range(4000)},
+    }
     names = {torch.bfloat16: "BF16", torch.float16: "F16", torch.bool: "BOOL", torch.int64: "I64", torch.float32: "F32"}
     stored = {**model, "bf16": wide, "f16": wide}
-    training.save(1, [(name, names[tensor.dtype], names[stored[name].dtype], list(tensor.shape),
-                       stored[name].numpy().tobytes()) for name, tensor in model.items()])
+    training.save(
+        1,
+        [
+            (name, names[tensor.dtype], names[stored[name].dtype], list(tensor.shape), stored[name].numpy().tobytes())
+            for name, tensor in model.items()
+        ],
+    )
     training.job.model("a")
     loaded = load_file("a")
     assert loaded.keys() == model.keys()

@@ -20,16 +20,28 @@ def through_a_file(folder, state):
 
 def test_the_checksum_of_frozen_weights_is_that_of_earlier_releases():
     torch.manual_seed(1)
-    frozen = [torch.randn(600_000), torch.randn(700, 900).bfloat16().t(), torch.randn(2 * 262_145)[::2], torch.tensor(3.0),
-              torch.zeros(0, 2), torch.randn(5, dtype=torch.complex64), torch.rand(7) > 0.5]
-    expected = sum(number * sum(one.contiguous().reshape(-1).view(torch.uint8).numpy().tobytes())
-                   for number, one in enumerate(frozen, 1) if one.numel())
+    frozen = [
+        torch.randn(600_000),
+        torch.randn(700, 900).bfloat16().t(),
+        torch.randn(2 * 262_145)[::2],
+        torch.tensor(3.0),
+        torch.zeros(0, 2),
+        torch.randn(5, dtype=torch.complex64),
+        torch.rand(7) > 0.5,
+    ]
+    expected = sum(
+        number * sum(one.contiguous().reshape(-1).view(torch.uint8).numpy().tobytes())
+        for number, one in enumerate(frozen, 1)
+        if one.numel()
+    )
     assert Tensors(frozen=dict(enumerate(frozen))).describe_frozen()[0] == expected
     assert Tensors().describe_frozen()[0] == 0
 
 
 def test_the_advice_for_a_refused_type_works():
-    with pytest.raises(nexus.Invalid, match=r"weight is torch.float64, .* dtype=torch.float32, or convert the model with .float"):
+    with pytest.raises(
+        nexus.Invalid, match=r"weight is torch.float64, .* dtype=torch.float32, or convert the model with .float"
+    ):
         Tensors.find([nn.Linear(2, 2).double()], 2, True)
     with pytest.raises(nexus.Invalid, match=r"weight is torch.complex128, .* create it with dtype=torch.complex64$"):
         Tensors.find([nn.Linear(2, 2, dtype=torch.complex128)], 2, True)
@@ -55,7 +67,9 @@ def test_moments_and_gradients_return_with_the_strides_of_their_parameter(tmp_pa
     model(torch.randn(1, 4, 3, 3)).square().sum().backward()
     optimizer.step()
     before = [model.weight.grad.clone(), optimizer.state[model.weight]["exp_avg"].clone()]
-    saved = through_a_file(tmp_path, {**Holders([optimizer]).read().to_dict(), "gradients": read_gradients([optimizer])})
+    saved = through_a_file(
+        tmp_path, {**Holders([optimizer]).read().to_dict(), "gradients": read_gradients([optimizer])}
+    )
     optimizer = kind(model.parameters())
     Holders([optimizer]).write(Held.from_dict(saved))
     write_gradients([optimizer], saved["gradients"])
@@ -73,7 +87,9 @@ def test_a_sparse_embedding_continues_with_its_momentum_and_its_gradient(tmp_pat
                 optimizer.step()
                 optimizer.zero_grad(set_to_none=True)
             elif restarts:
-                saved = through_a_file(tmp_path, {**Holders([optimizer]).read().to_dict(), "gradients": read_gradients([optimizer])})
+                saved = through_a_file(
+                    tmp_path, {**Holders([optimizer]).read().to_dict(), "gradients": read_gradients([optimizer])}
+                )
                 Holders([optimizer]).write(Held.from_dict(saved))
                 write_gradients([optimizer], saved["gradients"])
         return model.weight

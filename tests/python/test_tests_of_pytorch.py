@@ -41,6 +41,7 @@ def import_tests():
 
 def run_test(module, test, backend, folder):
     """Returns "passed", "skipped" or a traceback."""
+
     def with_backend(usual):
         return lambda *arguments, **options: usual(*arguments, **{**options, "backend": backend})
 
@@ -49,12 +50,17 @@ def run_test(module, test, backend, folder):
     os.environ["TEMP_DIR"], test.file_name = str(folder), str(folder / "again")
     module.INIT_METHOD, module.Barrier.barrier_id = test.init_method, 0
     torch.manual_seed(0)
-    dist.init_process_group(backend, "nexus://" if backend == "nexus" else f"file://{folder}/store",
-                            timedelta(seconds=60), WORLD, test.rank)
+    dist.init_process_group(
+        backend, "nexus://" if backend == "nexus" else f"file://{folder}/store", timedelta(seconds=60), WORLD, test.rank
+    )
     try:
         test._barrier(timeout=60)
-        with mock.patch.dict(os.environ), mock.patch.multiple(dist, new_group=with_backend(dist.new_group),
-                                                              init_process_group=with_backend(dist.init_process_group)):
+        with (
+            mock.patch.dict(os.environ),
+            mock.patch.multiple(
+                dist, new_group=with_backend(dist.new_group), init_process_group=with_backend(dist.init_process_group)
+            ),
+        ):
             getattr(test, test._testMethodName)()
         test._barrier(wait_for=WORLD)
         return "passed"
@@ -89,8 +95,15 @@ def run_tests(folder, names):
 def test_what_passes_on_gloo_passes_on_nexus(cluster, tmp_path):
     """PYTORCH_TESTS may name some of the tests."""
     names = os.environ.get("PYTORCH_TESTS", "").split()
-    job = cluster.submit(run_tests, str(tmp_path), names, ranks=WORLD, launch="torchrun", resources={"cpu": 1.5},
-                         labels={"backend": "nexus"})
+    job = cluster.submit(
+        run_tests,
+        str(tmp_path),
+        names,
+        ranks=WORLD,
+        launch="torchrun",
+        resources={"cpu": 1.5},
+        labels={"backend": "nexus"},
+    )
     phase, outcomes = cluster.wait(job, 3000), {"gloo": {}, "nexus": {}}
     for path in tmp_path.glob("outcomes-*"):
         for name, backend, outcome in map(json.loads, path.read_text().splitlines()):

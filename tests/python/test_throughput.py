@@ -73,8 +73,8 @@ def test_a_scheduler_tells_the_length(period, warm_up):
         found.append(length.find(done))
         if not done % period:
             scheduler.step()
-    assert all(100 <= total <= 104 for total in found[max(period, warm_up, 25) + 1:]), found
-    assert not any(found[:max(period, warm_up)])
+    assert all(100 <= total <= 104 for total in found[max(period, warm_up, 25) + 1 :]), found
+    assert not any(found[: max(period, warm_up)])
 
 
 def test_the_length_keeps_no_scheduler_alive():
@@ -134,8 +134,14 @@ def hugging_face():
             pause()
             return {"loss": loss(self.net, x, labels)}
 
-    arguments = transformers.TrainingArguments("trainer", per_device_train_batch_size=8, num_train_epochs=EPOCHS,
-                                               save_strategy="no", disable_tqdm=True, use_cpu=True)
+    arguments = transformers.TrainingArguments(
+        "trainer",
+        per_device_train_batch_size=8,
+        num_train_epochs=EPOCHS,
+        save_strategy="no",
+        disable_tqdm=True,
+        use_cpu=True,
+    )
     trainer = transformers.Trainer(Model(), arguments, train_dataset=[{"x": x, "labels": y} for x, y in DATA])
     nexus.torch.diloco(trainer, every=4)
     trainer.train()
@@ -156,8 +162,9 @@ def lightning():
         def configure_optimizers(self):
             return torch.optim.AdamW(self.parameters(), 0.02)
 
-    trainer = lightning.Trainer(max_epochs=EPOCHS, accelerator="cpu", logger=False, enable_checkpointing=False,
-                                enable_progress_bar=False)
+    trainer = lightning.Trainer(
+        max_epochs=EPOCHS, accelerator="cpu", logger=False, enable_checkpointing=False, enable_progress_bar=False
+    )
     nexus.torch.diloco(trainer, every=4)
     trainer.fit(Module(), make()[2])
 
@@ -184,20 +191,29 @@ def is_measured(profile, gang):
     return knows_length and knows_speeds and is_named and found["factor"] < 1
 
 
-@pytest.mark.parametrize("program, gang", [
-    (two_lines, FIXED),
-    (explicit, ELASTIC),
-    pytest.param(two_lines, ELASTIC, marks=nightly),
-    pytest.param(explicit, FIXED, marks=nightly),
-    pytest.param(synchronous, FIXED, marks=nightly),
-    *(pytest.param(program, gang, marks=[nightly, needs(package)]) for gang in (FIXED, ELASTIC)
-      for program, package in ((hugging_face, "transformers"), (lightning, "lightning"))),
-], ids=lambda value: getattr(value, "__name__", "fixed" if value is FIXED else "elastic"))
+@pytest.mark.parametrize(
+    "program, gang",
+    [
+        (two_lines, FIXED),
+        (explicit, ELASTIC),
+        pytest.param(two_lines, ELASTIC, marks=nightly),
+        pytest.param(explicit, FIXED, marks=nightly),
+        pytest.param(synchronous, FIXED, marks=nightly),
+        *(
+            pytest.param(program, gang, marks=[nightly, needs(package)])
+            for gang in (FIXED, ELASTIC)
+            for program, package in ((hugging_face, "transformers"), (lightning, "lightning"))
+        ),
+    ],
+    ids=lambda value: getattr(value, "__name__", "fixed" if value is FIXED else "elastic"),
+)
 def test_a_job_says_whether_further_machines_help(cluster, program, gang):
     job = cluster.submit(program, gang=gang, stop={"grace": "1s"})
     until(lambda: is_measured(read(cluster, job), gang))
-    lines = (r"^Steps +2 machines do \d\.\d times the steps of the faster one; .*\.\n"
-             r"Progress +\d+ % done, about [.\d]+ (min|h) left \(until [-\d]+ [:\d]+\)$")
+    lines = (
+        r"^Steps +2 machines do \d\.\d times the steps of the faster one; .*\.\n"
+        r"Progress +\d+ % done, about [.\d]+ (min|h) left \(until [-\d]+ [:\d]+\)$"
+    )
     for view in ("show", "top"):
         until(lambda view=view: re.search(lines, cluster.nexus("job", view, job), re.MULTILINE))
     if gang is ELASTIC:

@@ -16,11 +16,25 @@ import torch.distributed as dist
 from torch_distributed import like_gloo, operations, training
 
 WORLD = 4
-CHECKS = {name.removeprefix("check_"): check for module in (like_gloo, operations, training)
-          for name, check in vars(module).items() if name.startswith("check_")}
-NEED_TORCH_2 = {"coalescing", "split_group", "functional_collectives", "compile", "fsdp", "hsdp", "tensor_parallelism",
-                "pipelines", "checkpoint", "documented_script_without_a_change",
-                "groups_in_another_order_have_their_own_rounds"}
+CHECKS = {
+    name.removeprefix("check_"): check
+    for module in (like_gloo, operations, training)
+    for name, check in vars(module).items()
+    if name.startswith("check_")
+}
+NEED_TORCH_2 = {
+    "coalescing",
+    "split_group",
+    "functional_collectives",
+    "compile",
+    "fsdp",
+    "hsdp",
+    "tensor_parallelism",
+    "pipelines",
+    "checkpoint",
+    "documented_script_without_a_change",
+    "groups_in_another_order_have_their_own_rounds",
+}
 
 
 def can_run(name):
@@ -43,8 +57,16 @@ def run_checks(folder, names, backend="nexus"):
 
 
 def run_job(cluster, folder, names, **env):
-    job = cluster.submit(run_checks, str(folder), names, ranks=WORLD, launch="torchrun", resources={"cpu": 1.5},
-                         labels={"backend": "nexus"}, env=env)
+    job = cluster.submit(
+        run_checks,
+        str(folder),
+        names,
+        ranks=WORLD,
+        launch="torchrun",
+        resources={"cpu": 1.5},
+        labels={"backend": "nexus"},
+        env=env,
+    )
     return cluster.wait(job, 400), [cluster.logs(job, rank) for rank in range(WORLD)]
 
 
@@ -66,8 +88,14 @@ def test_the_job_ends(outcome):
 
 @pytest.mark.nightly
 def test_inductor_and_more_seeds(cluster, tmp_path):
-    phase, printed = run_job(cluster, tmp_path, list(filter(can_run, ["compile", "random_operations"])),
-                             COMPILER="inductor", TORCHINDUCTOR_CACHE_DIR=str(Path(tmp_path, "cache")), SEEDS="20")
+    phase, printed = run_job(
+        cluster,
+        tmp_path,
+        list(filter(can_run, ["compile", "random_operations"])),
+        COMPILER="inductor",
+        TORCHINDUCTOR_CACHE_DIR=str(Path(tmp_path, "cache")),
+        SEEDS="20",
+    )
     assert phase == "succeeded", "\n".join(printed)
 
 

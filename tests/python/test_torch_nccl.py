@@ -19,9 +19,16 @@ from nexus.torch.backend import nccl
 # ---- the choice ----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("version, has_nccl, variable, expected", [
-    ((2, 13), True, "", True), ((2, 7), True, "1", True), ((1, 13), True, "", False), ((2, 13), False, "", False),
-    ((2, 13), True, "0", False)])
+@pytest.mark.parametrize(
+    "version, has_nccl, variable, expected",
+    [
+        ((2, 13), True, "", True),
+        ((2, 7), True, "1", True),
+        ((1, 13), True, "", False),
+        ((2, 13), False, "", False),
+        ((2, 13), True, "0", False),
+    ],
+)
 def test_when_nccl_is_available(monkeypatch, version, has_nccl, variable, expected):
     monkeypatch.setattr(nccl, "TORCH_VERSION", version)
     monkeypatch.setattr(dist, "is_nccl_available", lambda: has_nccl)
@@ -38,8 +45,15 @@ def test_each_rank_needs_a_whole_gpu_of_its_own():
 def test_nccl_gets_only_what_it_computes_alike():
     for types, op in (([torch.bfloat16] * 2, "mean"), ([torch.int64], "max"), ([torch.bool], None)):
         assert nccl.can_compute(types, op)
-    for types, op in (([torch.int32], "mean"), ([torch.int32], "xor"), ([torch.bool], "sum"), ([torch.int16], None),
-                      ([torch.complex64], None), ([torch.float32, torch.float64], "sum"), ([], None)):
+    for types, op in (
+        ([torch.int32], "mean"),
+        ([torch.int32], "xor"),
+        ([torch.bool], "sum"),
+        ([torch.int16], None),
+        ([torch.complex64], None),
+        ([torch.float32, torch.float64], "sum"),
+        ([], None),
+    ):
         assert not nccl.can_compute(types, op)
 
 
@@ -103,7 +117,18 @@ def check_collectives(pair):
     pair.allreduce([x], opts=dist.AllreduceOptions()).wait()
     assert (count_calls(), standin.waits["copies"]) == (9, 0)
     assert torch.cat([mean, whole, *parts, part, other, swapped, root, x]).tolist() == [
-        0.5, 0.5, *[1, 1, 2, 2] * 2, *[2 * rank + 2] * 2, *[rank + 1] * 2, 1, 2, 3, 3, 3, 3]
+        0.5,
+        0.5,
+        *[1, 1, 2, 2] * 2,
+        *[2 * rank + 2] * 2,
+        *[rank + 1] * 2,
+        1,
+        2,
+        3,
+        3,
+        3,
+        3,
+    ]
     dist.all_reduce(x, group=pair, async_op=True)
     dist.barrier(pair)
     assert x.tolist() == [6, 6]
@@ -132,8 +157,10 @@ def check_training(pair):
         return [(p.grad.full_tensor() if hasattr(p.grad, "full_tensor") else p.grad).cpu() for p in model.parameters()]
 
     inputs, mesh = torch.tensor([[1.0, 2], [3, -1]]), dist.DeviceMesh.from_group(pair, "cuda")
-    for wrap in (lambda model: nn.parallel.DistributedDataParallel(model, process_group=pair),
-                 lambda model: fully_shard(model, mesh=mesh)):
+    for wrap in (
+        lambda model: nn.parallel.DistributedDataParallel(model, process_group=pair),
+        lambda model: fully_shard(model, mesh=mesh),
+    ):
         count_calls()
         torch.testing.assert_close(train(wrap, inputs[pair.rank()]), train(lambda model: model, inputs))
         assert count_calls()
@@ -142,8 +169,10 @@ def check_training(pair):
 def check_groups_that_do_without(shared, failing, mixed):
     with mock.patch.object(torch.cuda.get_device_properties(), "uuid", "the same"):
         assert not uses_nccl(shared, full(1))
-    with (warnings.catch_warnings(record=True) as said,
-          mock.patch.object(torch.Tensor, "item", lambda _: 2 if failing.rank() else 0)):  # the trial fails on one rank
+    with (
+        warnings.catch_warnings(record=True) as said,
+        mock.patch.object(torch.Tensor, "item", lambda _: 2 if failing.rank() else 0),
+    ):  # the trial fails on one rank
         warnings.simplefilter("always")
         uses_nccl(failing, full(1))
     assert any("NCCL does not work" in str(one.message) for one in said) == (failing.rank() == 0)
@@ -191,6 +220,12 @@ def run_checks():
 
 
 def test_groups_within_a_worker_use_nccl(device_cluster):
-    printed = device_cluster.run(run_checks, ranks=3, launch="torchrun", resources={"cpu": 1.5},
-                                 labels={"backend": "nexus"}, env={"STANDIN_DELAY_US": "2000"})
+    printed = device_cluster.run(
+        run_checks,
+        ranks=3,
+        launch="torchrun",
+        resources={"cpu": 1.5},
+        labels={"backend": "nexus"},
+        env={"STANDIN_DELAY_US": "2000"},
+    )
     assert all("passed" in text for text in printed)

@@ -84,18 +84,37 @@ def hugging_face(folder, how):
 
     samples = [{"x": x, "labels": y, "numbers": number} for x, y, number in NUMBERED]
     arguments = transformers.TrainingArguments(
-        f"{folder}/trainer", per_device_train_batch_size=4, gradient_accumulation_steps=ACCUMULATION, learning_rate=0.01,
-        num_train_epochs=EPOCHS, max_steps={"stream": 80, "steps": 80}.get(how, -1), logging_steps=5, save_steps=20,
-        eval_strategy="steps" if how == "steps" else "epoch", eval_steps=16, disable_tqdm=True, use_cpu=True)
-    trainer = transformers.Trainer(Model(), arguments, train_dataset=Stream(samples) if how == "stream" else samples,
-                                   eval_dataset=samples[:32], callbacks=[Watcher()])
+        f"{folder}/trainer",
+        per_device_train_batch_size=4,
+        gradient_accumulation_steps=ACCUMULATION,
+        learning_rate=0.01,
+        num_train_epochs=EPOCHS,
+        max_steps={"stream": 80, "steps": 80}.get(how, -1),
+        logging_steps=5,
+        save_steps=20,
+        eval_strategy="steps" if how == "steps" else "epoch",
+        eval_steps=16,
+        disable_tqdm=True,
+        use_cpu=True,
+    )
+    trainer = transformers.Trainer(
+        Model(),
+        arguments,
+        train_dataset=Stream(samples) if how == "stream" else samples,
+        eval_dataset=samples[:32],
+        callbacks=[Watcher()],
+    )
     story.begin()
     nexus.torch.diloco(trainer, every=4)
     trainer.train()
     history = trainer.state.log_history
     assert all(0 < one["loss"] < 3 for one in history if "loss" in one), history
-    story.end(trainer.model.net, trainer.state.global_step, [one["step"] for one in history if "eval_loss" in one],
-              sorted(int(path.name.split("-")[1]) for path in Path(folder).glob("trainer/checkpoint-*")))
+    story.end(
+        trainer.model.net,
+        trainer.state.global_step,
+        [one["step"] for one in history if "eval_loss" in one],
+        sorted(int(path.name.split("-")[1]) for path in Path(folder).glob("trainer/checkpoint-*")),
+    )
 
 
 def lightning(folder, how):
@@ -113,7 +132,9 @@ def lightning(folder, how):
             return loss(self.net, *batch[:2])
 
         def on_before_optimizer_step(self, optimizer):
-            story.step(self.global_step, next(self.parameters()).grad is not None, self.lr_schedulers()[0].get_last_lr()[0])
+            story.step(
+                self.global_step, next(self.parameters()).grad is not None, self.lr_schedulers()[0].get_last_lr()[0]
+            )
 
         def validation_step(self, batch, number):
             self.log("val/loss", loss(self.net, *batch[:2]))
@@ -121,14 +142,25 @@ def lightning(folder, how):
 
         def configure_optimizers(self):
             optimizer = torch.optim.AdamW(self.parameters(), 0.01)
-            return [optimizer], [{"scheduler": linear(optimizer, trainer.estimated_stepping_batches), "interval": "step"},
-                                 torch.optim.lr_scheduler.StepLR(optimizer, 1, 1.0)]
+            return [optimizer], [
+                {"scheduler": linear(optimizer, trainer.estimated_stepping_batches), "interval": "step"},
+                torch.optim.lr_scheduler.StepLR(optimizer, 1, 1.0),
+            ]
 
-    saver = lightning.pytorch.callbacks.ModelCheckpoint(f"{folder}/lightning", "{step}", save_top_k=-1, every_n_train_steps=20)
+    saver = lightning.pytorch.callbacks.ModelCheckpoint(
+        f"{folder}/lightning", "{step}", save_top_k=-1, every_n_train_steps=20
+    )
     limits = {"max_steps": 80} if how in ("stream", "steps") else {"max_epochs": EPOCHS}
     module = Module()
-    trainer = lightning.Trainer(**limits, accumulate_grad_batches=ACCUMULATION, accelerator="cpu", logger=False,
-                                enable_progress_bar=False, enable_model_summary=False, callbacks=[saver])
+    trainer = lightning.Trainer(
+        **limits,
+        accumulate_grad_batches=ACCUMULATION,
+        accelerator="cpu",
+        logger=False,
+        enable_progress_bar=False,
+        enable_model_summary=False,
+        callbacks=[saver],
+    )
     story.begin()
     nexus.torch.diloco(trainer, every=4)
     loader = DataLoader(Stream(NUMBERED), 4) if how == "stream" else DataLoader(NUMBERED, 4, shuffle=True)
@@ -154,8 +186,11 @@ def accelerate(folder, how):
                 accelerator.backward(loss(model, x, y))
                 optimizer.step()
                 if accelerator.sync_gradients:
-                    story.step(scheduler.scheduler.last_epoch, next(model.parameters()).grad is not None,
-                               scheduler.get_last_lr()[0])
+                    story.step(
+                        scheduler.scheduler.last_epoch,
+                        next(model.parameters()).grad is not None,
+                        scheduler.get_last_lr()[0],
+                    )
                 scheduler.step()
                 optimizer.zero_grad()
     story.end(model, scheduler.scheduler.last_epoch, [], [])
@@ -193,7 +228,9 @@ def test_ranks_join_and_leave(cluster, tmp_path, function, how):
     assert lines(logs[0, 1], "final") == lines(logs[1, 0], "final")
     (error, step, tested, _), (_, last, _, saved) = read(logs[1, 0], "result")[0], read(logs[0, 1], "result")[0]
     assert error < 0.2 and step == last == total, logs
-    assert saved[0] == 20 and saved[1] in (40, STEPS * -(-40 // STEPS)), logs  # the other rank may end the epoch meanwhile
+    assert saved[0] == 20 and saved[1] in (40, STEPS * -(-40 // STEPS)), (
+        logs
+    )  # the other rank may end the epoch meanwhile
     assert function is lightning or saved[-1] == total
     if how == "epochs":
         assert len(tested) == 3 and tested[-1] == total, tested

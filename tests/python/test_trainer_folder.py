@@ -25,8 +25,9 @@ def base(tmp_path_factory):
     words = tokenizers.Tokenizer(tokenizers.models.WordLevel(dict(zip(WORDS, range(30))), "w0"))
     words.pre_tokenizer = tokenizers.pre_tokenizers.Whitespace()
     transformers.PreTrainedTokenizerFast(tokenizer_object=words, eos_token="w0").save_pretrained(folder)
-    config = transformers.GPT2Config(vocab_size=30, n_layer=1, n_embd=32, n_head=2, initializer_range=0.2,
-                                     bos_token_id=0, eos_token_id=0)
+    config = transformers.GPT2Config(
+        vocab_size=30, n_layer=1, n_embd=32, n_head=2, initializer_range=0.2, bos_token_id=0, eos_token_id=0
+    )
     transformers.GPT2LMHeadModel(config).save_pretrained(folder)
     return str(folder)
 
@@ -57,8 +58,15 @@ def tune(base, changes, way):
         model = peft.get_peft_model(model, lora)
     ids = torch.arange(256).view(32, 8) * 3 % len(tokenizer)
     if way == "trainer":
-        arguments = transformers.TrainingArguments("out", num_train_epochs=3, per_device_train_batch_size=4,
-                                                   learning_rate=0.02, save_strategy="no", report_to=[], use_cpu=True)
+        arguments = transformers.TrainingArguments(
+            "out",
+            num_train_epochs=3,
+            per_device_train_batch_size=4,
+            learning_rate=0.02,
+            save_strategy="no",
+            report_to=[],
+            use_cpu=True,
+        )
         trainer = transformers.Trainer(model, arguments, train_dataset=[{"input_ids": x, "labels": x} for x in ids])
         nexus.torch.diloco(trainer, every=4)
         trainer.train()
@@ -84,15 +92,26 @@ def read_loss(log, name):
 
 def take(cluster, job, folder, *options):
     """Returns the warnings."""
-    done = subprocess.run([NEXUS, "job", "model", job, f"{folder}/", *options, "--dir", str(cluster)], text=True,
-                          capture_output=True, check=False)
+    done = subprocess.run(
+        [NEXUS, "job", "model", job, f"{folder}/", *options, "--dir", str(cluster)],
+        text=True,
+        capture_output=True,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr
     return done.stderr
 
 
-@pytest.mark.parametrize(("changes", "way", "gang"), [
-    ("lora", "trainer", {"min": 2}), ("lora tokens", "loop", {"min": 1}), ("tokens", "ddp", {"min": 2}),
-    ("added", "loop", ELASTIC), ("lora tokens large", "trainer", ELASTIC)])
+@pytest.mark.parametrize(
+    ("changes", "way", "gang"),
+    [
+        ("lora", "trainer", {"min": 2}),
+        ("lora tokens", "loop", {"min": 1}),
+        ("tokens", "ddp", {"min": 2}),
+        ("added", "loop", ELASTIC),
+        ("lora tokens large", "trainer", ELASTIC),
+    ],
+)
 def test_the_folder_gives_the_loss_of_the_script(cluster, base, tmp_path, changes, way, gang):
     import peft
     import transformers
@@ -136,8 +155,13 @@ def fit():
         def on_train_epoch_end(self):
             print("epoch", self.current_epoch)
 
-    trainer = lightning.Trainer(max_epochs=10_000, callbacks=[lightning.pytorch.callbacks.WeightAveraging()],
-                                logger=False, enable_checkpointing=False, enable_progress_bar=False)
+    trainer = lightning.Trainer(
+        max_epochs=10_000,
+        callbacks=[lightning.pytorch.callbacks.WeightAveraging()],
+        logger=False,
+        enable_checkpointing=False,
+        enable_progress_bar=False,
+    )
     nexus.torch.diloco(trainer, every=4)
     trainer.fit(Line(), torch.utils.data.DataLoader(range(16)))
 
@@ -171,8 +195,9 @@ def test_the_manual_converts_a_model_for_other_readers_without_rounding(cluster,
     from safetensors.torch import load_file
 
     monkeypatch.chdir(tmp_path)
-    config = transformers.GPTNeoXConfig(vocab_size=30, hidden_size=16, num_hidden_layers=1, num_attention_heads=2,
-                                        intermediate_size=16)
+    config = transformers.GPTNeoXConfig(
+        vocab_size=30, hidden_size=16, num_hidden_layers=1, num_attention_heads=2, intermediate_size=16
+    )
     transformers.GPTNeoXForCausalLM(config).bfloat16().save_pretrained("base")
     job = cluster.submit(tune_neox, str(tmp_path / "base"), ranks=1)
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)

@@ -80,16 +80,31 @@ def make_squares(folder):
         for number in range(count):
             image, size = chance.integers(0, 60, (64, 64, 3), dtype=numpy.uint8), int(chance.integers(16, 28))
             x, y = chance.integers(0, 64 - size, 2)
-            image[y:y + size, x:x + size] = 230
+            image[y : y + size, x : x + size] = 230
             Image.fromarray(image).save(folder / f"squares/images/{part}/{number}.png")
             box = [(x + size / 2) / 64, (y + size / 2) / 64, size / 64, size / 64]
             (folder / f"squares/labels/{part}/{number}.txt").write_text(" ".join(map(str, [0, *box])))
     layers = [[-1, 1, "Conv", [16, 3, stride]] for stride in (2, 2, 2, 1)]
-    files = {"squares/data.yaml": {"train": "images/train", "val": "images/val", "names": ["square"]},
-             "tiny.yaml": {"nc": 1, "backbone": layers, "head": [[[3], 1, "Detect", ["nc"]]]},
-             "settings.yaml": {"data": "squares/data.yaml", "epochs": 12, "imgsz": 64, "batch": 8, "nbs": 8,
-                               "device": "cpu", "amp": False, "plots": False, "pretrained": False, "close_mosaic": 9,
-                               "optimizer": "SGD", "lr0": 0.005, "save_dir": "out", "exist_ok": True}}
+    files = {
+        "squares/data.yaml": {"train": "images/train", "val": "images/val", "names": ["square"]},
+        "tiny.yaml": {"nc": 1, "backbone": layers, "head": [[[3], 1, "Detect", ["nc"]]]},
+        "settings.yaml": {
+            "data": "squares/data.yaml",
+            "epochs": 12,
+            "imgsz": 64,
+            "batch": 8,
+            "nbs": 8,
+            "device": "cpu",
+            "amp": False,
+            "plots": False,
+            "pretrained": False,
+            "close_mosaic": 9,
+            "optimizer": "SGD",
+            "lr0": 0.005,
+            "save_dir": "out",
+            "exist_ok": True,
+        },
+    }
     for name, content in files.items():
         (folder / name).write_text(json.dumps(content))
     (folder / "config/Ultralytics").mkdir(parents=True)  # with a font, so that Ultralytics downloads none
@@ -106,9 +121,15 @@ class Example:
             make_squares(self._project)
             self._command += ["tiny.yaml", "settings.yaml"]
         programs = find_programs("fastai" if name == "fastai" else "frameworks")
-        self._env = {"PATH": f"{programs}:/usr/bin:/bin", "OMP_NUM_THREADS": "1",
-                     "KERAS_HOME": "config", "MPLCONFIGDIR": str(folder.parent / "matplotlib"),
-                     "YOLO_CONFIG_DIR": "config", "YOLO_OFFLINE": "true", "YOLO_AUTOINSTALL": "false"}
+        self._env = {
+            "PATH": f"{programs}:/usr/bin:/bin",
+            "OMP_NUM_THREADS": "1",
+            "KERAS_HOME": "config",
+            "MPLCONFIGDIR": str(folder.parent / "matplotlib"),
+            "YOLO_CONFIG_DIR": "config",
+            "YOLO_OFFLINE": "true",
+            "YOLO_AUTOINSTALL": "false",
+        }
 
     def _read_error(self, printed, folder):
         """Returns the loss on the test data. For a detector, returns the inverse of its mean average precision."""
@@ -129,8 +150,24 @@ class Example:
         folder = self._folder / f"job {dies}"
         folder.mkdir()
         outputs = ["--outputs", "out"] if self.name == "ultralytics" else []
-        job = submit(self._cluster, self._project, "--ranks", "2", "--shards", "1", "--files", ".", *outputs, "--",
-                     "python3", "observer.py", *self._command, **self._env, DIARY=folder, DIES=dies)
+        job = submit(
+            self._cluster,
+            self._project,
+            "--ranks",
+            "2",
+            "--shards",
+            "1",
+            "--files",
+            ".",
+            *outputs,
+            "--",
+            "python3",
+            "observer.py",
+            *self._command,
+            **self._env,
+            DIARY=folder,
+            DIES=dies,
+        )
         assert self._cluster.wait(job, 600) == "succeeded", self._cluster.nexus("job", "logs", job)
         printed = self._cluster.logs(job, 0, "--attempt", "0") + self._cluster.nexus("job", "logs", job)
         notes = [{}, {}]
@@ -148,8 +185,15 @@ class Example:
     def check(self, notes):
         length, epochs = LENGTHS[self.name]
         assert all(sorted(one["batch"]) == list(range(length * epochs)) for one in notes)
-        orders = [[sample for one in notes for step in range(epoch * length, (epoch + 1) * length)
-                   for sample in one["batch"][step]] for epoch in range(epochs)]
+        orders = [
+            [
+                sample
+                for one in notes
+                for step in range(epoch * length, (epoch + 1) * length)
+                for sample in one["batch"][step]
+            ]
+            for epoch in range(epochs)
+        ]
         assert all(len(set(order)) == len(order) and set(order) == set(orders[0]) for order in orders)
         assert len(orders[0]) == (128 if self.name == "ultralytics" else 1024)
         assert len(set(map(tuple, orders))) == epochs

@@ -18,7 +18,9 @@ import nexus.torch
 pytestmark = pytest.mark.nightly
 load_file = pytest.importorskip("safetensors.torch").load_file
 ROOT = Path(__file__).parents[2]
-HUB = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "nexus/programs/hub")  # before a fixture replaces the folder for caches
+HUB = Path(
+    os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "nexus/programs/hub"
+)  # before a fixture replaces the folder for caches
 TEXT = "Nexus keeps the model of a training, so that nothing is lost."
 
 
@@ -31,13 +33,28 @@ def fine_tune(source, is_lora):
     import peft
     import transformers
 
-    model, tokenizer = transformers.AutoModelForCausalLM.from_pretrained(source).float(), transformers.AutoTokenizer.from_pretrained(source)
+    model, tokenizer = (
+        transformers.AutoModelForCausalLM.from_pretrained(source).float(),
+        transformers.AutoTokenizer.from_pretrained(source),
+    )
     if is_lora:
         model = peft.get_peft_model(model, peft.LoraConfig(r=8, task_type="CAUSAL_LM"))
     sample = tokenizer(TEXT)["input_ids"]
-    trainer = transformers.Trainer(model, train_dataset=[{"input_ids": sample, "labels": sample}] * 8, args=transformers.TrainingArguments(
-        "out", max_steps=10_000, per_device_train_batch_size=1, learning_rate=5e-3 if is_lora else 1e-4, logging_steps=4, save_strategy="no",
-        report_to=[], disable_tqdm=True, use_cpu=True))
+    trainer = transformers.Trainer(
+        model,
+        train_dataset=[{"input_ids": sample, "labels": sample}] * 8,
+        args=transformers.TrainingArguments(
+            "out",
+            max_steps=10_000,
+            per_device_train_batch_size=1,
+            learning_rate=5e-3 if is_lora else 1e-4,
+            logging_steps=4,
+            save_strategy="no",
+            report_to=[],
+            disable_tqdm=True,
+            use_cpu=True,
+        ),
+    )
     nexus.torch.diloco(trainer, every=4)
     trainer.train()
 
@@ -124,7 +141,9 @@ def test_a_model_that_is_taken_during_failures_is_whole(cluster, tmp_path, kind)
     cluster.wait_for(job, 0, "step 9")
     values = []
     for victim in dice.sample([0, 1, "w1", "w2", "leader"], 5):
-        taking = subprocess.Popen([NEXUS, "job", "model", job, tmp_path / "model", "--fresh", "--timeout", "200s", "--dir", cluster])
+        taking = subprocess.Popen(
+            [NEXUS, "job", "model", job, tmp_path / "model", "--fresh", "--timeout", "200s", "--dir", cluster]
+        )
         time.sleep(dice.uniform(0, 1))
         if victim == "leader":
             victim = re.search(r"^\W*(m\d)\b.*\bleader\b", cluster.nexus("status"), re.MULTILINE)[1]

@@ -19,8 +19,11 @@ TWO_LINES = re.compile(r"^( *)(import nexus\.torch|nexus\.torch\.diloco\(.*\)) *
 
 
 def test_four_nights_have_all_pairs():
-    rows = [(name, setting.elastic, setting.processes, setting.fault)
-            for day in range(4) for name, setting in catalog.cover_on_day(SEED, day)]
+    rows = [
+        (name, setting.elastic, setting.processes, setting.fault)
+        for day in range(4)
+        for name, setting in catalog.cover_on_day(SEED, day)
+    ]
     choices = catalog.PROGRAMS, (False, True), (1, 2), catalog.FAULTS
     for one, other in itertools.combinations(range(4), 2):
         assert {(row[one], row[other]) for row in rows} == set(itertools.product(choices[one], choices[other]))
@@ -41,8 +44,11 @@ def check(name, setting, folder, monkeypatch, pretrained):
 
 
 # The full tier has both kinds of job, and Lightning and TRL.
-@pytest.mark.parametrize("name, setting", [("lightning_classifier", Setting(elastic=True, fault="kill", victim=1)),
-                                           ("sft_lora", Setting(fault="stop"))], ids=str)
+@pytest.mark.parametrize(
+    "name, setting",
+    [("lightning_classifier", Setting(elastic=True, fault="kill", victim=1)), ("sft_lora", Setting(fault="stop"))],
+    ids=str,
+)
 def test_tiny(name, setting, tmp_path, monkeypatch):
     check(name, setting, tmp_path, monkeypatch, pretrained=False)
 

@@ -50,10 +50,23 @@ def hugging_face(folder, inside, dies):
 
     model = Net(folder, dies)
     samples = [{"x": x, "labels": y, "numbers": number} for x, y, number in model.data]
-    devices = {"fsdp": True, "fsdp_config": {"version": 2, "auto_wrap_policy": "NO_WRAP"}} if inside == "fsdp" else {"use_cpu": True}
+    devices = (
+        {"fsdp": True, "fsdp_config": {"version": 2, "auto_wrap_policy": "NO_WRAP"}}
+        if inside == "fsdp"
+        else {"use_cpu": True}
+    )
     arguments = transformers.TrainingArguments(
-        "out", per_device_train_batch_size=4, num_train_epochs=EPOCHS, learning_rate=0.006, optim="adamw_torch", report_to=[],
-        save_strategy="no", disable_tqdm=True, dataloader_pin_memory=False, **devices)
+        "out",
+        per_device_train_batch_size=4,
+        num_train_epochs=EPOCHS,
+        learning_rate=0.006,
+        optim="adamw_torch",
+        report_to=[],
+        save_strategy="no",
+        disable_tqdm=True,
+        dataloader_pin_memory=False,
+        **devices,
+    )
     trainer = transformers.Trainer(model, arguments, train_dataset=samples)
     meet(folder)
     nexus.torch.diloco(trainer, every=4)
@@ -72,6 +85,7 @@ def lightning(folder, inside, dies):
         def configure_model(self):
             if inside == "fsdp":
                 from torch.distributed.fsdp import fully_shard
+
                 fully_shard(self.model, mesh=self.device_mesh["data_parallel"])
 
         def training_step(self, batch):
@@ -81,9 +95,19 @@ def lightning(folder, inside, dies):
             return torch.optim.AdamW([one for one in self.parameters() if one.requires_grad], 0.003)
 
     module = Module()
-    strategy = pl.strategies.ModelParallelStrategy(data_parallel_size=2, tensor_parallel_size=1) if inside == "fsdp" else "ddp"
-    trainer = pl.Trainer(accelerator="cpu", devices=2, strategy=strategy, max_epochs=EPOCHS, logger=False,
-                         enable_checkpointing=False, enable_progress_bar=False, enable_model_summary=False)
+    strategy = (
+        pl.strategies.ModelParallelStrategy(data_parallel_size=2, tensor_parallel_size=1) if inside == "fsdp" else "ddp"
+    )
+    trainer = pl.Trainer(
+        accelerator="cpu",
+        devices=2,
+        strategy=strategy,
+        max_epochs=EPOCHS,
+        logger=False,
+        enable_checkpointing=False,
+        enable_progress_bar=False,
+        enable_model_summary=False,
+    )
     meet(folder)
     nexus.torch.diloco(trainer, every=4)
     trainer.fit(module, DataLoader(module.model.data, 4, shuffle=True))
@@ -107,13 +131,17 @@ def accelerate(folder, inside, dies):
     net.show(run.progress if run.group.min_ranks else run.steps)
 
 
-@pytest.mark.parametrize("program, inside, kind", [  # each pair of choices
-    (lightning, "fsdp", "fixed"),
-    (lightning, "ddp", "elastic"),
-    (hugging_face, "ddp", "fixed"),
-    pytest.param(hugging_face, "fsdp", "elastic", marks=pytest.mark.standin),
-    (accelerate, "ddp", "elastic"),
-    pytest.param(accelerate, "fsdp", "fixed", marks=pytest.mark.standin)])
+@pytest.mark.parametrize(
+    "program, inside, kind",
+    [  # each pair of choices
+        (lightning, "fsdp", "fixed"),
+        (lightning, "ddp", "elastic"),
+        (hugging_face, "ddp", "fixed"),
+        pytest.param(hugging_face, "fsdp", "elastic", marks=pytest.mark.standin),
+        (accelerate, "ddp", "elastic"),
+        pytest.param(accelerate, "fsdp", "fixed", marks=pytest.mark.standin),
+    ],
+)
 def test_the_replicas_of_a_trainer_train_each_sample(request, tmp_path, program, inside, kind):
     pytest.importorskip({"hugging_face": "transformers"}.get(program.__name__, program.__name__))
     is_on_device = inside == "fsdp" and program is not lightning  # Accelerate shards only on GPUs

@@ -50,8 +50,17 @@ def hugging_face(finish):
             control.should_training_stop = is_finished(finish)
 
     arguments = transformers.TrainingArguments(
-        "checkpoints", use_cpu=True, ddp_backend="gloo", max_steps=10_000, save_steps=10, save_total_limit=2, report_to=[],
-        per_device_train_batch_size=2, gradient_accumulation_steps=BATCH // 2 // size, disable_tqdm=True)
+        "checkpoints",
+        use_cpu=True,
+        ddp_backend="gloo",
+        max_steps=10_000,
+        save_steps=10,
+        save_total_limit=2,
+        report_to=[],
+        per_device_train_batch_size=2,
+        gradient_accumulation_steps=BATCH // 2 // size,
+        disable_tqdm=True,
+    )
     data = [{"inputs": row, "labels": target} for row, target in zip(INPUTS, TARGETS, strict=True)]
     trainer = transformers.Trainer(Model(), arguments, train_dataset=data, callbacks=[Story()])
     trainer.train(resume_from_checkpoint=any(Path("checkpoints").glob("checkpoint-*")))
@@ -114,8 +123,15 @@ def wait_for_checkpoint(cluster, job, size):
 @pytest.mark.parametrize(("script", "backend"), [(hugging_face, None), (sharded, "nexus")])
 def test_a_training_continues_at_each_size(machines, tmp_path, script, backend):  # noqa: F811
     pytest.importorskip("torch.distributed.fsdp._fully_shard" if backend else "transformers")
-    job = submit(machines, script, str(tmp_path / "finish"), *filter(None, [backend]), shards=int(backend == "nexus"),
-                 gang={"min": 1, "max": 3, "elastic": True}, labels={"backend": backend or "gloo"})
+    job = submit(
+        machines,
+        script,
+        str(tmp_path / "finish"),
+        *filter(None, [backend]),
+        shards=int(backend == "nexus"),
+        gang={"min": 1, "max": 3, "elastic": True},
+        labels={"backend": backend or "gloo"},
+    )
     wait_for_checkpoint(machines, job, 3)
     lost = int((machines / worker_of(machines, job, 0) / "node.lock").read_text())
     os.kill(lost, signal.SIGSTOP)
@@ -132,7 +148,9 @@ def test_a_training_continues_at_each_size(machines, tmp_path, script, backend):
 
     tasks = detail(machines, job)["tasks"]
     printed = "".join(machines.logs(job, 0, "--attempt", str(run["attempt"])) for run in tasks[0]["runs"])
-    sizes, steps = zip(*((int(size), int(step)) for size, step in re.findall(r"begins (\d) (\d+)", printed)), strict=True)
+    sizes, steps = zip(
+        *((int(size), int(step)) for size, step in re.findall(r"begins (\d) (\d+)", printed)), strict=True
+    )
     assert sizes[:3] == (3, 2, 1) and sizes[-1] == 3
     assert steps[0] < steps[1] < steps[2] < steps[3]
     assert not any(task["failures"] for task in tasks)

@@ -110,33 +110,102 @@ def project(tmp_path_factory):
     import transformers
 
     folder = tmp_path_factory.mktemp("project")
-    words = tokenizers.Tokenizer(tokenizers.models.WordLevel({word: i for i, word in enumerate([*WORDS, "<s>", "<e>", "<u>"])}, "<u>"))
+    words = tokenizers.Tokenizer(
+        tokenizers.models.WordLevel({word: i for i, word in enumerate([*WORDS, "<s>", "<e>", "<u>"])}, "<u>")
+    )
     words.pre_tokenizer = tokenizers.pre_tokenizers.WhitespaceSplit()
-    transformers.PreTrainedTokenizerFast(tokenizer_object=words, pad_token="<s>", eos_token="<e>").save_pretrained(folder / "model")
+    transformers.PreTrainedTokenizerFast(tokenizer_object=words, pad_token="<s>", eos_token="<e>").save_pretrained(
+        folder / "model"
+    )
     transformers.set_seed(0)
-    transformers.LlamaForCausalLM(transformers.LlamaConfig(
-        vocab_size=32, hidden_size=32, intermediate_size=64, num_hidden_layers=1, num_attention_heads=2, pad_token_id=29,
-        bos_token_id=None, eos_token_id=30)).save_pretrained(folder / "model")
-    common = {"model_name_or_path": "model", "output_dir": "out", "per_device_train_batch_size": BATCH, "num_train_epochs": EPOCHS,
-              "learning_rate": 0.02, "use_cpu": True, "bf16": False, "report_to": "none", "save_strategy": "no", "disable_tqdm": True}
-    files = {"data/train.jsonl": "".join(json.dumps({"text": text}) + "\n" for text in make_texts()),
-             "sft.yaml": json.dumps({**common, "dataset_name": "data", "gradient_checkpointing": False}),
-             "dataset_info.json": json.dumps({"words": {"file_name": "data/train.jsonl", "columns": {"prompt": "text"}}}),
-             "factory.yaml": json.dumps({**common, "stage": "pt", "do_train": True, "finetuning_type": "full", "dataset": "words",
-                                         "dataset_dir": ".", "packing": False, "disable_gradient_checkpointing": True}),
-             "swift.yaml": json.dumps({**{name: common[name] for name in common.keys() - {"model_name_or_path"}},
-                                       "model": "model", "model_type": "llama", "template": "default",
-                                       "tuner_type": "full", "torch_dtype": "float32", "dataset": "data/train.jsonl",
-                                       "check_model": False, "add_version": False, "save_strategy": "steps",
-                                       "gradient_accumulation_steps": 1, "gradient_checkpointing": False}),
-             "axolotl.yaml": json.dumps({"base_model": "model", "output_dir": "out", "micro_batch_size": BATCH,
-                                         "num_epochs": EPOCHS, "learning_rate": 0.02, "bf16": False, "sequence_len": 32,
-                                         "datasets": [{"path": "data/train.jsonl", "type": "completion"}],
-                                         "gradient_accumulation_steps": 1, "optimizer": "adamw_torch",
-                                         "dataset_num_proc": 1, "warmup_steps": 0, "save_strategy": "no", "seed": 1}),
-             "fit.yaml": json.dumps({"trainer": {"max_epochs": EPOCHS, "accelerator": "cpu", "logger": False,
-                                                 "enable_progress_bar": False, "enable_checkpointing": False}}),
-             "main.py": LIGHTNING, "requirements.txt": "--no-index\ntrl\n"}  # the worker's packages count as installed
+    transformers.LlamaForCausalLM(
+        transformers.LlamaConfig(
+            vocab_size=32,
+            hidden_size=32,
+            intermediate_size=64,
+            num_hidden_layers=1,
+            num_attention_heads=2,
+            pad_token_id=29,
+            bos_token_id=None,
+            eos_token_id=30,
+        )
+    ).save_pretrained(folder / "model")
+    common = {
+        "model_name_or_path": "model",
+        "output_dir": "out",
+        "per_device_train_batch_size": BATCH,
+        "num_train_epochs": EPOCHS,
+        "learning_rate": 0.02,
+        "use_cpu": True,
+        "bf16": False,
+        "report_to": "none",
+        "save_strategy": "no",
+        "disable_tqdm": True,
+    }
+    files = {
+        "data/train.jsonl": "".join(json.dumps({"text": text}) + "\n" for text in make_texts()),
+        "sft.yaml": json.dumps({**common, "dataset_name": "data", "gradient_checkpointing": False}),
+        "dataset_info.json": json.dumps({"words": {"file_name": "data/train.jsonl", "columns": {"prompt": "text"}}}),
+        "factory.yaml": json.dumps(
+            {
+                **common,
+                "stage": "pt",
+                "do_train": True,
+                "finetuning_type": "full",
+                "dataset": "words",
+                "dataset_dir": ".",
+                "packing": False,
+                "disable_gradient_checkpointing": True,
+            }
+        ),
+        "swift.yaml": json.dumps(
+            {
+                **{name: common[name] for name in common.keys() - {"model_name_or_path"}},
+                "model": "model",
+                "model_type": "llama",
+                "template": "default",
+                "tuner_type": "full",
+                "torch_dtype": "float32",
+                "dataset": "data/train.jsonl",
+                "check_model": False,
+                "add_version": False,
+                "save_strategy": "steps",
+                "gradient_accumulation_steps": 1,
+                "gradient_checkpointing": False,
+            }
+        ),
+        "axolotl.yaml": json.dumps(
+            {
+                "base_model": "model",
+                "output_dir": "out",
+                "micro_batch_size": BATCH,
+                "num_epochs": EPOCHS,
+                "learning_rate": 0.02,
+                "bf16": False,
+                "sequence_len": 32,
+                "datasets": [{"path": "data/train.jsonl", "type": "completion"}],
+                "gradient_accumulation_steps": 1,
+                "optimizer": "adamw_torch",
+                "dataset_num_proc": 1,
+                "warmup_steps": 0,
+                "save_strategy": "no",
+                "seed": 1,
+            }
+        ),
+        "fit.yaml": json.dumps(
+            {
+                "trainer": {
+                    "max_epochs": EPOCHS,
+                    "accelerator": "cpu",
+                    "logger": False,
+                    "enable_progress_bar": False,
+                    "enable_checkpointing": False,
+                }
+            }
+        ),
+        "main.py": LIGHTNING,
+        "requirements.txt": "--no-index\ntrl\n",
+    }  # the worker's packages count as installed
     (folder / "data").mkdir()
     for name, text in files.items():
         (folder / name).write_text(text)
@@ -151,9 +220,19 @@ def find_programs(environment):
 
 def make_environment(project, command):
     programs = find_programs(ENVIRONMENTS[command[0]]) if command[0] in ENVIRONMENTS else Path(sys.executable).parent
-    return {"PATH": f"{programs}:/usr/bin:/bin", "PYTHONPATH": str(project.parent / "observer"), "OMP_NUM_THREADS": "1",
-            "HF_HUB_OFFLINE": "1", "HF_HUB_DISABLE_TELEMETRY": "1", "HF_HOME": ".hub", "GLOO_SOCKET_IFNAME": "lo",
-            "DO_NOT_TRACK": "1", "AXOLOTL_DO_NOT_TRACK": "1", "USE_HF": "1", "MODELSCOPE_CACHE": ".hub"}
+    return {
+        "PATH": f"{programs}:/usr/bin:/bin",
+        "PYTHONPATH": str(project.parent / "observer"),
+        "OMP_NUM_THREADS": "1",
+        "HF_HUB_OFFLINE": "1",
+        "HF_HUB_DISABLE_TELEMETRY": "1",
+        "HF_HOME": ".hub",
+        "GLOO_SOCKET_IFNAME": "lo",
+        "DO_NOT_TRACK": "1",
+        "AXOLOTL_DO_NOT_TRACK": "1",
+        "USE_HF": "1",
+        "MODELSCOPE_CACHE": ".hub",
+    }
 
 
 def measure(folder):
@@ -181,7 +260,9 @@ def judge(project, tmp_path_factory):
             folder = tmp_path_factory.mktemp("alone")
             for path in project.iterdir():
                 (folder / path.name).symlink_to(path)
-            subprocess.run(command, cwd=folder, env={"HOME": str(folder), **make_environment(project, command)}, check=True)
+            subprocess.run(
+                command, cwd=folder, env={"HOME": str(folder), **make_environment(project, command)}, check=True
+            )
             losses[command[0]] = measure(folder / "out")
         return losses[command[0]]
 
@@ -189,8 +270,15 @@ def judge(project, tmp_path_factory):
 
 
 def call(cluster, folder, *arguments):
-    return subprocess.run([NEXUS, "job", "submit", *arguments], cwd=folder, capture_output=True, text=True, timeout=120,
-                          env={**os.environ, "NEXUS_DIR": str(cluster)}, check=False)
+    return subprocess.run(
+        [NEXUS, "job", "submit", *arguments],
+        cwd=folder,
+        capture_output=True,
+        text=True,
+        timeout=120,
+        env={**os.environ, "NEXUS_DIR": str(cluster)},
+        check=False,
+    )
 
 
 def submit(cluster, folder, *arguments, **env):
@@ -213,22 +301,43 @@ def nightly(name, *values):
     return pytest.param(*values, id=name, marks=pytest.mark.nightly)
 
 
-@pytest.mark.parametrize(("command", "ranks", "more", "dies"), [
-    pytest.param(TRL, "2", [], "", id="trl"),
-    nightly("trl-elastic-killed", TRL, "1:2", [], "1 0 0"),
-    nightly("trl-torchrun-killed", TRL, "2", ["--nproc_per_node", "2"], "0 1 0"),
-    nightly("trl-accelerate-elastic", TRL, "1:2", ["--multi_gpu", "--num_processes", "2"], ""),
-    nightly("lightning-killed", FIT, "2", [], "0 0 0"),
-    nightly("lightning-devices-elastic", FIT, "1:2", ["--trainer.devices=2"], ""),
-    nightly("llamafactory-killed", FACTORY, "2", [], "1 0 0"),
-    nightly("swift-killed", SWIFT, "2", [], "1 0 0"),
-    nightly("axolotl-killed", AXOLOTL, "2", [], "0 0 0"),
-])
+@pytest.mark.parametrize(
+    ("command", "ranks", "more", "dies"),
+    [
+        pytest.param(TRL, "2", [], "", id="trl"),
+        nightly("trl-elastic-killed", TRL, "1:2", [], "1 0 0"),
+        nightly("trl-torchrun-killed", TRL, "2", ["--nproc_per_node", "2"], "0 1 0"),
+        nightly("trl-accelerate-elastic", TRL, "1:2", ["--multi_gpu", "--num_processes", "2"], ""),
+        nightly("lightning-killed", FIT, "2", [], "0 0 0"),
+        nightly("lightning-devices-elastic", FIT, "1:2", ["--trainer.devices=2"], ""),
+        nightly("llamafactory-killed", FACTORY, "2", [], "1 0 0"),
+        nightly("swift-killed", SWIFT, "2", [], "1 0 0"),
+        nightly("axolotl-killed", AXOLOTL, "2", [], "0 0 0"),
+    ],
+)
 def test_a_tool_trains_one_model(cluster, project, judge, tmp_path, request, command, ranks, more, dies):
     is_nightly = request.node.get_closest_marker("nightly")
     needs = ["--requirements", "requirements.txt"] if is_nightly and command == TRL else []
-    job = submit(cluster, project, "--diloco", "--diloco-option", "every=2", "--ranks", ranks, "--files", ".", "--outputs", "out",
-                 *needs, "--", *command, *more, **make_environment(project, command), DIARY=tmp_path, DIES=dies)
+    job = submit(
+        cluster,
+        project,
+        "--diloco",
+        "--diloco-option",
+        "every=2",
+        "--ranks",
+        ranks,
+        "--files",
+        ".",
+        "--outputs",
+        "out",
+        *needs,
+        "--",
+        *command,
+        *more,
+        **make_environment(project, command),
+        DIARY=tmp_path,
+        DIES=dies,
+    )
     assert cluster.wait(job, 600) == "succeeded", cluster.nexus("job", "logs", job)
     cluster.nexus("job", "fetch", job, str(tmp_path / "fetched"), "--rank", "0")
     loss, alone = measure(next((tmp_path / "fetched").rglob("out"))), judge(command) if is_nightly else TRL_LOSS
@@ -236,7 +345,9 @@ def test_a_tool_trains_one_model(cluster, project, judge, tmp_path, request, com
     counts, log = {place: len(lines) for place, lines in diaries.items()}, cluster.logs(job, 0, "--attempt", "0")
     print(f"loss {loss:.3f}, alone {alone:.3f}; steps {counts}")
     assert alone < (0.4 if command == FIT else 0.9) and loss < 1.15 * alone
-    assert {place[:3] for place in counts} == {f"{rank} {process}" for rank in (0, 1) for process in range(1 + bool(more))}
+    assert {place[:3] for place in counts} == {
+        f"{rank} {process}" for rank in (0, 1) for process in range(1 + bool(more))
+    }
     steps = STEPS * (2 if command == AXOLOTL else 1)  # axolotl turns its epochs into max_steps
     assert ("so 2 ranks train 8 epochs. For 4 epochs, set max_steps to 64" in log) == (command == AXOLOTL)
     assert steps <= sum(counts.values()) < steps * (1.5 if dies or ":" in ranks else 1.01)
@@ -249,28 +360,70 @@ def test_a_tool_trains_one_model(cluster, project, judge, tmp_path, request, com
 @pytest.mark.nightly
 def test_ranks_that_train_apart_get_a_note(cluster, project):
     command = 'if [ "$NEXUS_RANK" = 0 ]; then "$@"; fi'  # one rank shows it
-    job = submit(cluster, project, "--ranks", "2", "--files", ".", "--", "sh", "-c", command, "sh", *FIT,
-                 **make_environment(project, FIT))
+    job = submit(
+        cluster,
+        project,
+        "--ranks",
+        "2",
+        "--files",
+        ".",
+        "--",
+        "sh",
+        "-c",
+        command,
+        "sh",
+        *FIT,
+        **make_environment(project, FIT),
+    )
     assert cluster.wait(job) == "succeeded"
-    assert cluster.logs(job, 0).count("trains a model of its own, and they exchange nothing. To train one model together, "
-                                      "submit the job with --diloco") == 1
+    assert (
+        cluster.logs(job, 0).count(
+            "trains a model of its own, and they exchange nothing. To train one model together, "
+            "submit the job with --diloco"
+        )
+        == 1
+    )
 
 
 @pytest.mark.nightly
 def test_ranks_under_torchrun_get_no_note(cluster, project):
-    job = submit(cluster, project, "--ranks", "2", "--launch", "torchrun", "--files", ".", "--", "python3", "-m", "trl.scripts.sft",
-                 *TRL[2:], **make_environment(project, TRL))
+    job = submit(
+        cluster,
+        project,
+        "--ranks",
+        "2",
+        "--launch",
+        "torchrun",
+        "--files",
+        ".",
+        "--",
+        "python3",
+        "-m",
+        "trl.scripts.sft",
+        *TRL[2:],
+        **make_environment(project, TRL),
+    )
     assert cluster.wait(job) == "succeeded" and "--diloco" not in cluster.nexus("job", "logs", job)
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(("options", "text"), [
-    (["--ranks", "2", "--launch", "torchrun"], "use --diloco instead of launch: torchrun"),
-    (["--diloco", "--processes", "2"], "exited with code 78: the command starts its own processes: remove --processes")])
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        (["--ranks", "2", "--launch", "torchrun"], "use --diloco instead of launch: torchrun"),
+        (
+            ["--diloco", "--processes", "2"],
+            "exited with code 78: the command starts its own processes: remove --processes",
+        ),
+    ],
+)
 def test_a_tool_that_is_launched_twice_gets_advice(cluster, project, tmp_path, options, text):
     (tmp_path / "job.yaml").write_text(json.dumps({"name": "twice", "command": TRL, "restart": {"attempts": 0}}))
-    expect_failure(cluster, submit(cluster, project, tmp_path / "job.yaml", "--files", ".", *options,
-                                   **make_environment(project, TRL)), text)
+    expect_failure(
+        cluster,
+        submit(cluster, project, tmp_path / "job.yaml", "--files", ".", *options, **make_environment(project, TRL)),
+        text,
+    )
 
 
 SCRIPT = """
@@ -282,15 +435,36 @@ trainer.fit(main.Model())
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(("options", "settings", "line", "error"), [
-    (["--processes", "2"], "devices=2", "", ""),
-    ([], "", "main.lightning.pytorch.tuner.Tuner(trainer).lr_find(main.Model(), num_training=20, update_attr=False)", ""),
-    ([], "", "trainer.fit(main.Model())", "trains a second time"),
-    ([], "devices=2, strategy='ddp_spawn'", "", "use the strategy ddp")],
-    ids=["processes", "tuner", "twice", "spawn"])
+@pytest.mark.parametrize(
+    ("options", "settings", "line", "error"),
+    [
+        (["--processes", "2"], "devices=2", "", ""),
+        (
+            [],
+            "",
+            "main.lightning.pytorch.tuner.Tuner(trainer).lr_find(main.Model(), num_training=20, update_attr=False)",
+            "",
+        ),
+        ([], "", "trainer.fit(main.Model())", "trains a second time"),
+        ([], "devices=2, strategy='ddp_spawn'", "", "use the strategy ddp"),
+    ],
+    ids=["processes", "tuner", "twice", "spawn"],
+)
 def test_scripts_in_a_shell_that_ignores_their_end(cluster, project, options, settings, line, error):
-    job = submit(cluster, project, "--diloco", *options, "--files", "main.py", "--", "sh", "-c", 'python3 -c "$0"; true',
-                 SCRIPT % (settings, line), **make_environment(project, FIT))
+    job = submit(
+        cluster,
+        project,
+        "--diloco",
+        *options,
+        "--files",
+        "main.py",
+        "--",
+        "sh",
+        "-c",
+        'python3 -c "$0"; true',
+        SCRIPT % (settings, line),
+        **make_environment(project, FIT),
+    )
     if error:
         expect_failure(cluster, job, error)
     else:
@@ -300,24 +474,51 @@ def test_scripts_in_a_shell_that_ignores_their_end(cluster, project, options, se
 @pytest.mark.nightly
 def test_a_script_with_the_two_lines_runs_under_torchrun(cluster, project):
     script = SCRIPT % ("devices=2", "import nexus.torch; print('processes', nexus.torch.diloco(trainer).processes)")
-    job = submit(cluster, project, "--diloco", "--diloco-option", "every=3", "--files", "main.py", "--", "torchrun",
-                 "--nproc_per_node", "2", "--no-python", "python3", "-c", script, **make_environment(project, FIT))
+    job = submit(
+        cluster,
+        project,
+        "--diloco",
+        "--diloco-option",
+        "every=3",
+        "--files",
+        "main.py",
+        "--",
+        "torchrun",
+        "--nproc_per_node",
+        "2",
+        "--no-python",
+        "python3",
+        "-c",
+        script,
+        **make_environment(project, FIT),
+    )
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
     assert "processes 2" in cluster.logs(job, 0) and "diloco_options have no effect" in cluster.logs(job, 0)
 
 
-@pytest.mark.parametrize(("program", "text", "runs"), [
-    ("pass", "exited with code 78: --diloco has joined no trainer", 1),
-    ("join(); os._exit(78)", "exited with code 78", 1),
-    ("join(); raise ValueError('no space')", "exited with code 1: ValueError: no space", 2),
-    ("join(); os.fork() or os._exit(0); os.wait(); os.kill(os.getpid(), 9)", "has failed or was killed", 2),
-    ("join(); os._exit(0)", "", 1)], ids=["no-trainer", "refusal", "exception", "killed", "quick-end"])
+@pytest.mark.parametrize(
+    ("program", "text", "runs"),
+    [
+        ("pass", "exited with code 78: --diloco has joined no trainer", 1),
+        ("join(); os._exit(78)", "exited with code 78", 1),
+        ("join(); raise ValueError('no space')", "exited with code 1: ValueError: no space", 2),
+        ("join(); os.fork() or os._exit(0); os.wait(); os.kill(os.getpid(), 9)", "has failed or was killed", 2),
+        ("join(); os._exit(0)", "", 1),
+    ],
+    ids=["no-trainer", "refusal", "exception", "killed", "quick-end"],
+)
 def test_the_end_of_the_child_counts(cluster, program, text, runs):
     """The child only says that it joins, which needs no PyTorch."""
     script = f"import os; from nexus._tools import note_join as join; {program}"
     with nexus.Client(dir=cluster) as client:
-        job = client.submit(nexus.Job("child", ["sh", "-c", '"$0" -c "$1"; true', sys.executable, script], diloco=True,
-                                      restart={"attempts": 1})).id
+        job = client.submit(
+            nexus.Job(
+                "child",
+                ["sh", "-c", '"$0" -c "$1"; true', sys.executable, script],
+                diloco=True,
+                restart={"attempts": 1},
+            )
+        ).id
     if text:
         expect_failure(cluster, job, text, runs)
     else:
@@ -335,28 +536,53 @@ def test_a_command_that_ignores_pythonpath_gets_a_warning_before_it_runs(cluster
 
 
 def test_all_clients_give_the_same_options(cluster, tmp_path):
-    options, command = {"every": 50, "overlap": 0, "outer_lr": 0.7, "outer_momentum": 0.0, "codec": "int8"}, ["printenv", "NEXUS_DILOCO"]
-    (tmp_path / "job.yaml").write_text(f"name: a\ncommand: {command}\ngang: {{min: 2}}\ndiloco: yes\ndiloco_options: {options}")
+    options, command = (
+        {"every": 50, "overlap": 0, "outer_lr": 0.7, "outer_momentum": 0.0, "codec": "int8"},
+        ["printenv", "NEXUS_DILOCO"],
+    )
+    (tmp_path / "job.yaml").write_text(
+        f"name: a\ncommand: {command}\ngang: {{min: 2}}\ndiloco: yes\ndiloco_options: {options}"
+    )
     with nexus.Client(dir=cluster) as client:
-        jobs = [submit(cluster, tmp_path, "job.yaml"), client.submit(tmp_path / "job.yaml").id,
-                client.submit(nexus.Job("a", command, ranks=2, diloco=True, diloco_options=options)).id,
-                submit(cluster, tmp_path, "--diloco", "--ranks", "2", "--diloco-option", "every=50,overlap=0,outer_lr=0.7",
-                       "--diloco-option", "outer_momentum=0", "--diloco-option", "codec=int8", "--", *command)]
+        jobs = [
+            submit(cluster, tmp_path, "job.yaml"),
+            client.submit(tmp_path / "job.yaml").id,
+            client.submit(nexus.Job("a", command, ranks=2, diloco=True, diloco_options=options)).id,
+            submit(
+                cluster,
+                tmp_path,
+                "--diloco",
+                "--ranks",
+                "2",
+                "--diloco-option",
+                "every=50,overlap=0,outer_lr=0.7",
+                "--diloco-option",
+                "outer_momentum=0",
+                "--diloco-option",
+                "codec=int8",
+                "--",
+                *command,
+            ),
+        ]
     for job in jobs:
         expect_failure(cluster, job, "--diloco has joined no trainer")
         assert json.loads(cluster.logs(job, 0) or cluster.logs(job, 1)) == options
         assert show(cluster, job)["job"]["spec"]["aggregation"]["shards"] == 2
 
 
-@pytest.mark.parametrize(("options", "text"), [
-    ("--diloco-option every=5", "--diloco-option: has no effect alone: add --diloco"),
-    ("--diloco --diloco-option every", "expected NAME=VALUE, such as every=50"),
-    ("--diloco --diloco-option evry=5", "--diloco-option evry: "),
-    ("--diloco --diloco-option every=often", "--diloco-option every: expected an integer"),
-    ("--diloco --diloco-option every=5,overlap=5", "--diloco-option overlap: expected less than the 5 steps"),
-    ("--diloco --diloco-option outer_momentum=-0.5", "--diloco-option outer_momentum: expected at least 0"),
-    ("--diloco --diloco-option codec=zip", "int8"),
-    ("--diloco --launch torchrun", "--launch: torchrun makes one world of all ranks")])
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ("--diloco-option every=5", "--diloco-option: has no effect alone: add --diloco"),
+        ("--diloco --diloco-option every", "expected NAME=VALUE, such as every=50"),
+        ("--diloco --diloco-option evry=5", "--diloco-option evry: "),
+        ("--diloco --diloco-option every=often", "--diloco-option every: expected an integer"),
+        ("--diloco --diloco-option every=5,overlap=5", "--diloco-option overlap: expected less than the 5 steps"),
+        ("--diloco --diloco-option outer_momentum=-0.5", "--diloco-option outer_momentum: expected at least 0"),
+        ("--diloco --diloco-option codec=zip", "int8"),
+        ("--diloco --launch torchrun", "--launch: torchrun makes one world of all ranks"),
+    ],
+)
 def test_wrong_options_are_refused(cluster, tmp_path, options, text):
     done = call(cluster, tmp_path, *options.split(), "--", "true")
     assert done.returncode == 64 and text in done.stderr
@@ -372,5 +598,8 @@ def test_a_command_follows_two_dashes(cluster, tmp_path):
     assert "write -- before it" in call(cluster, tmp_path, "trl", "sft").stderr
     assert "cannot read" in call(cluster, tmp_path, "--", "c.py").stderr
     with nexus.Client(dir=cluster) as client:
-        for job in (submit(cluster, tmp_path, "a.py", "--diloco"), client.submit(nexus.Job.program(tmp_path / "a.py", diloco=True)).id):
+        for job in (
+            submit(cluster, tmp_path, "a.py", "--diloco"),
+            client.submit(nexus.Job.program(tmp_path / "a.py", diloco=True)).id,
+        ):
             assert show(cluster, job)["job"]["spec"]["launch"] == "plain"

@@ -22,7 +22,9 @@ from conftest import BUILD, NEXUS
 
 pytestmark = pytest.mark.nightly
 DOCS = Path(__file__).parents[2] / "docs"
-HUB = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "nexus/programs/hub")  # before a fixture replaces the folder for caches
+HUB = Path(
+    os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "nexus/programs/hub"
+)  # before a fixture replaces the folder for caches
 PAGE = (DOCS / "tutorial.md").read_text()
 
 
@@ -44,8 +46,16 @@ class Terminal:
     def __init__(self, folder, name, env):
         self.path, self.count = folder / f"terminal-{name}", 0
         with self.path.open("w") as screen:
-            self.shell = subprocess.Popen(["bash"], stdin=subprocess.PIPE, stdout=screen, stderr=screen, text=True, cwd=folder, env=env,
-                                          start_new_session=True)
+            self.shell = subprocess.Popen(
+                ["bash"],
+                stdin=subprocess.PIPE,
+                stdout=screen,
+                stderr=screen,
+                text=True,
+                cwd=folder,
+                env=env,
+                start_new_session=True,
+            )
 
     def type(self, command):
         """Returns the place on the screen where the output of the command begins."""
@@ -68,9 +78,15 @@ class Reader:
     """Types the blocks of the page, one after the other."""
 
     def __init__(self, folder):
-        self.env = {**{name: value for name, value in os.environ.items() if not name.startswith(("XDG_", "NEXUS_", "HF_"))},
-                    "HOME": str(folder / "home"), "PATH": f"{BUILD}:{Path(sys.executable).parent}:{os.defpath}", "NO_COLOR": "1",
-                    "HF_HUB_CACHE": str(HUB), "HF_HUB_OFFLINE": "1", "PIP_NO_INDEX": "1"}
+        self.env = {
+            **{name: value for name, value in os.environ.items() if not name.startswith(("XDG_", "NEXUS_", "HF_"))},
+            "HOME": str(folder / "home"),
+            "PATH": f"{BUILD}:{Path(sys.executable).parent}:{os.defpath}",
+            "NO_COLOR": "1",
+            "HF_HUB_CACHE": str(HUB),
+            "HF_HUB_OFFLINE": "1",
+            "PIP_NO_INDEX": "1",
+        }
         (folder / "home").mkdir()
         shutil.copytree(DOCS / "examples/lora", folder / "docs/examples/lora")
         with socket.create_server(("", 0)) as free:
@@ -158,6 +174,7 @@ def test_the_tutorial(reader):
 def test_the_orders_of_the_page_are_not_in_the_training_data():
     class Text:
         """A tokenizer whose tokens are whole texts."""
+
         eos_token = ""
 
         def encode(self, text):

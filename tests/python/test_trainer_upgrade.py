@@ -23,7 +23,9 @@ class Model(torch.nn.Module):
     def __init__(self):
         super().__init__()
         torch.manual_seed(0)
-        self.net = torch.nn.Sequential(torch.nn.Linear(8, 16), torch.nn.Tanh(), torch.nn.Dropout(0.1), torch.nn.Linear(16, 1))
+        self.net = torch.nn.Sequential(
+            torch.nn.Linear(8, 16), torch.nn.Tanh(), torch.nn.Dropout(0.1), torch.nn.Linear(16, 1)
+        )
         self.batches = 0
 
     def forward(self, x, labels):
@@ -42,8 +44,15 @@ class Model(torch.nn.Module):
 def hugging_face():
     import transformers
 
-    arguments = transformers.TrainingArguments("trainer", per_device_train_batch_size=4, num_train_epochs=2, learning_rate=0.02,
-                                               save_strategy="no", disable_tqdm=True, use_cpu=True)
+    arguments = transformers.TrainingArguments(
+        "trainer",
+        per_device_train_batch_size=4,
+        num_train_epochs=2,
+        learning_rate=0.02,
+        save_strategy="no",
+        disable_tqdm=True,
+        use_cpu=True,
+    )
     trainer = transformers.Trainer(Model(), arguments, train_dataset=SAMPLES)
     nexus.torch.diloco(trainer, every=4)
     trainer.train()
@@ -63,7 +72,10 @@ def lightning():
 
         def configure_optimizers(self):
             optimizer = torch.optim.AdamW(self.parameters(), 0.02)
-            return [optimizer], [StepLR(optimizer, 1, 0.8), {"scheduler": CosineAnnealingLR(optimizer, 200), "interval": "step"}]
+            return [optimizer], [
+                StepLR(optimizer, 1, 0.8),
+                {"scheduler": CosineAnnealingLR(optimizer, 200), "interval": "step"},
+            ]
 
     module, trainer = Module(), lightning.Trainer(max_epochs=2, accelerator="cpu", barebones=True)
     nexus.torch.diloco(trainer, every=4)
@@ -77,9 +89,21 @@ def test_the_next_attempt_continues_with_this_release(cluster, function, is_elas
     pytest.importorskip("transformers" if function is hugging_face else "lightning")
     old, gang = build_release("ff1c2ee2"), {"min": 1, "max": 1, "elastic": True} if is_elastic else {"min": 2}
     choose = f'[ "$NEXUS_ATTEMPT" != 0 ] || export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}"; exec "$@"'
-    command = ["sh", "-c", choose, "sh", sys.executable, "-c", f"{QUICK_START}; import {__name__}; {__name__}.{function.__name__}()"]
-    calm, *_ = cluster.run(function, ranks=gang["min"], gang=gang, command=command, env={"CALM": "1"})  # it keeps its order of the data
-    upgraded = cluster.run(function, ranks=gang["min"], gang=gang, command=command, restart={"attempts": 1, "delay": "100ms"})
+    command = [
+        "sh",
+        "-c",
+        choose,
+        "sh",
+        sys.executable,
+        "-c",
+        f"{QUICK_START}; import {__name__}; {__name__}.{function.__name__}()",
+    ]
+    calm, *_ = cluster.run(
+        function, ranks=gang["min"], gang=gang, command=command, env={"CALM": "1"}
+    )  # it keeps its order of the data
+    upgraded = cluster.run(
+        function, ranks=gang["min"], gang=gang, command=command, restart={"attempts": 1, "delay": "100ms"}
+    )
     pattern = r"^final \d+ \S+" if is_elastic else "^final .*"  # only a fixed job promises the same bits
     for text in upgraded:
         assert re.search(r"(continues at step|joins after) [1-9]", text) and "may differ" not in text, text

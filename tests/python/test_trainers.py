@@ -51,7 +51,7 @@ def check(cluster, function, steps, *arguments):
 
 
 def fail(how, now):
-    """"move": the rank also loses its saved state, as on another worker."""
+    """ "move": the rank also loses its saved state, as on another worker."""
     if how == "move" and now and RANK == 1 and os.environ["NEXUS_ATTEMPT"] == "0":
         lose_files()
     die(how and now)
@@ -79,16 +79,34 @@ def hugging_face(how, stream=False, moment=19):
 
     samples = [{"x": x, "labels": y} for x, y in DATA]
     arguments = transformers.TrainingArguments(
-        "trainer", per_device_train_batch_size=4, gradient_accumulation_steps=3, num_train_epochs=3,
-        max_steps=33 if stream else -1, learning_rate=0.02, eval_strategy="steps", eval_steps=9, save_steps=18,
-        disable_tqdm=True, use_cpu=True)
-    trainer = transformers.Trainer(Model(), arguments, train_dataset=Samples() if stream else samples,
-                                   eval_dataset=samples[:32], callbacks=[Fault()])
+        "trainer",
+        per_device_train_batch_size=4,
+        gradient_accumulation_steps=3,
+        num_train_epochs=3,
+        max_steps=33 if stream else -1,
+        learning_rate=0.02,
+        eval_strategy="steps",
+        eval_steps=9,
+        save_steps=18,
+        disable_tqdm=True,
+        use_cpu=True,
+    )
+    trainer = transformers.Trainer(
+        Model(),
+        arguments,
+        train_dataset=Samples() if stream else samples,
+        eval_dataset=samples[:32],
+        callbacks=[Fault()],
+    )
     connect(trainer, 4)
     trainer.train()
     fail(how, moment is None)
     assert os.path.isdir("trainer/checkpoint-18") == (RANK == 0)
-    show(trainer.model, trainer.state.global_step, [one["step"] for one in trainer.state.log_history if "eval_loss" in one])
+    show(
+        trainer.model,
+        trainer.state.global_step,
+        [one["step"] for one in trainer.state.log_history if "eval_loss" in one],
+    )
 
 
 @needs("transformers")
@@ -119,7 +137,7 @@ def own_loader(how):
 
         def __iter__(self):
             order = torch.randperm(256, generator=torch.Generator().manual_seed(self.epoch))
-            return iter(order.view(32, 8).tolist()[self.skipped:])
+            return iter(order.view(32, 8).tolist()[self.skipped :])
 
     class Loader(DataLoader):
         def set_epoch(self, epoch):
@@ -132,8 +150,12 @@ def own_loader(how):
             return loader
 
     transformers.trainer.skip_first_batches = lambda _, count: trainer.get_train_dataloader(skip_batches=count)
-    trainer = Trainer(Model(), transformers.TrainingArguments("trainer", num_train_epochs=3, learning_rate=0.02,
-                                                              disable_tqdm=True, use_cpu=True, save_strategy="no"))
+    trainer = Trainer(
+        Model(),
+        transformers.TrainingArguments(
+            "trainer", num_train_epochs=3, learning_rate=0.02, disable_tqdm=True, use_cpu=True, save_strategy="no"
+        ),
+    )
     connect(trainer, 4)
     trainer.train()
     show(trainer.model, trainer.state.global_step)
@@ -196,8 +218,14 @@ def lightning(how, stream=False, moment=22):
 
     module, best = Module(), lightning.pytorch.callbacks.ModelCheckpoint(monitor="val/loss")
     average = lightning.pytorch.callbacks.StochasticWeightAveraging(0.01, 1, 2, device="cpu")
-    trainer = lightning.Trainer(max_epochs=3, accumulate_grad_batches=2, accelerator="cpu", enable_progress_bar=False,
-                                default_root_dir="lightning", callbacks=[best, average])
+    trainer = lightning.Trainer(
+        max_epochs=3,
+        accumulate_grad_batches=2,
+        accelerator="cpu",
+        enable_progress_bar=False,
+        default_root_dir="lightning",
+        callbacks=[best, average],
+    )
     connect(trainer, 5)
     loader = DataLoader(Part(), 4) if stream else DataLoader(DATA, 4, shuffle=True)
     trainer.fit(module, loader, DataLoader(DATA, 128))
@@ -213,7 +241,10 @@ def test_lightning(cluster):
     until(lambda: "val/loss" in newest_values(cluster, job))
 
 
-TRAINERS = [pytest.param(hugging_face, 33, marks=needs("transformers")), pytest.param(lightning, 48, marks=needs("lightning"))]
+TRAINERS = [
+    pytest.param(hugging_face, 33, marks=needs("transformers")),
+    pytest.param(lightning, 48, marks=needs("lightning")),
+]
 
 
 @pytest.mark.nightly

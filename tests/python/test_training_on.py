@@ -106,9 +106,18 @@ def hugging_face(script, how):
             return script.find_loss(inputs["x"], inputs["y"], self.optimizer, run.is_void)
 
     arguments = transformers.TrainingArguments(
-        "out", num_train_epochs=script.epochs, per_device_train_batch_size=BATCH, learning_rate=script.rate,
-        max_steps=int(script.epochs * BATCHES) if "steps" in how else -1, weight_decay=script.decay, save_strategy="no",
-        report_to=[], disable_tqdm=True, use_cpu=True, remove_unused_columns=False)
+        "out",
+        num_train_epochs=script.epochs,
+        per_device_train_batch_size=BATCH,
+        learning_rate=script.rate,
+        max_steps=int(script.epochs * BATCHES) if "steps" in how else -1,
+        weight_decay=script.decay,
+        save_strategy="no",
+        report_to=[],
+        disable_tqdm=True,
+        use_cpu=True,
+        remove_unused_columns=False,
+    )
     trainer = Trainer(script.model, arguments, train_dataset=[{"x": x, "y": y} for x, y in DATA])
     run = nexus.torch.diloco(trainer, every=4)
     trainer.train()
@@ -135,8 +144,14 @@ def lightning(script, how):
     trainer.fit(Module(), script.loader)
 
 
-LOOPS = {"lines": lines, "ddp": lines, "steps": steps, "class": explicit, "trainer": hugging_face,
-         "lightning": lightning}
+LOOPS = {
+    "lines": lines,
+    "ddp": lines,
+    "steps": steps,
+    "class": explicit,
+    "trainer": hugging_face,
+    "lightning": lightning,
+}
 
 
 def train(folder, how):
@@ -194,9 +209,25 @@ def list_cases(first, *others):
     return [*([first.split()] if first else []), *(pytest.param(*case.split(), marks=nightly) for case in others)]
 
 
-@pytest.mark.parametrize(("how", "ranks"), list_cases(
-    "lines 1", "lines 2", "lines 1:1", "ddp 2", "steps 2", "steps 1:1", "class 2", "class 1:1", "trainer 1",
-    "trainer 1:1", "trainer-steps 1:1", "lightning 1", "lightning 1:1", "lightning-steps 1"))
+@pytest.mark.parametrize(
+    ("how", "ranks"),
+    list_cases(
+        "lines 1",
+        "lines 2",
+        "lines 1:1",
+        "ddp 2",
+        "steps 2",
+        "steps 1:1",
+        "class 2",
+        "class 1:1",
+        "trainer 1",
+        "trainer 1:1",
+        "trainer-steps 1:1",
+        "lightning 1",
+        "lightning 1:1",
+        "lightning-steps 1",
+    ),
+)
 def test_a_job_that_has_succeeded_trains_on_with_the_changes_of_its_script(cluster, tmp_path, how, ranks):
     jobs, epochs = Jobs(cluster, tmp_path, how, ranks), 2.5 if how.endswith("-steps") else 2
     before = read_sum(jobs.run(epochs=epochs), "last")
@@ -221,8 +252,10 @@ def test_a_job_that_has_succeeded_trains_on_with_the_changes_of_its_script(clust
 
 
 @nightly
-@pytest.mark.parametrize(("how", "ranks"), [case.split() for case in (
-    "lines 1", "lines 2", "lines 1:2", "ddp 2", "class 1", "trainer 1", "lightning 1")])
+@pytest.mark.parametrize(
+    ("how", "ranks"),
+    [case.split() for case in ("lines 1", "lines 2", "lines 1:2", "ddp 2", "class 1", "trainer 1", "lightning 1")],
+)
 def test_a_script_with_fewer_epochs_ends_with_the_trained_model(cluster, tmp_path, how, ranks):
     jobs = Jobs(cluster, tmp_path, how, ranks)
     jobs.start(epochs=1000)

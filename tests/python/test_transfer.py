@@ -28,13 +28,19 @@ SIZE = 20 * MIB
 PYTHON = "import nexus, sys; client = nexus.Client(); "
 CLIENTS = {
     "command": {"submit": [NEXUS, "job", "submit", "job.yaml"], "fetch": [NEXUS, "job", "fetch", "--rank", "0"]},
-    "python": {"submit": [sys.executable, "-c", PYTHON + "print(client.submit('job.yaml').id)"],
-               "fetch": [sys.executable, "-c", PYTHON + "client.job(sys.argv[1]).fetch(sys.argv[2], rank=0)"]},
+    "python": {
+        "submit": [sys.executable, "-c", PYTHON + "print(client.submit('job.yaml').id)"],
+        "fetch": [sys.executable, "-c", PYTHON + "client.job(sys.argv[1]).fetch(sys.argv[2], rank=0)"],
+    },
 }
 both = pytest.mark.parametrize("client", CLIENTS.values(), ids=CLIENTS)
-python_at_night = pytest.mark.parametrize("client", [pytest.param(CLIENTS["command"], id="command"),
-                                                     pytest.param(CLIENTS["python"], id="python",
-                                                                  marks=pytest.mark.nightly)])
+python_at_night = pytest.mark.parametrize(
+    "client",
+    [
+        pytest.param(CLIENTS["command"], id="command"),
+        pytest.param(CLIENTS["python"], id="python", marks=pytest.mark.nightly),
+    ],
+)
 
 
 @pytest.fixture(scope="module")
@@ -250,9 +256,13 @@ def test_a_killed_submission_sends_only_the_rest(cluster, link, client):
     assert filecmp.cmp("data", "out/data", shallow=False)
 
 
-@pytest.mark.parametrize(("first", "second", "stop"),
-                         [("command", "python", signal.SIGKILL),
-                          pytest.param("python", "command", signal.SIGINT, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize(
+    ("first", "second", "stop"),
+    [
+        ("command", "python", signal.SIGKILL),
+        pytest.param("python", "command", signal.SIGINT, marks=pytest.mark.nightly),
+    ],
+)
 def test_an_interrupted_fetch_gets_only_the_rest(cluster, link, first, second, stop):
     job = make_job(cluster)
     process = link.start_until(15 * MIB, [*CLIENTS[first]["fetch"], job, "out"])
@@ -277,7 +287,9 @@ def test_an_interrupted_fetch_gets_only_the_rest(cluster, link, first, second, s
     change("out/data", 100)
     os.utime("out/data", ns=(status.st_atime_ns, status.st_mtime_ns))
     for client in CLIENTS.values():
-        assert "another content" in subprocess.run([*client["fetch"], job, "out"], capture_output=True, text=True).stderr
+        assert (
+            "another content" in subprocess.run([*client["fetch"], job, "out"], capture_output=True, text=True).stderr
+        )
 
 
 @both
@@ -394,8 +406,11 @@ def test_a_pipe_gets_few_plain_lines(capsys, monkeypatch):
         if now <= 20:
             progress.count(moved=MIB)
         progress._tick()
-    assert capsys.readouterr() == ("", "nexus: sending 5%, 5.00 MiB of 100 MiB, 1.00 MiB/s, 1m36s left\n"
-                                       "nexus: sending 20%, 20.0 MiB of 100 MiB, no progress for 15s\n")
+    assert capsys.readouterr() == (
+        "",
+        "nexus: sending 5%, 5.00 MiB of 100 MiB, 1.00 MiB/s, 1m36s left\n"
+        "nexus: sending 20%, 20.0 MiB of 100 MiB, no progress for 15s\n",
+    )
 
 
 def test_the_rate_does_not_count_the_time_of_reading(capsys, monkeypatch):

@@ -8,8 +8,19 @@ from types import SimpleNamespace
 
 import pytest
 from nexus import Invalid, NotFound
-from nexus._client import (authority_file, bundle, hash_cache, ignore, job_backend, module, old_checkpoints, program,
-                           progress, proxy, transfer)
+from nexus._client import (
+    authority_file,
+    bundle,
+    hash_cache,
+    ignore,
+    job_backend,
+    module,
+    old_checkpoints,
+    program,
+    progress,
+    proxy,
+    transfer,
+)
 from nexus._client.requirements import Requirements
 
 TABLES = Path(__file__).absolute().parents[1] / "twins"
@@ -39,8 +50,12 @@ def find_proxy(variables, endpoint):
 
 
 def ignores(folders, path):
-    rules = [rule for folder, text in folders.items() if path.startswith(folder)
-             for rule in ignore.parse(Path(folder), text.encode())]
+    rules = [
+        rule
+        for folder, text in folders.items()
+        if path.startswith(folder)
+        for rule in ignore.parse(Path(folder), text.encode())
+    ]
     return bool(ignore.decide(rules, Path(path), path.endswith("/")))
 
 
@@ -53,8 +68,11 @@ def read_rules(content):
 
 def read_requirements(text, is_toml):
     found = Requirements(text, is_toml)
-    return {"paths": [[named.kind.name.lower(), named.path, named.line, named.is_optional] for named in found.paths],
-            "has_dependencies": found.has_dependencies, "nexus_line": found.nexus_line}
+    return {
+        "paths": [[named.kind.name.lower(), named.path, named.line, named.is_optional] for named in found.paths],
+        "has_dependencies": found.has_dependencies,
+        "nexus_line": found.nexus_line,
+    }
 
 
 def find_interpreter(name, content):
@@ -147,9 +165,14 @@ def test_rule(rule, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     cases = [case for case in read_cases() if case[1] == rule]
     assert cases
-    assert ({place: RULES[rule](*arguments) for place, _, arguments, _ in cases} ==
-            {place: result for place, _, _, result in cases})
+    assert {place: RULES[rule](*arguments) for place, _, arguments, _ in cases} == {
+        place: result for place, _, _, result in cases
+    }
 
 
 def test_a_proxy_without_a_port_keeps_that_of_httpx():
-    assert [proxy.parse("https_proxy", f"{scheme}://proxy").port for scheme in ("http", "https", "socks5")] == [80, 443, 1080]
+    assert [proxy.parse("https_proxy", f"{scheme}://proxy").port for scheme in ("http", "https", "socks5")] == [
+        80,
+        443,
+        1080,
+    ]

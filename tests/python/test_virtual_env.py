@@ -39,11 +39,21 @@ def uv():
 
 def build(folder, python, requirements, wishes="", venv="venv", **variables):
     (folder / "requirements.txt").write_text(requirements)
-    return subprocess.run([python, "-IBu", SCRIPT, "build", "requirements.txt", wishes, folder / venv, folder / "downloads"],
-                          cwd=folder,
-                          env={"HOME": str(folder), "PATH": "/usr/bin:/bin", "PIP_CONFIG_FILE": "/dev/null",
-                               "UV_NO_CONFIG": "1", "UV_HTTP_RETRIES": "0", **variables},
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    return subprocess.run(
+        [python, "-IBu", SCRIPT, "build", "requirements.txt", wishes, folder / venv, folder / "downloads"],
+        cwd=folder,
+        env={
+            "HOME": str(folder),
+            "PATH": "/usr/bin:/bin",
+            "PIP_CONFIG_FILE": "/dev/null",
+            "UV_NO_CONFIG": "1",
+            "UV_HTTP_RETRIES": "0",
+            **variables,
+        },
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    )
 
 
 def make_python(folder):
@@ -62,14 +72,19 @@ def add_pip(packages):
 
 def write_family(folder, version):
     """Writes wheels that depend on each other as those of PyTorch do. Returns their paths."""
+
     def module(name):
         return {f"{name}/__init__.py": f"VERSION = {version}"}
 
-    names = [write_wheel(folder, "torch", version, module("torch"), ["nvidia_blas"]),
-             write_wheel(folder, "nvidia_blas", 1, {"nvidia/blas/libblas.so": ""}),
-             write_wheel(folder, "trainer", version, {**module("trainer"), "trainer/own.so": "libm.so"}, ["torch"])]
-    names += [write_wheel(folder, name, version, {**module(name), f"{name}/_C.so": "libc10.so"}, ["torch"])
-              for name in ("vision", "audio")]
+    names = [
+        write_wheel(folder, "torch", version, module("torch"), ["nvidia_blas"]),
+        write_wheel(folder, "nvidia_blas", 1, {"nvidia/blas/libblas.so": ""}),
+        write_wheel(folder, "trainer", version, {**module("trainer"), "trainer/own.so": "libm.so"}, ["torch"]),
+    ]
+    names += [
+        write_wheel(folder, name, version, {**module(name), f"{name}/_C.so": "libc10.so"}, ["torch"])
+        for name in ("vision", "audio")
+    ]
     return [folder / name for name in names]
 
 
@@ -90,8 +105,10 @@ def test_another_pytorch_hides_what_is_bound_to_the_workers(tmp_path, installer,
         folder.mkdir()
         built = build(folder, python, f"--no-index\n-f {tmp_path}/wheels\n{requirements}", **variables)
         assert built.returncode == 0, built.stdout
-        code = ("import importlib.util as u; print(*[u.find_spec(name) and __import__(name).VERSION "
-                "for name in ('torch', 'vision', 'audio', 'trainer')])")
+        code = (
+            "import importlib.util as u; print(*[u.find_spec(name) and __import__(name).VERSION "
+            "for name in ('torch', 'vision', 'audio', 'trainer')])"
+        )
         versions = subprocess.check_output([folder / "venv/bin/python", "-Ic", code], text=True).strip()
         return versions, len(list(folder.glob("venv/lib/*/site-packages/nvidia/blas/libblas.so"))), built.stdout
 
@@ -118,9 +135,11 @@ def index(tmp_path_factory):
     folder = tmp_path_factory.mktemp("index")
     write_wheel(folder / "tool", "tool", 1, {"tool.py": ""})
     new = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
-    for options in ("-subj /CN=firewall -keyout ca.key -out ca.pem",
-                    "-subj /CN=index -keyout own.key -out own.pem -CA ca.pem -CAkey ca.key "
-                    "-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"):
+    for options in (
+        "-subj /CN=firewall -keyout ca.key -out ca.pem",
+        "-subj /CN=index -keyout own.key -out own.pem -CA ca.pem -CAkey ca.key "
+        "-addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE",
+    ):
         subprocess.run(f"{new} {options}".split(), cwd=folder, check=True, capture_output=True)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(folder / "own.pem", folder / "own.key")
@@ -176,8 +195,12 @@ def mirror(tmp_path):
     """Serves the folder tmp_path/mirror as indexes. As a proxy, it answers for every host from that folder, too."""
     asked = []
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    subprocess.run("openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=any -keyout key -out pem".split(),
-                   cwd=tmp_path, check=True, capture_output=True)
+    subprocess.run(
+        "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=any -keyout key -out pem".split(),
+        cwd=tmp_path,
+        check=True,
+        capture_output=True,
+    )
     context.load_cert_chain(tmp_path / "pem", tmp_path / "key")
 
     class Handler(http.server.SimpleHTTPRequestHandler):
@@ -227,13 +250,18 @@ def test_uv_is_fetched_once_and_a_new_line_downloads_only_what_is_new(tmp_path, 
     mirror.asked.clear()
     second = build(tmp_path, python, "large\nsmall\n", **variables)
     assert second.returncode == 0, second.stdout
-    assert {path.split("/")[2] for verb, path, code, _ in mirror.asked
-            if (verb, code) == ("GET", 200) and path.endswith(".whl")} == {"small"}
+    assert {
+        path.split("/")[2]
+        for verb, path, code, _ in mirror.asked
+        if (verb, code) == ("GET", 200) and path.endswith(".whl")
+    } == {"small"}
     assert find_version(tmp_path, "large") == "1"
 
 
-@pytest.mark.parametrize(("program", "said"), [(None, "cannot fetch uv from 127.0.0.1: HTTP Error 404"),
-                                               ('[ "$1" = --version ]', "using uv")])
+@pytest.mark.parametrize(
+    ("program", "said"),
+    [(None, "cannot fetch uv from 127.0.0.1: HTTP Error 404"), ('[ "$1" = --version ]', "using uv")],
+)
 def test_pip_installs_if_the_fetched_uv_does_not(tmp_path, mirror, program, said):
     python, packages = make_python(tmp_path / "python")
     add_pip(packages)
@@ -250,19 +278,28 @@ def test_a_typo_ends_at_once_and_the_environment_has_pip(tmp_path, uv, mirror):
     python, _ = make_python(tmp_path / "python")
     offer_uv(mirror.folder / "usual", f'exec {uv}/uv "$@"')
     built = build(tmp_path, python, "tpyo\n", **mirror.variables)
-    assert built.returncode == 1 and "tpyo was not found" in built.stdout and "using pip" not in built.stdout, built.stdout
+    assert built.returncode == 1 and "tpyo was not found" in built.stdout and "using pip" not in built.stdout, (
+        built.stdout
+    )
     assert next(tmp_path.glob("venv/lib/*/site-packages/pip-*/INSTALLER")).read_text().strip() == "uv"
     assert str(tmp_path / "venv") in subprocess.check_output([tmp_path / "venv/bin/pip", "--version"], text=True)
 
 
 def test_the_newest_tested_uv_for_this_machine_is_chosen():
     def page(*names):
-        return "".join(f'<a href="../f/uv-{name}.whl#sha256=1" {rest}>x</a>' for name, _, rest in (x.partition(" ") for x in names))
+        return "".join(
+            f'<a href="../f/uv-{name}.whl#sha256=1" {rest}>x</a>' for name, _, rest in (x.partition(" ") for x in names)
+        )
 
-    names = ["0.9.30-py3-none-musllinux_1_1_x86_64", "0.12.3-py3-none-manylinux_2_17_x86_64.manylinux2014_x86_64",
-             "0.12.3-py3-none-musllinux_1_1_x86_64", "0.12.4-py3-none-musllinux_1_1_x86_64 data-yanked=''",
-             "0.12.5-py3-none-macosx_10_12_x86_64", "0.13.0-py3-none-musllinux_1_1_x86_64",
-             "0.14.0-py3-none-manylinux_2_17_aarch64.manylinux2014_aarch64.musllinux_1_1_aarch64"]
+    names = [
+        "0.9.30-py3-none-musllinux_1_1_x86_64",
+        "0.12.3-py3-none-manylinux_2_17_x86_64.manylinux2014_x86_64",
+        "0.12.3-py3-none-musllinux_1_1_x86_64",
+        "0.12.4-py3-none-musllinux_1_1_x86_64 data-yanked=''",
+        "0.12.5-py3-none-macosx_10_12_x86_64",
+        "0.13.0-py3-none-musllinux_1_1_x86_64",
+        "0.14.0-py3-none-manylinux_2_17_aarch64.manylinux2014_aarch64.musllinux_1_1_aarch64",
+    ]
     assert choose_wheel(page(*names), "x86_64") == f"../f/uv-{names[2]}.whl#sha256=1"
     assert choose_wheel(page(*names), "aarch64") == f"../f/uv-{names[-1]}.whl#sha256=1"
     assert choose_wheel(page(*names), "riscv64") is None
@@ -282,30 +319,40 @@ def test_the_index_in_the_file_overrules_the_workers_mirror(tmp_path, uv, mirror
 # ---- the build of PyTorch ----
 
 
-@pytest.mark.parametrize(("driver", "card", "machine", "choices"), [
-    (580, (9, 0), "x86_64", []),
-    (570, (9, 0), "x86_64", ["auto", "torch<2.11"]),
-    (580, (7, 0), "x86_64", ["cu126", "torch<2.11"]),
-    (535, (6, 1), "x86_64", ["cu126", "torch<2.8"]),
-    (470, (7, 0), "x86_64", ["auto"]),
-    (580, None, "aarch64", ["auto"])])
+@pytest.mark.parametrize(
+    ("driver", "card", "machine", "choices"),
+    [
+        (580, (9, 0), "x86_64", []),
+        (570, (9, 0), "x86_64", ["auto", "torch<2.11"]),
+        (580, (7, 0), "x86_64", ["cu126", "torch<2.11"]),
+        (535, (6, 1), "x86_64", ["cu126", "torch<2.8"]),
+        (470, (7, 0), "x86_64", ["auto"]),
+        (580, None, "aarch64", ["auto"]),
+    ],
+)
 def test_the_choices_follow_driver_and_card(driver, card, machine, choices):
     assert torch_build.choose_for_cuda(driver, card, machine) == choices
 
 
-@pytest.mark.skipif(platform.machine() != "x86_64" or bool(torch_build.describe_driver()), reason="it pretends other GPUs")
-@pytest.mark.parametrize(("gpus", "driver", "builds", "lines", "variables", "version"), [
-    ("", "", "cpu cu126", "torch", {}, "2.16+cpu"),
-    ("", "", "", "torch", {}, "2.14"),
-    ("", "", "cpu", "torch", {"UV_TORCH_BACKEND": "none"}, "2.14"),
-    ("", "", "cpu", "-f .\ntorch", {}, "2.14"),
-    ("ok", "580.1", "cpu cu126", "torch", {}, "2.14"),
-    ("ok old", "580.1", "cpu cu126", "torch", {}, "2.14+cu126"),
-    ("ok", "550.1", "cpu cu126", "torch", {}, "2.14+cu126"),
-    ("ok", "550.1", "cpu cu126", "torch", {"UV_TORCH_BACKEND": "auto"}, "2.14+cu126"),
-    ("ok", "470.1", "cpu cu118 cu126", "torch", {}, "2.7+cu118"),
-    ("ok", "570.1", "cpu cu126 cu128", "torch>=2.11", {}, "2.11+cu128"),
-    ("ok", "550.1", "cpu", "torch", {}, "2.10")])
+@pytest.mark.skipif(
+    platform.machine() != "x86_64" or bool(torch_build.describe_driver()), reason="it pretends other GPUs"
+)
+@pytest.mark.parametrize(
+    ("gpus", "driver", "builds", "lines", "variables", "version"),
+    [
+        ("", "", "cpu cu126", "torch", {}, "2.16+cpu"),
+        ("", "", "", "torch", {}, "2.14"),
+        ("", "", "cpu", "torch", {"UV_TORCH_BACKEND": "none"}, "2.14"),
+        ("", "", "cpu", "-f .\ntorch", {}, "2.14"),
+        ("ok", "580.1", "cpu cu126", "torch", {}, "2.14"),
+        ("ok old", "580.1", "cpu cu126", "torch", {}, "2.14+cu126"),
+        ("ok", "550.1", "cpu cu126", "torch", {}, "2.14+cu126"),
+        ("ok", "550.1", "cpu cu126", "torch", {"UV_TORCH_BACKEND": "auto"}, "2.14+cu126"),
+        ("ok", "470.1", "cpu cu118 cu126", "torch", {}, "2.7+cu118"),
+        ("ok", "570.1", "cpu cu126 cu128", "torch>=2.11", {}, "2.11+cu128"),
+        ("ok", "550.1", "cpu", "torch", {}, "2.10"),
+    ],
+)
 def test_pytorch_suits_the_worker(tmp_path, uv, mirror, gpus, driver, builds, lines, variables, version):
     """NVML is the test double of tests/doubles. As in PyTorch's index, the builds for CUDA 11 and 12 have ended."""
     newest = {"cpu": "2.16", "cu118": "2.7", "cu126": "2.14", "cu128": "2.11"}
@@ -317,8 +364,12 @@ def test_pytorch_suits_the_worker(tmp_path, uv, mirror, gpus, driver, builds, li
         offer(mirror.folder / "whl" / name, "torch", f"{newest[name]}+{name}")
     (tmp_path / "gpus").write_text(gpus)
     if gpus:
-        variables = {"UV_CUDA_DRIVER_VERSION": driver, "NEXUS_TEST_GPUS": str(tmp_path / "gpus"),
-                     "LD_LIBRARY_PATH": os.environ["NEXUS_BUILD"] + "/tests/doubles", **variables}
+        variables = {
+            "UV_CUDA_DRIVER_VERSION": driver,
+            "NEXUS_TEST_GPUS": str(tmp_path / "gpus"),
+            "LD_LIBRARY_PATH": os.environ["NEXUS_BUILD"] + "/tests/doubles",
+            **variables,
+        }
     built = build(tmp_path, python, lines, "gpus" * bool(gpus), PATH=uv, **mirror.variables, **variables)
     assert built.returncode == 0, built.stdout
     assert find_version(tmp_path, "torch") == version, built.stdout
@@ -328,13 +379,30 @@ def test_pytorch_suits_the_worker(tmp_path, uv, mirror, gpus, driver, builds, li
 # ---- progress ----
 
 
-@pytest.mark.parametrize(("lines", "phase"), [
-    ([], ""),
-    (["Resolved 31 packages in 1s", "Downloading torch (502.3MiB)", "Downloading nvidia-cudnn (1.2GiB)",
-      "Downloading numpy (16.0MiB)", " Downloaded nvidia-cudnn"], ": 31 packages, 1.50 GiB so far; downloads torch (502 MiB) and 1 more"),
-    (["Resolved 1 package in 1s", "Downloading torch (502.3MiB)", "Prepared 1 package in 9s"], ": 1 package, 1.50 GiB so far; compiles them"),
-    (["Collecting torch", "  Downloading https://host/p/torch-2.14-cp311-linux.whl (530.0 MB)"],
-     ": 1 package, 1.50 GiB so far; downloads torch (530 MiB)")])
+@pytest.mark.parametrize(
+    ("lines", "phase"),
+    [
+        ([], ""),
+        (
+            [
+                "Resolved 31 packages in 1s",
+                "Downloading torch (502.3MiB)",
+                "Downloading nvidia-cudnn (1.2GiB)",
+                "Downloading numpy (16.0MiB)",
+                " Downloaded nvidia-cudnn",
+            ],
+            ": 31 packages, 1.50 GiB so far; downloads torch (502 MiB) and 1 more",
+        ),
+        (
+            ["Resolved 1 package in 1s", "Downloading torch (502.3MiB)", "Prepared 1 package in 9s"],
+            ": 1 package, 1.50 GiB so far; compiles them",
+        ),
+        (
+            ["Collecting torch", "  Downloading https://host/p/torch-2.14-cp311-linux.whl (530.0 MB)"],
+            ": 1 package, 1.50 GiB so far; downloads torch (530 MiB)",
+        ),
+    ],
+)
 def test_the_phase_has_packages_and_bytes(lines, phase):
     state = progress.Progress()
     for line in lines:
@@ -345,8 +413,10 @@ def test_the_phase_has_packages_and_bytes(lines, phase):
 # ---- an old Python ----
 
 
-@pytest.mark.parametrize(("cause", "wishes", "has_newer", "status"), [
-    ("uv", "", True, 0), ("pip", "", True, 0), ("tag", "", True, 0), ("uv", "named", True, 1), ("uv", "", False, 69)])
+@pytest.mark.parametrize(
+    ("cause", "wishes", "has_newer", "status"),
+    [("uv", "", True, 0), ("pip", "", True, 0), ("tag", "", True, 0), ("uv", "named", True, 1), ("uv", "", False, 69)],
+)
 def test_requirements_that_need_a_newer_python_get_it(tmp_path, uv, cause, wishes, has_newer, status):
     """The newer Pythons are test doubles, which print their arguments. The next one is still too old."""
     python, packages = make_python(tmp_path / "python")
@@ -360,24 +430,35 @@ def test_requirements_that_need_a_newer_python_get_it(tmp_path, uv, cause, wishe
     for double in (tmp_path / f"bin/python3.{one}" for one in range(minor - 1, minor + has_newer)):
         double.write_text(f'#!/bin/sh\necho {double.name} "$@"\n')
         double.chmod(0o755)
-    built = build(tmp_path, python, "--no-index\n-f .\ntool==1\n", wishes, PATH=f"{tmp_path}/bin:{uv}",
-                  UV_OFFLINE="1", NEXUS_INSTALLER=cause)
+    built = build(
+        tmp_path,
+        python,
+        "--no-index\n-f .\ntool==1\n",
+        wishes,
+        PATH=f"{tmp_path}/bin:{uv}",
+        UV_OFFLINE="1",
+        NEXUS_INSTALLER=cause,
+    )
     assert built.returncode == status, built.stdout
     said = f"need Python 3.{minor} or newer" if status else f"python3.{minor} -Iu {SCRIPT} build requirements.txt named"
     assert said in built.stdout.splitlines()[-1], built.stdout
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(("old", "wishes", "lines", "is_offered", "version"), [
-    ("3.6", "", "tool", True, "new"),
-    ("3.6", "", "tool", False, None),
-    ("3.6", "named", "tool", True, None),
-    ("3.9", "nexus", "tool", True, "new"),
-    ("3.9", "nexus", "tool", False, "old"),
-    ("3.9", "", "tool", True, "old"),
-    ("3.10", "nexus", "tool", True, "old"),
-    ("3.10", "nexus", "tool\nmodern", True, "new"),
-    ("3.9", "", "tool\nmissing; python_version < '3.10'", True, "new")])
+@pytest.mark.parametrize(
+    ("old", "wishes", "lines", "is_offered", "version"),
+    [
+        ("3.6", "", "tool", True, "new"),
+        ("3.6", "", "tool", False, None),
+        ("3.6", "named", "tool", True, None),
+        ("3.9", "nexus", "tool", True, "new"),
+        ("3.9", "nexus", "tool", False, "old"),
+        ("3.9", "", "tool", True, "old"),
+        ("3.10", "nexus", "tool", True, "old"),
+        ("3.10", "nexus", "tool\nmodern", True, "new"),
+        ("3.9", "", "tool\nmissing; python_version < '3.10'", True, "new"),
+    ],
+)
 def test_a_newer_python_is_fetched_if_the_job_needs_it(tmp_path, uv, mirror, old, wishes, lines, is_offered, version):
     """What uv downloads is a test double: a copy of Debian's python3."""
     found = subprocess.run([ROOT / "tests/conda", f"python{old}"], capture_output=True, text=True)
@@ -389,16 +470,35 @@ def test_a_newer_python_is_fetched_if_the_job_needs_it(tmp_path, uv, mirror, old
     with tarfile.open(tmp_path / "python.tar.gz", "w:gz", compresslevel=1, dereference=True) as archive:
         for name in ("bin/python3", "bin/python3.12"):
             archive.add("/usr/bin/python3", f"python/{name}")
-        archive.add(next(Path("/usr/lib").glob("python3*/_sysconfigdata__*")).resolve(),
-                    "python/lib/python3.12/_sysconfigdata__x.py")
-    download = {"name": "cpython", "arch": {"family": platform.machine(), "variant": None}, "os": "linux", "libc": "gnu",
-                "major": 3, "minor": 12, "patch": 1, "prerelease": "", "variant": None, "url": f"{mirror.url}/python.tar.gz",
-                "sha256": hashlib.sha256((tmp_path / "python.tar.gz").read_bytes()).hexdigest()}
+        archive.add(
+            next(Path("/usr/lib").glob("python3*/_sysconfigdata__*")).resolve(),
+            "python/lib/python3.12/_sysconfigdata__x.py",
+        )
+    download = {
+        "name": "cpython",
+        "arch": {"family": platform.machine(), "variant": None},
+        "os": "linux",
+        "libc": "gnu",
+        "major": 3,
+        "minor": 12,
+        "patch": 1,
+        "prerelease": "",
+        "variant": None,
+        "url": f"{mirror.url}/python.tar.gz",
+        "sha256": hashlib.sha256((tmp_path / "python.tar.gz").read_bytes()).hexdigest(),
+    }
     (tmp_path / "pythons.json").write_text(json.dumps({"cpython-3.12.1": download}))
     if is_offered:
         (tmp_path / "python.tar.gz").rename(mirror.folder / "python.tar.gz")
-    built = build(tmp_path, found.stdout.strip() + "/bin/python3", lines, wishes, PATH="/nowhere",
-                  UV_PYTHON_DOWNLOADS_JSON_URL=str(tmp_path / "pythons.json"), **mirror.variables)
+    built = build(
+        tmp_path,
+        found.stdout.strip() + "/bin/python3",
+        lines,
+        wishes,
+        PATH="/nowhere",
+        UV_PYTHON_DOWNLOADS_JSON_URL=str(tmp_path / "pythons.json"),
+        **mirror.variables,
+    )
     if not version:
         assert built.returncode == 69 and "Python 3." in built.stdout.splitlines()[-1], built.stdout
         return

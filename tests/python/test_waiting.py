@@ -32,7 +32,9 @@ def until(read, pattern):
 def test_a_deadlock_is_named_everywhere(cluster):
     job = cluster.submit(deadlock)
     call = r"\(no send with tag 7 yet\) in receive of communicator"
-    top = until(lambda: cluster.nexus("job", "top", job), rf"^Rank \d has waited \w+ for rank \d {call}.*All ranks wait")
+    top = until(
+        lambda: cluster.nexus("job", "top", job), rf"^Rank \d has waited \w+ for rank \d {call}.*All ranks wait"
+    )
     assert "ggregator" not in top and "round" not in top
     both = "".join(rf"(?=.*rank {rank}, \w+: for rank {1 - rank} {call})" for rank in (0, 1))
     assert re.search(both, top, re.DOTALL), top

@@ -10,8 +10,13 @@ import pytest
 import yaml
 from conftest import Cluster
 
-HEADERS = {"Host": "localhost", "Connection": "keep-alive, Upgrade", "Upgrade": "WebSocket",
-           "Sec-WebSocket-Version": "13", "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ=="}
+HEADERS = {
+    "Host": "localhost",
+    "Connection": "keep-alive, Upgrade",
+    "Upgrade": "WebSocket",
+    "Sec-WebSocket-Version": "13",
+    "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ==",
+}
 GREETING = b"\xff" + bytes(8) + b"\x7f\x03\x00" + b"CURVE".ljust(52, b"\0")
 BINARY, CLOSE, PING, PONG = 0x82, 0x88, 0x89, 0x8A
 
@@ -69,27 +74,35 @@ def test_curvezmq_works_inside(port):
         assert peer.input.read() == b""
 
 
-@pytest.mark.parametrize(("request_", "reason"), [
-    ({"start": "POST /api/v1/tunnel HTTP/1.1"}, "send GET"),
-    ({"start": "GET /api/v1/tunnel HTTP/1.0"}, "HTTP/1.1"),
-    ({"changes": {"Upgrade": "h2c"}}, "Upgrade: websocket"),
-    ({"changes": {"Connection": "keep-alive"}}, "a reverse proxy must pass these on"),
-    ({"changes": {"Sec-WebSocket-Version": "8"}}, "expected 13"),
-    ({"changes": {"Sec-WebSocket-Key": "c2hvcnQ="}}, "16 bytes"),
-    ({"changes": {"Content-Length": "1"}}, "no body"),
-    ({"changes": {"X-Nexus-Padding": "0" * 3001}}, "at most"),
-    ({"after": b"\x82"}, "after the response")])
+@pytest.mark.parametrize(
+    ("request_", "reason"),
+    [
+        ({"start": "POST /api/v1/tunnel HTTP/1.1"}, "send GET"),
+        ({"start": "GET /api/v1/tunnel HTTP/1.0"}, "HTTP/1.1"),
+        ({"changes": {"Upgrade": "h2c"}}, "Upgrade: websocket"),
+        ({"changes": {"Connection": "keep-alive"}}, "a reverse proxy must pass these on"),
+        ({"changes": {"Sec-WebSocket-Version": "8"}}, "expected 13"),
+        ({"changes": {"Sec-WebSocket-Key": "c2hvcnQ="}}, "16 bytes"),
+        ({"changes": {"Content-Length": "1"}}, "no body"),
+        ({"changes": {"X-Nexus-Padding": "0" * 3001}}, "at most"),
+        ({"after": b"\x82"}, "after the response"),
+    ],
+)
 def test_wrong_requests_are_refused(port, request_, reason):
     with contextlib.closing(Peer(port, **request_)) as peer:
         assert peer.head.startswith("HTTP/1.1 400 ")
         assert reason in peer.input.read().decode()
 
 
-@pytest.mark.parametrize(("kind", "content", "status"), [
-    (0x81, b"text", 1003),
-    (0xC2, b"compressed", 1002),
-    (BINARY, b"GET /livez HTTP/1.1\r\n\r\n", 1000),  # the API is not served inside
-    (BINARY, b"NXT1" + bytes(32), 1000)])  # nobody has this ticket
+@pytest.mark.parametrize(
+    ("kind", "content", "status"),
+    [
+        (0x81, b"text", 1003),
+        (0xC2, b"compressed", 1002),
+        (BINARY, b"GET /livez HTTP/1.1\r\n\r\n", 1000),  # the API is not served inside
+        (BINARY, b"NXT1" + bytes(32), 1000),
+    ],
+)  # nobody has this ticket
 def test_wrong_content_ends_it(port, kind, content, status):
     with contextlib.closing(Peer(port)) as peer:
         peer.send(kind, content)

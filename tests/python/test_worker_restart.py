@@ -41,8 +41,13 @@ def pid_of(cluster: Cluster, worker: str) -> int:
 
 
 def refusal(cluster: Cluster, *arguments: str) -> str:
-    done = subprocess.run([NEXUS, "worker", *arguments], capture_output=True, text=True, timeout=120,
-                          env={**os.environ, "NEXUS_DIR": str(cluster)})
+    done = subprocess.run(
+        [NEXUS, "worker", *arguments],
+        capture_output=True,
+        text=True,
+        timeout=120,
+        env={**os.environ, "NEXUS_DIR": str(cluster)},
+    )
     assert done.returncode != 0, done.stdout
     return done.stderr
 
@@ -138,9 +143,12 @@ def end_meanwhile(folder: str) -> None:
 def test_a_rank_ends_during_a_slow_restart(cluster: Cluster, tmp_path: Path) -> None:
     """The new program is another file. It starts after the rank's end, and later than a silent worker is lost."""
     job, worker = start(cluster, end_meanwhile, tmp_path, outputs=["result"])
-    with installed(cluster, after_check(f"""touch {tmp_path}/away; sleep 4
+    with installed(
+        cluster,
+        after_check(f"""touch {tmp_path}/away; sleep 4
                                             while [ -e /proc/$(cat {tmp_path}/pid) ]; do sleep 0.1; done
-                                            exec {NEXUS} "$@" """)):
+                                            exec {NEXUS} "$@" """),
+    ):
         assert restart(cluster, worker) == 1
     assert Path(f"/proc/{pid_of(cluster, worker)}/exe").samefile(NEXUS)
     assert cluster.wait(job) == "failed"
@@ -283,10 +291,15 @@ def test_an_embedded_worker_refuses(cluster: Cluster, tmp_path: Path) -> None:
     text = (cluster / "w1" / "worker.yaml").read_text().replace(str(cluster / "w1"), str(tmp_path / "dir"))
     text = re.sub(r"(?m)^token: .*", f"token: {tmp_path}/token", re.sub(r"(?m)^name: .*", "name: inside", text))
     (tmp_path / "worker.yaml").write_text(text)
-    with subprocess.Popen([sys.executable, "-c", EMBEDS, BUILD / "libnexus.so", tmp_path / "worker.yaml"],
-                          stdin=subprocess.PIPE) as program:
+    with subprocess.Popen(
+        [sys.executable, "-c", EMBEDS, BUILD / "libnexus.so", tmp_path / "worker.yaml"], stdin=subprocess.PIPE
+    ) as program:
         try:
-            until(lambda: re.search(r'"features": ?[1-9]', cluster.nexus("worker", "show", "inside", "--json", check=False)))
+            until(
+                lambda: re.search(
+                    r'"features": ?[1-9]', cluster.nexus("worker", "show", "inside", "--json", check=False)
+                )
+            )
             assert "another program embeds it" in refusal(cluster, "restart", "inside")
             assert "cannot restart itself" in refusal(cluster, "reload", str(tmp_path / "dir"))
             assert program.poll() is None
@@ -326,12 +339,24 @@ def train(stop: str, steps: int, codec: str) -> None:
     print("result", step, digest.hexdigest())
 
 
-@pytest.mark.parametrize(("replicas", "codec"), [(1, "int8"), pytest.param(2, "none", marks=pytest.mark.nightly),
-                                                 pytest.param(2, "int8", marks=pytest.mark.nightly),
-                                                 pytest.param(1, "none", marks=pytest.mark.nightly)])
+@pytest.mark.parametrize(
+    ("replicas", "codec"),
+    [
+        (1, "int8"),
+        pytest.param(2, "none", marks=pytest.mark.nightly),
+        pytest.param(2, "int8", marks=pytest.mark.nightly),
+        pytest.param(1, "none", marks=pytest.mark.nightly),
+    ],
+)
 def test_a_training_has_the_same_bits(cluster: Cluster, tmp_path: Path, replicas: int, codec: str) -> None:
-    assert_same_bits(cluster, train, tmp_path / "stop", codec, ranks=4,
-                     aggregation={"shards": 2, "replicas": replicas, "codec": codec, "chunk_size": "64KiB"})
+    assert_same_bits(
+        cluster,
+        train,
+        tmp_path / "stop",
+        codec,
+        ranks=4,
+        aggregation={"shards": 2, "replicas": replicas, "codec": codec, "chunk_size": "64KiB"},
+    )
 
 
 def merge(stop: str, steps: int, codec: str) -> None:
@@ -348,8 +373,18 @@ def merge(stop: str, steps: int, codec: str) -> None:
         if group.rank == 0 and stop and os.path.exists(stop):
             Path(f"{stop}.{step}").touch()  # rank 1 sees it after this round
         sent = base + random.standard_normal(base.size, numpy.float32)
-        merged = group.merge(base, sent, name="model", learning_rate=0.7, momentum=0.7, codec=codec, timeline=1,
-                             round=step, grace=600, expected=range(2)).wait()
+        merged = group.merge(
+            base,
+            sent,
+            name="model",
+            learning_rate=0.7,
+            momentum=0.7,
+            codec=codec,
+            timeline=1,
+            round=step,
+            grace=600,
+            expected=range(2),
+        ).wait()
         assert merged == nexus.Merged(step, late=False, rejected=False)
         print("step", step)
         if step == steps or (stop and os.path.exists(f"{stop}.{step}")):
@@ -360,8 +395,15 @@ def merge(stop: str, steps: int, codec: str) -> None:
 @pytest.mark.parametrize(("replicas", "codec"), [(1, "int8"), pytest.param(2, "none", marks=pytest.mark.nightly)])
 def test_an_elastic_job_keeps_its_momentum(cluster: Cluster, tmp_path: Path, replicas: int, codec: str) -> None:
     """A mean that is encoded for a second copy is rounded at random, so that has no fixed bits."""
-    assert_same_bits(cluster, merge, tmp_path / "stop", codec, ranks=2, gang={"min": 2, "max": 2, "elastic": True},
-                     aggregation={"shards": 2, "replicas": replicas, "chunk_size": "64KiB"})
+    assert_same_bits(
+        cluster,
+        merge,
+        tmp_path / "stop",
+        codec,
+        ranks=2,
+        gang={"min": 2, "max": 2, "elastic": True},
+        aggregation={"shards": 2, "replicas": replicas, "chunk_size": "64KiB"},
+    )
 
 
 def come_late(folder: str) -> None:

@@ -45,5 +45,13 @@ def train(stop: str, steps: int, backend: str) -> None:
 
 @pytest.mark.parametrize("backend", ["nexus", "gloo"])
 def test_same_bits(own_cluster: Cluster, tmp_path: Path, backend: str) -> None:  # noqa: F811
-    assert_same_bits(own_cluster, train, tmp_path / "stop", backend, ranks=2, launch="torchrun",
-                     aggregation={"shards": 0}, resources={"cpu": 3})
+    assert_same_bits(
+        own_cluster,
+        train,
+        tmp_path / "stop",
+        backend,
+        ranks=2,
+        launch="torchrun",
+        aggregation={"shards": 0},
+        resources={"cpu": 3},
+    )

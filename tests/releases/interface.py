@@ -17,12 +17,23 @@ from collections.abc import Iterator
 from pathlib import Path
 
 #: The records that users write or read as files.
-FILES = ["master_config", "worker_config", "client_config", "local_cluster", "job_spec", "task_file",
-         "plugin_file"]
+FILES = ["master_config", "worker_config", "client_config", "local_cluster", "job_spec", "task_file", "plugin_file"]
 #: The Python modules that users import.
-MODULES = ["nexus", "nexus.api", "nexus.client", "nexus.errors", "nexus.group", "nexus.jobs", "nexus.loomos",
-           "nexus.loomnode.worker", "nexus.master.coordinator", "nexus.node", "nexus.plugin", "nexus.torch",
-           "loomos_sdk"]
+MODULES = [
+    "nexus",
+    "nexus.api",
+    "nexus.client",
+    "nexus.errors",
+    "nexus.group",
+    "nexus.jobs",
+    "nexus.loomos",
+    "nexus.loomnode.worker",
+    "nexus.master.coordinator",
+    "nexus.node",
+    "nexus.plugin",
+    "nexus.torch",
+    "loomos_sdk",
+]
 #: The highest .since of the fields of each release.
 SINCE = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3, "0.4.0": 4}
 
@@ -52,8 +63,10 @@ def commands(build: Path, sections: Sections) -> Iterator[str]:
         for letter, flag, value in re.findall(r"^  (?:(-\w), |    )(--[\w-]+)( \S)?", text, re.MULTILINE):
             yield from (f"{name}: {one}{' VALUE' if value else ''}" for one in (letter, flag) if one)
         for option, meaning in rows(sections[heading]):
-            yield from (f"{name}: {one}{' VALUE' if re.match(r'`--[a-z-]+ ', option) else ''}"
-                        for one in re.findall(r"Former name: `(.*?)`", meaning))
+            yield from (
+                f"{name}: {one}{' VALUE' if re.match(r'`--[a-z-]+ ', option) else ''}"
+                for one in re.findall(r"Former name: `(.*?)`", meaning)
+            )
         yield from (f"environment: {one}" for one in re.findall(r"(?:NEXUS|LOOMOS)_[A-Z_]+", text))
 
 
@@ -163,8 +176,16 @@ def header(build: Path) -> Iterator[str]:
         for value in set(re.findall(r"NEXUS_\w+", body)) - {"NEXUS_CODES"}:  # that one only counts
             lines.append(f'printf ("{name}: {value} = %d\\n", {value});')
     with tempfile.TemporaryDirectory() as folder:
-        output("cc", include, "-o", f"{folder}/measure", "-x", "c", "-",
-               text="#include <nexus.h>\n#include <stdio.h>\nint main (void) {" + "\n".join(lines) + "}")
+        output(
+            "cc",
+            include,
+            "-o",
+            f"{folder}/measure",
+            "-x",
+            "c",
+            "-",
+            text="#include <nexus.h>\n#include <stdio.h>\nint main (void) {" + "\n".join(lines) + "}",
+        )
         yield from output(f"{folder}/measure").splitlines()
 
 
@@ -196,8 +217,9 @@ def members(owner, kind) -> Iterator[str]:
         for name in [*vars(base), *vars(base).get("__annotations__", ())]:
             member = getattr(kind, name, None)
             is_function = inspect.isfunction(member) or inspect.ismethod(member)
-            if name.startswith("_") and not (is_function and name in ("__init__", "__call__", "__enter__",
-                                                                      "__aenter__", "__iter__")):
+            if name.startswith("_") and not (
+                is_function and name in ("__init__", "__call__", "__enter__", "__aenter__", "__iter__")
+            ):
                 continue
             yield f"{owner}: {name}"
             if is_function and kind.__module__ != "nexus.api":  # programs only read these records
@@ -210,8 +232,11 @@ def python(build: Path) -> Iterator[str]:
     sys.path.insert(0, str(build / "python"))
     described = set()
     for module in map(importlib.import_module, MODULES):
-        own = [name for name, thing in vars(module).items()
-               if not name.startswith("_") and getattr(thing, "__module__", None) == module.__name__]
+        own = [
+            name
+            for name, thing in vars(module).items()
+            if not name.startswith("_") and getattr(thing, "__module__", None) == module.__name__
+        ]
         for name in getattr(module, "__all__", own):
             thing = getattr(module, name)
             yield f"{module.__name__}: {name}"

@@ -23,7 +23,10 @@ for x, y in loader:
     optimizer.step()
     scheduler.step()
     moment = optimizer.state[model.weight]["exp_avg"]
-    print(f"step {scheduler.last_epoch} rate {optimizer.param_groups[0]['lr']:.4f} "
-          f"weight {model.weight.sum():.4f} moment {moment.sum():.4f}", flush=True)
+    print(
+        f"step {scheduler.last_epoch} rate {optimizer.param_groups[0]['lr']:.4f} "
+        f"weight {model.weight.sum():.4f} moment {moment.sum():.4f}",
+        flush=True,
+    )
     if scheduler.last_epoch == 10 and os.environ["NEXUS_ATTEMPT"] == "0":
         signal.pause()

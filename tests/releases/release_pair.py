@@ -20,14 +20,16 @@ steps = torch.zeros((), dtype=torch.int64)
 if os.environ["NEXUS_JOB_ID"].startswith("replica"):
     torch.distributed.init_process_group("gloo")
     model = torch.nn.parallel.DistributedDataParallel(model)
-    place = nexus.torch.diloco(model, optimizer, loader, every=4, outer_lr=1, outer_momentum=0, state={"steps": steps}).process
+    place = nexus.torch.diloco(
+        model, optimizer, loader, every=4, outer_lr=1, outer_momentum=0, state={"steps": steps}
+    ).process
 else:
     model = nexus.torch.DistributedDataParallel(model, optimizer, loader, state={"steps": steps})
     place = int(os.environ["NEXUS_RANK"])
 
 for samples in loader:
     turn = list(range(4 * int(steps), 4 * int(steps) + 4))
-    own = turn[2 * place:2 * place + 2] if "whole" in sys.argv else turn[place::2]
+    own = turn[2 * place : 2 * place + 2] if "whole" in sys.argv else turn[place::2]
     assert samples.tolist() == own, f"step {steps} has the samples {samples}"
     if not place:
         print(f"progress {steps} weight {model.module.weight.item():.0f}", flush=True)

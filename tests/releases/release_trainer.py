@@ -22,10 +22,15 @@ import torch
 import nexus.torch
 
 samples, pause, hurry = int(sys.argv[1]), float(sys.argv[2]), Path(sys.argv[3])
-options = {name: ast.literal_eval(value) if value[0].isdigit() else value for name, value in (one.split("=") for one in sys.argv[4:])}
+options = {
+    name: ast.literal_eval(value) if value[0].isdigit() else value
+    for name, value in (one.split("=") for one in sys.argv[4:])
+}
 
 torch.set_num_threads(1)
-model = torch.nn.ParameterDict({"counts": torch.nn.Parameter(torch.zeros(samples)), "weight": torch.nn.Parameter(torch.ones(1))})
+model = torch.nn.ParameterDict(
+    {"counts": torch.nn.Parameter(torch.zeros(samples)), "weight": torch.nn.Parameter(torch.ones(1))}
+)
 counts, weight = model["counts"], model["weight"]
 optimizer = torch.optim.SGD([{"params": [counts], "lr": 2}, {"params": [weight], "momentum": 0.9}], lr=0.001)
 loader = torch.utils.data.DataLoader(range(samples))

@@ -17,13 +17,15 @@ client = ssl.create_default_context(cafile=f"{folder}/api-cert.pem")
 with socket.create_server(("", 8443)) as listener:
     print("listens", flush=True)
     while True:
-        with server.wrap_socket(listener.accept()[0], server_side=True) as near, \
-                client.wrap_socket(socket.create_connection(("127.0.0.1", 7443)), server_hostname="localhost") as far:
+        with (
+            server.wrap_socket(listener.accept()[0], server_side=True) as near,
+            client.wrap_socket(socket.create_connection(("127.0.0.1", 7443)), server_hostname="localhost") as far,
+        ):
             request = near.recv(65536)
             far.sendall(request)
             response = bytearray(far.makefile("rb").read())
             if request.startswith(b"GET /install/"):
                 response[-1000] ^= fault == "flip"
                 if fault != "flip":
-                    del response[0 if fault == "stall" and b"Range:" in request else 1000000:]
+                    del response[0 if fault == "stall" and b"Range:" in request else 1000000 :]
             near.sendall(response)

@@ -1,7 +1,7 @@
 """Uses the API port of a test's master in ways that the command nexus does not.
 
-    door_client.py grpc HOST:PORT CERTIFICATES    prints the health of the master, asked with the official client
-    door_client.py anonymous HOST:PORT            checks that connections without a purpose are closed
+door_client.py grpc HOST:PORT CERTIFICATES    prints the health of the master, asked with the official client
+door_client.py anonymous HOST:PORT            checks that connections without a purpose are closed
 """
 
 import contextlib

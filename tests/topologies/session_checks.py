@@ -44,8 +44,9 @@ def terminal():
 def signals():
     """The command does not read its endless input."""
     with open("/dev/zero") as zeros:
-        client = subprocess.Popen([*EXEC, "sh", "-c", "trap 'exit 9' TERM; sleep 600 & echo ready; wait"],
-                                  stdin=zeros, stdout=subprocess.PIPE)
+        client = subprocess.Popen(
+            [*EXEC, "sh", "-c", "trap 'exit 9' TERM; sleep 600 & echo ready; wait"], stdin=zeros, stdout=subprocess.PIPE
+        )
     await_text(client.stdout.fileno(), b"ready")
     client.send_signal(signal.SIGTERM)
     assert client.wait(60) == 9
@@ -53,6 +54,7 @@ def signals():
 
 def echoes(port=ECHO_PORT):
     """More connections than channels, and one with more than a window."""
+
     def echo(size):
         data = os.urandom(size)
         with socket.create_connection(("127.0.0.1", port), 120) as connection:

@@ -19,9 +19,31 @@ import sys
 from typing import Iterator, List
 
 PROJECT_MARKS = (".git", ".env", "pyproject.toml", "setup.py", "requirements.txt", "environment.yml")
-VENV_PARTS = ("bin", "pyvenv.cfg", "pip.conf", "lib*/python3*", "lib*/pypy3*", "lib/*.so*", "include/python3*", "nltk_data")
-PREFIX_PARTS = ("bin", "lib", "lib64", "libexec", "include", "share", "etc", "ssl", "conda-meta", "compiler_compat",
-                "*-linux-gnu", "nvvm", "targets")
+VENV_PARTS = (
+    "bin",
+    "pyvenv.cfg",
+    "pip.conf",
+    "lib*/python3*",
+    "lib*/pypy3*",
+    "lib/*.so*",
+    "include/python3*",
+    "nltk_data",
+)
+PREFIX_PARTS = (
+    "bin",
+    "lib",
+    "lib64",
+    "libexec",
+    "include",
+    "share",
+    "etc",
+    "ssl",
+    "conda-meta",
+    "compiler_compat",
+    "*-linux-gnu",
+    "nvvm",
+    "targets",
+)
 
 
 def find(folder: str, *patterns: str) -> List[str]:
@@ -42,27 +64,39 @@ def split_prefix(prefix: str) -> List[str]:
         return find(prefix, *PREFIX_PARTS) if find(prefix, *PROJECT_MARKS) else [prefix]
     outside = "../../../"  # what a package has installed beside site-packages
     records = find(prefix, "lib/python3*/site-packages/*.dist-info/RECORD")
-    names = {line[len(outside):].split(",")[0] for path in records for line in read_lines(path) if line.startswith(outside)}
+    names = {
+        line[len(outside) :].split(",")[0] for path in records for line in read_lines(path) if line.startswith(outside)
+    }
     parts = {"/".join(name.split("/")[:2]) for name in names if not name.startswith(("bin/", "../"))}
     return find(prefix, *VENV_PARTS, *(glob.escape(part) for part in sorted(parts)))
 
 
 def has_only_code(folder: str) -> bool:
     libraries = tuple(os.path.join(prefix, "lib") for prefix in (sys.prefix, sys.base_prefix, sys.base_exec_prefix))
-    return folder.startswith(libraries) or folder.endswith(("-packages", ".egg", "/src")) or bool(find(folder, "*.dist-info"))
+    return (
+        folder.startswith(libraries)
+        or folder.endswith(("-packages", ".egg", "/src"))
+        or bool(find(folder, "*.dist-info"))
+    )
 
 
 def is_package(path: str) -> bool:
     if not os.path.basename(path).isidentifier():
         return False
-    return bool(find(path, "__init__.py") or (not find(path, *PROJECT_MARKS) and find(path, "*.py", "*.so", "*/__init__.py")))
+    return bool(
+        find(path, "__init__.py") or (not find(path, *PROJECT_MARKS) and find(path, "*.py", "*.so", "*/__init__.py"))
+    )
 
 
 def find_modules(folder: str) -> List[str]:
     """An editable install can put a whole project on sys.path."""
-    if os.path.join(os.path.realpath(os.path.expanduser("~")), "").startswith(os.path.join(os.path.realpath(folder), "")):
+    if os.path.join(os.path.realpath(os.path.expanduser("~")), "").startswith(
+        os.path.join(os.path.realpath(folder), "")
+    ):
         return []
-    return find(folder, "*.py", "*.so", "*.egg-info", "*.libs") + [path for path in find(folder, "*") if is_package(path)]
+    return find(folder, "*.py", "*.so", "*.egg-info", "*.libs") + [
+        path for path in find(folder, "*") if is_package(path)
+    ]
 
 
 def find_hooked_names(folder: str) -> Iterator[str]:
@@ -102,7 +136,13 @@ def main() -> None:
     if site.USER_BASE and site.USER_SITE in sys.path:
         say("user_base", site.USER_BASE)
         say("read", site.USER_BASE + "/bin")
-    say("read", *split_prefix(sys.base_prefix), *split_prefix(sys.prefix), os.path.dirname(sys.executable), sys.executable)
+    say(
+        "read",
+        *split_prefix(sys.base_prefix),
+        *split_prefix(sys.prefix),
+        os.path.dirname(sys.executable),
+        sys.executable,
+    )
     say("read", shutil.which("uv") or "", shutil.which("micromamba") or "")
     for path in sys.path:
         if not os.path.isdir(path) or has_only_code(path):

@@ -8,8 +8,10 @@ import sys
 
 def make_error() -> ImportError:
     """Returns the error. If it ends a rank, ``nexus job show`` has its text (actors/executor/process/error_file.h)."""
-    error = ImportError("Nexus needs Python 3.10 or newer, and {} is {}.{}: use a newer one. A job gets one with "
-                        "requirements or an image".format(sys.executable, *sys.version_info))
+    error = ImportError(
+        "Nexus needs Python 3.10 or newer, and {} is {}.{}: use a newer one. A job gets one with "
+        "requirements or an image".format(sys.executable, *sys.version_info)
+    )
 
     def show() -> None:
         if getattr(sys, "last_value", None) is error and "NEXUS_TASK_FILE" in os.environ:

@@ -17,9 +17,20 @@ from nexus.errors import Invalid
 #: In the order of ``nexus_type_t``.
 TYPES = ("float32", "float64", "float16", "bfloat16", "int32", "int64", "int8", "uint8", "int16", "bool")
 #: The names of the formats of the buffer protocol. The width of a C long depends on the machine.
-_FORMATS = {"f": "float32", "d": "float64", "e": "float16", "i": "int32", "q": "int64", "b": "int8", "B": "uint8",
-            "h": "int16", "?": "bool", "l": f"int{8 * ctypes.sizeof(ctypes.c_long)}", "Zf": "complex64",
-            "Zd": "complex128"}
+_FORMATS = {
+    "f": "float32",
+    "d": "float64",
+    "e": "float16",
+    "i": "int32",
+    "q": "int64",
+    "b": "int8",
+    "B": "uint8",
+    "h": "int16",
+    "?": "bool",
+    "l": f"int{8 * ctypes.sizeof(ctypes.c_long)}",
+    "Zf": "complex64",
+    "Zd": "complex128",
+}
 _COMPLEX = {"complex32": "float16", "complex64": "float32", "complex128": "float64"}
 
 
@@ -90,8 +101,10 @@ class Staging:
             raise Invalid("expected a dense tensor, found a sparse one: convert it with .to_dense ()")
         count, address = tensor.numel(), tensor.data_ptr()
         if count and not address:
-            raise Invalid(f"this {type(tensor).__name__} on {tensor.device} has no memory of its own: pass a plain "
-                          "tensor, for a DTensor its .to_local ()")
+            raise Invalid(
+                f"this {type(tensor).__name__} on {tensor.device} has no memory of its own: pass a plain "
+                "tensor, for a DTensor its .to_local ()"
+            )
         if not (tensor.is_cpu and tensor.is_contiguous()) or tensor.is_conj() or tensor.is_neg():
             copy = torch.empty(tensor.shape, dtype=tensor.dtype, device="cpu", pin_memory=tensor.is_cuda)
             if read:
@@ -129,18 +142,23 @@ class Staging:
         what = "output" if write else "input"
         if isinstance(arrays, (list, tuple)):
             if len(arrays) != members or counts is not None:
-                raise Invalid(f"{what}: expected a list of {members} arrays, one for each member, and no counts; "
-                              f"found {len(arrays)} arrays")
+                raise Invalid(
+                    f"{what}: expected a list of {members} arrays, one for each member, and no counts; "
+                    f"found {len(arrays)} arrays"
+                )
             return (Buffer * members)(*[Buffer(*self.add(array, not write, write)) for array in arrays])
         address, total = self.add(arrays, not write, write)
         parts, total = self.kind.parts, total // self.kind.parts
         if counts is None and total % members:
-            raise Invalid(f"{what}: cannot cut {total} elements into {members} equal parts: it needs one part for "
-                          "each member")
+            raise Invalid(
+                f"{what}: cannot cut {total} elements into {members} equal parts: it needs one part for each member"
+            )
         if counts is None:
             counts = [total // members] * members
         if len(counts) != members or sum(counts) != total or min(counts) < 0:
-            raise Invalid(f"{what}: expected {members} counts that add up to its {total} elements, found {list(counts)}")
+            raise Invalid(
+                f"{what}: expected {members} counts that add up to its {total} elements, found {list(counts)}"
+            )
         buffers = []
         for count in map(int, counts):
             buffers.append(Buffer(address, count * parts))

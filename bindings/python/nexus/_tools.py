@@ -34,6 +34,7 @@ _state = _State()
 
 # ---- what the worker learns: actors/executor/process/join_file.h ----
 
+
 def _write(ending: str, mode: str, text: str) -> None:
     with suppress(OSError, KeyError), open(os.environ["NEXUS_TASK_FILE"] + ending, mode) as file:
         file.write(text)
@@ -89,6 +90,7 @@ def _refuse(text: str) -> NoReturn:
 
 # ---- commands that start processes ----
 
+
 def refuse_launcher() -> None:
     """A process of a job with ``diloco`` and ``processes`` imports torchrun."""
     _refuse("the command starts its own processes: remove --processes, and it uses all GPUs of its rank")
@@ -96,8 +98,10 @@ def refuse_launcher() -> None:
 
 def explain_taken_port() -> None:
     """A process has ended because it could not open MASTER_PORT."""
-    text = ("MASTER_PORT is in use. If the command starts its own processes, as trl does, use --diloco instead of "
-            "launch: torchrun or --processes")
+    text = (
+        "MASTER_PORT is in use. If the command starts its own processes, as trl does, use --diloco instead of "
+        "launch: torchrun or --processes"
+    )
     print(f"nexus: {text}", file=sys.stderr)
     _show(text)
 
@@ -119,6 +123,7 @@ def _form_replica(trainer: Any) -> None:
 
 # ---- trainers ----
 
+
 def _train_together(method: Callable[..., Any], trainer: Any) -> Callable[..., Any]:
     """Joins the job. Returns what trains in place of the method."""
     if _state.is_ours:
@@ -134,15 +139,22 @@ def _train_together(method: Callable[..., Any], trainer: Any) -> Callable[..., A
 
 @functools.lru_cache(maxsize=None)
 def _say_apart() -> None:
-    print(f"nexus: warning: each of the {os.environ['NEXUS_WORLD_SIZE']} ranks trains a model of its own, and they exchange "
-          "nothing. To train one model together, submit the job with --diloco", file=sys.stderr)
+    print(
+        f"nexus: warning: each of the {os.environ['NEXUS_WORLD_SIZE']} ranks trains a model of its own, and they exchange "
+        "nothing. To train one model together, submit the job with --diloco",
+        file=sys.stderr,
+    )
 
 
 def _warn_if_apart(trainer: Any) -> None:
     is_lightning = hasattr(trainer, "strategy")
     world = trainer.world_size if is_lightning else trainer.args.world_size
     # With launch: torchrun, LOCAL_WORLD_SIZE counts the ranks on the worker.
-    own = 1 if "PET_NODE_RANK" in os.environ else int(os.environ.get("LOCAL_WORLD_SIZE", getattr(trainer, "num_devices", 1)))
+    own = (
+        1
+        if "PET_NODE_RANK" in os.environ
+        else int(os.environ.get("LOCAL_WORLD_SIZE", getattr(trainer, "num_devices", 1)))
+    )
     if world <= own and not os.environ.get("LOCAL_RANK", "0").strip("0"):
         _say_apart()
 

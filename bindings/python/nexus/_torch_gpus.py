@@ -18,8 +18,10 @@ from contextlib import suppress
 from typing import Any
 
 #: The words of PyTorch and of trainers when they need a GPU and cannot use it.
-_ERRORS = ("not compiled with CUDA|NVIDIA driver|driver version is insufficient|No (CUDA|HIP) GPUs|no kernel image|"
-           "invalid device function|NCCL built in|no GPUs found|attribute '_cuda_|No supported gpu backend|support bf16/gpu")
+_ERRORS = (
+    "not compiled with CUDA|NVIDIA driver|driver version is insufficient|No (CUDA|HIP) GPUs|no kernel image|"
+    "invalid device function|NCCL built in|no GPUs found|attribute '_cuda_|No supported gpu backend|support bf16/gpu"
+)
 
 
 def _read_driver() -> int:
@@ -36,7 +38,9 @@ def has_kernels(built: list[str], card: str) -> bool:
         return card in built or not built or any("generic" in one for one in built)
     own, codes = int(card[3:]), re.findall(r"(sm|compute)_(\d+)", " ".join(built))
     # A binary runs on later cards of its generation. The driver compiles "compute" for all later ones.
-    return not codes or any(int(code) <= own and (kind == "compute" or int(code) // 10 == own // 10) for kind, code in codes)
+    return not codes or any(
+        int(code) <= own and (kind == "compute" or int(code) // 10 == own // 10) for kind, code in codes
+    )
 
 
 def _find_lacking_kernels(torch: Any) -> str:
@@ -60,8 +64,10 @@ def find_mismatch(torch: Any) -> str:
     if not driver:
         return f"{name} is for CUDA, and finds no NVIDIA driver; install that, or for AMD a build for ROCm"
     if driver // 1000 < int(cuda.split(".")[0]):
-        return (f"{name} needs CUDA {cuda}, and the driver has {driver // 1000}.{driver % 1000 // 10}; "
-                f"update it, or install a build for CUDA {driver // 1000}")
+        return (
+            f"{name} needs CUDA {cuda}, and the driver has {driver // 1000}.{driver % 1000 // 10}; "
+            f"update it, or install a build for CUDA {driver // 1000}"
+        )
     return ""
 
 
@@ -99,8 +105,11 @@ def _has_other_devices(torch: Any) -> bool:
 
 def watch(torch: Any) -> None:
     """Replaces the functions behind ``is_available`` until the first call of one."""
-    places = ([(torch._C, "_cuda_getDeviceCount")] if hasattr(torch._C, "_cuda_getDeviceCount") else
-              [(torch.cuda, "_is_compiled"), (torch._C, "_accelerator_getAccelerator")])
+    places = (
+        [(torch._C, "_cuda_getDeviceCount")]
+        if hasattr(torch._C, "_cuda_getDeviceCount")
+        else [(torch.cuda, "_is_compiled"), (torch._C, "_accelerator_getAccelerator")]
+    )
     usual = {(owner, name): getattr(owner, name) for owner, name in places if hasattr(owner, name)}
 
     def replace(place: tuple[Any, str]) -> None:

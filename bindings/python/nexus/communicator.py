@@ -1,8 +1,8 @@
 """Collectives and messages between any ranks of a job, for numpy arrays, torch tensors and other buffers.
 
-    pair = nexus.Communicator([0, 2])         # only these ranks call it
-    pair.all_reduce(x, "sum")
-    pair.send(x, 1) if pair.rank == 0 else pair.receive(x, 0)
+pair = nexus.Communicator([0, 2])         # only these ranks call it
+pair.all_reduce(x, "sum")
+pair.send(x, 1) if pair.rank == 0 else pair.receive(x, 0)
 """
 
 from __future__ import annotations
@@ -68,8 +68,10 @@ class Communicator:
         self._handle = ctypes.c_void_p()
         self._lock = threading.Lock()  # of the handle
         self._group = group = groups.join()
-        self.ranks = tuple(_check_int("ranks", rank, group.world_size)
-                           for rank in (range(group.world_size) if ranks is None else ranks))
+        self.ranks = tuple(
+            _check_int("ranks", rank, group.world_size)
+            for rank in (range(group.world_size) if ranks is None else ranks)
+        )
         """The members, as ranks of the job."""
         self.name = name
         self.size = len(self.ranks)
@@ -77,8 +79,9 @@ class Communicator:
         self._sends: set[Call[Any]] = set()
         self._receives: set[Call[Any]] = set()
         self._sequence = 0  # how many collectives have started
-        self._handle.value = _library.call("nexus_comm_new", group._live(), name.encode(),
-                                           (ctypes.c_int * self.size)(*self.ranks), self.size)
+        self._handle.value = _library.call(
+            "nexus_comm_new", group._live(), name.encode(), (ctypes.c_int * self.size)(*self.ranks), self.size
+        )
         group._communicators.add(self)
         self.rank: int = _library.library.nexus_comm_rank(self._handle)
         """The index of this rank in ``ranks``."""
@@ -133,8 +136,11 @@ class Communicator:
                 if traffic != (now := self._group.traffic):
                     traffic, since = now, time.monotonic()
                 elif time.monotonic() - since > _PATIENCE:
-                    warnings.warn(f"{self!r}: the program ends, and no other member answers its open calls: they are "
-                                  "cancelled. If it has not failed, wait for them before sys.exit", stacklevel=1)
+                    warnings.warn(
+                        f"{self!r}: the program ends, and no other member answers its open calls: they are "
+                        "cancelled. If it has not failed, wait for them before sys.exit",
+                        stacklevel=1,
+                    )
                     self.abort()
                     return False
         return True
@@ -186,8 +192,10 @@ class Communicator:
 
     def _check_own(self, buffers: Any, count: int, what: str) -> None:
         if buffers[self.rank].count != count:
-            raise Invalid(f"{what} has {count} elements, but the part of this rank ({self.ranks[self.rank]}) has "
-                          f"{buffers[self.rank].count}")
+            raise Invalid(
+                f"{what} has {count} elements, but the part of this rank ({self.ranks[self.rank]}) has "
+                f"{buffers[self.rank].count}"
+            )
 
     # ---- collectives -----------------------------------------------------------------------------------
 
@@ -195,16 +203,34 @@ class Communicator:
         """Replaces the array of each member by the reduction of all members' arrays, element by element."""
         staging = Staging()
         data, count = staging.add(array, True, True)
-        return self._collective("nexus_comm_all_reduce", staging, array, async_op, data, data, count,
-                                staging.kind.type, _choose(op, staging.kind))
+        return self._collective(
+            "nexus_comm_all_reduce",
+            staging,
+            array,
+            async_op,
+            data,
+            data,
+            count,
+            staging.kind.type,
+            _choose(op, staging.kind),
+        )
 
     def reduce(self, array: Any, op: str = "mean", root: int = 0, *, async_op: bool = False) -> Any:
         """Like :meth:`all_reduce`, but changes only the array of ``root``."""
         staging = Staging()
         data, count = staging.add(array, True, root == self.rank)
-        return self._collective("nexus_comm_reduce", staging, array, async_op, data,
-                                data if root == self.rank else None, count, staging.kind.type,
-                                _choose(op, staging.kind), _check_int("root", root, self.size))
+        return self._collective(
+            "nexus_comm_reduce",
+            staging,
+            array,
+            async_op,
+            data,
+            data if root == self.rank else None,
+            count,
+            staging.kind.type,
+            _choose(op, staging.kind),
+            _check_int("root", root, self.size),
+        )
 
     def reduce_scatter(self, output: Any, inputs: Any, op: str = "mean", *, async_op: bool = False) -> Any:
         """Gives member i the reduction of part i of all members' inputs."""
@@ -212,15 +238,31 @@ class Communicator:
         parts = staging.add_parts(inputs, self.size, False)
         data, count = staging.add(output, False, True)
         self._check_own(parts, count, "the output of reduce_scatter")
-        return self._collective("nexus_comm_reduce_scatter", staging, output, async_op, parts, data,
-                                staging.kind.type, _choose(op, staging.kind))
+        return self._collective(
+            "nexus_comm_reduce_scatter",
+            staging,
+            output,
+            async_op,
+            parts,
+            data,
+            staging.kind.type,
+            _choose(op, staging.kind),
+        )
 
     def broadcast(self, array: Any, root: int = 0, *, async_op: bool = False) -> Any:
         """Copies the array of ``root`` into those of all members."""
         staging = Staging()
         data, count = staging.add(array, root == self.rank, root != self.rank)
-        return self._collective("nexus_comm_broadcast", staging, array, async_op, data, count, staging.kind.type,
-                                _check_int("root", root, self.size))
+        return self._collective(
+            "nexus_comm_broadcast",
+            staging,
+            array,
+            async_op,
+            data,
+            count,
+            staging.kind.type,
+            _check_int("root", root, self.size),
+        )
 
     def all_gather(self, outputs: Any, input: Any, *, async_op: bool = False) -> Any:
         """Copies the input of member i into part i of all members' outputs."""
@@ -235,26 +277,52 @@ class Communicator:
         staging = Staging()
         data, count = staging.add(input, True, False)
         parts = staging.add_parts(outputs, self.size, True) if root == self.rank else None
-        return self._collective("nexus_comm_gather", staging, outputs, async_op, data, count, parts,
-                                staging.kind.type, _check_int("root", root, self.size))
+        return self._collective(
+            "nexus_comm_gather",
+            staging,
+            outputs,
+            async_op,
+            data,
+            count,
+            parts,
+            staging.kind.type,
+            _check_int("root", root, self.size),
+        )
 
     def scatter(self, output: Any, inputs: Any, root: int = 0, *, async_op: bool = False) -> Any:
         """Copies part i of the inputs of ``root`` into the output of member i. The others may pass None as ``inputs``."""
         staging = Staging()
         parts = staging.add_parts(inputs, self.size, False) if root == self.rank else None
         data, count = staging.add(output, False, True)
-        return self._collective("nexus_comm_scatter", staging, output, async_op, parts, data, count,
-                                staging.kind.type, _check_int("root", root, self.size))
+        return self._collective(
+            "nexus_comm_scatter",
+            staging,
+            output,
+            async_op,
+            parts,
+            data,
+            count,
+            staging.kind.type,
+            _check_int("root", root, self.size),
+        )
 
-    def all_to_all(self, outputs: Any, inputs: Any, output_counts: Sequence[int] | None = None,
-                   input_counts: Sequence[int] | None = None, *, async_op: bool = False) -> Any:
+    def all_to_all(
+        self,
+        outputs: Any,
+        inputs: Any,
+        output_counts: Sequence[int] | None = None,
+        input_counts: Sequence[int] | None = None,
+        *,
+        async_op: bool = False,
+    ) -> Any:
         """Copies part j of the inputs of member i into part i of the outputs of member j. Counts cut a single array
         into parts of so many elements."""
         staging = Staging()
         sources = staging.add_parts(inputs, self.size, False, input_counts)
         targets = staging.add_parts(outputs, self.size, True, output_counts)
-        return self._collective("nexus_comm_all_to_all", staging, outputs, async_op, sources, targets,
-                                staging.kind.type)
+        return self._collective(
+            "nexus_comm_all_to_all", staging, outputs, async_op, sources, targets, staging.kind.type
+        )
 
     def barrier(self, *, async_op: bool = False) -> Any:
         """Waits until every member has called it, and until the earlier collectives of this rank have ended."""
@@ -270,19 +338,34 @@ class Communicator:
         :meth:`receive`."""
         staging = Staging()
         data, count = staging.add(array, True, False)
-        started = self._start("nexus_comm_send", staging, data, count, staging.kind.type,
-                              _check_int("peer", peer, self.size), _check_int("tag", tag, 2**31))
+        started = self._start(
+            "nexus_comm_send",
+            staging,
+            data,
+            count,
+            staging.kind.type,
+            _check_int("peer", peer, self.size),
+            _check_int("tag", tag, 2**31),
+        )
         return self._run([started], lambda: None, self._sends, async_op)
 
     def receive(self, array: Any, peer: int | None = None, tag: int = 0, *, async_op: bool = False) -> Any:
         """Receives a message of the array's type and size from ``peer``, or from any member. Returns the sender."""
+
         def finish() -> int:
             staging.finish()
             return sender.value
 
         staging, sender = Staging(), ctypes.c_int()
         data, count = staging.add(array, False, True)
-        started = self._start("nexus_comm_receive", (staging, sender), data, count, staging.kind.type,
-                              _ANY_RANK if peer is None else _check_int("peer", peer, self.size),
-                              _check_int("tag", tag, 2**31), ctypes.byref(sender))
+        started = self._start(
+            "nexus_comm_receive",
+            (staging, sender),
+            data,
+            count,
+            staging.kind.type,
+            _ANY_RANK if peer is None else _check_int("peer", peer, self.size),
+            _check_int("tag", tag, 2**31),
+            ctypes.byref(sender),
+        )
         return self._run([started], finish, self._receives, async_op)

@@ -114,18 +114,40 @@ class _Lease(c.Structure):
 class _Round(c.Structure):
     """``nexus_round_t``."""
 
-    _fields_ = [("number", c.c_uint64), ("fragment", c.c_int), ("waits", c.c_int), ("closing", c.c_int),
-                ("learning_rate", c.c_double), ("momentum", c.c_double), ("grace_us", c.c_int64),
-                ("expected", c.POINTER(c.c_int)), ("expected_count", c.c_size_t)]
+    _fields_ = [
+        ("number", c.c_uint64),
+        ("fragment", c.c_int),
+        ("waits", c.c_int),
+        ("closing", c.c_int),
+        ("learning_rate", c.c_double),
+        ("momentum", c.c_double),
+        ("grace_us", c.c_int64),
+        ("expected", c.POINTER(c.c_int)),
+        ("expected_count", c.c_size_t),
+    ]
 
 
 class _Status(c.Structure):
     """``nexus_elastic_status_t``."""
 
-    _fields_ = [("changes", c.c_uint64), ("timeline", c.c_uint64), ("seed", c.c_uint64), ("cycle", c.c_uint64),
-                ("passes", c.c_uint64), ("begun", c.c_uint64), ("progress", c.c_uint64), ("pass_progress", c.c_uint64),
-                ("repeated", c.c_uint64), ("dropped", c.c_uint64), ("ranks", c.c_int), ("is_answered", c.c_int),
-                ("is_founder", c.c_int), ("is_leader", c.c_int), ("is_merged", c.c_int), ("waits_for", c.c_char * 200)]
+    _fields_ = [
+        ("changes", c.c_uint64),
+        ("timeline", c.c_uint64),
+        ("seed", c.c_uint64),
+        ("cycle", c.c_uint64),
+        ("passes", c.c_uint64),
+        ("begun", c.c_uint64),
+        ("progress", c.c_uint64),
+        ("pass_progress", c.c_uint64),
+        ("repeated", c.c_uint64),
+        ("dropped", c.c_uint64),
+        ("ranks", c.c_int),
+        ("is_answered", c.c_int),
+        ("is_founder", c.c_int),
+        ("is_leader", c.c_int),
+        ("is_merged", c.c_int),
+        ("waits_for", c.c_char * 200),
+    ]
 
 
 def _unsigned(what: str, value: int, bits: int = 64) -> int:
@@ -155,8 +177,13 @@ class Coordinator:
         self._raw = _Status()  # the last one that the program has seen
         self._changes = 0  # at the end of the last wait
         self._note = (0, 0, b"")  # timeline, passes begun, bytes
-        self._handle.value = _library.call("nexus_elastic_new", group._live(), _unsigned("model", model),
-                                           _unsigned("seed", seed), _unsigned("fragments", fragments, 31))
+        self._handle.value = _library.call(
+            "nexus_elastic_new",
+            group._live(),
+            _unsigned("model", model),
+            _unsigned("seed", seed),
+            _unsigned("fragments", fragments, 31),
+        )
         try:
             self._locked("nexus_elastic_set_width", _unsigned("width", width))
             deadline = time.monotonic() + _PATIENCE
@@ -193,9 +220,23 @@ class Coordinator:
             self._raw, note = raw, self._note[2]
             if waited:
                 self._changes = raw.changes
-        return Status(raw.timeline, bool(raw.is_founder), bool(raw.is_leader), raw.seed, raw.cycle, raw.passes, note,
-                      raw.begun - 1, raw.progress, raw.pass_progress, raw.repeated, raw.dropped, raw.ranks,
-                      bool(raw.is_merged), raw.waits_for.decode("utf-8", "replace"))
+        return Status(
+            raw.timeline,
+            bool(raw.is_founder),
+            bool(raw.is_leader),
+            raw.seed,
+            raw.cycle,
+            raw.passes,
+            note,
+            raw.begun - 1,
+            raw.progress,
+            raw.pass_progress,
+            raw.repeated,
+            raw.dropped,
+            raw.ranks,
+            bool(raw.is_merged),
+            raw.waits_for.decode("utf-8", "replace"),
+        )
 
     def wait(self, timeout: float) -> Status:
         """Waits until the status, the leases or the rounds have changed since the last call of this method, at most
@@ -204,8 +245,13 @@ class Coordinator:
         while True:
             left = max(deadline - time.monotonic(), 0.0)
             # Without the lock, so that other threads can call. The group keeps what this call uses.
-            _library.call("nexus_elastic_wait", self._group._live(), self._changes,
-                          math.ceil(1000 * min(left, _SLICE)), c.byref(changed))
+            _library.call(
+                "nexus_elastic_wait",
+                self._group._live(),
+                self._changes,
+                math.ceil(1000 * min(left, _SLICE)),
+                c.byref(changed),
+            )
             if changed.value or left <= _SLICE:
                 return self._read(waited=True)
 
@@ -226,8 +272,13 @@ class Coordinator:
 
         done: its first batches, which are merged. before: the progress without these.
         """
-        timeline, counts = c.c_uint64(), {"seed": seed, "number": number, "batches": batches, "done": done, "before": before}
-        self._locked("nexus_timeline_begin_at", *map(_unsigned, counts, counts.values()), note, len(note), c.byref(timeline))
+        timeline, counts = (
+            c.c_uint64(),
+            {"seed": seed, "number": number, "batches": batches, "done": done, "before": before},
+        )
+        self._locked(
+            "nexus_timeline_begin_at", *map(_unsigned, counts, counts.values()), note, len(note), c.byref(timeline)
+        )
         return timeline.value
 
     def publish_timeline(self) -> None:
@@ -292,8 +343,16 @@ class Coordinator:
             self._call("nexus_round_next", c.byref(raw))
             if not raw.number:
                 return None
-            return Round(raw.number, raw.fragment, raw.learning_rate, raw.momentum, bool(raw.waits), raw.grace_us / 1e6,
-                         tuple(raw.expected[:raw.expected_count]), bool(raw.closing))
+            return Round(
+                raw.number,
+                raw.fragment,
+                raw.learning_rate,
+                raw.momentum,
+                bool(raw.waits),
+                raw.grace_us / 1e6,
+                tuple(raw.expected[: raw.expected_count]),
+                bool(raw.closing),
+            )
 
     def send(self, round: Round) -> int:
         """Says that the fragment is copied now. Returns the batches trained since its last send: the weight. A rank

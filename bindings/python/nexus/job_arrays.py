@@ -15,8 +15,9 @@ from nexus.jobs import ENDED, OUTAGE, PAUSE, WAIT, Job, JobFailed, Paths, send_j
 PAGE = 1000
 
 
-async def submit_array(connection: Connection, job: Job | str | os.PathLike[str] | Mapping[str, Any],
-                       files: Paths) -> str:
+async def submit_array(
+    connection: Connection, job: Job | str | os.PathLike[str] | Mapping[str, Any], files: Paths
+) -> str:
     """Sends a job with the field ``array``, and its files. Returns the array's ID."""
     return (await send_job(connection, job, files, as_array=True)).array_id
 
@@ -79,8 +80,11 @@ class AsyncSubmittedArray:
 def _describe_failure(detail: JobArrayDetail) -> JobFailed:
     array = detail.array
     reason = f"of {array.size} members, {array.failed} have failed and {array.cancelled} were cancelled"
-    examples = [f"\n  {member.id} (index {member.index}): {member.message}"
-                for member in detail.members if member.phase != "succeeded"]
+    examples = [
+        f"\n  {member.id} (index {member.index}): {member.message}"
+        for member in detail.members
+        if member.phase != "succeeded"
+    ]
     failure = JobFailed(f"array {array.id}: {reason}{''.join(examples)}")
     failure.job_id, failure.phase, failure.reason = array.id, detail.phase, reason
     return failure

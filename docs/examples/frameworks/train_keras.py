@@ -60,8 +60,9 @@ train = DataLoader(TensorDataset(inputs[:1024], targets[:1024]), batch_size=32, 
 test = DataLoader(TensorDataset(inputs[1024:], targets[1024:]), batch_size=256)
 
 layers = keras.layers
-model = keras.Sequential([keras.Input([16]), layers.Dense(32), layers.BatchNormalization(momentum=0.9), layers.ReLU(),
-                          layers.Dense(1)])
+model = keras.Sequential(
+    [keras.Input([16]), layers.Dense(32), layers.BatchNormalization(momentum=0.9), layers.ReLU(), layers.Dense(1)]
+)
 model.compile(keras.optimizers.Adam(0.01), "mse")
 together = Together(model, train, epochs=8)
 model.fit(train, validation_data=test, epochs=8, initial_epoch=together.first_epoch, callbacks=[together], verbose=2)

@@ -24,8 +24,13 @@ class Together:
             raise nexus.torch.Refusal("these callbacks need a fixed job: give --ranks one number")
         endless = trainer.train_loader  # it has begun to read, so it cannot be divided
         endless.close()
-        loader: Any = DataLoader(endless.dataset, endless.batch_size, sampler=endless.sampler,
-                                 num_workers=endless.num_workers, collate_fn=endless.collate_fn)
+        loader: Any = DataLoader(
+            endless.dataset,
+            endless.batch_size,
+            sampler=endless.sampler,
+            num_workers=endless.num_workers,
+            collate_fn=endless.collate_fn,
+        )
         trainer.train_loader, loader.reset = loader, lambda: None
         run.attach(trainer.model, trainer.optimizer)
         self.share, total = run.divide(loader), trainer.epochs * len(loader)

@@ -32,8 +32,12 @@ class Block(nn.Module):
         super().__init__()
         self.split = nn.Sequential(nn.LayerNorm(width), nn.Linear(width, 3 * width, bias=False))
         self.join = nn.Linear(width, width, bias=False)
-        self.feed = nn.Sequential(nn.LayerNorm(width), nn.Linear(width, 4 * width, bias=False), nn.ReLU(),
-                                  nn.Linear(4 * width, width, bias=False))
+        self.feed = nn.Sequential(
+            nn.LayerNorm(width),
+            nn.Linear(width, 4 * width, bias=False),
+            nn.ReLU(),
+            nn.Linear(4 * width, width, bias=False),
+        )
 
     def forward(self, x: Tensor) -> Tensor:
         batch, length, _ = x.shape
@@ -52,8 +56,9 @@ class Transformer(nn.Module):
         super().__init__()
         self.bytes = nn.Parameter(0.1 * torch.randn(256, width))
         self.positions = nn.Parameter(0.1 * torch.randn(CONTEXT, width))
-        self.layers = nn.Sequential(*(Block(width) for _ in range(layers)), nn.LayerNorm(width),
-                                    nn.Linear(width, 256, bias=False))
+        self.layers = nn.Sequential(
+            *(Block(width) for _ in range(layers)), nn.LayerNorm(width), nn.Linear(width, 256, bias=False)
+        )
 
     def forward(self, samples: Tensor) -> Tensor:
         text = samples.long()

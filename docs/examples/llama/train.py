@@ -26,15 +26,31 @@ tokens = torch.tensor(list(text.encode())) + tokenizer.offset
 samples = [{"input_ids": row, "labels": row} for row in tokens.split(CONTEXT)[:-1]]
 
 set_seed(1)
-model = LlamaForCausalLM(LlamaConfig(
-    vocab_size=len(tokenizer), max_position_embeddings=CONTEXT, hidden_size=options.width, intermediate_size=3 * options.width,
-    num_hidden_layers=options.layers, num_attention_heads=options.width // 16, eos_token_id=tokenizer.eos_token_id))
+model = LlamaForCausalLM(
+    LlamaConfig(
+        vocab_size=len(tokenizer),
+        max_position_embeddings=CONTEXT,
+        hidden_size=options.width,
+        intermediate_size=3 * options.width,
+        num_hidden_layers=options.layers,
+        num_attention_heads=options.width // 16,
+        eos_token_id=tokenizer.eos_token_id,
+    )
+)
 # Accelerate shards only on GPUs. On processors, the processes of a machine use DDP.
 devices = {"fsdp": True, "fsdp_config": {"version": 2}} if torch.cuda.is_available() else {"use_cpu": True}
 arguments = TrainingArguments(
-    "checkpoints", max_steps=options.steps, per_device_train_batch_size=options.batch, learning_rate=0.5 / options.width,
-    warmup_steps=options.steps // 20, logging_steps=max(options.steps // 20, 1), save_strategy="no", disable_tqdm=True,
-    dataloader_pin_memory=False, **devices)
+    "checkpoints",
+    max_steps=options.steps,
+    per_device_train_batch_size=options.batch,
+    learning_rate=0.5 / options.width,
+    warmup_steps=options.steps // 20,
+    logging_steps=max(options.steps // 20, 1),
+    save_strategy="no",
+    disable_tqdm=True,
+    dataloader_pin_memory=False,
+    **devices,
+)
 trainer = Trainer(model, arguments, train_dataset=samples, processing_class=tokenizer)
 nexus.torch.diloco(trainer)  # 2
 trainer.train()

@@ -23,15 +23,38 @@ samples = [{"input_ids": row, "labels": row} for row in tokens.split(CONTEXT)[:-
 held_out = max(len(samples) // 50, 1)
 
 set_seed(1)
-model = GPT2LMHeadModel(GPT2Config(
-    vocab_size=len(tokenizer), n_positions=CONTEXT, n_embd=64, n_layer=2, n_head=4, resid_pdrop=0, embd_pdrop=0,
-    attn_pdrop=0, bos_token_id=tokenizer.eos_token_id, eos_token_id=tokenizer.eos_token_id))
+model = GPT2LMHeadModel(
+    GPT2Config(
+        vocab_size=len(tokenizer),
+        n_positions=CONTEXT,
+        n_embd=64,
+        n_layer=2,
+        n_head=4,
+        resid_pdrop=0,
+        embd_pdrop=0,
+        attn_pdrop=0,
+        bos_token_id=tokenizer.eos_token_id,
+        eos_token_id=tokenizer.eos_token_id,
+    )
+)
 arguments = TrainingArguments(
-    "checkpoints", max_steps=options.steps, per_device_train_batch_size=16, per_device_eval_batch_size=64,
-    learning_rate=3e-3, warmup_steps=20, logging_steps=20, eval_strategy="steps", eval_steps=100, save_steps=200,
-    save_total_limit=2, disable_tqdm=True, dataloader_pin_memory=False)
-trainer = Trainer(model, arguments, train_dataset=samples[held_out:], eval_dataset=samples[:held_out],
-                  processing_class=tokenizer)
+    "checkpoints",
+    max_steps=options.steps,
+    per_device_train_batch_size=16,
+    per_device_eval_batch_size=64,
+    learning_rate=3e-3,
+    warmup_steps=20,
+    logging_steps=20,
+    eval_strategy="steps",
+    eval_steps=100,
+    save_steps=200,
+    save_total_limit=2,
+    disable_tqdm=True,
+    dataloader_pin_memory=False,
+)
+trainer = Trainer(
+    model, arguments, train_dataset=samples[held_out:], eval_dataset=samples[:held_out], processing_class=tokenizer
+)
 nexus.torch.diloco(trainer)  # 2
 trainer.train()
 if trainer.is_world_process_zero():

@@ -27,10 +27,16 @@ from nexus.torch.core.exchange import policy
 
 SEEDS = [1, 2, 3]
 #: The policy was tuned on the first three.
-WORKLOADS = {"pythia": Workload("pythia", 5e-5), "fine-tuning": Workload("small", 1.5e-3),
-             "random weights": Workload("random", 3e-3), "LoRA": Workload("LoRA", 6e-3),
-             "8 ranks": Workload("small", 1.5e-3, ranks=8), "twice the rate": Workload("random", 6e-3),
-             "SGD on images": Workload("images", 0.02), "3000 steps": Workload("random", 2e-3, steps=3000)}
+WORKLOADS = {
+    "pythia": Workload("pythia", 5e-5),
+    "fine-tuning": Workload("small", 1.5e-3),
+    "random weights": Workload("random", 3e-3),
+    "LoRA": Workload("LoRA", 6e-3),
+    "8 ranks": Workload("small", 1.5e-3, ranks=8),
+    "twice the rate": Workload("random", 6e-3),
+    "SGD on images": Workload("images", 0.02),
+    "3000 steps": Workload("random", 2e-3, steps=3000),
+}
 #: The policy sees a model of this size, and steps of this length. Round trips and the processor add some steps.
 ELEMENTS, STEP_SECONDS, OVERHEAD_STEPS = 1_500_000, 0.25, 0.4
 
@@ -43,11 +49,17 @@ class Link(NamedTuple):
     fragments: int = 16  # on real links, only large models have such ratios
 
 
-LINKS = {"fast": Link(0, fragments=1), "80": Link(80), "400": Link(400), "400, hub": Link(400, has_hub=True),
-         "400, one fragment": Link(400, fragments=1)}
+LINKS = {
+    "fast": Link(0, fragments=1),
+    "80": Link(80),
+    "400": Link(400),
+    "400, hub": Link(400, has_hub=True),
+    "400, one fragment": Link(400, fragments=1),
+}
 
 
 # ---- codecs: each returns what the receiver decodes ----------------------------------------------------------
+
 
 def int4(x: Tensor) -> Tensor:
     blocks = x.reshape(-1, 64)
@@ -77,7 +89,12 @@ def top_k(x: Tensor) -> Tensor:
 
 
 CODECS: dict[str, Callable[[Tensor], Tensor]] = {
-    "none": torch.clone, "int4": int4, "int2": int2, "sparse": sparse, "top_k": top_k}
+    "none": torch.clone,
+    "int4": int4,
+    "int2": int2,
+    "sparse": sparse,
+    "top_k": top_k,
+}
 SHARES = {**policy.CODEC_SHARES, "sparse": 20 / (4 * BLOCK), "top_k": 0.033 / 4}
 
 
@@ -96,11 +113,18 @@ class Rule(NamedTuple):
     fading: float = 0
 
 
-RULES = {"policy": Rule(), "no fading": Rule(fades=False), "root of g": Rule(power=0.5),
-         "root of g, no embeddings": Rule(power=0.5, spares_embeddings=True),
-         "waits in 3 epochs": Rule(epochs=3), "waits in 10 epochs": Rule(epochs=10),
-         "last exchange": Rule(skips_last=False), "top_k pushes": Rule(push="top_k"),
-         "top_k both ways": Rule(push="top_k", result="top_k"), "SparseLoCo": Rule(push="sparse", fading=0.95)}
+RULES = {
+    "policy": Rule(),
+    "no fading": Rule(fades=False),
+    "root of g": Rule(power=0.5),
+    "root of g, no embeddings": Rule(power=0.5, spares_embeddings=True),
+    "waits in 3 epochs": Rule(epochs=3),
+    "waits in 10 epochs": Rule(epochs=10),
+    "last exchange": Rule(skips_last=False),
+    "top_k pushes": Rule(push="top_k"),
+    "top_k both ways": Rule(push="top_k", result="top_k"),
+    "SparseLoCo": Rule(push="sparse", fading=0.95),
+}
 
 
 class Aggregator:
@@ -193,8 +217,15 @@ class Exchange:
 def train_together(stack: Stack, workload: Workload, link: Link, rule: Rule) -> tuple[Tensor, float]:
     """Returns the common models, and the steps for which a rank has waited."""
     link_rate = 4 * ELEMENTS / (link.ratio * STEP_SECONDS) if link.ratio else 0
-    situation = policy.Situation(workload.ranks, ELEMENTS, link.fragments, total=workload.steps,
-                                 step_seconds=STEP_SECONDS, link_rate=link_rate, cores=8)
+    situation = policy.Situation(
+        workload.ranks,
+        ELEMENTS,
+        link.fragments,
+        total=workload.steps,
+        step_seconds=STEP_SECONDS,
+        link_rate=link_rate,
+        cores=8,
+    )
     cost = count_cost(link, rule, choose(situation, rule).codec, workload.ranks)
     situation = replace(situation, exchange_seconds=cost * STEP_SECONDS)
     exchange, choice = Exchange(stack, link.fragments, rule, cost), policy.Choice(1, 0, 1, 0)
@@ -207,8 +238,13 @@ def train_together(stack: Stack, workload: Workload, link: Link, rule: Rule) -> 
         exchange.advance(step, hurry=is_due)
         if not is_due or workload.steps - step < choice.last_steps:
             continue
-        outer = policy.fit_to_cycle(policy.Wishes(), choice.outer_lr, choice.outer_momentum, step - began,
-                                    [min(one, choice.every) for one in recent])
+        outer = policy.fit_to_cycle(
+            policy.Wishes(),
+            choice.outer_lr,
+            choice.outer_momentum,
+            step - began,
+            [min(one, choice.every) for one in recent],
+        )
         rate_share = rate_factor(step, workload.steps) if rule.skips_last and step > workload.steps / 20 else 1
         epoch_end = step + epoch - step % epoch
         choice = choose(replace(situation, steps=step, rate_share=rate_share, epoch_end=epoch_end), rule)
@@ -256,8 +292,11 @@ class Results:
 
     def count_speedup(self, workload: Workload, link: str, rule: str) -> float:
         """The mean loss of the seeds counts. Between two lengths, it falls with the logarithm of the steps."""
-        losses, waited = (self.train_alone(workload, 1, workload.ranks), 0) if rule == "synchronous" else \
-            self.train_together(workload, link, rule)
+        losses, waited = (
+            (self.train_alone(workload, 1, workload.ranks), 0)
+            if rule == "synchronous"
+            else self.train_together(workload, link, rule)
+        )
         loss = statistics.mean(losses)
         for short, long in pairwise((1, 2, 4)):
             high, low = (statistics.mean(self.train_alone(workload, length)) for length in (short, long))

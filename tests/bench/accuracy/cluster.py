@@ -20,8 +20,13 @@ ENDED = ("succeeded", "failed", "cancelled", "timed out")
 
 
 def nexus(*arguments: str, text: str = "") -> str:
-    done = subprocess.run([os.environ.get("BENCH_NEXUS", BUILD / "nexus"), *arguments], input=text, text=True,
-                          capture_output=True, check=False)
+    done = subprocess.run(
+        [os.environ.get("BENCH_NEXUS", BUILD / "nexus"), *arguments],
+        input=text,
+        text=True,
+        capture_output=True,
+        check=False,
+    )
     if done.returncode:
         raise RuntimeError(f"nexus {' '.join(arguments)}: {done.stderr.strip()}")
     return done.stdout
@@ -32,8 +37,21 @@ def local_cluster(workers: int = RANKS, *options: str) -> Iterator[None]:
     """Starts a worker for each rank, so that all data passes between workers."""
     with tempfile.TemporaryDirectory(prefix="nexus-bench-") as folder:
         os.environ["NEXUS_DIR"] = folder + "/cluster"
-        nexus("up", "--detach", "--port", "0", "--masters", "1", "--workers", str(workers), "--sites", "1", "--cpu", "1",
-              *options)
+        nexus(
+            "up",
+            "--detach",
+            "--port",
+            "0",
+            "--masters",
+            "1",
+            "--workers",
+            str(workers),
+            "--sites",
+            "1",
+            "--cpu",
+            "1",
+            *options,
+        )
         try:
             yield
         finally:
@@ -45,10 +63,22 @@ class Job:
 
     def __init__(self, command: list[str], codec: str = "auto", **fields: Any):
         paths = f"{BUILD / 'python'}:{HERE.parents[2] / 'docs/examples/language-model'}"
-        job = {"name": "accuracy", "command": command, "gang": {"min": RANKS}, "resources": {"cpu": 0.25},
-               "placement": "spread", "restart": {"attempts": 0}, "aggregation": {"shards": RANKS, "codec": codec},
-               "env": {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "PYTHONDONTWRITEBYTECODE": "1",
-                       "PYTHONPATH": paths}, **fields}
+        job = {
+            "name": "accuracy",
+            "command": command,
+            "gang": {"min": RANKS},
+            "resources": {"cpu": 0.25},
+            "placement": "spread",
+            "restart": {"attempts": 0},
+            "aggregation": {"shards": RANKS, "codec": codec},
+            "env": {
+                "OMP_NUM_THREADS": "1",
+                "OPENBLAS_NUM_THREADS": "1",
+                "PYTHONDONTWRITEBYTECODE": "1",
+                "PYTHONPATH": paths,
+            },
+            **fields,
+        }
         self.id = nexus("job", "submit", "-", text=json.dumps(job)).strip()
 
     def phase(self) -> str:

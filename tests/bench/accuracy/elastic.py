@@ -35,7 +35,7 @@ class Diaries:
     def read(self) -> None:
         for path in self._folder.iterdir():
             notes = self.notes.setdefault(int(path.name), [])
-            notes += map(json.loads, path.read_text().split("\n")[len(notes):-1])
+            notes += map(json.loads, path.read_text().split("\n")[len(notes) : -1])
 
     def batches(self) -> list[dict[str, Any]]:
         return [note for notes in self.notes.values() for note in notes[1:]]
@@ -64,19 +64,28 @@ def kill_in_turn(job: Job, diaries: Diaries, batches: int) -> dict[int, float]:
 
 def run(training: Training) -> Result:
     with tempfile.TemporaryDirectory(prefix="nexus-bench-") as folder:
-        job = training._replace(diaries=folder).submit(gang={"min": 2, "max": RANKS, "elastic": True},
-                                                       restart={"attempts": 100})
+        job = training._replace(diaries=folder).submit(
+            gang={"min": 2, "max": RANKS, "elastic": True}, restart={"attempts": 100}
+        )
         diaries = Diaries(folder)
         killed = kill_in_turn(job, diaries, training.samples // BATCH)
         result = read_result(job)
         diaries.read()
     batches = diaries.batches()
     first, last = min(note["time"] for note in batches), max(note["time"] for note in batches)
-    possible = sum(max(0, min(last, killed.get(pid, last)) - max(first, notes[0]["time"])) / notes[0]["step_seconds"]
-                   for pid, notes in diaries.notes.items())
+    possible = sum(
+        max(0, min(last, killed.get(pid, last)) - max(first, notes[0]["time"])) / notes[0]["step_seconds"]
+        for pid, notes in diaries.notes.items()
+    )
     used = [sample for note in batches for sample in note["samples"]]
-    return {**result, "kills": len(killed), "seconds": last - first, "speed": len(batches) / possible,
-            "repeated": (len(used) - len(set(used))) / training.samples, "unused": 1 - len(set(used)) / training.samples}
+    return {
+        **result,
+        "kills": len(killed),
+        "seconds": last - first,
+        "speed": len(batches) / possible,
+        "repeated": (len(used) - len(set(used))) / training.samples,
+        "unused": 1 - len(set(used)) / training.samples,
+    }
 
 
 def measure(options: argparse.Namespace) -> None:
@@ -85,16 +94,24 @@ def measure(options: argparse.Namespace) -> None:
         for seed in range(1, options.seeds + 1):
             training = language.from_random(language.SMALL, DILOCO, seed, options.quick)
             results.measure(ROW, training, language.run)
-            results.measure(ROW, training._replace(
-                way=ELASTIC, step_seconds=tuple(STEP_SECONDS / speed for speed in SPEEDS)), run)
+            results.measure(
+                ROW, training._replace(way=ELASTIC, step_seconds=tuple(STEP_SECONDS / speed for speed in SPEEDS)), run
+            )
     elastic, fixed = results.find(ROW, ELASTIC), results.find(ROW, DILOCO)
     if not elastic:
         return
     print("\n| elastic job | mean | each seed |\n| --- | --- | --- |")
-    for title, key, form in (("kills", "kills", ".0f"), ("share of the live ranks' summed speed", "speed", ".1%"),
-                             ("samples that were used again", "repeated", ".1%"),
-                             ("samples that were not used", "unused", ".1%"), ("test loss", "loss", ".3f")):
+    for title, key, form in (
+        ("kills", "kills", ".0f"),
+        ("share of the live ranks' summed speed", "speed", ".1%"),
+        ("samples that were used again", "repeated", ".1%"),
+        ("samples that were not used", "unused", ".1%"),
+        ("test loss", "loss", ".3f"),
+    ):
         values = [result[key] for result in elastic.values()]
-        print(f"| {title} | {statistics.mean(values):{form}} | {', '.join(format(one, form) for one in values)} |"
-              .replace("%", " %"))
+        print(
+            f"| {title} | {statistics.mean(values):{form}} | {', '.join(format(one, form) for one in values)} |".replace(
+                "%", " %"
+            )
+        )
     print(f"| beside a fixed job without failures | {language.difference(elastic, fixed)} | |")

@@ -46,8 +46,12 @@ class Bench:
 
     def train(self, method: Method, seed: int) -> Result:
         epochs = str(self.options.epochs)
-        job = Job([PYTHON, str(HERE / "fashion_rank.py"), epochs, str(seed)] if method.local else
-                  ["nexus-fashion-mnist", "--epochs", epochs, "--seed", str(seed)], method.codec)
+        job = Job(
+            [PYTHON, str(HERE / "fashion_rank.py"), epochs, str(seed)]
+            if method.local
+            else ["nexus-fashion-mnist", "--epochs", epochs, "--seed", str(seed)],
+            method.codec,
+        )
         samples: list[int] = []  # of the bytes that a round sends
         while job.phase() not in ENDED:
             traffic = json.loads(nexus("job", "top", job.id, "--json"))["traffic"]
@@ -91,14 +95,31 @@ class Bench:
 
     def draw(self) -> str:
         none = self.accuracy("none")
-        return draw("Accuracy on Fashion-MNIST, compared with exact gradients", ALLOWED,
-                    [Row(name, [result.accuracy - none for result in results], f"{self.sent(name) / 1e6:.2g} MB")
-                     for name, results in self.results.items()])
+        return draw(
+            "Accuracy on Fashion-MNIST, compared with exact gradients",
+            ALLOWED,
+            [
+                Row(name, [result.accuracy - none for result in results], f"{self.sent(name) / 1e6:.2g} MB")
+                for name, results in self.results.items()
+            ],
+        )
 
     def print_json(self) -> None:
-        print(json.dumps([{"method": name, "accuracy": self.accuracy(name), "difference": self.difference(name),
-                           "sent": self.sent(name), "runs": [result.accuracy for result in results]}
-                          for name, results in self.results.items()], indent=1))
+        print(
+            json.dumps(
+                [
+                    {
+                        "method": name,
+                        "accuracy": self.accuracy(name),
+                        "difference": self.difference(name),
+                        "sent": self.sent(name),
+                        "runs": [result.accuracy for result in results],
+                    }
+                    for name, results in self.results.items()
+                ],
+                indent=1,
+            )
+        )
 
 
 def measure(options: argparse.Namespace) -> None:

@@ -47,10 +47,20 @@ def measure(options: argparse.Namespace) -> None:
                 for way in WAYS:
                     training = from_random(size, way, seed, options.quick)
                     results.measure(f"random weights, {size}", training, run)
-                    results.measure(f"fine-tuning, {size}", training._replace(
-                        load=weights, text=FORTUNES, pattern="*.u8", lr=TUNING_LR,
-                        samples=training.samples * TUNING_STEPS // STEPS), run)
+                    results.measure(
+                        f"fine-tuning, {size}",
+                        training._replace(
+                            load=weights,
+                            text=FORTUNES,
+                            pattern="*.u8",
+                            lr=TUNING_LR,
+                            samples=training.samples * TUNING_STEPS // STEPS,
+                        ),
+                        run,
+                    )
     print(f"\n| | {' | '.join(WAYS)} | DiLoCo beside synchronous |\n{'| --- ' * 5}|")
     for row in (f"{start}, {size}" for start in ("random weights", "fine-tuning") for size in SIZES):
         alone, synchronous, diloco = (results.find(row, way) for way in WAYS)
-        print(f"| {row} | {losses(alone)} | {losses(synchronous)} | {losses(diloco)} | {difference(diloco, synchronous)} |")
+        print(
+            f"| {row} | {losses(alone)} | {losses(synchronous)} | {losses(diloco)} | {difference(diloco, synchronous)} |"
+        )

@@ -51,6 +51,7 @@ def main(wanted: SimpleNamespace) -> None:
         torch.distributed.init_process_group("gloo")
         if torch.distributed.get_world_size() > 1:
             from torch.distributed.fsdp import fully_shard
+
             fully_shard(model)
     if wanted.load:
         model.load_state_dict(torch.load(wanted.load))

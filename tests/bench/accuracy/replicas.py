@@ -30,9 +30,29 @@ def workers_with_gpus() -> Iterator[None]:
     folder = Path(os.environ["NEXUS_DIR"])
     master = re.findall(r"https://[^\"]+", nexus("status", "--json"))[0]
     others = {name: value for name, value in os.environ.items() if name != "NEXUS_DIR"}
-    workers = [subprocess.Popen([BUILD / "nexus", "worker", "--master", master, "--token", nexus("worker", "token").strip(),
-                                 "--name", f"g{size}", "--dir", folder.parent / f"g{size}", "--gpus", str(size), "--cpu", "1"],
-                                env=others, stderr=subprocess.DEVNULL) for size in SIZES]
+    workers = [
+        subprocess.Popen(
+            [
+                BUILD / "nexus",
+                "worker",
+                "--master",
+                master,
+                "--token",
+                nexus("worker", "token").strip(),
+                "--name",
+                f"g{size}",
+                "--dir",
+                folder.parent / f"g{size}",
+                "--gpus",
+                str(size),
+                "--cpu",
+                "1",
+            ],
+            env=others,
+            stderr=subprocess.DEVNULL,
+        )
+        for size in SIZES
+    ]
     try:
         deadline = time.monotonic() + 60
         while len(re.findall(r"^g\d .* yes ", nexus("worker", "list"), re.MULTILINE)) < len(SIZES):
@@ -48,8 +68,13 @@ def workers_with_gpus() -> Iterator[None]:
 
 def run(training: Training) -> Result:
     with tempfile.TemporaryDirectory(prefix="nexus-bench-") as folder:
-        job = training._replace(diaries=folder).submit(gang={"min": len(SIZES), "max": len(SIZES), "elastic": True}, processes="gpu",
-                                                       resources={"cpu": 0.25, "gpus": 1}, max_gpus=max(SIZES), restart={"attempts": 3})
+        job = training._replace(diaries=folder).submit(
+            gang={"min": len(SIZES), "max": len(SIZES), "elastic": True},
+            processes="gpu",
+            resources={"cpu": 0.25, "gpus": 1},
+            max_gpus=max(SIZES),
+            restart={"attempts": 3},
+        )
         diaries = Diaries(folder)
         while len(diaries.batches()) < training.samples // BATCH // 3 and job.phase() not in ENDED:
             time.sleep(1)
@@ -70,5 +95,7 @@ def measure(options: argparse.Namespace) -> None:
             results.measure(ROW, training, lambda one: read_result(one.submit("none", gang={"min": count})))
             results.measure(ROW, training._replace(way=REPLICAS, step_seconds=(STEP_SECONDS,)), run)
     synchronous, replicas = results.find(ROW, SYNCHRONOUS), results.find(ROW, REPLICAS)
-    print(f"\n| synchronous | replicas | beside synchronous |\n{'| --- ' * 3}|\n"
-          f"| {language.losses(synchronous)} | {language.losses(replicas)} | {language.difference(replicas, synchronous)} |")
+    print(
+        f"\n| synchronous | replicas | beside synchronous |\n{'| --- ' * 3}|\n"
+        f"| {language.losses(synchronous)} | {language.losses(replicas)} | {language.difference(replicas, synchronous)} |"
+    )

@@ -33,8 +33,12 @@ class Workload(NamedTuple):
 
 def describe_transformer(vocabulary: int, width: int, layers: int) -> Shapes:
     """The names are those of workloads.Pythia."""
-    linears = {"query_key_value": (3 * width, width), "dense": (width, width), "dense_h_to_4h": (4 * width, width),
-               "dense_4h_to_h": (width, 4 * width)}
+    linears = {
+        "query_key_value": (3 * width, width),
+        "dense": (width, width),
+        "dense_h_to_4h": (4 * width, width),
+        "dense_4h_to_h": (width, 4 * width),
+    }
     parts = {"input_layernorm": (width,), "post_attention_layernorm": (width,), **linears}
     weights = {f"layers.{layer}.{name}": shape for layer in range(layers) for name, shape in parts.items()}
     shapes: Shapes = {"embed_in.weight": (vocabulary, width), "embed_out.weight": (vocabulary, width)}
@@ -44,12 +48,15 @@ def describe_transformer(vocabulary: int, width: int, layers: int) -> Shapes:
 
 
 def draw_weights(shapes: Shapes) -> dict[str, Tensor]:
-    return {name: 0.02 * torch.randn(shape) if len(shape) == 2 else torch.full(shape, float("norm.weight" in name))
-            for name, shape in shapes.items()}
+    return {
+        name: 0.02 * torch.randn(shape) if len(shape) == 2 else torch.full(shape, float("norm.weight" in name))
+        for name, shape in shapes.items()
+    }
 
 
 def compute_text_loss(weights: dict[str, Tensor], samples: Tensor) -> Tensor:
     """Returns the loss of each model. The first dimension of all tensors counts the models."""
+
     def linear(x: Tensor, name: str) -> Tensor:
         plain = torch.baddbmm(weights[f"{name}.bias"][:, None], x, weights[f"{name}.weight"].mT)
         if f"{name}.down" not in weights:
@@ -124,8 +131,11 @@ class Stack:
         self.values.grad = torch.zeros_like(self.values)
         self._trained = {name: one.detach().requires_grad_() for name, one in self.split(self.values).items()}
         self._gradients = list(self.split(self.values.grad).values())
-        self._optimizer = (torch.optim.AdamW([self.values], weight_decay=0, fused=True) if self._is_text else
-                           torch.optim.SGD([self.values], momentum=0.9, fused=True))
+        self._optimizer = (
+            torch.optim.AdamW([self.values], weight_decay=0, fused=True)
+            if self._is_text
+            else torch.optim.SGD([self.values], momentum=0.9, fused=True)
+        )
 
     def _load(self, seed: int, folder: Path) -> dict[str, Tensor]:
         """Reads the data. Returns the first values of the trained parameters."""
@@ -155,7 +165,7 @@ class Stack:
 
     def split(self, values: Tensor) -> dict[str, Tensor]:
         sizes = [math.prod(shape) for shape in self._shapes.values()]
-        parts = values.view(-1, values.shape[-1])[:, :sum(sizes)].split(sizes, 1)
+        parts = values.view(-1, values.shape[-1])[:, : sum(sizes)].split(sizes, 1)
         return {name: part.view(-1, *shape) for (name, shape), part in zip(self._shapes.items(), parts, strict=True)}
 
     def _compute(self, trained: dict[str, Tensor], samples: Tensor) -> Tensor:

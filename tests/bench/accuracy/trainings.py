@@ -71,5 +71,8 @@ class Results:
         result["job seconds"] = round(time.monotonic() - began)
         with self._path.open("a") as file:
             file.write(json.dumps(result) + "\n")
-        print(f"{row}, {training.way}, seed {training.seed}: {result['loss']:.3f} after {result['job seconds']} s",
-              file=sys.stderr, flush=True)
+        print(
+            f"{row}, {training.way}, seed {training.seed}: {result['loss']:.3f} after {result['job seconds']} s",
+            file=sys.stderr,
+            flush=True,
+        )

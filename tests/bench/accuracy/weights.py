@@ -26,7 +26,9 @@ def measure(options: argparse.Namespace) -> None:
         for seed in range(1, options.seeds + 1):
             for row, fields in ROWS.items():
                 for way in WAYS:
-                    results.measure(row, language.from_random(language.SMALL, way, seed, options.quick)._replace(**fields), run)
+                    results.measure(
+                        row, language.from_random(language.SMALL, way, seed, options.quick)._replace(**fields), run
+                    )
     print(f"\n| | {' | '.join(WAYS)} | DiLoCo beside synchronous | elastic beside synchronous |\n{'| --- ' * 6}|")
     for row in ROWS:
         synchronous, *others = found = [results.find(row, way) for way in WAYS]

@@ -28,9 +28,12 @@ class Workload(NamedTuple):
     layers: int = 6
 
 
-WORKLOADS = {"all weights": Workload(5e-5), "LoRA": Workload(4e-4, lora_rank=LORA_RANK),
-             "random weights": Workload(2e-3, is_pretrained=False),
-             "wide, random weights": Workload(1e-3, is_pretrained=False, width=256, layers=3)}  # 2.9 million parameters
+WORKLOADS = {
+    "all weights": Workload(5e-5),
+    "LoRA": Workload(4e-4, lora_rank=LORA_RANK),
+    "random weights": Workload(2e-3, is_pretrained=False),
+    "wide, random weights": Workload(1e-3, is_pretrained=False, width=256, layers=3),
+}  # 2.9 million parameters
 
 
 class Linear(nn.Linear):
@@ -38,7 +41,9 @@ class Linear(nn.Linear):
 
     def __init__(self, inputs: int, outputs: int, rank: int):
         super().__init__(inputs, outputs)
-        self.lora = nn.Sequential(nn.Linear(inputs, rank, bias=False), nn.Linear(rank, outputs, bias=False)) if rank else None
+        self.lora = (
+            nn.Sequential(nn.Linear(inputs, rank, bias=False), nn.Linear(rank, outputs, bias=False)) if rank else None
+        )
         if self.lora:
             nn.init.zeros_(self.lora.get_parameter("1.weight"))
 
@@ -83,7 +88,10 @@ class Pythia(nn.Module):
         super().__init__()
         self.embed_in = nn.Embedding(VOCABULARY, workload.width)
         self.layers = nn.Sequential(*(Layer(workload.width, workload.lora_rank) for _ in range(workload.layers)))
-        self.final_layer_norm, self.embed_out = nn.LayerNorm(workload.width), nn.Linear(workload.width, VOCABULARY, bias=False)
+        self.final_layer_norm, self.embed_out = (
+            nn.LayerNorm(workload.width),
+            nn.Linear(workload.width, VOCABULARY, bias=False),
+        )
         for name, parameter in self.named_parameters():
             if name in weights and workload.is_pretrained:
                 parameter.requires_grad_(not workload.lora_rank).data.copy_(weights[name])
@@ -120,7 +128,11 @@ def download(path: Path) -> None:
     pieces = pieces[torch.randperm(len(pieces), generator=torch.Generator().manual_seed(0))]
     weights = {}
     for name, tensor in AutoModelForCausalLM.from_pretrained(MODEL, dtype=torch.float32).state_dict().items():
-        short = ".".join(part for part in name.replace("lm_head", "embed_out").split(".") if part not in ("gpt_neox", "attention", "mlp"))
+        short = ".".join(
+            part
+            for part in name.replace("lm_head", "embed_out").split(".")
+            if part not in ("gpt_neox", "attention", "mlp")
+        )
         weights[short] = tensor[kept] if short.startswith("embed_") else tensor
     partial = path.with_suffix(".part")  # an interruption must not leave half a file
     torch.save([weights, pieces[TEST_SAMPLES:], pieces[:TEST_SAMPLES]], partial)

@@ -25,8 +25,9 @@ class Usage(NamedTuple):
     faults: float
 
     def since(self, before: Usage) -> Usage:
-        return Usage(self.name, self.seconds - before.seconds, self.switches - before.switches,
-                     self.faults - before.faults)
+        return Usage(
+            self.name, self.seconds - before.seconds, self.switches - before.switches, self.faults - before.faults
+        )
 
     def divided(self, by: int) -> Usage:
         return Usage(self.name, self.seconds / by, self.switches / by, self.faults / by)
@@ -55,7 +56,10 @@ def role_of(pid: str) -> str:
 
 def read_thread(role: str, pid: str, tid: str) -> Usage:
     """The formats are in proc(5) and in the kernel's sched-stats.rst."""
-    with open(f"/proc/{pid}/task/{tid}/stat", "rb", 0) as stat, open(f"/proc/{pid}/task/{tid}/schedstat", "rb", 0) as times:
+    with (
+        open(f"/proc/{pid}/task/{tid}/stat", "rb", 0) as stat,
+        open(f"/proc/{pid}/task/{tid}/schedstat", "rb", 0) as times,
+    ):
         name, _, fields = stat.read(1000).decode(errors="replace").partition("(")[2].rpartition(")")
         ns, _, switches = times.read(100).decode().split()
     name = "main" if tid == pid else name.removeprefix("ZMQbg/")

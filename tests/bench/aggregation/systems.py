@@ -45,8 +45,13 @@ class Case(NamedTuple):
         return int(10 + 5 * self.ranks + (self.warm_up + self.rounds) * self.repeats * (self.size / rate + 0.005))
 
     def __str__(self) -> str:
-        size = (f"{self.size / 1e9:g} GB" if self.size >= 1e9 else
-                f"{self.size / 1e6:g} MB" if self.size >= 1e5 else f"{self.size} bytes")
+        size = (
+            f"{self.size / 1e9:g} GB"
+            if self.size >= 1e9
+            else f"{self.size / 1e6:g} MB"
+            if self.size >= 1e5
+            else f"{self.size} bytes"
+        )
         return f"{self.link or self.ranks} | {size}"
 
 
@@ -68,15 +73,19 @@ class System(NamedTuple):
         """The cases have the same ranks. Raises RuntimeError if the system fails."""
         runs = [case._replace(warm_up=self.count_warm_up(case)) for case in cases]
         files = [folder / str(i) / "round" for i in range(len(cases))]
-        arguments = [[str(x) for x in (file, case.size, case.warm_up + case.rounds, case.repeats, self.tolerance)]
-                     for file, case in zip(files, runs, strict=True)]
+        arguments = [
+            [str(x) for x in (file, case.size, case.warm_up + case.rounds, case.repeats, self.tolerance)]
+            for file, case in zip(files, runs, strict=True)
+        ]
         for file in files:
             file.parent.mkdir(parents=True)
         with contextlib.ExitStack() as stack:
             observers = [stack.enter_context(Observer(file)) for file in files]
             self.run(runs, arguments)
-        return {case: read_rounds(run, file, observer)
-                for case, run, file, observer in zip(cases, runs, files, observers, strict=True)}
+        return {
+            case: read_rounds(run, file, observer)
+            for case, run, file, observer in zip(cases, runs, files, observers, strict=True)
+        }
 
     def uses_aggregators(self) -> bool:
         return self.program.startswith("nexus_rank") and not self.program.endswith("communicator")
@@ -105,17 +114,27 @@ class System(NamedTuple):
 
 def read_rounds(case: Case, file: Path, observer: Observer) -> list[Round]:
     lines = [line.split() for line in Path(f"{file}.out").read_text().splitlines()]
-    return [Round(float(seconds), int(received), [thread.divided(case.repeats) for thread in threads])
-            for (seconds, received), threads in zip(lines, observer.rounds, strict=True)][case.warm_up:]
+    return [
+        Round(float(seconds), int(received), [thread.divided(case.repeats) for thread in threads])
+        for (seconds, received), threads in zip(lines, observer.rounds, strict=True)
+    ][case.warm_up :]
 
 
 def run_job(cases: list[Case], command: list[str], **fields: object) -> None:
     case = cases[-1]
-    job = {"name": "bench", "gang": {"min": case.ranks}, "resources": {"cpu": case.cpu}, "restart": {"attempts": 0},
-           "max_runtime": f"{sum(map(Case.patience_s, cases))}s", "command": command, **fields,
-           "env": {"PYTHONPATH": str(BUILD / "python"), "PYTHONDONTWRITEBYTECODE": "1", "OMP_NUM_THREADS": "1"}}
-    submitted = subprocess.run([NEXUS, "job", "submit", "-", "--wait"], input=json.dumps(job), text=True,
-                               capture_output=True, check=False)
+    job = {
+        "name": "bench",
+        "gang": {"min": case.ranks},
+        "resources": {"cpu": case.cpu},
+        "restart": {"attempts": 0},
+        "max_runtime": f"{sum(map(Case.patience_s, cases))}s",
+        "command": command,
+        **fields,
+        "env": {"PYTHONPATH": str(BUILD / "python"), "PYTHONDONTWRITEBYTECODE": "1", "OMP_NUM_THREADS": "1"},
+    }
+    submitted = subprocess.run(
+        [NEXUS, "job", "submit", "-", "--wait"], input=json.dumps(job), text=True, capture_output=True, check=False
+    )
     if submitted.returncode:
         raise RuntimeError((submitted.stdout + submitted.stderr).strip()[-1000:])
     time.sleep(0.1 + case.ranks * case.size / 5e9)  # the workers free the job's memory
@@ -158,8 +177,25 @@ def run_processes(commands: list[list[str]], patience_s: int) -> None:
 @contextlib.contextmanager
 def cluster(folder: Path, workers: int, cpu: int) -> Iterator[None]:
     os.environ["NEXUS_DIR"] = str(folder)
-    subprocess.run([NEXUS, "up", "--detach", "--port", "0", "--masters", "1", "--sites", "1", "--workers", str(workers),
-                    "--cpu", str(cpu)], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run(
+        [
+            NEXUS,
+            "up",
+            "--detach",
+            "--port",
+            "0",
+            "--masters",
+            "1",
+            "--sites",
+            "1",
+            "--workers",
+            str(workers),
+            "--cpu",
+            str(cpu),
+        ],
+        check=True,
+        stdout=subprocess.DEVNULL,
+    )
     try:
         yield
     finally:

@@ -22,7 +22,9 @@ def memory(*names: str) -> int:
 
 def copy_seconds(model: torch.nn.Module) -> float:
     """Returns the time for what an exchange needs at least on a processor: it reads the weights, and writes them."""
-    weights = [one.to_local() if hasattr(one, "to_local") else one for one in (one.detach() for one in model.parameters())]
+    weights = [
+        one.to_local() if hasattr(one, "to_local") else one for one in (one.detach() for one in model.parameters())
+    ]
     buffers = [torch.zeros(weights[0].shape) for _ in range(min(len(weights), 8))]  # more than the cache holds
     began = time.thread_time()
     for number, tensor in enumerate(weights):
@@ -34,10 +36,15 @@ def copy_seconds(model: torch.nn.Module) -> float:
 
 def main(millions: int) -> None:
     torch.manual_seed(1)
-    model = torch.nn.Sequential(*(torch.nn.Linear(WIDTH, WIDTH, bias=False, dtype=torch.bfloat16)
-                                  for _ in range(round(millions * 1e6 / WIDTH**2))))
+    model = torch.nn.Sequential(
+        *(
+            torch.nn.Linear(WIDTH, WIDTH, bias=False, dtype=torch.bfloat16)
+            for _ in range(round(millions * 1e6 / WIDTH**2))
+        )
+    )
     if int(os.environ.get("NEXUS_PROCESSES", "1")) > 1:
         from torch.distributed.fsdp import fully_shard
+
         torch.distributed.init_process_group("gloo")
         fully_shard(model)
     limit, rows = copy_seconds(model), torch.rand(WIDTH, dtype=torch.bfloat16) / 1000
@@ -58,9 +65,18 @@ def main(millions: int) -> None:
     measured = [pause for pause in pauses if 0 < pause[2] < CYCLES]
     count = CYCLES - 1
     extra = memory("VmHWM") - alone - (memory("RssShmem") if run.process else 0)
-    print("result", json.dumps({"parameters": len(model) * WIDTH**2, "extra": extra, "limit": limit,
-                                "paused": sum(pause[0] for pause in measured) / count,
-                                "busy": sum(pause[1] for pause in measured) / count}))
+    print(
+        "result",
+        json.dumps(
+            {
+                "parameters": len(model) * WIDTH**2,
+                "extra": extra,
+                "limit": limit,
+                "paused": sum(pause[0] for pause in measured) / count,
+                "busy": sum(pause[1] for pause in measured) / count,
+            }
+        ),
+    )
 
 
 if __name__ == "__main__":

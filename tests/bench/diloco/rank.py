@@ -50,8 +50,20 @@ def main(width: int, steps: int, step_seconds: float, every: int | None) -> None
         times.append(ended - began)
     pauses.append(time.monotonic() - ended)
     size = sum(parameter.nbytes for parameter in model.parameters())
-    print("result", json.dumps({"bytes": size, "alone": alone, "peak": peak(), "pauses": pauses, "times": times,
-                                "exchanges": run.version, "written": written() - before}))
+    print(
+        "result",
+        json.dumps(
+            {
+                "bytes": size,
+                "alone": alone,
+                "peak": peak(),
+                "pauses": pauses,
+                "times": times,
+                "exchanges": run.version,
+                "written": written() - before,
+            }
+        ),
+    )
 
 
 if __name__ == "__main__":

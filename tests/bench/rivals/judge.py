@@ -22,8 +22,10 @@ def main():
     torch.set_num_threads(2)
     model, (images, labels), goal = work.make_model(), work.read_data("t10k"), work.SETTINGS["accuracy"]
     images, labels = work.scale(images[:IMAGES]), labels[:IMAGES]
-    saved = [{int(path.stem.split("-")[1]): path for path in Path(work.SETTINGS["folder"]).glob(f"m{machine}-*.pt")}
-             for machine in (1, 2, 3)]
+    saved = [
+        {int(path.stem.split("-")[1]): path for path in Path(work.SETTINGS["folder"]).glob(f"m{machine}-*.pt")}
+        for machine in (1, 2, 3)
+    ]
     before, curve, reached = (work.SETTINGS["began"], 10.0), [], float("inf")
     for moment in sorted(set.intersection(*map(set, saved))):
         accuracy = test(model, [torch.load(paths[moment]) for paths in saved], images, labels)

@@ -25,8 +25,12 @@ def train():
 scaling, group = ({"elastic_resize_monitor_interval_s": 5}, {"timeout_s": 10}) if work.WILL_VANISH else ({}, {})
 ray.init(address="auto")
 ray.train.torch.TorchTrainer(
-    train, scaling_config=ray.train.ScalingConfig(num_workers=(2, 3), **scaling),
+    train,
+    scaling_config=ray.train.ScalingConfig(num_workers=(2, 3), **scaling),
     torch_config=ray.train.torch.TorchConfig(backend="gloo", **group),
-    run_config=ray.train.RunConfig(storage_path=work.SETTINGS["folder"] + "/storage",
-                                   failure_config=ray.train.FailureConfig(max_failures=10),
-                                   checkpoint_config=ray.train.CheckpointConfig(num_to_keep=2))).fit()
+    run_config=ray.train.RunConfig(
+        storage_path=work.SETTINGS["folder"] + "/storage",
+        failure_config=ray.train.FailureConfig(max_failures=10),
+        checkpoint_config=ray.train.CheckpointConfig(num_to_keep=2),
+    ),
+).fit()

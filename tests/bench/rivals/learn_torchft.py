@@ -23,10 +23,15 @@ def restore(state):
 
 group_seconds, manager_seconds = (10, 30) if work.WILL_VANISH else (60, 60)
 manager = torchft.Manager(
-    pg=torchft.ProcessGroupGloo(timeout=timedelta(seconds=group_seconds)), timeout=timedelta(seconds=manager_seconds),
-    state_dict=lambda: {"model": model.state_dict(), "inner": inner.state_dict()}, load_state_dict=restore,
-    replica_id=f"learner_{learner.machine}", min_replica_size=1, use_async_quorum=False,
-    init_sync=False)  # all learners begin with the same seed
+    pg=torchft.ProcessGroupGloo(timeout=timedelta(seconds=group_seconds)),
+    timeout=timedelta(seconds=manager_seconds),
+    state_dict=lambda: {"model": model.state_dict(), "inner": inner.state_dict()},
+    load_state_dict=restore,
+    replica_id=f"learner_{learner.machine}",
+    min_replica_size=1,
+    use_async_quorum=False,
+    init_sync=False,
+)  # all learners begin with the same seed
 outer = [torch.optim.SGD(part.parameters(), lr=0.7, momentum=0.9, nesterov=True) for part in parts]
 with DiLoCo(manager, parts, inner, outer, sync_every=every, fragment_sync_delay=delay):
     while True:

@@ -41,24 +41,36 @@ class Machines:
         self.folder, self._holders = folder, []
         self.environment = {**environment, "HOME": str(folder), "TMPDIR": f"{folder}/t"}
         (folder / "hosts").write_text("127.0.0.1 localhost\n" + "".join(f"10.77.0.1{n} m{n}\n" for n in range(4)))
-        shell(f"mount --bind {folder}/hosts /etc/hosts; mount --bind /dev/null /etc/resolv.conf; mount -t tmpfs none /dev/shm;"
-              "ip link add switch type bridge; ip link set switch up")
+        shell(
+            f"mount --bind {folder}/hosts /etc/hosts; mount --bind /dev/null /etc/resolv.conf; mount -t tmpfs none /dev/shm;"
+            "ip link add switch type bridge; ip link set switch up"
+        )
         for n in range(4):
             setup = f"hostname m{n}; mkdir -p {folder}/t/{n}; mount --bind {folder}/t/{n} {folder}/t; echo; exec sleep infinity"
-            holder = subprocess.Popen(["unshare", "--net", "--uts", "--mount", "sh", "-ec", setup], stdout=subprocess.PIPE)
+            holder = subprocess.Popen(
+                ["unshare", "--net", "--uts", "--mount", "sh", "-ec", setup], stdout=subprocess.PIPE
+            )
             holder.stdout.readline()
             self._holders.append(holder.pid)
             inside, limit = f"nsenter -t {holder.pid} -n", f"root tbf rate {mbit}mbit burst 128kb latency 50ms"
-            shell(f"ip link add port{n} type veth peer name eth0 netns {holder.pid}; ip link set port{n} master switch up;"
-                  f"{inside} sh -ec 'ip link set lo up; ip addr add 10.77.0.1{n}/24 dev eth0; ip link set eth0 up'")
+            shell(
+                f"ip link add port{n} type veth peer name eth0 netns {holder.pid}; ip link set port{n} master switch up;"
+                f"{inside} sh -ec 'ip link set lo up; ip addr add 10.77.0.1{n}/24 dev eth0; ip link set eth0 up'"
+            )
             if mbit:
                 shell(f"tc qdisc add dev port{n} {limit}; {inside} tc qdisc add dev eth0 {limit}")
 
     def start(self, machine, *command):
         """The command gets a session of its own, because the kernel may divide the cores among sessions."""
         with open(self.folder / f"m{machine}.log", "a") as log:
-            return subprocess.Popen(["nsenter", "-t", str(self._holders[machine]), "-n", "-u", "-m", f"--wdns={self.folder}", *command],
-                                    env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+            return subprocess.Popen(
+                ["nsenter", "-t", str(self._holders[machine]), "-n", "-u", "-m", f"--wdns={self.folder}", *command],
+                env=self.environment,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
 
     def find(self, machine, pattern):
         """Searches the output of a machine."""

@@ -50,16 +50,29 @@ class Diaries:
 
     def read_gaps(self, machine, began, ended):
         """Returns for each step how much longer than its length it took until the next one began."""
-        return [after["at"] - note["at"] - note["length"] for note, after in pairwise(self.read(machine, began)) if note["at"] < ended]
+        return [
+            after["at"] - note["at"] - note["length"]
+            for note, after in pairwise(self.read(machine, began))
+            if note["at"] < ended
+        ]
 
 
 class Trial:
     def __init__(self, settings):
         self._settings, self._system, self._folder = settings, SYSTEMS[settings["system"]], Path(settings["folder"])
         self._diaries = Diaries(self._folder)
-        self._machines = Machines(self._folder, settings["mbit"], {
-            "PATH": f"{settings['environment']}/bin:/usr/sbin:/usr/bin:/bin", "PYTHONPATH": str(self._folder), "PYTHONUNBUFFERED": "1",
-            "OMP_NUM_THREADS": "1", "GLOO_SOCKET_IFNAME": "eth0", "RIVALS": json.dumps({**settings, "origin": time.time()})})
+        self._machines = Machines(
+            self._folder,
+            settings["mbit"],
+            {
+                "PATH": f"{settings['environment']}/bin:/usr/sbin:/usr/bin:/bin",
+                "PYTHONPATH": str(self._folder),
+                "PYTHONUNBUFFERED": "1",
+                "OMP_NUM_THREADS": "1",
+                "GLOO_SOCKET_IFNAME": "eth0",
+                "RIVALS": json.dumps({**settings, "origin": time.time()}),
+            },
+        )
         self._merged = 0.0  # the end of the last window
 
     def _pass_window(self, seconds):
@@ -78,8 +91,10 @@ class Trial:
             ideal += (last - first) / statistics.mean(note["length"] for note in notes[n] or diaries.read(n))
         useful = [note for own in notes.values() for note in own]
         if self._system.merges:  # a step is lost if a later one arrives without it
-            until(lambda: all(diaries.select_useful(diaries.read(n, own[-1]["at"])) for n, own in notes.items() if own),
-                  self._settings["patience"])
+            until(
+                lambda: all(diaries.select_useful(diaries.read(n, own[-1]["at"])) for n, own in notes.items() if own),
+                self._settings["patience"],
+            )
             useful = diaries.select_useful(useful)
         return 100 * len(useful) / ideal
 
@@ -94,9 +109,14 @@ class Trial:
         until(lambda: all(self._diaries.read(n, ended) for n in LEARNERS), self._settings["patience"])
         gaps = [gap for n in LEARNERS for gap in self._diaries.read_gaps(n, began, ended)]
         cycles, usual = sum(note["merged"] for note in self._diaries.read(1, began, ended)), statistics.median(gaps)
-        figures = {"pause": (sum(gaps) - usual * len(gaps)) / len(LEARNERS) / cycles, "between": 1000 * usual,
-                   "processor": 1000 * processor / len(gaps), "every": len(gaps) / len(LEARNERS) / cycles,
-                   "sent": sent / cycles / 1e6, "memory": self._machines.read_memory_bytes() / 1e9}
+        figures = {
+            "pause": (sum(gaps) - usual * len(gaps)) / len(LEARNERS) / cycles,
+            "between": 1000 * usual,
+            "processor": 1000 * processor / len(gaps),
+            "every": len(gaps) / len(LEARNERS) / cycles,
+            "sent": sent / cycles / 1e6,
+            "memory": self._machines.read_memory_bytes() / 1e9,
+        }
         return figures, (began, ended)
 
     def _vanish(self):
@@ -106,7 +126,9 @@ class Trial:
         time.sleep(max(merged + self._settings["step"] * self._settings["every"] / 2 - time.time(), 0))
         self._machines.freeze(3)
         began = time.time()
-        goes_on = until(lambda: all(diaries.select_useful(diaries.read(n, began)) for n in (1, 2)), self._settings["patience"])
+        goes_on = until(
+            lambda: all(diaries.select_useful(diaries.read(n, began)) for n in (1, 2)), self._settings["patience"]
+        )
         gaps = [gap for n in (1, 2) for gap in diaries.read_gaps(n, began - self._settings["step"], time.time())]
         lasting = [time.time() - diaries.read(n)[-1]["at"] for n in (1, 2)]
         return {"stand": max(gaps)} if goes_on else {"stand": float("inf"), "at least": max(gaps + lasting)}
@@ -145,9 +167,22 @@ def run(settings, logs):
         for script in [HERE / "work.py", HERE / "judge.py", *HERE.glob("learn_*.py")]:
             shutil.copy(script, folder)
         try:
-            done = subprocess.run(["unshare", "--net", "--pid", "--mount", "--mount-proc", "--kill-child", sys.executable, "-c",
-                                   f"import sys; sys.path.insert(0, {str(HERE.parent)!r}); from rivals import trial; trial.main()"],
-                                  input=json.dumps({**settings, "folder": folder}), stdout=subprocess.PIPE, text=True)
+            done = subprocess.run(
+                [
+                    "unshare",
+                    "--net",
+                    "--pid",
+                    "--mount",
+                    "--mount-proc",
+                    "--kill-child",
+                    sys.executable,
+                    "-c",
+                    f"import sys; sys.path.insert(0, {str(HERE.parent)!r}); from rivals import trial; trial.main()",
+                ],
+                input=json.dumps({**settings, "folder": folder}),
+                stdout=subprocess.PIPE,
+                text=True,
+            )
         finally:
             logs.mkdir(exist_ok=True)
             for path in Path(folder).glob("m[0-3].[jl]*"):

@@ -23,7 +23,9 @@ WILL_VANISH = "vanish" in SETTINGS.get("scenarios", ())  # see will_vanish in sy
 
 def read_data(part):
     def read(name, header):
-        return torch.frombuffer(bytearray(gzip.decompress(Path(SETTINGS["data"], name).read_bytes())), dtype=torch.uint8)[header:]
+        return torch.frombuffer(
+            bytearray(gzip.decompress(Path(SETTINGS["data"], name).read_bytes())), dtype=torch.uint8
+        )[header:]
 
     return read(f"{part}-images-idx3-ubyte.gz", 16).view(-1, 784), read(f"{part}-labels-idx1-ubyte.gz", 8).long()
 
@@ -43,8 +45,10 @@ def make_model():
     torch.manual_seed(0)
     linear, relu, chain = torch.nn.Linear, torch.nn.ReLU, torch.nn.Sequential
     width, wider, nets = SETTINGS["width"], SETTINGS["width"] * 26 // 19, range(SETTINGS["nets"])
-    return chain(SideBySide(chain(linear(784, width), relu(), linear(width, width), relu()) for _ in nets),
-                 SideBySide(chain(linear(width, wider), relu(), linear(wider, 10)) for _ in nets))
+    return chain(
+        SideBySide(chain(linear(784, width), relu(), linear(width, width), relu()) for _ in nets),
+        SideBySide(chain(linear(width, wider), relu(), linear(wider, 10)) for _ in nets),
+    )
 
 
 def make_optimizer(model):
@@ -70,11 +74,18 @@ class Learner:
     def step(self):
         began = time.time()
         present = self._marks.detach().abs() > 1e-5
-        gained = [slot for slot in (present & ~self._known).nonzero().flatten().tolist() if slot // SLOTS != self.machine - 1]
+        gained = [
+            slot for slot in (present & ~self._known).nonzero().flatten().tolist() if slot // SLOTS != self.machine - 1
+        ]
         self._known |= present
         self._slot = max(self._slot + 1, (self.machine - 1) * SLOTS + int((began - SETTINGS["origin"]) * 10))
-        self._note = {"at": began, "slot": self._slot, "gained": gained, "merged": bool(gained) or self.has_exchanged,
-                      "length": SETTINGS["step"] * (3 if self.machine == 3 and (self.folder / "slow").exists() else 1)}
+        self._note = {
+            "at": began,
+            "slot": self._slot,
+            "gained": gained,
+            "merged": bool(gained) or self.has_exchanged,
+            "length": SETTINGS["step"] * (3 if self.machine == 3 and (self.folder / "slow").exists() else 1),
+        }
         self.has_exchanged = False
         batches = torch.randint(len(self._labels), (SETTINGS["nets"], BATCH), generator=self._random)
         self.optimizer.zero_grad()

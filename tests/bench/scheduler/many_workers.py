@@ -49,8 +49,13 @@ class Fleet:
 def measure(nexus: Nexus, workers: int, runs: int) -> Iterator[list[str]]:
     token = nexus.nexus("worker", "token", "--uses", str(workers))
     master = nexus.status()["masters"][0]
-    command = [str(nexus.program.parent / "tests/simulated_workers"), master["endpoint"].rpartition(":")[2],
-               master["key"], str(workers), str(CORES)]
+    command = [
+        str(nexus.program.parent / "tests/simulated_workers"),
+        master["endpoint"].rpartition(":")[2],
+        master["key"],
+        str(workers),
+        str(CORES),
+    ]
     process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
     try:
         print(token.strip(), file=process.stdin, flush=True)
@@ -74,8 +79,13 @@ def measure_fleet(nexus: Nexus, fleet: Fleet, workers: int, runs: int) -> Iterat
         members = max(1, workers * RANKS_EACH // size // USERS)
         ranks = members * size * USERS
         goal, before = fleet.started + ranks, nexus.processor_seconds()
-        job: dict[str, Any] = {"name": "placed", "command": [command], "gang": {"min": size}, "array": f"1-{members}",
-                               "resources": {"cpu": 1, "memory": 1 << 30}}
+        job: dict[str, Any] = {
+            "name": "placed",
+            "command": [command],
+            "gang": {"min": size},
+            "array": f"1-{members}",
+            "resources": {"cpu": 1, "memory": 1 << 30},
+        }
         began = time.perf_counter()
         nexus.post_jobs([(user, job) for user in range(USERS)])
         fleet.wait(lambda: fleet.started >= goal)

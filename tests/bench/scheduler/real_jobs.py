@@ -58,8 +58,9 @@ def milliseconds(action: Callable[[], object], runs: int, settle: Callable[[], o
         settle()
         time.sleep(pauses.uniform(0.02, 0.15))
         times.append(seconds(action))
-    low, median, high = (f"{t * 1e3:,.{1 if t < 0.01 else 0}f}"
-                         for t in (min(times), statistics.median(times), max(times)))
+    low, median, high = (
+        f"{t * 1e3:,.{1 if t < 0.01 else 0}f}" for t in (min(times), statistics.median(times), max(times))
+    )
     return f"{median} ({low} to {high})"
 
 
@@ -79,12 +80,15 @@ def latency(system: System | None, work: Work, runs: int) -> list[str]:
     """Without a system, returns the bare limit."""
     if not system:
         return [time_job(work, work.run_alone, runs), ""]
-    return [time_job(work, partial(system.run_job, work.script), runs),
-            time_job(work, partial(system.submit, work.script), runs, partial(wait_until_empty, system))]
+    return [
+        time_job(work, partial(system.run_job, work.script), runs),
+        time_job(work, partial(system.submit, work.script), runs, partial(wait_until_empty, system)),
+    ]
 
 
 def throughput(system: System | None, work: Work, jobs: int) -> list[str]:
     """Without a system, returns the bare limit."""
+
     def rate(command: Callable[[], None], times: int) -> str:
         began = time.perf_counter()
         with ThreadPoolExecutor(COMMANDS) as pool:
@@ -96,8 +100,11 @@ def throughput(system: System | None, work: Work, jobs: int) -> list[str]:
 
     if not system:
         return [rate(work.run_alone, jobs), "", ""]
-    return [rate(partial(system.run_job, work.script), jobs), rate(partial(system.submit, work.script), jobs),
-            rate(partial(system.submit, work.script, jobs), 1)]
+    return [
+        rate(partial(system.run_job, work.script), jobs),
+        rate(partial(system.submit, work.script), jobs),
+        rate(partial(system.submit, work.script, jobs), 1),
+    ]
 
 
 def behind_queue(system: System, work: Work, lengths: Sequence[int], slots: int, runs: int) -> Iterator[list[str]]:
@@ -107,8 +114,16 @@ def behind_queue(system: System, work: Work, lengths: Sequence[int], slots: int,
     draw = random.Random(1)
     waiting = 0
     for length in lengths:
-        gangs = [Gang(draw.randint(2, slots // 2), draw.randint(1, 2), 64 * draw.randint(1, 16), draw.randint(1, 100),
-                      draw.randrange(USERS)) for _ in range(length - waiting)]
+        gangs = [
+            Gang(
+                draw.randint(2, slots // 2),
+                draw.randint(1, 2),
+                64 * draw.randint(1, 16),
+                draw.randint(1, 100),
+                draw.randrange(USERS),
+            )
+            for _ in range(length - waiting)
+        ]
         began = time.perf_counter()
         system.enqueue(gangs)
         rate = f"{len(gangs) / (time.perf_counter() - began):,.0f}" if gangs else ""

@@ -54,8 +54,15 @@ class System(ABC):
         self.environment = {"PATH": f"{os.environ['PATH']}:/usr/sbin", "HOME": str(folder), **variables}
 
     def run(self, *command: str | Path) -> str:
-        done = subprocess.run(command, env=self.environment, cwd=self.folder, text=True, capture_output=True,
-                              stdin=subprocess.DEVNULL, check=False)
+        done = subprocess.run(
+            command,
+            env=self.environment,
+            cwd=self.folder,
+            text=True,
+            capture_output=True,
+            stdin=subprocess.DEVNULL,
+            check=False,
+        )
         if done.returncode:
             sys.exit(f"scheduler_bench: {' '.join(map(str, command))}: {done.stdout}{done.stderr}")
         return done.stdout
@@ -107,16 +114,20 @@ class Nexus(System):
 
     def post_jobs(self, jobs: Sequence[tuple[int, dict[str, Any]]]) -> None:
         """Submits pairs of a user and a job over HTTPS, on 32 connections."""
-        self.tokens = self.tokens or [self.nexus("token", "create", f"user-{user}", "--role", "submitter").strip()
-                                      for user in range(USERS)]
+        self.tokens = self.tokens or [
+            self.nexus("token", "create", f"user-{user}", "--role", "submitter").strip() for user in range(USERS)
+        ]
         address = self.status()["masters"][0]["api"].removeprefix("https://")
         context = ssl.create_default_context(cafile=self.folder / "cluster/authority.pem")
 
         def post(share: int) -> None:
             connection = http.client.HTTPSConnection(address, context=context)
             for user, job in jobs[share::32]:
-                headers = {"Authorization": f"Bearer {self.tokens[user]}", "Content-Type": "application/json",
-                           "Idempotency-Key": os.urandom(16).hex()}
+                headers = {
+                    "Authorization": f"Bearer {self.tokens[user]}",
+                    "Content-Type": "application/json",
+                    "Idempotency-Key": os.urandom(16).hex(),
+                }
                 for _ in range(TRIES):
                     connection.request("POST", "/api/v1/jobs", json.dumps(job).encode(), headers)
                     answer = connection.getresponse()
@@ -131,9 +142,21 @@ class Nexus(System):
             list(pool.map(post, range(32)))
 
     def enqueue(self, gangs: Sequence[Gang]) -> None:
-        self.post_jobs([(gang.user, {"name": "gang", "command": ["sleep", "3600"], "gang": {"min": gang.ranks},
-                                     "resources": {"cpu": gang.cores, "memory": gang.mebibytes << 20},
-                                     "priority": gang.priority}) for gang in gangs])
+        self.post_jobs(
+            [
+                (
+                    gang.user,
+                    {
+                        "name": "gang",
+                        "command": ["sleep", "3600"],
+                        "gang": {"min": gang.ranks},
+                        "resources": {"cpu": gang.cores, "memory": gang.mebibytes << 20},
+                        "priority": gang.priority,
+                    },
+                )
+                for gang in gangs
+            ]
+        )
 
     def count_jobs(self) -> tuple[int, int]:
         jobs = self.status()["jobs"]
@@ -146,8 +169,20 @@ class Nexus(System):
 def start_nexus(folder: Path, slots: int, masters: int = 1) -> Iterator[Nexus]:
     """Starts the masters, and a worker unless slots is 0."""
     system = Nexus(folder)
-    system.nexus("up", "--detach", "--port", "0", "--sites", "1", "--masters", str(masters),
-                 "--workers", "1" if slots else "0", "--cpu", str(slots or 1))
+    system.nexus(
+        "up",
+        "--detach",
+        "--port",
+        "0",
+        "--sites",
+        "1",
+        "--masters",
+        str(masters),
+        "--workers",
+        "1" if slots else "0",
+        "--cpu",
+        str(slots or 1),
+    )
     try:
         system.pid = int((folder / "cluster" / system.status()["leader"] / "node.lock").read_text())
         yield system
@@ -167,9 +202,14 @@ class Slurm(System):
 
     def enqueue(self, gangs: Sequence[Gang]) -> None:
         def submit(gang: Gang) -> None:
-            self.run("sbatch", f"--ntasks={gang.ranks}", f"--cpus-per-task={gang.cores}",
-                     f"--mem-per-cpu={gang.mebibytes // gang.cores}", f"--priority={gang.priority}",
-                     "--wrap=exec sleep 3600")
+            self.run(
+                "sbatch",
+                f"--ntasks={gang.ranks}",
+                f"--cpus-per-task={gang.cores}",
+                f"--mem-per-cpu={gang.mebibytes // gang.cores}",
+                f"--priority={gang.priority}",
+                "--wrap=exec sleep 3600",
+            )
 
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(submit, gangs))
@@ -224,15 +264,22 @@ PartitionName=all Nodes=ALL Default=YES
 def start_slurm(folder: Path, slots: int, parameters: str) -> Iterator[Slurm]:
     """Starts munged, slurmctld and slurmd. The caller has a network of its own, so their usual ports are free."""
     system = Slurm(folder)
-    (folder / "slurm.conf").write_text(SLURM_CONF.format(host=socket.gethostname(), user=getpass.getuser(),
-                                                         folder=folder, slots=slots, parameters=parameters))
+    (folder / "slurm.conf").write_text(
+        SLURM_CONF.format(
+            host=socket.gethostname(), user=getpass.getuser(), folder=folder, slots=slots, parameters=parameters
+        )
+    )
     (folder / "munge.key").touch(0o600)
     (folder / "munge.key").write_bytes(os.urandom(128))
     with ExitStack() as daemons:
+
         def start(*command: str) -> subprocess.Popen[bytes]:
             log = daemons.enter_context((folder / f"{command[0]}.log").open("w"))
-            daemon = daemons.enter_context(subprocess.Popen(command, env=system.environment, cwd=folder, stdout=log,
-                                                            stderr=log, start_new_session=True))
+            daemon = daemons.enter_context(
+                subprocess.Popen(
+                    command, env=system.environment, cwd=folder, stdout=log, stderr=log, start_new_session=True
+                )
+            )
             daemons.callback(daemon.terminate)
             return daemon
 
@@ -241,9 +288,13 @@ def start_slurm(folder: Path, slots: int, parameters: str) -> Iterator[Slurm]:
             if daemon.poll() is not None:
                 sys.exit(f"scheduler_bench: {name} has ended:\n{(folder / f'{name}.log').read_text()}")
 
-        munged = start("munged", "--foreground", "--num-threads=10",
-                       *(f"--{name}-file={folder}/munge.{name}" for name in ("key", "pid", "seed")),
-                       f"--socket={folder}/munge.socket")
+        munged = start(
+            "munged",
+            "--foreground",
+            "--num-threads=10",
+            *(f"--{name}-file={folder}/munge.{name}" for name in ("key", "pid", "seed")),
+            f"--socket={folder}/munge.socket",
+        )
         wait_for(munged, "munged", (folder / "munge.socket").exists)
         controller = start("slurmctld", "-D")
         system.pid = controller.pid

@@ -40,8 +40,24 @@ def build() -> Path:
         with path.with_suffix(".lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)  # tests run side by side
             if not path.exists():
-                subprocess.run(["g++", "-std=c++20", "-shared", "-fPIC", "-w", f"-I{home}/include", f"-I{sys.prefix}/include",
-                                SOURCE, f"-L{home}/lib", "-lc10", "-ltorch_cpu", f"-Wl,-rpath,{home}/lib:{sys.prefix}/lib",
-                                "-o", f"{path}.new"], check=True)
+                subprocess.run(
+                    [
+                        "g++",
+                        "-std=c++20",
+                        "-shared",
+                        "-fPIC",
+                        "-w",
+                        f"-I{home}/include",
+                        f"-I{sys.prefix}/include",
+                        SOURCE,
+                        f"-L{home}/lib",
+                        "-lc10",
+                        "-ltorch_cpu",
+                        f"-Wl,-rpath,{home}/lib:{sys.prefix}/lib",
+                        "-o",
+                        f"{path}.new",
+                    ],
+                    check=True,
+                )
                 os.replace(f"{path}.new", path)
     return path

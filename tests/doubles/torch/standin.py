@@ -104,7 +104,11 @@ def _run(op, *args, **options):
     def up(copy):
         if id(copy) not in originals:
             device = devices[0] if devices else "cuda"
-            return copy if op is aten.copy_.default else _run(aten.copy_.default, torch.empty_like(copy, device=device), copy)
+            return (
+                copy
+                if op is aten.copy_.default
+                else _run(aten.copy_.default, torch.empty_like(copy, device=device), copy)
+            )
         tensor = originals[id(copy)][0]
         return tensor if tensor.shape == copy.shape else _run(aten.copy_.default, tensor.resize_(copy.shape), copy)
 
@@ -148,9 +152,17 @@ def _resize(tensor, shape, **options):
 
 _all, _aten = torch.library.Library("_", "IMPL"), torch.library.Library("aten", "IMPL")
 _all.fallback(_run, "CUDA")
-for _op in (aten.view.default, aten.as_strided.default, aten._reshape_alias.default, aten.unfold.default,
-            aten.view_as_real.default, aten.view_as_complex.default, aten.set_.source_Storage,
-            aten.set_.source_Storage_storage_offset, aten.set_.source_Tensor):
+for _op in (
+    aten.view.default,
+    aten.as_strided.default,
+    aten._reshape_alias.default,
+    aten.unfold.default,
+    aten.view_as_real.default,
+    aten.view_as_complex.default,
+    aten.set_.source_Storage,
+    aten.set_.source_Storage_storage_offset,
+    aten.set_.source_Tensor,
+):
     _aten.impl(_op, lambda *args, _op=_op: _op.redispatch(_CPU, *args), "CUDA")  # these touch no data
 _aten.impl("copy_", _copy, "CUDA")
 _aten.impl("resize_", _resize, "CUDA")
@@ -215,17 +227,32 @@ def contexts():
 
 
 _COUNT = _ask(_cuda.cudaGetDeviceCount)
-_card = types.SimpleNamespace(name="stand-in", major=8, minor=0, total_memory=8 << 30, multi_processor_count=2,
-                              uuid=f"of process {os.getpid()}")
+_card = types.SimpleNamespace(
+    name="stand-in", major=8, minor=0, total_memory=8 << 30, multi_processor_count=2, uuid=f"of process {os.getpid()}"
+)
 vars(torch._C).update(
-    _cuda_getDeviceCount=lambda: _COUNT, _cuda_getDevice=lambda: _ask(_cuda.cudaGetDevice), _cuda_setDevice=_set_device,
-    _cuda_emptyCache=lambda: None, _cuda_clearCublasWorkspaces=lambda: None, _cuda_setStream=_set_stream,
+    _cuda_getDeviceCount=lambda: _COUNT,
+    _cuda_getDevice=lambda: _ask(_cuda.cudaGetDevice),
+    _cuda_setDevice=_set_device,
+    _cuda_emptyCache=lambda: None,
+    _cuda_clearCublasWorkspaces=lambda: None,
+    _cuda_setStream=_set_stream,
     _cuda_getCurrentRawStream=lambda gpu: _shim.standin_stream(gpu),  # noqa: PLW0108 - the compiler must hash it
-    _cuda_hasPrimaryContext=lambda gpu: gpu in contexts(), _cuda_getArchFlags=lambda: "sm_80")
+    _cuda_hasPrimaryContext=lambda gpu: gpu in contexts(),
+    _cuda_getArchFlags=lambda: "sm_80",
+)
 vars(torch.cuda).update(
-    _initialized=True, _device_count_nvml=lambda: -1, _exchange_device=functools.partial(_exchange, _set_device),
-    _maybe_exchange_device=functools.partial(_exchange, _cuda.double_select), default_generators=(_generator,) * _COUNT,
-    Stream=Stream, Event=torch.Event, get_device_properties=lambda _=None: _card,
-    current_stream=lambda device=None: _stream(device), default_stream=lambda device=None: _stream(device, 0),
-    is_current_stream_capturing=lambda: False, synchronize=_synchronize)
+    _initialized=True,
+    _device_count_nvml=lambda: -1,
+    _exchange_device=functools.partial(_exchange, _set_device),
+    _maybe_exchange_device=functools.partial(_exchange, _cuda.double_select),
+    default_generators=(_generator,) * _COUNT,
+    Stream=Stream,
+    Event=torch.Event,
+    get_device_properties=lambda _=None: _card,
+    current_stream=lambda device=None: _stream(device),
+    default_stream=lambda device=None: _stream(device, 0),
+    is_current_stream_capturing=lambda: False,
+    synchronize=_synchronize,
+)
 standin_nccl.install(_run)

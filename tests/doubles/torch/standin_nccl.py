@@ -101,5 +101,8 @@ def install(run):
         for name in _OPERATIONS:
             _library.impl(name, functools.partial(_call, run, getattr(torch.ops.c10d, name).default), "CUDA")
     dist.ProcessGroupNCCL, torch.cuda.nccl.version = ProcessGroupNCCL, lambda: (2, 27, 0)
-    vars(dist.distributed_c10d).update(ProcessGroupNCCL=ProcessGroupNCCL, _NCCL_AVAILABLE=True,
-                                       default_pg_nccl_timeout=ProcessGroupNCCL.Options._timeout)
+    vars(dist.distributed_c10d).update(
+        ProcessGroupNCCL=ProcessGroupNCCL,
+        _NCCL_AVAILABLE=True,
+        default_pg_nccl_timeout=ProcessGroupNCCL.Options._timeout,
+    )

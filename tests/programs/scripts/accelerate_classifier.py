@@ -30,6 +30,7 @@ for _ in range(int(epochs)):
         scheduler.step()
         optimizer.zero_grad()
     accelerator.wait_for_everyone()
-    accelerator.unwrap_model(model).save_pretrained("out", is_main_process=accelerator.is_main_process,
-                                                    save_function=accelerator.save)
+    accelerator.unwrap_model(model).save_pretrained(
+        "out", is_main_process=accelerator.is_main_process, save_function=accelerator.save
+    )
 accelerator.end_training()

@@ -11,9 +11,16 @@ name, data, rate, epochs = sys.argv[1:]
 model = SentenceTransformer(name)
 trainer = SentenceTransformerTrainer(
     model=model,
-    args=SentenceTransformerTrainingArguments("out", learning_rate=float(rate), num_train_epochs=int(epochs),
-                                              warmup_steps=0.1, batch_sampler="no_duplicates", save_strategy="epoch",
-                                              save_only_model=True, use_cpu=True),
+    args=SentenceTransformerTrainingArguments(
+        "out",
+        learning_rate=float(rate),
+        num_train_epochs=int(epochs),
+        warmup_steps=0.1,
+        batch_sampler="no_duplicates",
+        save_strategy="epoch",
+        save_only_model=True,
+        use_cpu=True,
+    ),
     train_dataset=load_dataset("json", data_files=data, split="train"),
     loss=MultipleNegativesRankingLoss(model),
 )

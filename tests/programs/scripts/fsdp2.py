@@ -25,7 +25,9 @@ tokenizer.pad_token = tokenizer.eos_token
 with open(data) as file:
     texts = [json.loads(line)["text"] for line in file]
 sampler = DistributedSampler(texts)
-loader = DataLoader(texts, 8, sampler=sampler, collate_fn=lambda rows: dict(tokenizer(rows, padding=True, return_tensors="pt")))
+loader = DataLoader(
+    texts, 8, sampler=sampler, collate_fn=lambda rows: dict(tokenizer(rows, padding=True, return_tensors="pt"))
+)
 optimizer = torch.optim.AdamW(model.parameters(), lr=float(rate))
 nexus.torch.diloco(model, optimizer, loader)
 scheduler = torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, int(epochs) * len(loader))

@@ -15,9 +15,18 @@ name, data, rate, epochs = sys.argv[1:]
 trainer = GRPOTrainer(
     model=name,
     reward_funcs=reward_long_words,
-    args=GRPOConfig("out", learning_rate=float(rate), num_train_epochs=int(epochs), per_device_train_batch_size=16,
-                    num_generations=8, max_completion_length=2, save_strategy="epoch", save_only_model=True,
-                    use_cpu=True, bf16=False),
+    args=GRPOConfig(
+        "out",
+        learning_rate=float(rate),
+        num_train_epochs=int(epochs),
+        per_device_train_batch_size=16,
+        num_generations=8,
+        max_completion_length=2,
+        save_strategy="epoch",
+        save_only_model=True,
+        use_cpu=True,
+        bf16=False,
+    ),
     train_dataset=load_dataset("json", data_files=data, split="train"),
 )
 nexus.torch.diloco(trainer)

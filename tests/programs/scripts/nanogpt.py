@@ -34,7 +34,7 @@ step = 0
 while step < last:
     for group in optimizer.param_groups:
         group["lr"] = find_rate(step)
-    x = torch.stack([tokens[at:at + block] for at in torch.randint(len(tokens) - block, (8,))])
+    x = torch.stack([tokens[at : at + block] for at in torch.randint(len(tokens) - block, (8,))])
     model(x, labels=x).loss.backward()
     torch.nn.utils.clip_grad_norm_(model.parameters(), 1.0)
     optimizer.step()

@@ -4,8 +4,13 @@ import sys
 
 import nexus.torch
 from datasets import load_dataset
-from transformers import (AutoModelForSeq2SeqLM, AutoTokenizer, DataCollatorForSeq2Seq, Seq2SeqTrainer,
-                          Seq2SeqTrainingArguments)
+from transformers import (
+    AutoModelForSeq2SeqLM,
+    AutoTokenizer,
+    DataCollatorForSeq2Seq,
+    Seq2SeqTrainer,
+    Seq2SeqTrainingArguments,
+)
 
 name, data, rate, epochs = sys.argv[1:]
 tokenizer, model = AutoTokenizer.from_pretrained(name), AutoModelForSeq2SeqLM.from_pretrained(name)
@@ -13,9 +18,17 @@ pairs = load_dataset("json", data_files=data, split="train").train_test_split(te
 pairs = pairs.map(lambda rows: tokenizer(rows["source"], text_target=rows["target"]), batched=True)
 trainer = Seq2SeqTrainer(
     model=model,
-    args=Seq2SeqTrainingArguments("out", learning_rate=float(rate), num_train_epochs=int(epochs), weight_decay=0.01,
-                                  eval_strategy="epoch", save_strategy="epoch", save_only_model=True,
-                                  load_best_model_at_end=True, use_cpu=True),
+    args=Seq2SeqTrainingArguments(
+        "out",
+        learning_rate=float(rate),
+        num_train_epochs=int(epochs),
+        weight_decay=0.01,
+        eval_strategy="epoch",
+        save_strategy="epoch",
+        save_only_model=True,
+        load_best_model_at_end=True,
+        use_cpu=True,
+    ),
     train_dataset=pairs["train"],
     eval_dataset=pairs["test"],
     processing_class=tokenizer,

@@ -4,16 +4,23 @@ import sys
 
 import nexus.torch
 from datasets import load_dataset
-from transformers import (AutoFeatureExtractor, AutoTokenizer, Seq2SeqTrainer, Seq2SeqTrainingArguments,
-                          WhisperForConditionalGeneration)
+from transformers import (
+    AutoFeatureExtractor,
+    AutoTokenizer,
+    Seq2SeqTrainer,
+    Seq2SeqTrainingArguments,
+    WhisperForConditionalGeneration,
+)
 
 name, data, rate, steps = sys.argv[1:]
 extractor, tokenizer = AutoFeatureExtractor.from_pretrained(name), AutoTokenizer.from_pretrained(name)
 
 
 def prepare(row):
-    return {"input_features": extractor(row["audio"], sampling_rate=16000).input_features[0],
-            "labels": tokenizer(row["sentence"]).input_ids}
+    return {
+        "input_features": extractor(row["audio"], sampling_rate=16000).input_features[0],
+        "labels": tokenizer(row["sentence"]).input_ids,
+    }
 
 
 def collate(rows):
@@ -25,8 +32,15 @@ def collate(rows):
 speech = load_dataset("json", data_files=data, split="train", streaming=True)
 trainer = Seq2SeqTrainer(
     model=WhisperForConditionalGeneration.from_pretrained(name),
-    args=Seq2SeqTrainingArguments("out", learning_rate=float(rate), max_steps=int(steps), warmup_steps=0.1,
-                                  save_steps=0.25, save_only_model=True, use_cpu=True),
+    args=Seq2SeqTrainingArguments(
+        "out",
+        learning_rate=float(rate),
+        max_steps=int(steps),
+        warmup_steps=0.1,
+        save_steps=0.25,
+        save_only_model=True,
+        use_cpu=True,
+    ),
     train_dataset=speech.shuffle(seed=0, buffer_size=50).map(prepare, remove_columns=["audio", "sentence"]),
     data_collator=collate,
 )

@@ -52,50 +52,93 @@ class Case:
         return lambda _, out, **how: dist.all_reduce(out[0], self.op, **how), [], [self.data(self.me)], [self.reduced()]
 
     def reduce(self):
-        return (lambda _, out, **how: dist.reduce(out[0], self.ranks[self.root], self.op, **how), [],
-                [self.data(self.me)], [self.reduced()] if self.me == self.root else [])
+        return (
+            lambda _, out, **how: dist.reduce(out[0], self.ranks[self.root], self.op, **how),
+            [],
+            [self.data(self.me)],
+            [self.reduced()] if self.me == self.root else [],
+        )
 
     def broadcast(self):
-        return (lambda _, out, **how: dist.broadcast(out[0], self.ranks[self.root], **how), [], [self.data(self.me)],
-                [self.data(self.root)])
+        return (
+            lambda _, out, **how: dist.broadcast(out[0], self.ranks[self.root], **how),
+            [],
+            [self.data(self.me)],
+            [self.data(self.root)],
+        )
 
     def all_gather(self):
-        return lambda ins, out, **how: dist.all_gather(out, ins[0], **how), [self.data(self.me)], None, self.each(self.data)
+        return (
+            lambda ins, out, **how: dist.all_gather(out, ins[0], **how),
+            [self.data(self.me)],
+            None,
+            self.each(self.data),
+        )
 
     def all_gather_into_tensor(self):
-        return (lambda ins, out, **how: dist.all_gather_into_tensor(out[0], ins[0], **how), [self.data(self.me)], None,
-                [torch.cat(self.each(self.data))])
+        return (
+            lambda ins, out, **how: dist.all_gather_into_tensor(out[0], ins[0], **how),
+            [self.data(self.me)],
+            None,
+            [torch.cat(self.each(self.data))],
+        )
 
     def gather(self):
-        return (lambda ins, out, **how: dist.gather(ins[0], out or None, self.ranks[self.root], **how),
-                [self.data(self.me)], None, self.each(self.data) if self.me == self.root else [])
+        return (
+            lambda ins, out, **how: dist.gather(ins[0], out or None, self.ranks[self.root], **how),
+            [self.data(self.me)],
+            None,
+            self.each(self.data) if self.me == self.root else [],
+        )
 
     def gather_single(self):
-        return (lambda ins, out, **how: dist.gather_single(ins[0], out[0] if out else None, self.ranks[self.root], **how),
-                [self.data(self.me)], None, [torch.cat(self.each(self.data))] if self.me == self.root else [])
+        return (
+            lambda ins, out, **how: dist.gather_single(ins[0], out[0] if out else None, self.ranks[self.root], **how),
+            [self.data(self.me)],
+            None,
+            [torch.cat(self.each(self.data))] if self.me == self.root else [],
+        )
 
     def scatter(self):
-        return (lambda ins, out, **how: dist.scatter(out[0], ins or None, self.ranks[self.root], **how),
-                self.each(self.data) if self.me == self.root else [], None, [self.data(self.me)])
+        return (
+            lambda ins, out, **how: dist.scatter(out[0], ins or None, self.ranks[self.root], **how),
+            self.each(self.data) if self.me == self.root else [],
+            None,
+            [self.data(self.me)],
+        )
 
     def reduce_scatter(self):
-        return (lambda ins, out, **how: dist.reduce_scatter(out[0], ins, self.op, **how),
-                self.each(lambda target: self.data(self.me, target)), None, [self.reduced(self.me)])
+        return (
+            lambda ins, out, **how: dist.reduce_scatter(out[0], ins, self.op, **how),
+            self.each(lambda target: self.data(self.me, target)),
+            None,
+            [self.reduced(self.me)],
+        )
 
     def reduce_scatter_tensor(self):
-        return (lambda ins, out, **how: dist.reduce_scatter_tensor(out[0], ins[0], self.op, **how),
-                [torch.cat(self.each(lambda target: self.data(self.me, target)))], None, [self.reduced(self.me)])
+        return (
+            lambda ins, out, **how: dist.reduce_scatter_tensor(out[0], ins[0], self.op, **how),
+            [torch.cat(self.each(lambda target: self.data(self.me, target)))],
+            None,
+            [self.reduced(self.me)],
+        )
 
     def all_to_all(self):
-        return (lambda ins, out, **how: dist.all_to_all(out, ins, **how),
-                self.each(lambda target: self.data(self.me, target)), None,
-                self.each(lambda source: self.data(source, self.me)))
+        return (
+            lambda ins, out, **how: dist.all_to_all(out, ins, **how),
+            self.each(lambda target: self.data(self.me, target)),
+            None,
+            self.each(lambda source: self.data(source, self.me)),
+        )
 
     def all_to_all_single(self):
         sent, received = self.splits[self.me], [row[self.me] for row in self.splits]
-        return (lambda ins, out, **how: dist.all_to_all_single(out[0], ins[0], received, sent, **how),
-                [torch.cat(self.each(lambda target: self.data(self.me, target, sent[target])))], None,
-                [torch.cat(self.each(lambda source: self.data(source, self.me, received[source])))])
+        return (
+            lambda ins, out, **how: dist.all_to_all_single(out[0], ins[0], received, sent, **how),
+            [torch.cat(self.each(lambda target: self.data(self.me, target, sent[target])))],
+            None,
+            [torch.cat(self.each(lambda source: self.data(source, self.me, received[source])))],
+        )
 
     def ring(self):
         def start(ins, out, group, async_op):
@@ -105,18 +148,31 @@ class Case:
         return start, [self.data(self.me)], None, [self.data((self.me - 1) % self.size)]
 
 
-OPERATIONS = ["all_reduce", "reduce", "broadcast", "all_gather", "all_gather_into_tensor", "gather", "scatter",
-              "reduce_scatter", "reduce_scatter_tensor", "all_to_all", "all_to_all_single", "ring",
-              *["gather_single"] * hasattr(dist, "gather_single")]
+OPERATIONS = [
+    "all_reduce",
+    "reduce",
+    "broadcast",
+    "all_gather",
+    "all_gather_into_tensor",
+    "gather",
+    "scatter",
+    "reduce_scatter",
+    "reduce_scatter_tensor",
+    "all_to_all",
+    "all_to_all_single",
+    "ring",
+    *["gather_single"] * hasattr(dist, "gather_single"),
+]
 
 
 def start(plan, group, arrange):
     """Starts an operation. Returns a function that waits for it, and returns the outputs."""
+
     def finish():
         for work in works if isinstance(works, list) else [works]:
             work.wait()
         assert all(map(torch.equal, own_inputs, inputs)), "an input has changed"
-        return own_outputs[:len(expected)]
+        return own_outputs[: len(expected)]
 
     function, inputs, outputs, expected = plan
     own_inputs, own_outputs = list(map(arrange, inputs)), list(map(arrange, outputs or map(torch.ones_like, expected)))
@@ -129,8 +185,11 @@ def gloo_has(name, case):
         return False
     if torch.__version__ >= "2":
         return name != "gather_single"
-    return (case.dtype not in (torch.bfloat16, torch.bool) and case.op != OP.AVG
-            and name not in ("all_gather_into_tensor", "reduce_scatter", "reduce_scatter_tensor", "all_to_all"))
+    return (
+        case.dtype not in (torch.bfloat16, torch.bool)
+        and case.op != OP.AVG
+        and name not in ("all_gather_into_tensor", "reduce_scatter", "reduce_scatter_tensor", "all_to_all")
+    )
 
 
 def with_gaps(tensor):
@@ -158,8 +217,10 @@ def run_sequence(seed, groups, compared):
 
 
 def check_random_operations():
-    groups = {ranks: (dist.new_group(list(ranks)), dist.new_group(list(ranks), backend="gloo"))
-              for ranks in ((0, 1), (0, 3), (1, 2), (1, 2, 3), (0, 2, 3), (2,))}
+    groups = {
+        ranks: (dist.new_group(list(ranks)), dist.new_group(list(ranks), backend="gloo"))
+        for ranks in ((0, 1), (0, 3), (1, 2), (1, 2, 3), (0, 2, 3), (2,))
+    }
     groups[0, 1, 2, 3] = dist.group.WORLD, dist.new_group(backend="gloo")
     compared = Counter()
     for seed in range(int(os.environ.get("SEEDS", "1"))):

@@ -23,8 +23,13 @@ def full(value, count=2, dtype=torch.float32):
 
 def uses_master_port():
     """Returns whether a socket of this process listens on it, or is connected to it."""
-    own, port = {os.path.realpath(path).rpartition("/")[2] for path in Path("/proc/self/fd").iterdir()}, os.environ["MASTER_PORT"]
-    rows = [line.split() for table in Path("/proc/self/net").glob("tcp*") for line in table.read_text().splitlines()[1:]]
+    own, port = (
+        {os.path.realpath(path).rpartition("/")[2] for path in Path("/proc/self/fd").iterdir()},
+        os.environ["MASTER_PORT"],
+    )
+    rows = [
+        line.split() for table in Path("/proc/self/net").glob("tcp*") for line in table.read_text().splitlines()[1:]
+    ]
     return any(f"socket:[{row[9]}]" in own and f"{int(port):04X}" in (row[1][-4:], row[2][-4:]) for row in rows)
 
 
@@ -47,14 +52,16 @@ def check_communicator():
         assert three.reduce_scatter(array.array("d", [0]), array.array("d", [0, 1, 2]), "sum")[0] == 3 * three.rank
         got = three.all_to_all(numpy.zeros(3 * three.rank), numpy.full(3, float(rank)), [three.rank] * 3, [0, 1, 2])
         assert got.tolist() == [value for value in (3, 0, 1) for _ in range(three.rank)]
-        for wrong, text in ((lambda: three.broadcast(x, 3), "root: expected a number from 0 to 2, found 3"),
-                            (lambda: three.send(x, 0, 2**32), "tag"),
-                            (lambda: three.all_gather(numpy.zeros(3), numpy.zeros(2)), "has 2 elements, but"),
-                            (lambda: three.all_gather(numpy.zeros(4), numpy.zeros(1)), "into 3 equal parts"),
-                            (lambda: three.all_gather(numpy.zeros(15), x), "one type, found int16 and float64"),
-                            (lambda: three.all_to_all(x, x, [1, 1, 1], [1, 1, 3]), "add up to its 5 elements"),
-                            (lambda: three.all_reduce(numpy.zeros(1, numpy.uint64)), "cannot compute the mean"),
-                            (lambda: three.receive(b"abc"), "read-only")):
+        for wrong, text in (
+            (lambda: three.broadcast(x, 3), "root: expected a number from 0 to 2, found 3"),
+            (lambda: three.send(x, 0, 2**32), "tag"),
+            (lambda: three.all_gather(numpy.zeros(3), numpy.zeros(2)), "has 2 elements, but"),
+            (lambda: three.all_gather(numpy.zeros(4), numpy.zeros(1)), "into 3 equal parts"),
+            (lambda: three.all_gather(numpy.zeros(15), x), "one type, found int16 and float64"),
+            (lambda: three.all_to_all(x, x, [1, 1, 1], [1, 1, 3]), "add up to its 5 elements"),
+            (lambda: three.all_reduce(numpy.zeros(1, numpy.uint64)), "cannot compute the mean"),
+            (lambda: three.receive(b"abc"), "read-only"),
+        ):
             with pytest.raises(nexus.Invalid, match=text):
                 wrong()
         three.barrier()
@@ -78,8 +85,9 @@ def check_messages():
         for tag in (2, 1):
             large = full(0, 300_000)
             assert dist.recv(large, 0, tag=tag) == 0 and large.eq(tag).all()
-    for work in dist.batch_isend_irecv([dist.P2POp(dist.isend, full(rank), (rank + 1) % 4),
-                                        dist.P2POp(dist.irecv, x, (rank - 1) % 4)]):
+    for work in dist.batch_isend_irecv(
+        [dist.P2POp(dist.isend, full(rank), (rank + 1) % 4), dist.P2POp(dist.irecv, x, (rank - 1) % 4)]
+    ):
         work.wait()
     assert x.eq((rank - 1) % 4).all()
 
@@ -137,10 +145,14 @@ def check_coalescing():
 
 def check_subgroups():
     rank = dist.get_rank()
-    groups = [(dist.new_subgroups(2)[0] if torch.__version__ >= "2" else None, [rank & 2, rank | 1]),
-              (dist.new_subgroups_by_enumeration([[0, 2], [1, 3]])[0] if torch.__version__ >= "2" else None,
-               [rank & 1, rank | 2]),
-              (dist.new_group([3, 2, 1, 0]), [0, 1, 2, 3])]
+    groups = [
+        (dist.new_subgroups(2)[0] if torch.__version__ >= "2" else None, [rank & 2, rank | 1]),
+        (
+            dist.new_subgroups_by_enumeration([[0, 2], [1, 3]])[0] if torch.__version__ >= "2" else None,
+            [rank & 1, rank | 2],
+        ),
+        (dist.new_group([3, 2, 1, 0]), [0, 1, 2, 3]),
+    ]
     if torch.__version__ >= "2":
         groups.append((dist.new_group([2, 0, 3, 1], sort_ranks=False), [2, 0, 3, 1]))
         if rank:
@@ -156,8 +168,9 @@ def check_subgroups():
 def check_split_group():
     """torch splits only a group that is bound to a GPU. A test double stands for the GPU."""
     rank, gpu = dist.get_rank(), torch.device("cuda:0")
-    with mock.patch.multiple(torch.accelerator, is_available=lambda: True, current_accelerator=lambda: gpu,
-                             device_count=lambda: 1):
+    with mock.patch.multiple(
+        torch.accelerator, is_available=lambda: True, current_accelerator=lambda: gpu, device_count=lambda: 1
+    ):
         dist.destroy_process_group()
         dist.init_process_group("nexus", device_id=gpu)
         made = [dist.split_group(split_ranks=[[0, 3], [1]]), dist.new_group([0, 3])]
@@ -173,8 +186,11 @@ def check_split_group():
 def check_no_operation_of_torch_is_missing():
     """One that a new version adds would end in the C++ code, which has no backend for it."""
     group = dist.new_group(timeout=timedelta(seconds=77))
-    operations = {name for name in vars(dist.ProcessGroup)
-                  if re.search("gather|scatter|reduce|broadcast|all_?to_?all|barrier|send|recv", name)}
+    operations = {
+        name
+        for name in vars(dist.ProcessGroup)
+        if re.search("gather|scatter|reduce|broadcast|all_?to_?all|barrier|send|recv", name)
+    }
     assert len(operations) > 15 and not operations - set(vars(type(group)))
     if hasattr(dist, "get_backend_impl") and torch.__version__ >= "2.14":  # pipelines read it for their own groups
         assert dist.get_backend_impl(group).options._timeout.total_seconds() == 77
@@ -212,10 +228,15 @@ def check_timeouts():
         with pytest.raises(RuntimeError, match="all_reduce.*rank.* 3.*timeout of init_process_group"):
             dist.all_reduce(full(0), group=impatient)
     dist.monitored_barrier(group)
-    for wait_all_ranks, who in ((True, "Ranks (1, )?2(, 3)?"), (False, "Rank [12]")):  # on a slow machine, more are late
+    for wait_all_ranks, who in (
+        (True, "Ranks (1, )?2(, 3)?"),
+        (False, "Rank [12]"),
+    ):  # on a slow machine, more are late
         for late in (False, True):
             if late == (rank == 2):
-                with pytest.raises(RuntimeError, match=rf"{who} failed to pass monitoredBarrier.* 0.05 s: (1, )?2") as caught:
+                with pytest.raises(
+                    RuntimeError, match=rf"{who} failed to pass monitoredBarrier.* 0.05 s: (1, )?2"
+                ) as caught:
                     dist.monitored_barrier(group, SOON, wait_all_ranks)
                 text = str(caught.value)
                 arrived = rank and str(rank) not in text.rpartition(" s: ")[2]
@@ -265,8 +286,15 @@ def check_profiler():
     later.wait()
     events = [event for event in profile.events() if event.name.startswith("nexus:")]
     assert [(event.name.removeprefix("nexus:"), event.input_shapes) for event in events] == [
-        ("recv", [[3]]), ("all_reduce", [[2]]), ("broadcast", [[2]]), ("all_gather", [[2]]), ("reduce_scatter", [[8]]),
-        ("send" if rank % 2 else "recvAnySource", [[2]]), ("all_to_all", [[2]]), ("barrier", [])]
+        ("recv", [[3]]),
+        ("all_reduce", [[2]]),
+        ("broadcast", [[2]]),
+        ("all_gather", [[2]]),
+        ("reduce_scatter", [[8]]),
+        ("send" if rank % 2 else "recvAnySource", [[2]]),
+        ("all_to_all", [[2]]),
+        ("barrier", []),
+    ]
     assert all(event.is_async for event in events)
     last = next(event for event in profile.events() if event.name == "aten::cos")
     assert events[1].time_range.end < last.time_range.start < events[0].time_range.end
@@ -277,8 +305,9 @@ def check_mismatches():
     with pytest.raises(nexus.Invalid, match="(?=.*all_reduce)(?=.*rank 3)"):
         dist.all_reduce(full(0, 2 + (rank == 3)), group=group)
     with pytest.raises(RuntimeError, match="(?=.*all_reduce)(?=.*rank 1)"):
-        dist.all_reduce(full(0, dtype=torch.int32 if rank == 1 else torch.float32), group=group, async_op=True
-                        ).get_future().wait()
+        dist.all_reduce(
+            full(0, dtype=torch.int32 if rank == 1 else torch.float32), group=group, async_op=True
+        ).get_future().wait()
     with pytest.raises(RuntimeError, match="(?=.*all_reduce)(?=.*broadcast)(?=.*rank 2)"):
         dist.broadcast(full(0), 0, group) if rank == 2 else dist.all_reduce(full(0), group=group)
 
@@ -302,8 +331,10 @@ def check_choice_of_aggregators():
     from nexus.torch.backend.reductions import _aggregators_are_better
 
     for gpus in ("", "0"):
-        with (mock.patch.dict(os.environ, CUDA_VISIBLE_DEVICES=gpus if dist.get_rank() == 1 else ""),
-              mock.patch.object(_library.library, "nexus_comm_sites", lambda _: 1)):
+        with (
+            mock.patch.dict(os.environ, CUDA_VISIBLE_DEVICES=gpus if dist.get_rank() == 1 else ""),
+            mock.patch.object(_library.library, "nexus_comm_sites", lambda _: 1),
+        ):
             assert _aggregators_are_better.__wrapped__(nexus.join()) == bool(gpus)
 
 

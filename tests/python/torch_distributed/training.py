@@ -35,7 +35,9 @@ def assert_same(model, expected):
 
 
 def check_ddp():
-    assert_same(train(DistributedDataParallel(make_model(), bucket_cap_mb=1e-4), dist.get_rank(), 4), train(make_model()))
+    assert_same(
+        train(DistributedDataParallel(make_model(), bucket_cap_mb=1e-4), dist.get_rank(), 4), train(make_model())
+    )
 
 
 def check_ddp_with_unused_and_sparse_parameters():
@@ -109,7 +111,7 @@ def check_pipelines():
     from torch.distributed.pipelining import PipelineStage, Schedule1F1B, ScheduleGPipe
 
     rank, whole = dist.get_rank(), make_model()
-    layers = slice(*(0, 2, 4, 5, 6)[rank:rank + 2])
+    layers = slice(*(0, 2, 4, 5, 6)[rank : rank + 2])
     nn.functional.mse_loss(whole(INPUTS), TARGETS).backward()
     for kind in (ScheduleGPipe, Schedule1F1B):
         own = make_model()[layers]
@@ -187,8 +189,14 @@ def check_documented_script_without_a_change():
     page = (Path(__file__).parents[3] / "docs/use/torch-distributed.md").read_text()
     example = page.partition("## A model that is larger")[2].split("```")[1].removeprefix("python")
     script = Path("large.py")
-    script.write_text(example.replace("import nexus.torch\n", "").replace('"nexus"', '"gloo"').replace("1024", "32").replace(
-        "dist.destroy_process_group()", "import sys; assert (dist.get_backend(), sys.argv[1:]) == ('nexus', ['-x'])"))
+    script.write_text(
+        example.replace("import nexus.torch\n", "")
+        .replace('"nexus"', '"gloo"')
+        .replace("1024", "32")
+        .replace(
+            "dist.destroy_process_group()", "import sys; assert (dist.get_backend(), sys.argv[1:]) == ('nexus', ['-x'])"
+        )
+    )
     dist.destroy_process_group()
     assert main([str(script), "-x"]) == 0 and main(["missing.py"]) == 66
     del os.environ["WORLD_SIZE"]  # as without launch: torchrun

@@ -42,17 +42,28 @@ class Run:
         self.form = chance.choice(("lines", "finish") if kind == "ddp" else ("lines", "finish", "explicit", "explicit"))
         self.tester = 0 if kind == "elastic" else chance.choice((0, 0, 1, 2))
         faults = GENTLE if chance.random() < 0.3 else FAULTS
-        self.plan = [(chance.randrange(TESTS), chance.choice(faults), chance.randrange(RANKS))
-                     for _ in range(chance.randint(1, 6) if seed else 0)]
-        self.plan += [(stage, chance.choice(LATE_FAULTS), self.tester)
-                      for stage in (TESTS, SHUTS_DOWN) if seed and chance.random() < 0.6]
+        self.plan = [
+            (chance.randrange(TESTS), chance.choice(faults), chance.randrange(RANKS))
+            for _ in range(chance.randint(1, 6) if seed else 0)
+        ]
+        self.plan += [
+            (stage, chance.choice(LATE_FAULTS), self.tester)
+            for stage in (TESTS, SHUTS_DOWN)
+            if seed and chance.random() < 0.6
+        ]
         self.plan.sort()
 
     def nexus(self, *arguments, text="", check=True):
         """Repeats a command that fails: the masters may be electing a leader."""
         for _ in range(10 if check else 1):
-            done = subprocess.run([NEXUS, *arguments], input=text, capture_output=True, text=True, timeout=PATIENCE_S,
-                                  env={**os.environ, "NEXUS_DIR": str(self.cluster)})
+            done = subprocess.run(
+                [NEXUS, *arguments],
+                input=text,
+                capture_output=True,
+                text=True,
+                timeout=PATIENCE_S,
+                env={**os.environ, "NEXUS_DIR": str(self.cluster)},
+            )
             if not done.returncode or not check:
                 return done.stdout
             time.sleep(1)
@@ -80,6 +91,7 @@ class Run:
 
     def node(self, name):
         """Returns the process of a node, when the supervisor has started it."""
+
         def find():
             with suppress(OSError, ValueError):
                 pid = int((self.cluster / name / "node.lock").read_text())
@@ -148,7 +160,9 @@ class Run:
     def preempt(self, _):
         spec = {"name": "urgent", "command": ["true"], "gang": {"min": 4}, "resources": {"cpu": 1}, "priority": 1}
         urgent = json.loads(self.nexus("job", "submit", "-", "--json", text=json.dumps(spec)))["id"]
-        self.nexus("job", "watch", urgent, "--timeout", "20s", check=False)  # a job that is about to end may keep its place
+        self.nexus(
+            "job", "watch", urgent, "--timeout", "20s", check=False
+        )  # a job that is about to end may keep its place
 
     # ---- the run ---------------------------------------------------------------------------------------
 
@@ -157,15 +171,22 @@ class Run:
         arguments = [self.folder, self.kind, self.form, self.tester, BALLAST if SLOW_CLUSTER else 0]
         on_loopback = {"shards": 1, "codec": "none", "exact": self.kind != "elastic"}
         aggregation = {"shards": 4} if SLOW_CLUSTER else on_loopback
-        spec = {"name": self.kind, "command": [PYTHON, str(script), *map(str, arguments)],
-                "gang": {"min": 2, "max": RANKS, "elastic": True} if self.kind == "elastic" else {"min": RANKS},
-                "resources": {"cpu": 1}, "preemptible": True, "restart": {"attempts": 20, "delay": "100ms"},
-                "aggregation": aggregation,
-                "env": {"OMP_NUM_THREADS": "1", "PYTHONPATH": str(Path(NEXUS).with_name("python"))}}
+        spec = {
+            "name": self.kind,
+            "command": [PYTHON, str(script), *map(str, arguments)],
+            "gang": {"min": 2, "max": RANKS, "elastic": True} if self.kind == "elastic" else {"min": RANKS},
+            "resources": {"cpu": 1},
+            "preemptible": True,
+            "restart": {"attempts": 20, "delay": "100ms"},
+            "aggregation": aggregation,
+            "env": {"OMP_NUM_THREADS": "1", "PYTHONPATH": str(Path(NEXUS).with_name("python"))},
+        }
         self.job = json.loads(self.nexus("job", "submit", "-", "--json", text=json.dumps(spec)))["id"]
 
     def wait_until_alone(self):
-        self.until("the other ranks have ended", lambda: sum(task["phase"] == "running" for task in self.show()["tasks"]) < 2)
+        self.until(
+            "the other ranks have ended", lambda: sum(task["phase"] == "running" for task in self.show()["tasks"]) < 2
+        )
 
     def disturb(self):
         stages = sorted({stage for stage, _, _ in self.plan})
@@ -190,8 +211,11 @@ class Run:
         """Returns the bits of the model. calm: those without faults."""
         shown, log = self.show(), (self.folder / "log").read_text()
         assert shown["job"]["phase"] == "succeeded", f"the job has not succeeded: {shown['job']['message']}"
-        results = [(self.folder / f"result-{task['rank']}").read_text().split()
-                   for task in shown["tasks"] if task["phase"] == "succeeded"]
+        results = [
+            (self.folder / f"result-{task['rank']}").read_text().split()
+            for task in shown["tasks"]
+            if task["phase"] == "succeeded"
+        ]
         assert len({bits for bits, _ in results}) == 1, f"the ranks have different models: {results}"
         bits, loss = results[0]
         assert float(loss) < LOSS_MAX, f"the loss is {loss}"
@@ -206,7 +230,10 @@ class Run:
 
     def until_tidy(self):
         deadline = time.monotonic() + 120
-        while left := [*self.cluster.glob("w?/tasks/*/.nexus-group"), *self.cluster.glob(f"w?/tasks/*/state-{self.job}")]:
+        while left := [
+            *self.cluster.glob("w?/tasks/*/.nexus-group"),
+            *self.cluster.glob(f"w?/tasks/*/state-{self.job}"),
+        ]:
             assert time.monotonic() < deadline, f"states are left: {left}"
             time.sleep(0.2)
 
@@ -215,13 +242,31 @@ class Run:
         for task in self.show()["tasks"]:
             for attempt in range(task["attempt"] + 1):
                 print(f"--- rank {task['rank']}, attempt {attempt}")
-                print(self.nexus("job", "logs", self.job, "--rank", str(task["rank"]), "--attempt", str(attempt),
-                                 check=False)[-2000:], end="")
+                print(
+                    self.nexus(
+                        "job", "logs", self.job, "--rank", str(task["rank"]), "--attempt", str(attempt), check=False
+                    )[-2000:],
+                    end="",
+                )
 
     def start_cluster(self):
         if not SLOW_CLUSTER:
-            self.nexus("up", "--dir", str(self.cluster), "--port", "0", "--detach", "--masters", "3", "--workers", "4",
-                       "--sites", "1", "--cpu", "1")
+            self.nexus(
+                "up",
+                "--dir",
+                str(self.cluster),
+                "--port",
+                "0",
+                "--detach",
+                "--masters",
+                "3",
+                "--workers",
+                "4",
+                "--sites",
+                "1",
+                "--cpu",
+                "1",
+            )
 
     def stop_cluster(self):
         for _ in range(2):  # the second one kills tasks that don't stop
@@ -260,8 +305,11 @@ def main():
         run, began = Run(kind, seed), time.monotonic()
         passed = run.run(calm[kind])
         failed += not passed
-        print(f"FAULT_KINDS={kind} FAULT_SEED={seed} FAULT_RUNS=1: {'passed' if passed else 'FAILED'} in "
-              f"{time.monotonic() - began:.0f} s; {run.form}; {', '.join(' '.join(map(str, one)) for one in run.plan)}", flush=True)
+        print(
+            f"FAULT_KINDS={kind} FAULT_SEED={seed} FAULT_RUNS=1: {'passed' if passed else 'FAILED'} in "
+            f"{time.monotonic() - began:.0f} s; {run.form}; {', '.join(' '.join(map(str, one)) for one in run.plan)}",
+            flush=True,
+        )
     sys.exit(f"{failed} of {count} runs have failed" if failed else 0)
 
 

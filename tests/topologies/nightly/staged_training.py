@@ -43,7 +43,9 @@ logging.basicConfig(handlers=[logging.FileHandler(folder / "log")], format=f"%(a
 torch.manual_seed(0)
 inputs = torch.randn(288, 8)
 targets = inputs.sum(1, keepdim=True)
-loader = torch.utils.data.DataLoader(torch.utils.data.TensorDataset(torch.arange(288), inputs, targets), 4, shuffle=True)
+loader = torch.utils.data.DataLoader(
+    torch.utils.data.TensorDataset(torch.arange(288), inputs, targets), 4, shuffle=True
+)
 net = model = torch.nn.Linear(8, 1)
 if ballast:
     model.ballast = torch.nn.Parameter(torch.randn(ballast))

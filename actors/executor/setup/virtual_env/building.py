@@ -195,8 +195,10 @@ def fill(environment: Environment, installer: Installer, file: Path) -> None:
     version = ".".join(map(str, sys.version_info[:3]))
     say(f"using {installer.name} and Python {version} ({sys.executable})")
     if sys.version_info < OLDEST_FOR_LIBRARIES:
-        say("the newest PyTorch and Transformers need Python 3.11, so this worker may get older versions than others: "
-            "pin them in the requirements")
+        say(
+            "the newest PyTorch and Transformers need Python 3.11, so this worker may get older versions than others: "
+            "pin them in the requirements"
+        )
     for name, package in environment.inherited.items() if isinstance(installer, Uv) else ():
         environment.add_stub(name, package)
     install_file(environment, installer, file)

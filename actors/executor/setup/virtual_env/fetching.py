@@ -35,9 +35,15 @@ def download(url: str, index: str, variables: "dict[str, str]") -> "tuple[bytes,
         login = base64.b64encode(unquote(f"{own.username}:{own.password or ''}").encode()).decode()
         request.add_unredirected_header("Authorization", f"Basic {login}")
     context = ssl.create_default_context(cafile=variables.get("SSL_CERT_FILE"), capath=variables.get("SSL_CERT_DIR"))
-    proxies = {scheme: variables[name] for scheme in ("http", "https")
-               for name in ("all_proxy", "ALL_PROXY", f"{scheme}_proxy", f"{scheme.upper()}_PROXY") if variables.get(name)}
-    opener = urllib.request.build_opener(urllib.request.HTTPSHandler(context=context), urllib.request.ProxyHandler(proxies))
+    proxies = {
+        scheme: variables[name]
+        for scheme in ("http", "https")
+        for name in ("all_proxy", "ALL_PROXY", f"{scheme}_proxy", f"{scheme.upper()}_PROXY")
+        if variables.get(name)
+    }
+    opener = urllib.request.build_opener(
+        urllib.request.HTTPSHandler(context=context), urllib.request.ProxyHandler(proxies)
+    )
     with opener.open(request, timeout=SILENCE_SECONDS) as answer:
         return answer.read(), answer.geturl()
 
@@ -98,8 +104,12 @@ def find_newer_python(file: Path, folder: Path, downloads: Path, least_minor: in
             return python
     sources = Sources(file)
     uv = find_installed_uv() or find_fetched_uv(sources, downloads)
-    variables = {"UV_PYTHON_CACHE_DIR": str(downloads / "python"), **sources.variables,
-                 "UV_PYTHON_INSTALL_DIR": str(folder), "UV_PYTHON_BIN_DIR": str(folder / "links")}
+    variables = {
+        "UV_PYTHON_CACHE_DIR": str(downloads / "python"),
+        **sources.variables,
+        "UV_PYTHON_INSTALL_DIR": str(folder),
+        "UV_PYTHON_BIN_DIR": str(folder / "links"),
+    }
     if not uv or subprocess.call([uv, "python", "install", versions[0]], env=variables, stdin=subprocess.DEVNULL):
         return None
     return str(max(folder.glob("*/bin/python3")).resolve())

@@ -67,13 +67,16 @@ class Sources:
                 self.translate(option, value)
         # For pip the line in the file wins. For uv the worker's mirror would.
         named = re.findall(r"^\s*(?:-i|--index-url)[\s=]*[\"']?([^\s\"']+)", self.text, re.MULTILINE)
-        self.indexes = [*named[-1:], self.variables.get("UV_DEFAULT_INDEX") or self.variables.get("UV_INDEX_URL")
-                        or "https://pypi.org/simple"]
+        self.indexes = [
+            *named[-1:],
+            self.variables.get("UV_DEFAULT_INDEX") or self.variables.get("UV_INDEX_URL") or "https://pypi.org/simple",
+        ]
         if named:
             self.variables.pop("UV_DEFAULT_INDEX", None)
             self.variables["UV_INDEX_URL"] = named[-1]
-        self.is_offline = ("--no-index" in [*self.options, *self.text.split()]
-                           or is_on(self.variables.get("UV_OFFLINE", "")))
+        self.is_offline = "--no-index" in [*self.options, *self.text.split()] or is_on(
+            self.variables.get("UV_OFFLINE", "")
+        )
 
     def translate(self, option: str, value: str) -> None:
         if option in ("no-index", "pre"):

@@ -67,11 +67,19 @@ class Uv(Installer):
 
     def __init__(self, folder: Path, program: str, sources: Sources, has_gpus: bool) -> None:
         super().__init__(folder, dict(sources.variables))
-        self.command = [program, "pip", "install", "--python", str(folder / "bin/python"), "--compile-bytecode",
-                        *sources.options]
+        self.command = [
+            program,
+            "pip",
+            "install",
+            "--python",
+            str(folder / "bin/python"),
+            "--compile-bytecode",
+            *sources.options,
+        ]
         self.has_gpus = has_gpus
-        self.may_choose = not (sources.is_offline or "UV_TORCH_BACKEND" in self.variables or
-                               torch_build.OWN_CHOICE.search(sources.text))
+        self.may_choose = not (
+            sources.is_offline or "UV_TORCH_BACKEND" in self.variables or torch_build.OWN_CHOICE.search(sources.text)
+        )
         if self.variables.get("UV_TORCH_BACKEND") in ("", "none"):
             del self.variables["UV_TORCH_BACKEND"]
         if self.variables.get("UV_TORCH_BACKEND") == "auto" or torch_build.OWN_AUTO.search(sources.text):
@@ -89,8 +97,13 @@ class Uv(Installer):
 
     def plan_torch(self, arguments: tuple[str, ...], **variables: str) -> str | None:
         """Returns the version of PyTorch that these arguments would install."""
-        plan = subprocess.run([*self.command, "--dry-run", *arguments], env={**self.variables, **variables},
-                              stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        plan = subprocess.run(
+            [*self.command, "--dry-run", *arguments],
+            env={**self.variables, **variables},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+        )
         found = re.search(rb"^ \+ torch==(\S+)", plan.stdout, re.MULTILINE)
         return found[1].decode() if found and not plan.returncode else None
 
@@ -119,16 +132,26 @@ def add_pip(python: str, uv: str | None, inherited: Container[str]) -> bool:
     module = find_spec("ensurepip")
     if not module or not module.origin:
         return False
-    places = [Path(module.origin).with_name("_bundled"), *map(Path, filter(None, [sysconfig.get_config_var("WHEEL_PKG_DIR")]))]
-    wheels = {name: str(wheel) for name in ("pip", "setuptools") if name not in inherited
-              for place in places for wheel in sorted(place.glob(f"{name}-*.whl"))}
+    places = [
+        Path(module.origin).with_name("_bundled"),
+        *map(Path, filter(None, [sysconfig.get_config_var("WHEEL_PKG_DIR")])),
+    ]
+    wheels = {
+        name: str(wheel)
+        for name in ("pip", "setuptools")
+        if name not in inherited
+        for place in places
+        for wheel in sorted(place.glob(f"{name}-*.whl"))
+    }
     commands = [[python, "-Im", "ensurepip", "--default-pip"]]
     if uv and "pip" in wheels:
         commands.insert(0, [uv, "pip", "install", "--no-config", "--offline", "--python", python, *wheels.values()])
     return any(not subprocess.run(command, capture_output=True).returncode for command in commands)
 
 
-def list_installers(file: Path, wishes: list[str], folder: Path, downloads: Path, inherited: Container[str]) -> list[Installer]:
+def list_installers(
+    file: Path, wishes: list[str], folder: Path, downloads: Path, inherited: Container[str]
+) -> list[Installer]:
     """Returns those to try. What pip can install must not fail because Nexus has fetched uv by itself."""
     sources = Sources(file)
     wants_pip = os.environ.get("NEXUS_INSTALLER") == "pip"
@@ -138,8 +161,13 @@ def list_installers(file: Path, wishes: list[str], folder: Path, downloads: Path
     if not installed and ("pip" in inherited or add_pip(str(folder / "bin/python"), uv, inherited)):
         installers.append(Pip(folder))
     if not installers and "image" in wishes:
-        fail(f"{sys.executable} of the job's image has no pip, and uv cannot be had: add one of them to the image", WORKER_LACKS)
+        fail(
+            f"{sys.executable} of the job's image has no pip, and uv cannot be had: add one of them to the image",
+            WORKER_LACKS,
+        )
     if not installers:
-        fail(f"{sys.executable} has no pip, and uv cannot be had: install uv there, or run `apt install python3-venv`",
-             WORKER_LACKS)
+        fail(
+            f"{sys.executable} has no pip, and uv cannot be had: install uv there, or run `apt install python3-venv`",
+            WORKER_LACKS,
+        )
     return installers

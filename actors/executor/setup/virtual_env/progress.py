@@ -64,8 +64,9 @@ def run_installer(command: list[str], variables: dict[str, str], phase_file: Pat
                 phase_file.with_suffix(".new").write_text(progress.describe(written), "utf-8")
                 phase_file.with_suffix(".new").replace(phase_file)
 
-    with subprocess.Popen(command, env=variables, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                          stderr=subprocess.STDOUT) as process:
+    with subprocess.Popen(
+        command, env=variables, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+    ) as process:
         thread = threading.Thread(target=show, args=(process.pid,), daemon=True)
         thread.start()
         for line in process.stdout or ():

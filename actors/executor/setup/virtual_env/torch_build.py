@@ -12,8 +12,9 @@ from pathlib import Path
 CUDA_13_DRIVER, CUDA_12_DRIVER = 580, 525
 TURING, VOLTA = (7, 5), (7, 0)
 # Words of a requirements file with which its author has chosen a build or exact files.
-OWN_CHOICE = re.compile(r"^\s*(-i|-f|--(extra-)?index-url|--find-links)|--hash|\+(cu\d|cpu|rocm|xpu)|tool\.uv|lock-version",
-                        re.MULTILINE)
+OWN_CHOICE = re.compile(
+    r"^\s*(-i|-f|--(extra-)?index-url|--find-links)|--hash|\+(cu\d|cpu|rocm|xpu)|tool\.uv|lock-version", re.MULTILINE
+)
 OWN_AUTO = re.compile(r"^\s*torch-backend\s*=\s*[\"']auto", re.MULTILINE)  # in a pyproject.toml
 
 
@@ -36,8 +37,10 @@ def ask_nvml() -> "tuple[int, tuple[int, int] | None]":
             nvml.nvmlDeviceGetCount_v2(ctypes.byref(count))
             for index in range(count.value):
                 card, major, minor = ctypes.c_void_p(), ctypes.c_int(), ctypes.c_int()
-                if not (nvml.nvmlDeviceGetHandleByIndex_v2(index, ctypes.byref(card)) or
-                        nvml.nvmlDeviceGetCudaComputeCapability(card, ctypes.byref(major), ctypes.byref(minor))):
+                if not (
+                    nvml.nvmlDeviceGetHandleByIndex_v2(index, ctypes.byref(card))
+                    or nvml.nvmlDeviceGetCudaComputeCapability(card, ctypes.byref(major), ctypes.byref(minor))
+                ):
                     cards.append((major.value, minor.value))
             nvml.nvmlShutdown()
     version = re.match(r"\d+", os.environ.get("UV_CUDA_DRIVER_VERSION") or text.value.decode())

@@ -36,9 +36,14 @@ def _check_pem(path: str, label: str, what: str) -> None:
     text = _read(path, what)
     if label in text:
         return
-    advice = ("; convert PKCS #12 with openssl pkcs12 -in FILE -out NEW.pem, and DER with openssl x509 or "
-              "openssl pkey -inform der -in FILE -out NEW.pem" if text.startswith("\x30") else
-              "; if it is UTF-16, save it as UTF-8" if "\0" in text else "")
+    advice = (
+        "; convert PKCS #12 with openssl pkcs12 -in FILE -out NEW.pem, and DER with openssl x509 or "
+        "openssl pkey -inform der -in FILE -out NEW.pem"
+        if text.startswith("\x30")
+        else "; if it is UTF-16, save it as UTF-8"
+        if "\0" in text
+        else ""
+    )
     raise Invalid(f"{path} has no {what} in PEM form{advice}")
 
 
@@ -66,12 +71,14 @@ class Identity:
             context.load_cert_chain(self.certificate, self.key, password)
         except OSError as error:
             if getattr(error, "reason", None) in ("KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
-                raise Invalid(f"the key in {self.key} does not belong to the first certificate in "
-                              f"{self.certificate}") from None
+                raise Invalid(
+                    f"the key in {self.key} does not belong to the first certificate in {self.certificate}"
+                ) from None
             if asked:
                 raise Invalid(f"the password of the key in {self.key} is wrong") from None
-            raise Invalid(f"the certificate in {self.certificate} or the key in {self.key} is damaged; "
-                          f"copy them again: {error}") from None
+            raise Invalid(
+                f"the certificate in {self.certificate} or the key in {self.key} is damaged; copy them again: {error}"
+            ) from None
 
 
 def _certificates(text: str) -> list[tuple[str, str]]:
@@ -108,9 +115,11 @@ class Trust:
 
     def __init__(self, authority: str, system_authorities: bool, identity: Identity | None, stored: bool):
         if not authority and not system_authorities:
-            raise Invalid("no trusted certificates are configured: pass authority=FILE with the "
-                          "masters' api-cert.pem or the authority that signed them, or "
-                          "system_authorities=True")
+            raise Invalid(
+                "no trusted certificates are configured: pass authority=FILE with the "
+                "masters' api-cert.pem or the authority that signed them, or "
+                "system_authorities=True"
+            )
         self.stored = stored
         self._authority, self._system_authorities, self._identity = authority, system_authorities, identity
         self._files = [authority, *([identity.certificate, identity.key] if identity else [])]
@@ -175,8 +184,9 @@ class Trust:
         """Returns whether X-Nexus-Authorities has a new authority, or retires the one that signed so far."""
         known = [name for name, _ in self._trusted() if name]
         words = header.split()
-        return bool(known) and (f"-{known[-1]}" in words or
-                                any(word not in known for word in words if not word.startswith("-")))
+        return bool(known) and (
+            f"-{known[-1]}" in words or any(word not in known for word in words if not word.startswith("-"))
+        )
 
     def learn(self, pem: str) -> None:
         """Replaces the cluster's certificates by those in the text."""

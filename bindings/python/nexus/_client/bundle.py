@@ -58,7 +58,7 @@ class File:
         return len(self.chunks) // NAME
 
     def chunk_name(self, index: int) -> bytes:
-        return self.chunks[index * NAME:(index + 1) * NAME]
+        return self.chunks[index * NAME : (index + 1) * NAME]
 
     def chunk_size(self, index: int) -> int:
         return min(CHUNK, self.size - index * CHUNK)
@@ -69,13 +69,18 @@ def name_of(chunk: bytes) -> bytes:
 
 
 def cut(data: bytes, size: int) -> list[bytes]:
-    return [data[at:at + size] for at in range(0, len(data), size)]
+    return [data[at : at + size] for at in range(0, len(data), size)]
 
 
 def encode(files: list[File], others: list[File]) -> list[bytes]:
     """Returns the chunks of a bundle of sorted entries. The name of the last one is the bundle's."""
-    lists = [([file.path, file.mode, file.size, file.mtime_ms, file.chunks, file.kind, file.text, file.age]
-              for file in entries) for entries in (files, others)]
+    lists = [
+        (
+            [file.path, file.mode, file.size, file.mtime_ms, file.chunks, file.kind, file.text, file.age]
+            for file in entries
+        )
+        for entries in (files, others)
+    ]
     parts = cut(msgpack.encode([lists[0], b"", lists[1], [], 0]), CHUNK)
     if len(parts) > PARTS:
         raise Invalid(f"the list of files is longer than {PARTS * CHUNK >> 20} MiB: pack the files into an archive")
@@ -91,8 +96,8 @@ def split_batch(batch: bytes) -> list[bytes]:
     chunks: list[bytes] = []
     at = 0
     while at < len(batch) and len(chunks) < BATCH:
-        end = at + 4 + int.from_bytes(batch[at:at + 4], "little")
-        chunks.append(batch[at + 4:end])
+        end = at + 4 + int.from_bytes(batch[at : at + 4], "little")
+        chunks.append(batch[at + 4 : end])
         at = end
     return chunks
 
@@ -107,8 +112,18 @@ async def get_chunk(connection: Connection, name: bytes, keeper: Keeper | None) 
     raise Corrupt("a master has sent a damaged chunk; try again")
 
 
-def _read_entry(keeper: Keeper | None, path: str, mode: int, size: int, mtime_ms: int, chunks: bytes,
-                kind: int = REGULAR, text: str = "", age: int = 0, *_: Any) -> File:
+def _read_entry(
+    keeper: Keeper | None,
+    path: str,
+    mode: int,
+    size: int,
+    mtime_ms: int,
+    chunks: bytes,
+    kind: int = REGULAR,
+    text: str = "",
+    age: int = 0,
+    *_: Any,
+) -> File:
     if len(chunks) != -(-size // CHUNK) * NAME:
         raise Corrupt(f"{path!r}: the number of chunks does not match the file's size")
     if kind == LINK and not link_is_inside(path, text):

@@ -114,8 +114,11 @@ class Document:
             value = self._values.get(name)
             return value if isinstance(value, dict) else {}
         node = _find_entries(self._root).get(name)
-        return {key: value.value for key, value in (_find_entries(node) if node else {}).items()
-                if value.id == "scalar" and value.tag != NULL}
+        return {
+            key: value.value
+            for key, value in (_find_entries(node) if node else {}).items()
+            if value.id == "scalar" and value.tag != NULL
+        }
 
     def add(self, name: str, value: str | dict[str, str | int]) -> str:
         """Returns the text with one more field. Its lines keep their numbers."""
@@ -143,11 +146,11 @@ class Document:
         if text.startswith("&", at):  # other fields may share it
             return None
         if node.tag == NULL:
-            return f"{text[:at]} {{{entry}}}{text[node.end_mark.index:]}"
+            return f"{text[:at]} {{{entry}}}{text[node.end_mark.index :]}"
         if node.id != "mapping" or key in _find_entries(node):
             return None
         if node.flow_style:
             at = text.index("{", at) + 1
             return f"{text[:at]}{entry}, {text[at:]}"
         first = node.value[0][0].start_mark
-        return f"{text[:first.index]}{entry}\n{' ' * first.column}{text[first.index:]}"
+        return f"{text[: first.index]}{entry}\n{' ' * first.column}{text[first.index :]}"

@@ -190,8 +190,10 @@ class _Download:
         disk = shutil.disk_usage(self._root)
         needed = sum(min(target.file.size, target.missing * CHUNK) for target in self.targets)
         if disk.total and needed > disk.free:
-            raise Exhausted(f"the files need {format_bytes(needed)} more in {self._root}, and its disk has "
-                            f"{format_bytes(disk.free)} free; make room, or choose another directory")
+            raise Exhausted(
+                f"the files need {format_bytes(needed)} more in {self._root}, and its disk has "
+                f"{format_bytes(disk.free)} free; make room, or choose another directory"
+            )
 
     def _finish(self, file: File, part: str) -> None:
         """Gives a complete part its name."""
@@ -298,8 +300,9 @@ class _Download:
             await transport.call(self._make_others)
         except OSError as error:
             if error.errno in (errno.ENOSPC, errno.EDQUOT):
-                raise Exhausted(f"cannot write into {self._root}: {error.strerror}; make room, and the same call "
-                                "continues") from error
+                raise Exhausted(
+                    f"cannot write into {self._root}: {error.strerror}; make room, and the same call continues"
+                ) from error
             raise
         finally:
             self._unlock()

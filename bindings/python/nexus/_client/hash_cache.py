@@ -101,8 +101,16 @@ class Entry:
 
     def _seal(self, first: int, names: bytes) -> bytes:
         status = self._status
-        key = (1, status.st_dev, status.st_ino, status.st_size, *divmod(status.st_mtime_ns, 10**9),
-               *divmod(status.st_ctime_ns, 10**9), first, "")
+        key = (
+            1,
+            status.st_dev,
+            status.st_ino,
+            status.st_size,
+            *divmod(status.st_mtime_ns, 10**9),
+            *divmod(status.st_ctime_ns, 10**9),
+            first,
+            "",
+        )
         return name_of(" ".join(map(str, key)).encode() + names)
 
     def get(self, first: int, count: int) -> bytes:
@@ -111,7 +119,7 @@ class Entry:
         if self._fd >= 0:
             with suppress(OSError):
                 block = os.pread(self._fd, (count + 1) * NAME, _find_block(first))
-                if block[count * NAME:] == self._seal(first, names := block[:count * NAME]):
+                if block[count * NAME :] == self._seal(first, names := block[: count * NAME]):
                     return names
         if self._may_write:
             self._begin_writing()

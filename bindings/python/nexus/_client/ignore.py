@@ -14,9 +14,18 @@ MOST = 1 << 20  # bytes of a file of rules
 _TOKEN = re.compile(rb"\\.|\[[!^]?\]?(?:\[:\w+:\]|\\.|(?!\[:\w+:\])[^\]])*\]|\*+|.", re.DOTALL)
 _MEMBER = re.compile(rb"\[:(\w+):\]|(?:\\(.)|(.))(?:-(?:\\(.)|(.)))?", re.DOTALL)
 _CLASSES = {
-    b"alnum": rb"a-zA-Z0-9", b"alpha": rb"a-zA-Z", b"blank": rb" \t", b"cntrl": rb"\x00-\x1f\x7f",
-    b"digit": rb"0-9", b"graph": rb"!-~", b"lower": rb"a-z", b"print": rb" -~", b"punct": rb"!-/:-@\[-`{-~",
-    b"space": rb"\s", b"upper": rb"A-Z", b"xdigit": rb"0-9a-fA-F",
+    b"alnum": rb"a-zA-Z0-9",
+    b"alpha": rb"a-zA-Z",
+    b"blank": rb" \t",
+    b"cntrl": rb"\x00-\x1f\x7f",
+    b"digit": rb"0-9",
+    b"graph": rb"!-~",
+    b"lower": rb"a-z",
+    b"print": rb" -~",
+    b"punct": rb"!-/:-@\[-`{-~",
+    b"space": rb"\s",
+    b"upper": rb"A-Z",
+    b"xdigit": rb"0-9a-fA-F",
 }
 
 
@@ -82,13 +91,12 @@ def parse(folder: Path, text: bytes) -> list[Rule]:
     for raw in text.splitlines():
         line = raw.rstrip(b" \t")
         if line.endswith(b"\\"):
-            line = raw[:len(line) + 1]
+            line = raw[: len(line) + 1]
         pattern = line.removeprefix(b"!")
         name = pattern.removesuffix(b"/")
         if name.removeprefix(b"/") and not line.startswith(b"#"):
             parts = [None if part == b"**" else _compile(part) for part in name.removeprefix(b"/").split(b"/")]
-            rules.append(Rule(folder, parts, pattern != line, folders_only=name != pattern,
-                              anywhere=b"/" not in name))
+            rules.append(Rule(folder, parts, pattern != line, folders_only=name != pattern, anywhere=b"/" not in name))
     return rules
 
 

@@ -23,8 +23,12 @@ def uses_only_nexus(path: Path) -> bool:
         text = program.read(path) if path.is_file() else b""
     except OSError:
         return False
-    return (b"init_process_group" in text and _names_backend(text, b"nexus")
-            and not _names_backend(text, b"gloo") and not _names_backend(text, b"nccl"))
+    return (
+        b"init_process_group" in text
+        and _names_backend(text, b"nexus")
+        and not _names_backend(text, b"gloo")
+        and not _names_backend(text, b"nccl")
+    )
 
 
 def add(job: Document, folder: Path) -> str | None:
@@ -33,7 +37,10 @@ def add(job: Document, folder: Path) -> str | None:
         return None
     folder = next((Path(name) for name in job.texts("workdir") if name.startswith("/")), folder)
     words = re.findall("[^ \t\n;&|\"']+", " ".join(job.texts("command")))
-    files = [*(word for word in words if word.endswith(".py")), *(found.main for found in module.find_all(folder, words))]
+    files = [
+        *(word for word in words if word.endswith(".py")),
+        *(found.main for found in module.find_all(folder, words)),
+    ]
     if ("-m", "nexus.torch") in pairwise(words) or any(uses_only_nexus(folder / file) for file in files):
         return job.add_entry("labels", "backend", "nexus")
     return None

@@ -14,16 +14,22 @@ from nexus._client.session import CLOSE, CREDIT, DATA, ERROR, EXIT, PIECE, WINDO
 from nexus.errors import Deadline, Unavailable
 
 
-def run(session: Session, command: Sequence[str], data: bytes, stdout: BinaryIO | None, until: float,
-        cancelled: threading.Event) -> subprocess.CompletedProcess[bytes]:
+def run(
+    session: Session,
+    command: Sequence[str],
+    data: bytes,
+    stdout: BinaryIO | None,
+    until: float,
+    cancelled: threading.Event,
+) -> subprocess.CompletedProcess[bytes]:
     """Closes the session, which ends the command. until is a time of time.monotonic."""
     output, errors = io.BytesIO(), io.BytesIO()
     left, credit, sends = memoryview(data), WINDOW, True
     with contextlib.closing(session):
         while time.monotonic() < until and not cancelled.is_set():
-            if piece := bytes(left[:min(credit, PIECE)]):
+            if piece := bytes(left[: min(credit, PIECE)]):
                 session.send(DATA, 0, piece)
-                left, credit = left[len(piece):], credit - len(piece)
+                left, credit = left[len(piece) :], credit - len(piece)
             if sends and not left:
                 session.send(CLOSE, 0)
                 sends = False

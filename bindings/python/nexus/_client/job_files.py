@@ -43,10 +43,15 @@ class Found(dict[str, Path]):
         return {*self, *self.others}
 
     def describe_left_out(self) -> str:
-        notes = [(path, why) for path, why in dict(self.left_out).items()
-                 if path not in self and path.removesuffix("/") not in self.others]
-        groups = [f"{', '.join(path for path, _ in group)} ({why})"
-                  for why, group in groupby(notes[:SHOWN], key=lambda note: note[1])]
+        notes = [
+            (path, why)
+            for path, why in dict(self.left_out).items()
+            if path not in self and path.removesuffix("/") not in self.others
+        ]
+        groups = [
+            f"{', '.join(path for path, _ in group)} ({why})"
+            for why, group in groupby(notes[:SHOWN], key=lambda note: note[1])
+        ]
         more = f" and {len(notes) - SHOWN} more" if len(notes) > SHOWN else ""
         advice = "" if all(why == KEYS for _, why in notes) else "; to send one, name it in files"
         return f"not sent: {', '.join(groups)}{more}{advice}" if notes else ""
@@ -56,8 +61,9 @@ def link_is_inside(path: str, target: str) -> bool:
     """Returns whether a link cannot lead out of its bundle, also through other such links."""
     names = [name for name in target.split("/") if name not in ("", ".")]
     ups = names.count("..")
-    return (bool(target) and not target.startswith("/") and ".." not in names[ups:]
-            and ups < len(PurePosixPath(path).parts))
+    return (
+        bool(target) and not target.startswith("/") and ".." not in names[ups:] and ups < len(PurePosixPath(path).parts)
+    )
 
 
 def _is_text(path: str) -> bool:
@@ -120,8 +126,12 @@ class _Search:
         before = other.source if other else found.get(path)
         if not _is_text(path):
             self.problems.append(f"{str(source)!r}: the path is too long, or is not UTF-8 text; rename it")
-        if before and before != source and not (before.is_dir() and source.is_dir()) and not (
-                before.exists() and source.exists() and before.samefile(source)):
+        if (
+            before
+            and before != source
+            and not (before.is_dir() and source.is_dir())
+            and not (before.exists() and source.exists() and before.samefile(source))
+        ):
             raise Invalid(f"{before} and {source} would both arrive as {path}")
         if before and not (other and other.link):
             return
@@ -140,8 +150,7 @@ class _Search:
         else:
             self.problems.append(f"{source}: a symbolic link that leads out of the job's files")
 
-    def visit(self, source: Path, real: Path, place: PurePosixPath, rules: list[Rule],
-              git: list[Rule] | None) -> bool:
+    def visit(self, source: Path, real: Path, place: PurePosixPath, rules: list[Rule], git: list[Rule] | None) -> bool:
         """Adds a file, or a folder with its content. Returns whether any content travels."""
         if not source.is_dir():
             if source.is_file():
@@ -193,8 +202,11 @@ class _Search:
             return
         sent = {path.resolve() for path in self.found.values()}
         sent.update(other.source for other in others.values() if not other.link)
-        self.found.left_out += [(f"the target of {path}", "a link") for path, other in links.items()
-                                if other.source.exists() and other.source.resolve() not in sent]
+        self.found.left_out += [
+            (f"the target of {path}", "a link")
+            for path, other in links.items()
+            if other.source.exists() and other.source.resolve() not in sent
+        ]
 
 
 def find(*wanted: tuple[Path, Iterable[str | os.PathLike[str]]]) -> Found:
@@ -223,8 +235,10 @@ def find(*wanted: tuple[Path, Iterable[str | os.PathLike[str]]]) -> Found:
         git = search.read_git_above(real) if not place.parts or (real / ".git").exists() else None
         search.visit(source, real, place, rules, git)
     if search.problems:
-        raise Invalid(f"these files cannot travel with the job: {'; '.join(search.problems[:3])}. "
-                      f"To leave files out, name them in {IGNORE}; to send the target of a link, name the "
-                      "link in files")
+        raise Invalid(
+            f"these files cannot travel with the job: {'; '.join(search.problems[:3])}. "
+            f"To leave files out, name them in {IGNORE}; to send the target of a link, name the "
+            "link in files"
+        )
     search.note_targets()
     return search.found

@@ -109,8 +109,14 @@ class Forward:
 
     def _turn(self) -> None:
         free = set(range(CHANNELS)) - self._channels.keys()
-        wait_for_sockets({self._session.socket: EVENT_READ, self._listener: EVENT_READ if free else 0,
-                          **{channel.connection: channel.events() for channel in self._channels.values()}}, 0.1)
+        wait_for_sockets(
+            {
+                self._session.socket: EVENT_READ,
+                self._listener: EVENT_READ if free else 0,
+                **{channel.connection: channel.events() for channel in self._channels.values()},
+            },
+            0.1,
+        )
         for kind, number, content in self._session.receive(0):
             if kind == ERROR:
                 logger.warning("%s", content.decode(errors="replace"))

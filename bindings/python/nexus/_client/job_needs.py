@@ -55,16 +55,18 @@ def _explain_locks(project: Path) -> None:
 def find_requirements(base: Path, name: str) -> list[str]:
     """Returns a requirements file and all that it names, relative to base."""
     if name.lower().endswith((".yml", ".yaml")):
-        raise Invalid(f"{name} is no requirements.txt or pyproject.toml: create a conda environment with a "
-                      "setup command")
+        raise Invalid(
+            f"{name} is no requirements.txt or pyproject.toml: create a conda environment with a setup command"
+        )
     names, lists = [name], [name]
     for file in lists:
         content = _read(base / file)
         if file.lower().endswith(".toml"):
             _explain_locks(base / file)
         elif content.nexus_line:
-            raise Invalid(f"{base / file}:{content.nexus_line}: remove this line: each worker provides the "
-                          "package nexus")
+            raise Invalid(
+                f"{base / file}:{content.nexus_line}: remove this line: each worker provides the package nexus"
+            )
         for named in content.paths:
             where, found = f"{base / file}:{named.line}: {named.path}", _resolve(file, named)
             place = _resolve(_find_place(file), named)
@@ -74,8 +76,10 @@ def find_requirements(base: Path, name: str) -> list[str]:
                 if not named.is_optional:
                     raise NotFound(f"{where} does not exist")
             elif place != _find_place(found) or place == "..":
-                raise Invalid(f"{where} cannot travel, because it is outside the job's folder: submit the job "
-                              "from a folder that contains it; a job file must be in that folder, too")
+                raise Invalid(
+                    f"{where} cannot travel, because it is outside the job's folder: submit the job "
+                    "from a folder that contains it; a job file must be in that folder, too"
+                )
             else:
                 names.append(found)
                 if named.kind == Kind.LIST and place not in map(_find_place, lists):
@@ -114,8 +118,11 @@ def explain_unused(folders: Iterable[Path], commands: Iterable[str]) -> None:
         except (Invalid, NotFound):
             continue
         if has_dependencies:
-            logger.warning("the dependencies in %s are not installed; to install them on the workers, name this "
-                           "file in requirements", path)
+            logger.warning(
+                "the dependencies in %s are not installed; to install them on the workers, name this "
+                "file in requirements",
+                path,
+            )
             return
 
 
@@ -123,5 +130,8 @@ def explain_secrets(names: Iterable[str]) -> None:
     """Warns of each variable in env whose name is that of a token or a password."""
     for name in names:
         if f"_{name}".upper().endswith(SECRET_ENDINGS):
-            logger.warning("the cluster stores the value of %s in plain text; if it is secret, store it with "
-                           "nexus secret set, and name it in secrets", name)
+            logger.warning(
+                "the cluster stores the value of %s in plain text; if it is secret, store it with "
+                "nexus secret set, and name it in secrets",
+                name,
+            )

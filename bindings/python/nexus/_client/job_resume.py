@@ -40,15 +40,27 @@ async def _read_former_files(connection: Connection, former: JobSpec, files: lis
         return []
 
 
-async def resume(connection: Connection, job_id: str, at: int | None, files: list[str], changes: Mapping[str, Any],
-                 convert: Callable[[object], str]) -> str:
+async def resume(
+    connection: Connection,
+    job_id: str,
+    at: int | None,
+    files: list[str],
+    changes: Mapping[str, Any],
+    convert: Callable[[object], str],
+) -> str:
     """Returns the ID of the new job. convert: for values that JSON has no type for."""
     former = (await connection.get_job(job_id)).job
     fields = describe(former, at, changes)
     if files and not former.purged_ms:
         found = await connection.transport.call(lambda: job_files.find((Path(), files)))
-        fields["bundle"] = await upload.send(connection, found, await _read_former_files(connection, former.spec, files))
+        fields["bundle"] = await upload.send(
+            connection, found, await _read_former_files(connection, former.spec, files)
+        )
         fields["files"] = list(dict.fromkeys([*former.spec.files, *files]))
-    answer = await connection.request("POST", "/api/v1/jobs", content=json.dumps(fields, default=convert).encode(),
-                                      headers={"Content-Type": "application/json"})
+    answer = await connection.request(
+        "POST",
+        "/api/v1/jobs",
+        content=json.dumps(fields, default=convert).encode(),
+        headers={"Content-Type": "application/json"},
+    )
     return JobInfo.read(answer).id

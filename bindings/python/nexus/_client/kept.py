@@ -16,6 +16,8 @@ def describe(detail: JobDetail) -> Iterator[str]:
             kept = run.kept
             if kept.files:
                 until = datetime.fromtimestamp(kept.until_ms / 1000, timezone.utc)
-                yield (f"job {detail.job.id}, rank {task.rank}: {kept.names} ({kept.bytes / 2**20:.1f} MiB) "
-                       f"stay{'s' if kept.files == 1 else ''} on worker {run.worker_name} until "
-                       f"{until:%Y-%m-%d %H:%M} UTC, and fetch() needs that worker: {kept.why}")
+                yield (
+                    f"job {detail.job.id}, rank {task.rank}: {kept.names} ({kept.bytes / 2**20:.1f} MiB) "
+                    f"stay{'s' if kept.files == 1 else ''} on worker {run.worker_name} until "
+                    f"{until:%Y-%m-%d %H:%M} UTC, and fetch() needs that worker: {kept.why}"
+                )

@@ -62,8 +62,9 @@ def _fetch_authority(url: str) -> str:
             last = connection.get_unverified_chain()[-1]
     except httpx.TransportError as error:
         used = proxy.find(url)
-        raise Unavailable(used.explain(url, error) if used else
-                          f"cannot connect to {url}: {str(error) or type(error).__name__}") from None
+        raise Unavailable(
+            used.explain(url, error) if used else f"cannot connect to {url}: {str(error) or type(error).__name__}"
+        ) from None
     return ssl.DER_cert_to_PEM_cert(last) if isinstance(last, bytes) else str(last.public_bytes())
 
 
@@ -77,20 +78,32 @@ def _read_former_token(folder: Path, url: str, fingerprint: str) -> str:
     with suppress(Error, IndexError):
         is_same |= find_fingerprint(read_text(folder / saved.texts("authority")[0], "authority")) == fingerprint
     if not is_same:
-        raise Exists(f"{folder / 'client.yaml'} has the access to another cluster, {endpoints[0]}: delete that file, or "
-                     "name another folder in NEXUS_DIR")
+        raise Exists(
+            f"{folder / 'client.yaml'} has the access to another cluster, {endpoints[0]}: delete that file, or "
+            "name another folder in NEXUS_DIR"
+        )
     return "".join(saved.texts("token"))
 
 
 def _confirm(url: str, found: str, expected: str | None) -> None:
     if expected is not None:
         if expected != found:
-            raise Denied(f"{url} has an authority with another fingerprint, {found}: this is another cluster, or the "
-                         "connection is intercepted")
+            raise Denied(
+                f"{url} has an authority with another fingerprint, {found}: this is another cluster, or the "
+                "connection is intercepted"
+            )
     elif not _has_user():
-        raise Invalid(f"{url} has an authority with the fingerprint {found}. If this is right, give it as the fingerprint")
-    elif not input(f"The authority of {url} has this fingerprint:\n  {found}\nIs it the one that your administrator "
-                   "has given you? [y/N] ").lower().startswith("y"):
+        raise Invalid(
+            f"{url} has an authority with the fingerprint {found}. If this is right, give it as the fingerprint"
+        )
+    elif (
+        not input(
+            f"The authority of {url} has this fingerprint:\n  {found}\nIs it the one that your administrator "
+            "has given you? [y/N] "
+        )
+        .lower()
+        .startswith("y")
+    ):
         raise Denied("the authority is not trusted: nothing is stored")
 
 
@@ -111,8 +124,9 @@ def _ask_cluster(url: str, token: str, folder: Path) -> tuple[CallerInfo, list[s
     return caller, endpoints
 
 
-def login(url: str, *, token: str | None = None, fingerprint: str | None = None,
-          dir: str | os.PathLike[str] | None = None) -> CallerInfo:
+def login(
+    url: str, *, token: str | None = None, fingerprint: str | None = None, dir: str | os.PathLike[str] | None = None
+) -> CallerInfo:
     """Stores the address of a cluster and your token, as ``nexus login`` does. Then ``Client()`` needs no arguments.
 
     url: ``https://HOST:PORT`` of a master.
@@ -142,8 +156,9 @@ def login(url: str, *, token: str | None = None, fingerprint: str | None = None,
         (trial / "client.yaml").touch(0o600)
         (trial / "client.yaml").write_text("authority: authority.pem\n")
         caller, endpoints = _ask_cluster(url, token, trial)
-        (trial / "client.yaml").write_text(f"endpoints: {json.dumps(endpoints)}\ntoken: {json.dumps(token)}\n"
-                                           "authority: authority.pem\n")
+        (trial / "client.yaml").write_text(
+            f"endpoints: {json.dumps(endpoints)}\ntoken: {json.dumps(token)}\nauthority: authority.pem\n"
+        )
         for file in "authority.pem", "client.yaml":
             _durable_file.replace(trial / file, folder / file)
     return caller

@@ -14,7 +14,7 @@ def describe(detail: JobDetail) -> str:
     if not tasks or not all(REMARK in task.reason for task in tasks):
         return ""
     reason = detail.tasks[0].reason
-    return f"an output of {detail.job.id} is missing: on rank 0, {reason[reason.index(REMARK):]}"
+    return f"an output of {detail.job.id} is missing: on rank 0, {reason[reason.index(REMARK) :]}"
 
 
 def describe_place(detail: JobDetail, rank: int = 0) -> str:
@@ -22,5 +22,7 @@ def describe_place(detail: JobDetail, rank: int = 0) -> str:
     runs = [run for task in detail.tasks if task.rank == rank for run in task.runs]
     if not runs or runs[-1].not_started or detail.job.spec.workdir:
         return ""
-    return (f"; what rank {rank} has written stays on worker {runs[-1].worker_name} for up to a week (files.keep), "
-            f"in tasks/{detail.job.id}.{rank} of the worker's folder, unless that worker is ephemeral")
+    return (
+        f"; what rank {rank} has written stays on worker {runs[-1].worker_name} for up to a week (files.keep), "
+        f"in tasks/{detail.job.id}.{rank} of the worker's folder, unless that worker is ephemeral"
+    )

@@ -75,8 +75,9 @@ async def _wait_for_fresh(connection: Connection, job_id: str, timeout: float) -
         if waited >= due or listed.note != told:
             logger.warning("waiting for a fresh model of %s: %s", job_id, why)
             due, told = waited + REMIND, listed.note
-        listed = await connection.list_job_models(job_id, index=listed.index,
-                                                  wait=math.ceil(min(WAIT, timeout - waited) * 1000))
+        listed = await connection.list_job_models(
+            job_id, index=listed.index, wait=math.ceil(min(WAIT, timeout - waited) * 1000)
+        )
 
 
 def _choose(listed: ModelList, job_id: str, at: int | None) -> SavedModel:
@@ -86,10 +87,13 @@ def _choose(listed: ModelList, job_id: str, at: int | None) -> SavedModel:
         if at in (None, model.progress):
             return model
     if any(model.progress == at for model in listed.dropped):
-        raise NotFound(f"the model of job {job_id} at progress {at} is gone; models of this job were last "
-                       f"{listed.why_dropped}")
-    raise NotFound(f"job {job_id} has no model at progress {at}, only at "
-                   f"{', '.join(str(model.progress) for model in listed.models)}")
+        raise NotFound(
+            f"the model of job {job_id} at progress {at} is gone; models of this job were last {listed.why_dropped}"
+        )
+    raise NotFound(
+        f"job {job_id} has no model at progress {at}, only at "
+        f"{', '.join(str(model.progress) for model in listed.models)}"
+    )
 
 
 def _tell(target: _Target, contents: ModelContents, average: bool) -> None:
@@ -99,15 +103,19 @@ def _tell(target: _Target, contents: ModelContents, average: bool) -> None:
         logger.info("the model also has the moving average %s, which average=True takes", contents.average)
     if not target.is_folder:
         if target.path.suffix in (".pt", ".pth", ".bin", ".ckpt"):
-            logger.warning("%s is in the format safetensors: read it with safetensors.torch.load_file, not with "
-                           "torch.load", target.path)
+            logger.warning(
+                "%s is in the format safetensors: read it with safetensors.torch.load_file, not with torch.load",
+                target.path,
+            )
         return
     if contents.folder_note:
         logger.warning("%s: %s", target.path, contents.folder_note)
     for name in ("config.json", "adapter_config.json"):  # Transformers decides by these files what a folder is
         if name not in contents.files and (target.path / name).exists():
-            logger.warning("%s is not of this model, and Transformers would use it: delete it, or choose an empty "
-                           "folder", target.path / name)
+            logger.warning(
+                "%s is not of this model, and Transformers would use it: delete it, or choose an empty folder",
+                target.path / name,
+            )
 
 
 async def _download(connection: Connection, job_id: str, model: SavedModel, target: _Target, average: bool) -> None:
@@ -116,8 +124,10 @@ async def _download(connection: Connection, job_id: str, model: SavedModel, targ
     is_known = bool(contents.files)
     if average and not contents.average:
         why = 'its script had none, or must name it, as in state={"ema": ema}'
-        raise Invalid(f"the model of job {job_id} at progress {model.progress} has no moving average: "
-                      f"{why if is_known else 'the master has release 0.4.0'}")
+        raise Invalid(
+            f"the model of job {job_id} at progress {model.progress} has no moving average: "
+            f"{why if is_known else 'the master has release 0.4.0'}"
+        )
     if not is_known:
         contents.files = [WEIGHTS]
         contents.folder_note = "the master has release 0.4.0, so the folder gets only the tensors"
@@ -131,8 +141,9 @@ async def _download(connection: Connection, job_id: str, model: SavedModel, targ
     await call(partial(_tell, target, contents, average))
 
 
-async def _take_into(connection: Connection, job_id: str, target: _Target, at: int | None, fresh: bool,
-                     average: bool) -> SavedModel:
+async def _take_into(
+    connection: Connection, job_id: str, target: _Target, at: int | None, fresh: bool, average: bool
+) -> SavedModel:
     listed = await connection.list_job_models(job_id)
     model = _choose(listed, job_id, at)
     for part in target.parts.values() if at is None and not fresh and not listed.ended else ():
@@ -149,8 +160,16 @@ async def _take_into(connection: Connection, job_id: str, target: _Target, at: i
     return model
 
 
-async def take(connection: Connection, job_id: str, path: str | os.PathLike[str], *, at: int | None, fresh: bool,
-               timeout: float | None, average: bool = False) -> SavedModel:
+async def take(
+    connection: Connection,
+    job_id: str,
+    path: str | os.PathLike[str],
+    *,
+    at: int | None,
+    fresh: bool,
+    timeout: float | None,
+    average: bool = False,
+) -> SavedModel:
     """Writes the file or the folder, and returns its model."""
     if fresh and at is not None:
         raise Invalid("give either fresh or at")
@@ -177,7 +196,10 @@ def _is_there(target: Path, model: SavedModel) -> bool:
     if target.is_file():
         with target.open("rb") as stream:
             start = stream.read(START)
-        if model.bundle.encode() in start and target.stat().st_size == 8 + int.from_bytes(start[:8], "little") + model.bytes:
+        if (
+            model.bundle.encode() in start
+            and target.stat().st_size == 8 + int.from_bytes(start[:8], "little") + model.bytes
+        ):
             return True
     raise Exists(f"{target} exists and has another content; choose another directory")
 

@@ -64,8 +64,10 @@ class Fetch:
         progress.count(skipped=-found.length)
         await self._fill(first, self._checked, progress)
         if not await self._call(matches):
-            raise Corrupt(f"{self._part.path} differs from the model after byte {first}, also after a second "
-                          "download; check this disk, and any proxy before the masters")
+            raise Corrupt(
+                f"{self._part.path} differs from the model after byte {first}, also after a second "
+                "download; check this disk, and any proxy before the masters"
+            )
 
     async def run(self) -> None:
         part, start = self._part, await self._connection.read_model_file(**self._query, length=START)
@@ -87,7 +89,10 @@ class Fetch:
                 if self._has_repaired:
                     raise
         if kept:
-            logger.warning("this master cannot check what an earlier call has left in %s; if this machine has crashed "
-                           "since, download the model again", part.path)
+            logger.warning(
+                "this master cannot check what an earlier call has left in %s; if this machine has crashed "
+                "since, download the model again",
+                part.path,
+            )
         elif self._has_repaired:
             logger.warning("%s was damaged, and is repaired", part.path)

@@ -9,8 +9,11 @@ from collections.abc import Iterable
 
 from nexus import _system
 
-_FORBIDDEN = re.compile(r'[<>:"\\|?*\x00-\x1f]|[. ]\Z'  # Windows drops a dot or a space at the end
-                        r"|\A(?=(?:con|conin\$|conout\$|prn|aux|nul|(?:com|lpt)[0-9¹²³]) *(?:\.|\Z)).", re.IGNORECASE)
+_FORBIDDEN = re.compile(
+    r'[<>:"\\|?*\x00-\x1f]|[. ]\Z'  # Windows drops a dot or a space at the end
+    r"|\A(?=(?:con|conin\$|conout\$|prn|aux|nul|(?:com|lpt)[0-9¹²³]) *(?:\.|\Z)).",
+    re.IGNORECASE,
+)
 
 
 def with_slashes(path: str | os.PathLike[str]) -> str:

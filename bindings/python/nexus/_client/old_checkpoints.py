@@ -45,14 +45,22 @@ def _read_numbers(names: list[str]) -> dict[str, int]:
 def _has_no_gap(numbers: list[int]) -> bool:
     """Recognizes 0 1 2, 99 199 299, and 100 200 237: a training saves at its end, too."""
     steps = [after - before for before, after in pairwise(numbers)]
-    return (len(steps) > 1 and len(set(steps[:-1])) == 1 and steps[-1] <= steps[0]
-            and numbers[0] in (0, steps[0], steps[0] - 1))
+    return (
+        len(steps) > 1
+        and len(set(steps[:-1])) == 1
+        and steps[-1] <= steps[0]
+        and numbers[0] in (0, steps[0], steps[0] - 1)
+    )
 
 
 def _find_old(series: dict[str, list[Chosen]]) -> list[str]:
     numbers = _read_numbers(list(series))
-    data = [(name, part) for name in sorted(series, key=lambda name: (numbers[name], name)) for part in series[name]
-            if part.file.kind not in (FOLDER, LINK)]
+    data = [
+        (name, part)
+        for name in sorted(series, key=lambda name: (numbers[name], name))
+        for part in series[name]
+        if part.file.kind not in (FOLDER, LINK)
+    ]
     if not data or _has_no_gap(sorted(set(numbers.values()))):
         return []
     last, newest = max(reversed(data), key=lambda item: item[1].written)
@@ -67,5 +75,9 @@ def find(outputs: Sequence[Chosen]) -> dict[str, list[Chosen]]:
         for folder, name in _list_checkpoints(output.file.path):
             all_series[folder, _NUMBER.sub("\t", name)].setdefault(name, []).append(output)
     linked = {name for output in outputs if output.file.kind == LINK for name in output.file.text.split("/")}
-    return {folder + name: series[name] for (folder, _), series in sorted(all_series.items())
-            for name in _find_old(series) if name not in linked}
+    return {
+        folder + name: series[name]
+        for (folder, _), series in sorted(all_series.items())
+        for name in _find_old(series)
+        if name not in linked
+    }

@@ -61,8 +61,10 @@ def find_interpreter(path: Path) -> list[str] | None:
     if start.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         raise Invalid(f"{path} is saved as UTF-16: save it as UTF-8")
     if words[0] in SHELLS and (has_return or has_mark):
-        raise Invalid(f"{path} has {'Windows line ends (CR LF)' if has_return else 'a byte order mark'}, which a "
-                      "shell does not read: save it as UTF-8 with line ends LF, or convert it with dos2unix")
+        raise Invalid(
+            f"{path} has {'Windows line ends (CR LF)' if has_return else 'a byte order mark'}, which a "
+            "shell does not read: save it as UTF-8 with line ends LF, or convert it with dos2unix"
+        )
     return words
 
 

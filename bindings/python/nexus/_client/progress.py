@@ -77,8 +77,10 @@ class Progress:
             taken = monotonic() - self._begun
             rate = f" ({format_bytes(self._moved / taken)}/s)" if self._moved >= SMALL else ""
             skipped = f"; {format_bytes(self._skipped)} were there already" if self._skipped else ""
-            _write(f"{'' if _count_columns() else 'nexus: '}{self._past} {format_bytes(self._moved)} in "
-                   f"{format_time(taken)}{rate}{skipped}\n")
+            _write(
+                f"{'' if _count_columns() else 'nexus: '}{self._past} {format_bytes(self._moved)} in "
+                f"{format_time(taken)}{rate}{skipped}\n"
+            )
 
     def set_verb(self, verb: str) -> None:
         """Begins another phase, unless the verb is the same. The rate and the time count from then."""
@@ -125,7 +127,7 @@ class Progress:
             return
         self._shown = True
         if columns := _count_columns():
-            line = self._describe(now, columns).ljust(self._drawn)[:columns - 1]
+            line = self._describe(now, columns).ljust(self._drawn)[: columns - 1]
             self._drawn = len(line)
             _write(f"\r{line}")
         else:

@@ -80,11 +80,16 @@ class Proxy:
         """Returns the text of an error, which has no password."""
         advice = "to connect directly, add"
         if isinstance(error, httpx.ProxyError):  # it has refused; httpx does not keep the status
-            login = ("check the user and the password in its URL" if self.credentials else
-                     "write its user and password as in http://USER:PASSWORD@HOST:PORT")
+            login = (
+                "check the user and the password in its URL"
+                if self.credentials
+                else "write its user and password as in http://USER:PASSWORD@HOST:PORT"
+            )
             advice = f"if it asks for a login, {login}; {advice}"
-        return (f"cannot reach {endpoint} through the proxy {self.name} ({self.variable}): "
-                f"{str(error) or type(error).__name__}; {advice} {httpx.URL(endpoint).host} to NO_PROXY")
+        return (
+            f"cannot reach {endpoint} through the proxy {self.name} ({self.variable}): "
+            f"{str(error) or type(error).__name__}; {advice} {httpx.URL(endpoint).host} to NO_PROXY"
+        )
 
 
 def parse(variable: str, url: str) -> Proxy:
@@ -92,7 +97,7 @@ def parse(variable: str, url: str) -> Proxy:
     match = re.match("([a-zA-Z0-9]{1,15})://", url)
     scheme = match[1].lower() if match else "http"
     # The last @ counts, so that no part of a password is taken for the host, and shown.
-    user, _, server = url[match.end() if match else 0:].rpartition("@")
+    user, _, server = url[match.end() if match else 0 :].rpartition("@")
     credentials = unquote_to_bytes(os.fsencode(user if ":" in user or not user else f"{user}:"))
     host, port = _read_host_port(server.partition("/")[0])
     if not host or b"\0" in credentials:

@@ -12,9 +12,12 @@ from enum import Enum, auto
 ARCHIVES = (".whl", ".zip", ".tar.gz", ".tgz")
 _WORD = re.compile(r"""[ \t]*(?:"([^"]*)"?|'([^']*)'?|([^ \t]*))""")
 _OPTION = re.compile(r"[ \t]*(?:--(requirement|constraint|find-links|editable)=?|-([rcfe]))?")
-_TOKEN = re.compile(r"""(?P<word>[^ \t\r\n#"'=,\[\]{}]+)|\#[^\n]*"""
-                    r'''|(?P<quotes>"""|")(?P<basic>(?:\\.|\\\Z|[^\\])*?)(?:(?P=quotes)|\Z)'''
-                    r"""|(?P<marks>'''|')(?P<literal>.*?)(?:(?P=marks)|\Z)|.""", re.DOTALL)
+_TOKEN = re.compile(
+    r"""(?P<word>[^ \t\r\n#"'=,\[\]{}]+)|\#[^\n]*"""
+    r'''|(?P<quotes>"""|")(?P<basic>(?:\\.|\\\Z|[^\\])*?)(?:(?P=quotes)|\Z)'''
+    r"""|(?P<marks>'''|')(?P<literal>.*?)(?:(?P=marks)|\Z)|.""",
+    re.DOTALL,
+)
 
 
 class Kind(Enum):
@@ -39,7 +42,7 @@ def _take_word(text: str) -> tuple[str, str]:
     """Returns the first word without quotes, and the rest."""
     match = _WORD.match(text)
     assert match
-    return "".join(match.groups("")), text[match.end():]
+    return "".join(match.groups("")), text[match.end() :]
 
 
 class Requirements:
@@ -67,14 +70,14 @@ class Requirements:
         word = _take_word(target)[0].partition("[")[0]
         self.has_dependencies = True
         name = re.split(r"[ \t@\[=<>~!;#]", text)[0].lower()
-        if (name == "nexus-cluster" if has_name else name == "nexus" and not is_path):
+        if name == "nexus-cluster" if has_name else name == "nexus" and not is_path:
             self.nexus_line = self._line
         if is_path or has_name or word.startswith(".") or "/" in word or word.lower().endswith(ARCHIVES):
             self._add(kind, word, ";" in text)
 
     def _read_options(self, text: str) -> None:
         while text.strip(" \t") and (option := _OPTION.match(text)):
-            letter, text = "".join(option.groups(""))[:1], text[option.end():]
+            letter, text = "".join(option.groups(""))[:1], text[option.end() :]
             if letter == "e":
                 self._read_requirement(Kind.PACKAGE, text, is_path=True)
                 return

@@ -62,13 +62,20 @@ class Session:
                     del self._content[0]
                     self._stack = stack.pop_all()
                     return
-        raise Unavailable("the master has refused its ticket: the rank has just ended, or a load balancer leads to "
-                          "other masters. Name one as the endpoint")
+        raise Unavailable(
+            "the master has refused its ticket: the rank has just ended, or a load balancer leads to "
+            "other masters. Name one as the endpoint"
+        )
 
     @staticmethod
     def _upgrade(stack: contextlib.ExitStack, target: Target, trust: ssl.SSLContext) -> ssl.SSLSocket:
-        headers = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": "13",
-                   "Sec-WebSocket-Key": base64.b64encode(os.urandom(16)).decode(), **target.headers()}
+        headers = {
+            "Connection": "Upgrade",
+            "Upgrade": "websocket",
+            "Sec-WebSocket-Version": "13",
+            "Sec-WebSocket-Key": base64.b64encode(os.urandom(16)).decode(),
+            **target.headers(),
+        }
         options = proxy.make_options([target.endpoint], httpx.HTTPTransport, verify=trust)
         client = stack.enter_context(httpx.Client(timeout=10, **options))
         try:
@@ -76,8 +83,10 @@ class Session:
         except httpx.TransportError as error:
             raise Unavailable(f"cannot connect to {target.endpoint} again: {error}") from None
         if answer.status_code != 101:
-            raise Unavailable(f"{target.endpoint} has not opened a WebSocket (HTTP status {answer.status_code}): "
-                              "a reverse proxy must pass those of /api/v1/tunnel on")
+            raise Unavailable(
+                f"{target.endpoint} has not opened a WebSocket (HTTP status {answer.status_code}): "
+                "a reverse proxy must pass those of /api/v1/tunnel on"
+            )
         connection: ssl.SSLSocket = answer.extensions["network_stream"].get_extra_info("socket")
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return connection
@@ -122,8 +131,8 @@ class Session:
             kind, channel, size = HEADER.unpack_from(content)
             if len(content) < HEADER.size + size:
                 break
-            frames.append((kind, channel, bytes(content[HEADER.size:HEADER.size + size])))
-            del content[:HEADER.size + size]
+            frames.append((kind, channel, bytes(content[HEADER.size : HEADER.size + size])))
+            del content[: HEADER.size + size]
         if not frames and not self._is_open:
             raise Unavailable(ENDED)
         return frames

@@ -66,7 +66,7 @@ class Transfer(Generic[T]):
             self._complete = True
 
         try:
-            await self.connection.transport.gather(play, range(-1, min(RUNNERS, int(most ** 0.5) + 1)))
+            await self.connection.transport.gather(play, range(-1, min(RUNNERS, int(most**0.5) + 1)))
         except (Unavailable, Deadline) as error:
             raise type(error)(f"the transfer has stopped, and the same call continues it: {error}") from None
         finally:

@@ -45,8 +45,9 @@ def _version(fd: int) -> tuple[int, int]:
 
 
 def _changed(path: Path) -> Conflict:
-    return Conflict(f"{path} has changed while it was read; submit the job again when the file is complete, "
-                    f"or name it in {IGNORE}")
+    return Conflict(
+        f"{path} has changed while it was read; submit the job again when the file is complete, or name it in {IGNORE}"
+    )
 
 
 def _describe(status: os.stat_result) -> tuple[int, int]:
@@ -73,7 +74,7 @@ def _name_file(path: Path, fd: int, status: os.stat_result, cache: hash_cache.En
     """Yields the chunks of a file. Reads those whose names are not remembered."""
     version, offsets = (status.st_size, status.st_mtime_ns), range(0, status.st_size, CHUNK)
     for first in range(0, len(offsets), hash_cache.BLOCK):
-        block = offsets[first:first + hash_cache.BLOCK]
+        block = offsets[first : first + hash_cache.BLOCK]
         known, names = bundle.cut(cache.get(first, len(block)), NAME), []
         for index, offset in enumerate(block):
             size = min(CHUNK, status.st_size - offset)
@@ -124,9 +125,11 @@ def _measure(files: Found, limit: int) -> int:
         return total
     sizes = sorted(((path.stat().st_size, target) for target, path in files.items()), reverse=True)
     largest = ", ".join(f"{target} ({format_bytes(size)})" for size, target in sizes[:3])
-    raise Invalid(f"the files of the job have {format_bytes(total)}, and the limit is {format_bytes(limit)}. The "
-                  f"largest are {largest}. To leave files out, name them in {IGNORE}. The masters' files.job_size "
-                  "and files.size, or their disk, set the limit")
+    raise Invalid(
+        f"the files of the job have {format_bytes(total)}, and the limit is {format_bytes(limit)}. The "
+        f"largest are {largest}. To leave files out, name them in {IGNORE}. The masters' files.job_size "
+        "and files.size, or their disk, set the limit"
+    )
 
 
 class _Upload:

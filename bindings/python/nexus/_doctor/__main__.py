@@ -61,7 +61,9 @@ class Report:
         levels = [finding["level"] for finding in self._all["findings"]]
         self._all["passed"] = passed = "failed" not in levels
         self._print("")
-        self._print(f"Checks: {levels.count('ok')} ok, {levels.count('failed')} failed, {levels.count('skipped')} skipped.")
+        self._print(
+            f"Checks: {levels.count('ok')} ok, {levels.count('failed')} failed, {levels.count('skipped')} skipped."
+        )
         if self._all["doubles"]:
             self._print(DOUBLES)
         if self._as_json:

@@ -37,7 +37,9 @@ class Machine(NamedTuple):
 
     @property
     def has_doubles(self) -> bool:
-        return any("test double" in text.lower() for text in (*self.versions.values(), *(gpu["name"] for gpu in self.gpus)))
+        return any(
+            "test double" in text.lower() for text in (*self.versions.values(), *(gpu["name"] for gpu in self.gpus))
+        )
 
 
 def survey(cluster: Cluster) -> Machine:
@@ -69,8 +71,13 @@ def check_torch(machine: Machine, cluster: Cluster) -> Finding:
 def check_kernels(machine: Machine, cluster: Cluster) -> Finding:
     if machine.module_lacks:
         return Finding("skipped", machine.module_lacks)
-    results = cluster.run("kernels", "codecs", ranks=machine.working, resources={"gpus": 1},
-                          aggregation={**_AGGREGATION, "chunk_size": "64KiB", "exact": True})
+    results = cluster.run(
+        "kernels",
+        "codecs",
+        ranks=machine.working,
+        resources={"gpus": 1},
+        aggregation={**_AGGREGATION, "chunk_size": "64KiB", "exact": True},
+    )
     for kind, text in ("wrong", "other bits than on the processor with"), ("unused", "a GPU has not encoded with"):
         if codecs := sorted({codec for result in results for codec in result[kind]}):
             return Finding("failed", f"{text} the codecs {', '.join(codecs)}")
@@ -78,10 +85,12 @@ def check_kernels(machine: Machine, cluster: Cluster) -> Finding:
 
 
 def _explain_no_nccl(machine: Machine) -> str:
-    reasons = ((machine.working < 2, "it needs two GPUs"),
-               (any("MIG" in gpu["name"] for gpu in machine.gpus), "NCCL does not support MIG"),
-               (bool(machine.module_lacks), machine.module_lacks),
-               (machine.versions["NCCL"] == "none", "libnccl.so.2 is not installed"))
+    reasons = (
+        (machine.working < 2, "it needs two GPUs"),
+        (any("MIG" in gpu["name"] for gpu in machine.gpus), "NCCL does not support MIG"),
+        (bool(machine.module_lacks), machine.module_lacks),
+        (machine.versions["NCCL"] == "none", "libnccl.so.2 is not installed"),
+    )
     return next((reason for applies, reason in reasons if applies), "")
 
 
@@ -89,8 +98,9 @@ def check_nccl(machine: Machine, cluster: Cluster) -> Finding:
     if reason := _explain_no_nccl(machine):
         return Finding("skipped", reason)
     brings_nccl = [] if machine.torch_lacks else ["torch"]
-    results = cluster.run("kernels", "nccl", *brings_nccl, ranks=machine.working, resources={"gpus": 1},
-                          aggregation=_AGGREGATION)
+    results = cluster.run(
+        "kernels", "nccl", *brings_nccl, ranks=machine.working, resources={"gpus": 1}, aggregation=_AGGREGATION
+    )
     if any(result["wrong"] for result in results):
         return Finding("failed", "the sums of the GPUs differ from those of the processor")
     if (reason := cluster.find_logged("do not add their gradients with NCCL")) or not results[0]["used"]:
@@ -103,7 +113,7 @@ def check_isolation(machine: Machine, cluster: Cluster) -> Finding:
     if machine.module_lacks:
         return Finding("skipped", machine.module_lacks)
     has_nccl = machine.working > 2 and not _explain_no_nccl(machine)
-    part = machine._replace(gpus=[gpu for gpu in machine.gpus if not gpu["fault"]][:1 + has_nccl])
+    part = machine._replace(gpus=[gpu for gpu in machine.gpus if not gpu["fault"]][: 1 + has_nccl])
     isolated = cluster.make_isolated()
     try:
         try:
@@ -112,7 +122,9 @@ def check_isolation(machine: Machine, cluster: Cluster) -> Finding:
             return Finding("skipped", f"no worker starts with --isolate: {failure}")
         isolated.list_gpus(machine.working)
         level, text = (check_nccl if has_nccl else check_kernels)(part, isolated)
-        return Finding(level, f"with {isolated.name_protection()}, on {part.working} of {_count(machine.working, 'GPU')}: {text}")
+        return Finding(
+            level, f"with {isolated.name_protection()}, on {part.working} of {_count(machine.working, 'GPU')}: {text}"
+        )
     finally:
         isolated.stop()
 
@@ -120,11 +132,15 @@ def check_isolation(machine: Machine, cluster: Cluster) -> Finding:
 def check_fork(machine: Machine, cluster: Cluster) -> Finding:
     if machine.torch_lacks:
         return Finding("skipped", machine.torch_lacks)
-    pinned, copied = map(cluster.run("trainings", "fork", "cuda", ranks=1, resources={"gpus": 1})[0].get, ("pinned", "copied"))
+    pinned, copied = map(
+        cluster.run("trainings", "fork", "cuda", ranks=1, resources={"gpus": 1})[0].get, ("pinned", "copied")
+    )
     if not pinned:
         return Finding("failed", "the driver has not pinned an array, so DiLoCo waits for its copies")
-    return Finding("ok" if copied < pinned / 2 else "failed",
-                   f"with {pinned >> 20} MiB pinned, a worker of a DataLoader starts with {copied >> 20} MiB of its own")
+    return Finding(
+        "ok" if copied < pinned / 2 else "failed",
+        f"with {pinned >> 20} MiB pinned, a worker of a DataLoader starts with {copied >> 20} MiB of its own",
+    )
 
 
 class Training(NamedTuple):
@@ -149,24 +165,33 @@ class Training(NamedTuple):
         fields: dict[str, Any] = {"ranks": ranks, "aggregation": _AGGREGATION, **self.fields(ranks)}
         fields.update({"processes": cards} if self.is_replica else {})
         # A single GPU serves two ranks, one on each worker.
-        gpus: dict[str, Any] = ({"resources": {"gpus": cards}} if machine.working > 1 else
-                                {"env": {"CUDA_VISIBLE_DEVICES": os.environ.get("CUDA_VISIBLE_DEVICES", "0")}})
+        gpus: dict[str, Any] = (
+            {"resources": {"gpus": cards}}
+            if machine.working > 1
+            else {"env": {"CUDA_VISIBLE_DEVICES": os.environ.get("CUDA_VISIBLE_DEVICES", "0")}}
+        )
         results = cluster.run("trainings", self.loop, "cuda", **gpus, **fields)
         expected = cluster.run("trainings", self.loop, "cpu", env={"CUDA_VISIBLE_DEVICES": ""}, **fields)[0]
         sees_others = machine.working > 1 and (self.is_replica or "launch" in fields)
         return self.judge(results, expected, sees_others)
 
-    def judge(self, results: list[dict[str, list[float]]], expected: dict[str, list[float]], sees_others: bool = False) -> Finding:
+    def judge(
+        self, results: list[dict[str, list[float]]], expected: dict[str, list[float]], sees_others: bool = False
+    ) -> Finding:
         """sees_others: a process sees more GPUs than it uses."""
         way = math.dist(expected["first"], expected["last"])
         if not way > 0:
             return Finding("failed", "the training on the processor has not given a new model")
         errors = [math.dist(result["last"], expected["last"]) / way for result in results]
         worst = max(errors, key=lambda error: math.inf if math.isnan(error) else error)
-        text = f"the models of {len(results)} ranks differ from the processor's by {worst:.2g} (limit {self.tolerance:g})"
+        text = (
+            f"the models of {len(results)} ranks differ from the processor's by {worst:.2g} (limit {self.tolerance:g})"
+        )
         text = text.replace("models of 1 ranks differ", "model differs")
         if others := sorted({gpu for result in results for gpu in result.get("other_contexts", ())}):
-            return Finding("failed", f"{text}; processes of other GPUs have made a context on GPU {', '.join(map(str, others))}")
+            return Finding(
+                "failed", f"{text}; processes of other GPUs have made a context on GPU {', '.join(map(str, others))}"
+            )
         return Finding("ok" if worst <= self.tolerance else "failed", text + "; no second context" * sees_others)
 
 
@@ -183,5 +208,10 @@ TRAININGS = {
     "backend nexus": Training("backend", 0.001, lambda ranks: {"launch": "torchrun"}),
 }
 CHECKS: dict[str, Callable[[Machine, Cluster], Finding]] = {
-    "PyTorch": check_torch, "kernels": check_kernels, "NCCL": check_nccl, "isolation": check_isolation, "fork": check_fork}
+    "PyTorch": check_torch,
+    "kernels": check_kernels,
+    "NCCL": check_nccl,
+    "isolation": check_isolation,
+    "fork": check_fork,
+}
 CHECKS.update((name, training.check) for name, training in TRAININGS.items())

@@ -38,18 +38,28 @@ class Cluster:
         self._program, self._folder, self._dir, self._options = program, folder, folder / "cluster", options
         self._supervisor: subprocess.Popen[str] | None = None
         # The processes run in other directories.
-        self._for_ranks = {name: os.pathsep.join(map(os.path.abspath, os.environ[name].split(os.pathsep)))
-                           for name in ("PYTHONPATH", "LD_LIBRARY_PATH", "HOME") if os.environ.get(name)}
+        self._for_ranks = {
+            name: os.pathsep.join(map(os.path.abspath, os.environ[name].split(os.pathsep)))
+            for name in ("PYTHONPATH", "LD_LIBRARY_PATH", "HOME")
+            if os.environ.get(name)
+        }
         self._for_ranks["PYTHONDONTWRITEBYTECODE"] = "1"
-        self._environment = {**{name: value for name, value in os.environ.items() if not _OF_CLIENTS.fullmatch(name)},
-                             **self._for_ranks, "NEXUS_DIR": str(self._dir), "no_proxy": "*", "NO_PROXY": "*",
-                             **dict.fromkeys(("HOME", "TMPDIR", "XDG_CACHE_HOME", "CUDA_CACHE_PATH"), str(folder))}
+        self._environment = {
+            **{name: value for name, value in os.environ.items() if not _OF_CLIENTS.fullmatch(name)},
+            **self._for_ranks,
+            "NEXUS_DIR": str(self._dir),
+            "no_proxy": "*",
+            "NO_PROXY": "*",
+            **dict.fromkeys(("HOME", "TMPDIR", "XDG_CACHE_HOME", "CUDA_CACHE_PATH"), str(folder)),
+        }
 
     def make_isolated(self) -> Cluster:
         """Returns another cluster, whose jobs see only what they need to import the same packages."""
         (folder := self._folder / "isolated").mkdir()
         paths = [*self._for_ranks.get("PYTHONPATH", "").split(os.pathsep), site.getusersitepackages()]
-        return Cluster(self._program, folder, "--isolate", *[f"--share={path}" for path in paths if os.path.isdir(path)])
+        return Cluster(
+            self._program, folder, "--isolate", *[f"--share={path}" for path in paths if os.path.isdir(path)]
+        )
 
     def name_protection(self) -> str:
         return str(json.loads(self.nexus("worker", "show", "w1", "--json"))["worker"]["protection"]["sandbox"])
@@ -57,11 +67,28 @@ class Cluster:
     def start(self) -> None:
         prctl = ctypes.CDLL(None).prctl
         self._supervisor = subprocess.Popen(
-            [self._program, "up", "--masters", "1", "--workers", "2", "--all-gpus", "--sites", "1", "--port", "0",
-             *self._options],
-            env=self._environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+            [
+                self._program,
+                "up",
+                "--masters",
+                "1",
+                "--workers",
+                "2",
+                "--all-gpus",
+                "--sites",
+                "1",
+                "--port",
+                "0",
+                *self._options,
+            ],
+            env=self._environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
             start_new_session=True,
-            preexec_fn=lambda: prctl(_PR_SET_PDEATHSIG, signal.SIGTERM))  # noqa: PLW1509 - no threads
+            preexec_fn=lambda: prctl(_PR_SET_PDEATHSIG, signal.SIGTERM),
+        )  # noqa: PLW1509 - no threads
         assert self._supervisor.stdout
         said = ""
         for line in self._supervisor.stdout:
@@ -83,8 +110,17 @@ class Cluster:
 
     def _execute(self, *command: str, text: str = "") -> subprocess.CompletedProcess[str]:
         try:
-            return subprocess.run(command, input=text, env=self._environment, cwd=self._folder, stdout=subprocess.PIPE,
-                                  stderr=subprocess.STDOUT, text=True, errors="replace", timeout=LIMIT_S)
+            return subprocess.run(
+                command,
+                input=text,
+                env=self._environment,
+                cwd=self._folder,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+                errors="replace",
+                timeout=LIMIT_S,
+            )
         except subprocess.TimeoutExpired:
             raise Failure(f"{' '.join(command)} has not ended within {LIMIT_S} s") from None
 
@@ -118,9 +154,15 @@ class Cluster:
 
     def run(self, module: str, *arguments: str, ranks: int, **fields: Any) -> list[Any]:
         """Runs a module of this package as a job with these fields, and returns the result of each rank."""
-        spec = {"name": "check", "command": [sys.executable, "-m", f"nexus._doctor.{module}", *arguments],
-                "gang": {"min": ranks}, "restart": {"attempts": 0}, "stop": {"grace": "1s"}, **fields,
-                "env": {**self._for_ranks, **fields.get("env", {})}}
+        spec = {
+            "name": "check",
+            "command": [sys.executable, "-m", f"nexus._doctor.{module}", *arguments],
+            "gang": {"min": ranks},
+            "restart": {"attempts": 0},
+            "stop": {"grace": "1s"},
+            **fields,
+            "env": {**self._for_ranks, **fields.get("env", {})},
+        }
         job = json.loads(self.nexus("job", "submit", "-", "--json", text=json.dumps(spec)))["id"]
         end = time.monotonic() + LIMIT_S
         while not (detail := json.loads(self.nexus("job", "show", job, "--json")))["job"]["ended_ms"]:
@@ -134,4 +176,6 @@ class Cluster:
             return results
         failed = [task["rank"] for task in detail["tasks"] if task["phase"] == "failed"]
         what = f"has {phase}" if detail["job"]["ended_ms"] else f"is still {phase} after {LIMIT_S} s"
-        raise _quote(f"the job {what}: {detail['job']['message'] or 'its log has no result'}", logs[min(failed, default=0)])
+        raise _quote(
+            f"the job {what}: {detail['job']['message'] or 'its log has no result'}", logs[min(failed, default=0)]
+        )

@@ -22,8 +22,13 @@ _CONNECT_S = 60
 class _Module(ctypes.Structure):
     """The beginning of ``cuda_module_t``."""
 
-    _fields_ = [("version", ctypes.c_uint32), ("count_gpus", ctypes.c_void_p), ("check_gpu", ctypes.c_void_p),
-                ("find_gpu", ctypes.c_void_p), ("alloc", ctypes.CFUNCTYPE(ctypes.c_void_p, ctypes.c_int, ctypes.c_size_t))]
+    _fields_ = [
+        ("version", ctypes.c_uint32),
+        ("count_gpus", ctypes.c_void_p),
+        ("check_gpu", ctypes.c_void_p),
+        ("find_gpu", ctypes.c_void_p),
+        ("alloc", ctypes.CFUNCTYPE(ctypes.c_void_p, ctypes.c_int, ctypes.c_size_t)),
+    ]
 
 
 def _load_module() -> Any:
@@ -43,7 +48,12 @@ class GpuArray:
         self._address = _load_module().alloc(0, 4 * _COUNT)
         if not self._address:
             raise MemoryError("cannot allocate memory on the GPU: do other programs hold all of it?")
-        self.__cuda_array_interface__ = {"shape": (_COUNT,), "typestr": "<f4", "version": 3, "data": (self._address, False)}
+        self.__cuda_array_interface__ = {
+            "shape": (_COUNT,),
+            "typestr": "<f4",
+            "version": 3,
+            "data": (self._address, False),
+        }
 
     def write(self, values: array[float]) -> GpuArray:
         _library.call("nexus_gpu_copy", self._address, values.buffer_info()[0], 4 * _COUNT, None)

@@ -70,9 +70,13 @@ def elastic(problem: Problem) -> None:
 def _form_replica(problem: Problem, offloads: bool) -> None:
     dist.init_process_group("nccl" if problem.device == "cuda" else "gloo")
     if torch.__version__ >= "2.6":
-        mesh = importlib.import_module("torch.distributed.device_mesh").init_device_mesh(problem.device, (dist.get_world_size(),))
+        mesh = importlib.import_module("torch.distributed.device_mesh").init_device_mesh(
+            problem.device, (dist.get_world_size(),)
+        )
         fsdp = importlib.import_module("torch.distributed.fsdp")
-        fsdp.fully_shard(problem.model, mesh=mesh, offload_policy=fsdp.CPUOffloadPolicy() if offloads else fsdp.OffloadPolicy())
+        fsdp.fully_shard(
+            problem.model, mesh=mesh, offload_policy=fsdp.CPUOffloadPolicy() if offloads else fsdp.OffloadPolicy()
+        )
         problem.optimizer = torch.optim.SGD(problem.model.parameters(), **problem.optimizer.defaults)
     else:
         problem.model = torch.nn.parallel.DistributedDataParallel(problem.model)  # type: ignore[assignment]
@@ -102,7 +106,7 @@ def ddp(problem: Problem) -> None:
 def backend(problem: Problem) -> None:
     dist.init_process_group("nexus")
     model = torch.nn.parallel.DistributedDataParallel(problem.model)
-    for x, y in list(problem.loader)[problem.rank::problem.ranks]:
+    for x, y in list(problem.loader)[problem.rank :: problem.ranks]:
         problem.step(model, x, y)
     dist.destroy_process_group()
 

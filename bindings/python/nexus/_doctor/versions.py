@@ -36,8 +36,15 @@ def read_torch() -> tuple[dict[str, str], str]:
         import torch
     except Exception as error:  # a damaged installation raises all kinds
         return {"PyTorch": "none"}, f"python3 cannot import PyTorch: {error}"
-    build = (f"with ROCm {torch.version.hip}" if torch.version.hip else f"with CUDA {torch.version.cuda}" if torch.version.cuda else
-             "with CUDA of a test double" if torch.cuda.is_available() else "without CUDA")
+    build = (
+        f"with ROCm {torch.version.hip}"
+        if torch.version.hip
+        else f"with CUDA {torch.version.cuda}"
+        if torch.version.cuda
+        else "with CUDA of a test double"
+        if torch.cuda.is_available()
+        else "without CUDA"
+    )
     versions = {"PyTorch": f"{torch.__version__} {build}", "Kernels": " ".join(torch.cuda.get_arch_list()) or "none"}
     fault = find_fault(torch)
     return versions, fault and f"PyTorch cannot use the GPUs: {fault}"
@@ -47,14 +54,21 @@ def main() -> None:
     torch, torch_lacks = read_torch()  # first, because it brings NCCL
     driver, count = read_driver()
     cuda, nccl = read_number("libcuda.so.1", "cuDriverGetVersion"), read_number("libnccl.so.2", "ncclGetVersion")
-    print_result({"count": count, "torch_lacks": torch_lacks, "versions": {
-        "Nexus": nexus.__version__,
-        "Linux": f"{platform.release()} {platform.machine()}",
-        "Python": platform.python_version(),
-        **torch,
-        "Driver": driver,
-        "CUDA": f"{cuda // 1000}.{cuda % 1000 // 10}" if cuda else "none",
-        "NCCL": f"{nccl // 10000}.{nccl // 100 % 100}.{nccl % 100}" if nccl else "none"}})
+    print_result(
+        {
+            "count": count,
+            "torch_lacks": torch_lacks,
+            "versions": {
+                "Nexus": nexus.__version__,
+                "Linux": f"{platform.release()} {platform.machine()}",
+                "Python": platform.python_version(),
+                **torch,
+                "Driver": driver,
+                "CUDA": f"{cuda // 1000}.{cuda % 1000 // 10}" if cuda else "none",
+                "NCCL": f"{nccl // 10000}.{nccl // 100 % 100}.{nccl % 100}" if nccl else "none",
+            },
+        }
+    )
 
 
 if __name__ == "__main__":

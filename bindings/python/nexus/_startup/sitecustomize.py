@@ -34,6 +34,7 @@ def _make_file() -> int:
 def _register() -> None:
     try:
         import faulthandler
+
         fd = _make_file()
         faulthandler.register(_SIGNAL, fd)
         _open.append((fd, os.fstat(fd)))

@@ -40,8 +40,11 @@ def main(arguments: list[str]) -> int:
         print(f"nexus.torch: cannot run {program[0]}: there is no such file in {os.getcwd()}", file=sys.stderr)
         return 66
     if int(os.environ.get("NEXUS_WORLD_SIZE", "1")) > 1 and "WORLD_SIZE" not in os.environ:
-        print("nexus.torch: the job has several ranks, but not the variables of torchrun, so each rank might train "
-              "alone: add launch: torchrun to the job file", file=sys.stderr)
+        print(
+            "nexus.torch: the job has several ranks, but not the variables of torchrun, so each rank might train "
+            "alone: add launch: torchrun to the job file",
+            file=sys.stderr,
+        )
         return 78
     _replace_backend("init_process_group")
     _replace_backend("new_group")

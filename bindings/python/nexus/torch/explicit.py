@@ -29,8 +29,10 @@ __all__ = ["Batches", "DiLoCo", "Epoch", "Frontend", "Refusal", "Run", "Share", 
 
 #: So many batches may pass without a call of ``step``.
 _BATCHES_WITHOUT_STEP_MAX = 4096
-_NO_STEP = ("the loop over run.batches does not call run.step(): call it after each step of the optimizer. To test the "
-            "model, iterate over the loader itself")
+_NO_STEP = (
+    "the loop over run.batches does not call run.step(): call it after each step of the optimizer. To test the "
+    "model, iterate over the loader itself"
+)
 
 
 #: Makes a loop from its run and its driver.
@@ -51,10 +53,12 @@ def _make_frontend(holders: Holders, has_model: bool) -> Frontend:
     """Returns the frontend of an explicit loop. A run without a model belongs to a framework."""
     if not has_model:
         return Frontend(holders)
-    return Frontend(holders,
-                    alone=lambda _, driver: Epochs(driver),
-                    fixed=lambda _, driver: fixed_loop.Epochs(driver),
-                    elastic=lambda _, driver: elastic_loop.Epochs(driver))
+    return Frontend(
+        holders,
+        alone=lambda _, driver: Epochs(driver),
+        fixed=lambda _, driver: fixed_loop.Epochs(driver),
+        elastic=lambda _, driver: elastic_loop.Epochs(driver),
+    )
 
 
 class Batches:
@@ -98,11 +102,20 @@ class DiLoCo(Run):
     """
 
     @refusing()
-    def __init__(self, model: torch.nn.Module | Sequence[torch.nn.Module] | None = None,
-                 optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None, *,
-                 state: dict[str, Any] | None = None, every: int | None = None, overlap: int | None = None,
-                 outer_lr: float | None = None, outer_momentum: float | None = None, codec: str = "auto",
-                 buffers: Literal["mean", "local"] = "mean", _frontend: Frontend | None = None):
+    def __init__(
+        self,
+        model: torch.nn.Module | Sequence[torch.nn.Module] | None = None,
+        optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None,
+        *,
+        state: dict[str, Any] | None = None,
+        every: int | None = None,
+        overlap: int | None = None,
+        outer_lr: float | None = None,
+        outer_momentum: float | None = None,
+        codec: str = "auto",
+        buffers: Literal["mean", "local"] = "mean",
+        _frontend: Frontend | None = None,
+    ):
         # _frontend is for diloco, which finds the state and the loop of a script by itself.
         models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
         options = Options(every, overlap, outer_lr, outer_momentum, codec, buffers)
@@ -152,8 +165,9 @@ class DiLoCo(Run):
         self.start()
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
-                 traceback: TracebackType | None) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
         if kind is None:
             self.finish()
 
@@ -190,7 +204,9 @@ class DiLoCo(Run):
         self._has_finished = True
         self._driver.finish()
         if self._first is not None and self.steps and not self.rank and torch.equal(self._first, self._sample()):
-            log.warning("no weight has changed in %d steps: does the loop call backward and optimizer.step?", self.steps)
+            log.warning(
+                "no weight has changed in %d steps: does the loop call backward and optimizer.step?", self.steps
+            )
 
     def _sample(self) -> torch.Tensor:
         return sample(one for model in self._driver.holders.models for one in model.parameters())
@@ -208,7 +224,9 @@ class DiLoCo(Run):
                 self._epoch = number
                 yield number
                 if self._passed != number:
-                    raise Refusal(f"epoch {number} has no loop over run.batches, so a restarted rank could not continue in it")
+                    raise Refusal(
+                        f"epoch {number} has no loop over run.batches, so a restarted rank could not continue in it"
+                    )
         finally:
             self._epoch = None
 
@@ -237,8 +255,10 @@ class DiLoCo(Run):
         if self._has_finished:
             raise Refusal("the run has finished: to test the model, iterate over the loader itself")
         if self._epoch == self._passed:
-            raise Refusal(f"epoch {self._epoch} has a second loop over run.batches, but a restarted rank can continue only "
-                          "in one: join the data, or iterate over the loader itself to test the model")
+            raise Refusal(
+                f"epoch {self._epoch} has a second loop over run.batches, but a restarted rank can continue only "
+                "in one: join the data, or iterate over the loader itself to test the model"
+            )
         if self._loop.is_over:
             return iter(())
         self._passed = self._end_epoch() if self._epoch is None else self._epoch
@@ -260,7 +280,9 @@ class DiLoCo(Run):
                 raise
             raise Refusal(_NO_STEP) from error
         if is_empty:
-            raise Refusal(f"the data has no batch for epoch {self._passed}: give run.batches a DataLoader, not an iterator")
+            raise Refusal(
+                f"the data has no batch for epoch {self._passed}: give run.batches a DataLoader, not an iterator"
+            )
 
     def _close_batches(self) -> None:
         batches, self._open = self._open, None
@@ -273,9 +295,12 @@ class DiLoCo(Run):
             self._driver.loop.count_step()
             return
         if not (self._open or self._is_in_step) or self._has_finished:
-            raise Refusal("call run.begin_step() before each step, and run.step() after it" if not self._epochs else
-                          "call run.step() inside a loop over run.batches(loader). A loop that draws its batches itself "
-                          "runs over run.batches(count)")
+            raise Refusal(
+                "call run.begin_step() before each step, and run.step() after it"
+                if not self._epochs
+                else "call run.step() inside a loop over run.batches(loader). A loop that draws its batches itself "
+                "runs over run.batches(count)"
+            )
         if not self._has_stepped:
             self._driver.holders.named.read()  # raises an error now, not at the first save
         self._unstepped, self._has_stepped, self._is_in_step = 0, True, False
@@ -284,10 +309,16 @@ class DiLoCo(Run):
     # ---- for a framework that runs the loop itself ----
 
     @refusing()
-    def attach(self, model: torch.nn.Module | Sequence[torch.nn.Module],
-               optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None, *, total: float = 0,
-               read_loop: Callable[[], dict[str, Any]] | None = None,
-               others: dict[str, torch.nn.Module] | None = None, epochs: float = 0) -> dict[str, Any]:
+    def attach(
+        self,
+        model: torch.nn.Module | Sequence[torch.nn.Module],
+        optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None,
+        *,
+        total: float = 0,
+        read_loop: Callable[[], dict[str, Any]] | None = None,
+        others: dict[str, torch.nn.Module] | None = None,
+        epochs: float = 0,
+    ) -> dict[str, Any]:
         """Does what the constructor does with a model. Call it again with an optimizer that is made later.
 
         total: the steps of the whole training, if they are known. They help to choose ``every``.

@@ -38,8 +38,11 @@ def _choose_steady_cycle(cost: float, fragments: int) -> tuple[int, int]:
 def _choose_slow_cycle(cost: float, situation: Any) -> tuple[int, int]:
     slots = situation.fragments + 1
     shortest = max(math.ceil(slots / 2), min(math.ceil(1.75 * cost), slots))
-    every = max(math.ceil(max(1.1 * cost + 1, 2 * cost / slots / (1 / 3))), shortest + 1,
-                min(int(situation.steps / 50), _INTERVALS[0]))
+    every = max(
+        math.ceil(max(1.1 * cost + 1, 2 * cost / slots / (1 / 3))),
+        shortest + 1,
+        min(int(situation.steps / 50), _INTERVALS[0]),
+    )
     rest = situation.total - situation.steps
     if (cycles := int(rest / every + 1.1 - 1)) > 0:
         every = round(rest / cycles)
@@ -103,9 +106,9 @@ def gather_digests(group: Group, digest: bytes) -> list[bytes]:
     """Takes part in an ``all_gather``. Its array ends with an unused word, in which each rank must set its bit."""
     size = len(digest)
     room = bytearray(group.world_size * size) + (1 << group.rank % 32).to_bytes(4, "little")
-    room[group.rank * size:(group.rank + 1) * size] = digest
+    room[group.rank * size : (group.rank + 1) * size] = digest
     group.all_reduce(torch.frombuffer(room, dtype=torch.int32), "or", name="all_gather")
-    return [bytes(room[rank * size:(rank + 1) * size]) for rank in range(group.world_size)]
+    return [bytes(room[rank * size : (rank + 1) * size]) for rank in range(group.world_size)]
 
 
 def broadcast_start(group: Group, seed: int, is_restarted: bool) -> tuple[int, bool]:
@@ -130,5 +133,10 @@ class HeaderCodec:
     def decode(self, means: Sequence[float]) -> dict[str, int]:
         first, checksum, square = (mean * self._world for mean in means)
         all_confirm = round((first - self._world) / _CONFIRMS) == self._world
-        return {"active": round(first), "writing": int(round(first / _WRITES) % 4 == 1),
-                "confirming": self._world * all_confirm, "checksum": round(checksum), "square": round(square)}
+        return {
+            "active": round(first),
+            "writing": int(round(first / _WRITES) % 4 == 1),
+            "confirming": self._world * all_confirm,
+            "checksum": round(checksum),
+            "square": round(square),
+        }

@@ -19,8 +19,10 @@ class _State:
         self._accelerator = accelerator
 
     def state_dict(self) -> dict[str, Any]:
-        return {"step": self._accelerator.step,
-                "objects": [thing.state_dict() for thing in self._accelerator._custom_objects]}
+        return {
+            "step": self._accelerator.step,
+            "objects": [thing.state_dict() for thing in self._accelerator._custom_objects],
+        }
 
     def load_state_dict(self, state: dict[str, Any]) -> None:
         self._accelerator.step = state["step"]
@@ -34,8 +36,14 @@ def _find(optimizers: list[Any]) -> Any:
     if kind is None:
         return None
     ours = {id(getattr(optimizer, "optimizer", optimizer)) for optimizer in optimizers}
-    return next((thing for thing in gc.get_objects() if issubclass(type(thing), kind)
-                 and any(id(optimizer.optimizer) in ours for optimizer in thing._optimizers)), None)
+    return next(
+        (
+            thing
+            for thing in gc.get_objects()
+            if issubclass(type(thing), kind) and any(id(optimizer.optimizer) in ours for optimizer in thing._optimizers)
+        ),
+        None,
+    )
 
 
 def connect(run: Run, holders: Holders) -> None:

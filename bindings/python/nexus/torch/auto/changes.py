@@ -88,7 +88,11 @@ def _mark(value: Any) -> Any:
         return hash(value.getstate())
     if kind.__module__.startswith("numpy.random"):
         return repr(getattr(value, "_bit_generator", value).state)
-    return value.flat[::value.size // 4096 + 1].tobytes() if kind.__module__ == "numpy" and hasattr(kind, "flat") else None
+    return (
+        value.flat[:: value.size // 4096 + 1].tobytes()
+        if kind.__module__ == "numpy" and hasattr(kind, "flat")
+        else None
+    )
 
 
 class Look:
@@ -110,13 +114,18 @@ class Look:
             self.find = lambda: value
 
     def differs(self, other: Look) -> bool:
-        return self.marks != other.marks or not torch.equal(self.samples.view(torch.int32), other.samples.view(torch.int32))
+        return self.marks != other.marks or not torch.equal(
+            self.samples.view(torch.int32), other.samples.view(torch.int32)
+        )
 
     def follows(self, old: Look) -> bool:
         """Whether the tensors have moved a little, as those of a moving average do."""
-        return (bool(self.sizes) and (self.sizes, self.samples.shape) == (old.sizes, old.samples.shape)
-                and not torch.equal(self.samples, old.samples)
-                and not differ(old.samples.view(1, -1), self.samples.view(1, -1), _CLOSE).any())
+        return (
+            bool(self.sizes)
+            and (self.sizes, self.samples.shape) == (old.sizes, old.samples.shape)
+            and not torch.equal(self.samples, old.samples)
+            and not differ(old.samples.view(1, -1), self.samples.view(1, -1), _CLOSE).any()
+        )
 
 
 class Changes:
@@ -136,15 +145,27 @@ class Changes:
     def _look(self) -> Iterator[tuple[str, Any, Look]]:
         """Yields the variables other than numbers, without all that is saved."""
         holders, scopes = self._holders, [(scope, dict(variables)) for scope, variables in frames.find_scopes()]
-        values: Values = {f"{scope}:{name}": value for scope, variables in scopes for name, value in variables.items()
-                          if not name.startswith("__") and name != "self" and value is not None and not is_number(value)}
-        saved = {id(variables["self"]) for _, variables in scopes if "self" in variables}  # its attributes are variables
+        values: Values = {
+            f"{scope}:{name}": value
+            for scope, variables in scopes
+            for name, value in variables.items()
+            if not name.startswith("__") and name != "self" and value is not None and not is_number(value)
+        }
+        saved = {
+            id(variables["self"]) for _, variables in scopes if "self" in variables
+        }  # its attributes are variables
         saved -= set(map(id, holders.given))  # those of a named one are saved, so the walk below must reach them
         modules = [*holders.models, *(module for _, module in find_copies(holders.models, values))]
-        roots = [*modules, *holders.optimizers, *holders.found, *holders.also, *holders.named.values.values(),
-                 *holders.averages,
-                 *(tensor.grad for module in modules for tensor in module.parameters()),
-                 *(value.generator for value in values.values() if issubclass(type(value), DataLoader))]
+        roots = [
+            *modules,
+            *holders.optimizers,
+            *holders.found,
+            *holders.also,
+            *holders.named.values.values(),
+            *holders.averages,
+            *(tensor.grad for module in modules for tensor in module.parameters()),
+            *(value.generator for value in values.values() if issubclass(type(value), DataLoader)),
+        ]
         with suppress(Exception):  # as in Look
             for root in roots:
                 saved |= set(map(_identify, itertools.islice(_walk(root, saved), 100 * _ITEMS_MAX)))
@@ -154,9 +175,13 @@ class Changes:
     def _is_model(self, look: Look) -> bool:
         return len(look.sizes) > 1 and any(
             look.sizes == sorted(one.numel() for one in tensors if one.is_floating_point())
-            for model in self._holders.models for tensors in (
-                model.parameters(), (one for one in model.parameters() if one.requires_grad),
-                (*model.parameters(), *model.buffers())))
+            for model in self._holders.models
+            for tensors in (
+                model.parameters(),
+                (one for one in model.parameters() if one.requires_grad),
+                (*model.parameters(), *model.buffers()),
+            )
+        )
 
     def _compare(self, is_next_step: bool) -> None:
         batch = 0

@@ -14,8 +14,10 @@ from nexus.torch.core.rank import Refusal, log
 from nexus.torch.core.state import SavedVariables
 
 _SLACK = 2  # steps by which a variable may differ from the count of Nexus
-WHILE = ("write `{name} = 0` and `while {name} < total:`, with `{name} += 1` last in the loop. Keep that name. With a "
-         "loader, a range from run.steps does not help")
+WHILE = (
+    "write `{name} = 0` and `while {name} < total:`, with `{name} += 1` last in the loop. Keep that name. With a "
+    "loader, a range from run.steps does not help"
+)
 RANGE = "begin its range at run.steps"
 
 
@@ -26,11 +28,21 @@ class Counts:
     harmless: a variable that falls by at most so much gets only a warning. It may count the batches of one pass.
     """
 
-    def __init__(self, before: Values, saved: SavedVariables, totals: Sequence[int], looks: int, advice: str,
-                 harmless: float = math.inf):
-        self._counts = {name: (before[name], value) for name, value in saved.numbers.items()
-                        if type(value) is type(before.get(name)) is int
-                        and any(abs(value - saved.first.get(name, 0) - total) <= _SLACK for total in totals)}
+    def __init__(
+        self,
+        before: Values,
+        saved: SavedVariables,
+        totals: Sequence[int],
+        looks: int,
+        advice: str,
+        harmless: float = math.inf,
+    ):
+        self._counts = {
+            name: (before[name], value)
+            for name, value in saved.numbers.items()
+            if type(value) is type(before.get(name)) is int
+            and any(abs(value - saved.first.get(name, 0) - total) <= _SLACK for total in totals)
+        }
         self._looks, self._advice, self._harmless = looks, advice, harmless
 
     def check(self, read: Callable[[], Values]) -> None:

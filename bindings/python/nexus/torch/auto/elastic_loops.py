@@ -17,8 +17,14 @@ from nexus.torch.auto import frames
 from nexus.torch.auto.counts import WHILE, Counts
 from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
 from nexus.torch.auto.replay import Replay
-from nexus.torch.auto.steps import (CAPTURED, STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step, is_capturing,
-                                    replace_iteration)
+from nexus.torch.auto.steps import (
+    CAPTURED,
+    STEPS_OUTSIDE,
+    STEPS_OUTSIDE_MAX,
+    call_after_step,
+    is_capturing,
+    replace_iteration,
+)
 from nexus.torch.auto.variables import find_copies, shorten
 from nexus.torch.core.data import division, loaders
 from nexus.torch.core.model import drop_gradients, shards
@@ -61,8 +67,12 @@ class ReplayLoop(Loop):
         self._replay.end()
         if note:
             holders = self._driver.holders
-            copies = [one for average in holders.averages for _, one in find_copies(holders.models, vars(average))
-                      if not any(one is named for named in holders.given)]
+            copies = [
+                one
+                for average in holders.averages
+                for _, one in find_copies(holders.models, vars(average))
+                if not any(one is named for named in holders.given)
+            ]
             self._replay.arrive(note.variables or SavedVariables(), [*holders.found, *holders.also, *copies])
 
 
@@ -78,8 +88,11 @@ class _OwnLoop(ReplayLoop):
 
     def start(self) -> None:
         for optimizer in self._holders.optimizers:
-            call_after_step(optimizer, functools.partial(self._after_step, optimizer is self._holders.optimizers[-1]),
-                            functools.partial(self._before_step, optimizer))
+            call_after_step(
+                optimizer,
+                functools.partial(self._after_step, optimizer is self._holders.optimizers[-1]),
+                functools.partial(self._before_step, optimizer),
+            )
 
     def finish(self) -> None:
         """The script cannot skip to the end of the training."""
@@ -180,8 +193,13 @@ class LoaderLoop(_OwnLoop):
         """A restarted script may have loaded a checkpoint of its own, and skip the epochs before it."""
         skipped = self._replay.variables.count_skipped(note.variables, note.number) if note and note.variables else 0
         if newest < skipped:
-            log.warning("the script of rank %d skips %d epochs, but the group has trained only %d, so the model lacks the others: "
-                        "remove the code that resumes", self._run.rank, skipped, newest)
+            log.warning(
+                "the script of rank %d skips %d epochs, but the group has trained only %d, so the model lacks the others: "
+                "remove the code that resumes",
+                self._run.rank,
+                skipped,
+                newest,
+            )
         return min(skipped, newest)
 
     def _warn_of_counter(self, before: dict[str, int], batches: int, steps: int, progress: int) -> None:
@@ -191,8 +209,12 @@ class LoaderLoop(_OwnLoop):
         names = shorten(name for name, first in before.items() if now.get(name, first) - first in (batches, steps))
         if names and not self._has_warned and 2 < steps and batches * replica.size < 0.9 * progress:
             self._has_warned = True
-            log.warning("the script counts only the steps of rank %d in %s, but len(loader) counts those of all ranks. If a schedule or "
-                        "a limit depends on that count, use run.progress", driver.rank, ", ".join(names))
+            log.warning(
+                "the script counts only the steps of rank %d in %s, but len(loader) counts those of all ranks. If a schedule or "
+                "a limit depends on that count, use run.progress",
+                driver.rank,
+                ", ".join(names),
+            )
 
     def _iterate(self) -> Iterator[Any]:
         driver, line = self._driver, self._find_line()
@@ -230,8 +252,10 @@ class LoaderLoop(_OwnLoop):
                     self._on_step = None
                     yield batch
                     if own.is_closed:
-                        raise Refusal("the script trains with two iterators of the loader at the same time, but with "
-                                      "gang.elastic each one is an epoch of the group: make a second loader for one of them")
+                        raise Refusal(
+                            "the script trains with two iterators of the loader at the same time, but with "
+                            "gang.elastic each one is an epoch of the group: make a second loader for one of them"
+                        )
             self._warn_of_counter(*counts)
         except GeneratorExit:
             if own and not is_finalizing() and frames.left_on_purpose():
@@ -282,8 +306,11 @@ class FreeLoop(_OwnLoop):
         self._joined_at = note.steps if note else self._joined_at
         if note and note.steps and self._watches_counts:
             numbers = note.variables.numbers if note.variables else {}
-            self._counts = {name: (before[name], value) for name, value in numbers.items()
-                            if type(value) is type(before.get(name)) is int and value > before[name]}
+            self._counts = {
+                name: (before[name], value)
+                for name, value in numbers.items()
+                if type(value) is type(before.get(name)) is int and value > before[name]
+            }
             if not numbers:
                 self._warn_of_beginning()
 
@@ -299,12 +326,18 @@ class FreeLoop(_OwnLoop):
             now = present.get(name)
             if now != saved or steps > self._joined_at:
                 del self._counts[name]
-                if type(now) is int and first < now < saved and 2 * (steps + 1) * (saved - first) >= self._joined_at * (now - first):
+                if (
+                    type(now) is int
+                    and first < now < saved
+                    and 2 * (steps + 1) * (saved - first) >= self._joined_at * (now - first)
+                ):
                     return self._warn_of_beginning()
 
     def _warn_of_beginning(self) -> None:
         self._counts = {}
-        log.warning("rank %d joins at step %d, but its loop begins anew: begin it at run.steps", self._run.rank, self._joined_at)
+        log.warning(
+            "rank %d joins at step %d, but its loop begins anew: begin it at run.steps", self._run.rank, self._joined_at
+        )
 
     def _open_step(self) -> None:
         if not (self._has_loader or self._driver.has_entered):
@@ -324,7 +357,9 @@ class FreeLoop(_OwnLoop):
         driver, passes = self._driver, self._passes
         driver.raise_postponed()
         driver.note_loop()
-        if driver.is_finished or passes.is_in_pass and not torch.is_grad_enabled():  # the second: a test within the pass
+        if (
+            driver.is_finished or passes.is_in_pass and not torch.is_grad_enabled()
+        ):  # the second: a test within the pass
             yield from iterate(stream)
             return
         passes.end_pass()

@@ -32,7 +32,9 @@ class Engines:
         present = self._named.read()
         for name in self.names:
             if _read_count(present[name]) != self._batches:
-                raise Refusal(f"state[{name!r}] had run {self._batches} batches, and has begun anew: an engine does "
-                              "that when it has finished. To train on, resume the job with more epochs. Otherwise "
-                              "take the model with nexus job model")
+                raise Refusal(
+                    f"state[{name!r}] had run {self._batches} batches, and has begun anew: an engine does "
+                    "that when it has finished. To train on, resume the job with more epochs. Otherwise "
+                    "take the model with nexus job model"
+                )
             log.info("state[%r] continues after batch %d", name, self._batches)

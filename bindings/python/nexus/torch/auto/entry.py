@@ -22,12 +22,20 @@ from nexus.torch.explicit import DiLoCo, Frontend
 
 
 @refusing()
-def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
-           optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None,
-           loader: DataLoader[Any] | None = None, *, every: int | None = None, overlap: int | None = None,
-           outer_lr: float | None = None, outer_momentum: float | None = None, codec: str = "auto",
-           buffers: Literal["mean", "local"] = "mean", also: Sequence[Any] = (),
-           state: dict[str, Any] | None = None) -> DiLoCo:
+def diloco(
+    model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
+    optimizer: torch.optim.Optimizer | Sequence[torch.optim.Optimizer] | None = None,
+    loader: DataLoader[Any] | None = None,
+    *,
+    every: int | None = None,
+    overlap: int | None = None,
+    outer_lr: float | None = None,
+    outer_momentum: float | None = None,
+    codec: str = "auto",
+    buffers: Literal["mean", "local"] = "mean",
+    also: Sequence[Any] = (),
+    state: dict[str, Any] | None = None,
+) -> DiLoCo:
     """Lets a training loop run on all ranks of a job.
 
         nexus.torch.diloco(model, optimizer, loader)
@@ -66,14 +74,27 @@ def diloco(model: torch.nn.Module | Sequence[torch.nn.Module] | Any,
     connect = trainers.find(model)
     if connect and (optimizer or loader is not None):
         raise Invalid("a trainer has its own optimizer and loader: call diloco(trainer)")
-    models, optimizers = [] if connect else as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
+    models, optimizers = (
+        [] if connect else as_list("model", model, "parameters"),
+        as_list("optimizer", optimizer, "step"),
+    )
     as_list("loader", loader, "dataset")
     holders = FoundHolders((), also, state)  # they also find the state of a trainer's callbacks
-    make_run = partial(DiLoCo, every=every, overlap=overlap, outer_lr=outer_lr, outer_momentum=outer_momentum,
-                       codec=codec, buffers=buffers)
+    make_run = partial(
+        DiLoCo,
+        every=every,
+        overlap=overlap,
+        outer_lr=outer_lr,
+        outer_momentum=outer_momentum,
+        codec=codec,
+        buffers=buffers,
+    )
     if connect:
-        run = make_run(_frontend=Frontend(holders, alone=partial(TrainerLoop, model),
-                                          elastic=lambda _, driver: elastic_loops.ReplayLoop(driver)))
+        run = make_run(
+            _frontend=Frontend(
+                holders, alone=partial(TrainerLoop, model), elastic=lambda _, driver: elastic_loops.ReplayLoop(driver)
+            )
+        )
         if in_job():
             connect(run, model)
         return run

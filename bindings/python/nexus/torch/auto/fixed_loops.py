@@ -34,8 +34,10 @@ from nexus.torch.fixed.driver import Driver, Loop
 def _explain_short_pass() -> None:
     error = getattr(sys, "last_value", None)
     if isinstance(error, StopIteration) or isinstance(getattr(error, "__cause__", None), StopIteration):
-        log.error("after a restart, the loader gives fewer than len(loader) batches until the open epoch has ended: "
-                  "write `for batch in loader`, or leave the loop when `next(batches, None)` gives None")
+        log.error(
+            "after a restart, the loader gives fewer than len(loader) batches until the open epoch has ended: "
+            "write `for batch in loader`, or leave the loop when `next(batches, None)` gives None"
+        )
 
 
 class LoaderLoop(Loop):
@@ -63,15 +65,25 @@ class LoaderLoop(Loop):
         self._script.expect(saved and saved.script or SavedScript())
         # A process may test alone while the others of its rank wait for it, so it must not begin an exchange there.
         last_batch = LastBatch(holders.models, self._before_test) if run.world > 1 and run.processes == 1 else None
-        self._passes = ScriptPasses(loader, share, self, Position(*saved.position) if saved else None, self._script, stream,
-                                    self._driver.drop_saved, last_batch)
+        self._passes = ScriptPasses(
+            loader,
+            share,
+            self,
+            Position(*saved.position) if saved else None,
+            self._script,
+            stream,
+            self._driver.drop_saved,
+            last_batch,
+        )
         self._last_pass = LastPass(holders, self._script.variables)
         self._script.on_end_of_pass = lambda: self._last_pass.keep(self._passes.position)
         for optimizer in holders.optimizers:
             call_after_step(optimizer, self.count_step, self._before_step)
         if RESUMED and saved and saved.script and not saved.script.variables.numbers and not run.rank:
-            log.warning("the checkpoint has no variables of the script, as after sys.exit within an epoch. A "
-                        "variable that counts steps will be too low: use run.steps instead")
+            log.warning(
+                "the checkpoint has no variables of the script, as after sys.exit within an epoch. A "
+                "variable that counts steps will be too low: use run.steps instead"
+            )
         self._engines: list[str] = []
         if saved and not self._driver.former_width:
             engines = Engines(holders.named, saved.named, (saved.batches or 0) + saved.since)
@@ -81,8 +93,13 @@ class LoaderLoop(Loop):
         if saved:
             ending.call_at_any_exit(_explain_short_pass)
             self._script.files.spare()  # also before the first pass: a script may save its first model as the best one
-            log.info("rank %d %s. It runs the script again, but skips most batches before step %d: ignore the losses that it "
-                     "prints again", run.rank, "continues the training" if RESUMED else "was restarted", saved.steps)
+            log.info(
+                "rank %d %s. It runs the script again, but skips most batches before step %d: ignore the losses that it "
+                "prints again",
+                run.rank,
+                "continues the training" if RESUMED else "was restarted",
+                saved.steps,
+            )
         elif share and not run.rank:
             warn_of_schedulers(holders.optimizers, before, len(loader))
 
@@ -164,6 +181,7 @@ class LoaderLoop(Loop):
 
 def _call_before_forward(function: Callable[[], None]) -> Callable[[], None]:
     """Calls a function once: before the next forward pass that computes gradients, or when the result is called."""
+
     def call(*_: Any) -> None:
         if hooks and torch.is_grad_enabled():
             hooks.pop().remove()
@@ -239,12 +257,20 @@ class StepLoop(Loop):
     def offer_saving(self, own: ByName) -> None:
         if not self._holders.optimizers:
             return self._driver.save_state()
-        own = {name: tensor.detach() if isinstance(tensor, torch.nn.Parameter) else tensor.clone() for name, tensor in own.items()}
+        own = {
+            name: tensor.detach() if isinstance(tensor, torch.nn.Parameter) else tensor.clone()
+            for name, tensor in own.items()
+        }
         self._after_exchange = Snapshot(generators=generators.get(), own=own, early=self._read_early())
 
     def describe(self, snapshot: Snapshot, for_others: bool) -> None:
         if kept := self._after_exchange:
-            snapshot.generators, snapshot.own, snapshot.early, snapshot.at_step = kept.generators, kept.own, kept.early, kept.at_step
+            snapshot.generators, snapshot.own, snapshot.early, snapshot.at_step = (
+                kept.generators,
+                kept.own,
+                kept.early,
+                kept.at_step,
+            )
 
     def _begin(self) -> None:
         """The loop has reached its first step."""
@@ -253,8 +279,9 @@ class StepLoop(Loop):
         self._has_begun, self._saved, self._looks = True, None, {}
         self._variables.begin()
         if saved and saved.at_step:
-            self._counts = Counts(self._variables.first, saved.at_step.variables, [saved.steps],
-                                  len(self._holders.optimizers) + 2, RANGE)
+            self._counts = Counts(
+                self._variables.first, saved.at_step.variables, [saved.steps], len(self._holders.optimizers) + 2, RANGE
+            )
             self._variables.write(saved.at_step.variables)
             self._variables.tell()
             self._holders.named.write(saved.named)

@@ -29,9 +29,15 @@ def check_interpreter() -> None:
     """Warns if this file was not tested on the interpreter."""
     name = "free-threaded " * ("t" in sys.abiflags) + platform.python_implementation()
     if name != "CPython" or not _OLDEST <= sys.version_info[:2] <= _NEWEST:
-        log.warning("Nexus looks into the script's loop and variables, and that is tested on CPython %d.%d to %d.%d, not on "
-                    "%s %d.%d. A restarted rank may continue wrongly: use the class nexus.torch.DiLoCo, which does not look "
-                    "into the script", *_OLDEST, *_NEWEST, name, *sys.version_info[:2])
+        log.warning(
+            "Nexus looks into the script's loop and variables, and that is tested on CPython %d.%d to %d.%d, not on "
+            "%s %d.%d. A restarted rank may continue wrongly: use the class nexus.torch.DiLoCo, which does not look "
+            "into the script",
+            *_OLDEST,
+            *_NEWEST,
+            name,
+            *sys.version_info[:2],
+        )
 
 
 @functools.cache

@@ -17,7 +17,18 @@ from nexus.errors import Corrupt
 from nexus.torch.auto.variables import Variables, keep_changed
 from nexus.torch.core.model import ByName, optimized, shards
 from nexus.torch.core.rank import replica
-from nexus.torch.core.state import Budget, Held, Holders, JointState, Record, SavedVariables, count_bytes, loading, select_own, write_state
+from nexus.torch.core.state import (
+    Budget,
+    Held,
+    Holders,
+    JointState,
+    Record,
+    SavedVariables,
+    count_bytes,
+    loading,
+    select_own,
+    write_state,
+)
 
 #: Writing takes at most this share of the time, and so many seconds more.
 SHARE, FREE_SECONDS = 0.005, 5.0
@@ -42,13 +53,24 @@ class History:
     def _tensors(self) -> ByName:
         """The holders have the frozen parameters that change."""
         shards.reshard()
-        found = {f"{index}.{name}": tensor for index, model in enumerate(self._holders.models)
-                 for name, tensor in (*model.named_parameters(), *model.named_buffers())}
+        found = {
+            f"{index}.{name}": tensor
+            for index, model in enumerate(self._holders.models)
+            for name, tensor in (*model.named_parameters(), *model.named_buffers())
+        }
         known = set(map(id, found.values()))
-        found.update({f"optimized {index}": tensor for index, tensor in enumerate(optimized(self._holders.optimizers).values())
-                      if id(tensor) not in known})
-        return {name: tensor for name, tensor in found.items()
-                if tensor.requires_grad or not isinstance(tensor, torch.nn.Parameter)}
+        found.update(
+            {
+                f"optimized {index}": tensor
+                for index, tensor in enumerate(optimized(self._holders.optimizers).values())
+                if id(tensor) not in known
+            }
+        )
+        return {
+            name: tensor
+            for name, tensor in found.items()
+            if tensor.requires_grad or not isinstance(tensor, torch.nn.Parameter)
+        }
 
     def _put(self, number: int, state: dict[str, Any]) -> None:
         path = self._folder / str(number)
@@ -63,10 +85,14 @@ class History:
             return None
 
     def _read_state(self) -> dict[str, Any]:
-        return {**self._tensors(), **_AfterPass(self._holders.read_objects(), keep_changed(self._variables.describe())).to_dict()}
+        return {
+            **self._tensors(),
+            **_AfterPass(self._holders.read_objects(), keep_changed(self._variables.describe())).to_dict(),
+        }
 
     def write(self, number: int) -> None:
         """Keeps the present state as that of a pass, if there is room and time."""
+
         def write() -> None:
             if self._time.has_room:
                 with self._time.spending():

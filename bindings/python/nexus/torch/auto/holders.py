@@ -55,14 +55,18 @@ def _find_processors() -> list[Any]:
 
 
 def _order(thing: Any) -> str:
-    constants = {name: value for name, value in getattr(thing, "__dict__", {}).items()
-                 if name not in CHANGING and isinstance(value, (int, float, str, list, tuple))}
+    constants = {
+        name: value
+        for name, value in getattr(thing, "__dict__", {}).items()
+        if name not in CHANGING and isinstance(value, (int, float, str, list, tuple))
+    }
     return f"{type(thing).__name__} {sorted(plain(constants).items()) if _is_scheduler(thing) else ''}"
 
 
 def _is_scheduler(thing: Any) -> bool:
-    return "optimizer" in getattr(thing, "__dict__", ()) and not isinstance(thing, (torch.optim.Optimizer,
-                                                                                    torch.nn.Module))
+    return "optimizer" in getattr(thing, "__dict__", ()) and not isinstance(
+        thing, (torch.optim.Optimizer, torch.nn.Module)
+    )
 
 
 def _find(optimizers: Sequence[Any], others: bool) -> list[Any]:
@@ -98,8 +102,14 @@ def warn_of_schedulers(optimizers: Sequence[Any], before: int, now: int) -> None
     """Warns of schedulers that seem to count the batches that the loader had before."""
     for scheduler in find_schedulers(optimizers) if before != now else ():
         if (steps := longest(scheduler)) >= before:
-            log.warning("%s was made for %d steps. If it steps after each batch, make it after the call of diloco: then "
-                        "len(loader) is %d instead of %d", type(scheduler).__name__, steps, now, before)
+            log.warning(
+                "%s was made for %d steps. If it steps after each batch, make it after the call of diloco: then "
+                "len(loader) is %d instead of %d",
+                type(scheduler).__name__,
+                steps,
+                now,
+                before,
+            )
 
 
 class FoundHolders(Holders):
@@ -158,8 +168,12 @@ class FoundHolders(Holders):
     def schedulers(self) -> list[Any]:
         """Named ones stand where release 0.2.0 has found them: stored states know them by their place."""
         things = super().schedulers
-        last = [thing for thing in things if any(thing is getattr(one, "scheduler", one) for one in self.also)
-                and not any(thing is one for one in self.found)]
+        last = [
+            thing
+            for thing in things
+            if any(thing is getattr(one, "scheduler", one) for one in self.also)
+            and not any(thing is one for one in self.found)
+        ]
         return [*sorted((thing for thing in things if not any(thing is one for one in last)), key=_order), *last]
 
     def list_objects(self) -> list[tuple[str, Any]]:
@@ -182,8 +196,10 @@ class FoundHolders(Holders):
         for kind in kinds:
             thing = next((thing for thing in left if type(thing).__name__ == kind), None)
             if thing is None:
-                raise Invalid(f"the saved state has a {kind}, but the restarted script has not made it yet: make it "
-                              "before the training loop")
+                raise Invalid(
+                    f"the saved state has a {kind}, but the restarted script has not made it yet: make it "
+                    "before the training loop"
+                )
             left = [other for other in left if other is not thing]
             things.append(thing)
         return things

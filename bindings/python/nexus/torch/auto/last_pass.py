@@ -39,8 +39,9 @@ class LastPass:
         if self._schedulers is None or holders.has_searched:
             self._schedulers = [weakref.ref(one) for one in holders.schedulers]
         states = [(known, deepcopy(plain(one.state_dict()))) for known in self._schedulers if (one := known())]
-        self._kept = _Kept(replace(position), self._variables.read(), holders.named.read(), read_groups(holders),
-                           states)
+        self._kept = _Kept(
+            replace(position), self._variables.read(), holders.named.read(), read_groups(holders), states
+        )
 
     @property
     def is_kept(self) -> bool:
@@ -56,7 +57,9 @@ class LastPass:
             return None
         live, states = snapshot.schedule.rates, {id(known()): state for known, state in kept.schedulers}
         snapshot.schedule.rates = SavedRates(
-            [*kept.groups, *live.groups[len(kept.groups):]], live.kinds,
-            [states.get(id(one), state) for one, state in zip(self._holders.schedulers, live.states)])
+            [*kept.groups, *live.groups[len(kept.groups) :]],
+            live.kinds,
+            [states.get(id(one), state) for one, state in zip(self._holders.schedulers, live.states)],
+        )
         snapshot.named = kept.named
         return kept.position, kept.variables

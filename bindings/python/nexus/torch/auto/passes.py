@@ -35,9 +35,17 @@ class ScriptPasses(Passes):
     last_batch: is told about the steps near the end of a pass.
     """
 
-    def __init__(self, loader: Any, share: Share | None, owner: Owner, target: Position | None,
-                 script: Script, stream: Stream | None = None, on_resumed: Callable[[], None] | None = None,
-                 last_batch: LastBatch | None = None):
+    def __init__(
+        self,
+        loader: Any,
+        share: Share | None,
+        owner: Owner,
+        target: Position | None,
+        script: Script,
+        stream: Stream | None = None,
+        on_resumed: Callable[[], None] | None = None,
+        last_batch: LastBatch | None = None,
+    ):
         # Without a reference to the loader, it ends its workers as soon as the script drops it.
         super().__init__(share, stream)
         self.owner, self.target, self._script, self._on_resumed = owner, target, script, on_resumed
@@ -204,8 +212,15 @@ class SynchronousScript(Script):
     def find_epochs(self) -> dict[str, int]:
         return find_present_epochs(self.variables.read())
 
-    def follow(self, loader: Any, optimizers: list[Any], share: Share | None, stream: Stream | None, owner: Owner,
-               target: Position | None) -> Passes:
+    def follow(
+        self,
+        loader: Any,
+        optimizers: list[Any],
+        share: Share | None,
+        stream: Stream | None,
+        owner: Owner,
+        target: Position | None,
+    ) -> Passes:
         passes = ScriptPasses(loader, share, owner, target, self, stream)
         for optimizer in optimizers:
             call_after_step(optimizer, lambda: passes.count_step(len(optimizers)))

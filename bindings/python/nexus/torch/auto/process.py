@@ -33,7 +33,7 @@ def list_descriptors() -> dict[int, str]:
 
 def _read_address(function: str, descriptor: int) -> bytes:
     address, size = ctypes.create_string_buffer(128), ctypes.c_uint(128)
-    return b"" if find_c_function(function)(descriptor, address, ctypes.byref(size)) else address.raw[:size.value]
+    return b"" if find_c_function(function)(descriptor, address, ctypes.byref(size)) else address.raw[: size.value]
 
 
 def _find_open() -> dict[int, list[str]]:
@@ -63,7 +63,9 @@ def _is_related(number: int) -> bool:
     """Returns whether this is the ID of this process, its parent, one of its threads, or a child."""
     with suppress(OSError):
         status = Path(f"/proc/{number}/status").read_bytes()
-        return number == os.getppid() or any(b"\n%s:\t%d\n" % (name, os.getpid()) in status for name in (b"Tgid", b"PPid"))
+        return number == os.getppid() or any(
+            b"\n%s:\t%d\n" % (name, os.getpid()) in status for name in (b"Tgid", b"PPid")
+        )
     return False
 
 
@@ -81,7 +83,9 @@ def _find_clocks(value: float) -> list[str]:
         now = read()
         margin = min(now / 100, 86400)  # for a deadline, and for a reading before the import
         units = (1, 1e3, 1e9) if name == "time" else (1,) if isinstance(value, float) else (1e9,)
-        roles += [f"{name} {unit}" for unit in units if (_STARTS[name] - margin) * unit <= value <= (now + margin) * unit]
+        roles += [
+            f"{name} {unit}" for unit in units if (_STARTS[name] - margin) * unit <= value <= (now + margin) * unit
+        ]
     return roles
 
 

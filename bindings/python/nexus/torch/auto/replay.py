@@ -61,7 +61,9 @@ class Replay:
         has_files = self._has_files()
         if not saved:
             return
-        numbers = {name: first for name, first in self._first.items() if type(first) is int and name not in saved.numbers}
+        numbers = {
+            name: first for name, first in self._first.items() if type(first) is int and name not in saved.numbers
+        }
         for name, value in saved.numbers.items():
             first = self._first.get(name)
             if not isinstance(value, int):
@@ -69,8 +71,14 @@ class Replay:
             elif isinstance(first, int) and 0 <= value - first < passes:
                 numbers[name] = first
         present = self.variables.read()  # what the pass itself has counted stays: the script may divide by it
-        self._write(saved, {name: value for name, value in numbers.items()
-                            if name not in self._before_pass or present.get(name) is self._before_pass[name]})
+        self._write(
+            saved,
+            {
+                name: value
+                for name, value in numbers.items()
+                if name not in self._before_pass or present.get(name) is self._before_pass[name]
+            },
+        )
 
     def arrive(self, saved: SavedVariables, others: Sequence[Any]) -> None:
         """The script is where the group is. others: objects with a state, such as moving averages."""
@@ -79,7 +87,10 @@ class Replay:
         self._write(saved, numbers)
         self.variables.tell()
         if lost := saved.numbers.keys() - numbers:
-            log.info("these variables are not restored, because they may belong to files on another worker: %s", ", ".join(shorten(lost)))
+            log.info(
+                "these variables are not restored, because they may belong to files on another worker: %s",
+                ", ".join(shorten(lost)),
+            )
         present = self.variables.read()
         begun = set()
         for thing in [*(present[name] for name in saved.copies or () if name in present), *others]:
@@ -87,8 +98,11 @@ class Replay:
             if self._copy_model(list(thing.parameters() if is_module else getattr(thing, "shadow_params", ()))):
                 begun.add(type(thing).__name__)
         if begun and RESUMED:
-            log.warning("in an elastic job, a copy or moving average of the model begins anew with the present model: "
-                        '%s. To keep it, name it, as in state={"ema": ema}', ", ".join(sorted(begun)))
+            log.warning(
+                "in an elastic job, a copy or moving average of the model begins anew with the present model: "
+                '%s. To keep it, name it, as in state={"ema": ema}',
+                ", ".join(sorted(begun)),
+            )
 
     def _copy_model(self, average: list[torch.Tensor]) -> bool:
         """A moving average of the model begins again with the common model, not with the untrained one. Returns whether
@@ -104,7 +118,10 @@ class Replay:
     def end(self) -> None:
         """The script may save again."""
         if written := self.files.release():
-            log.warning("on its way to where the group is, the script has written %s. What stands there for earlier epochs "
-                        "comes from the newest model: guard that code with `if not run.replaying`, or use the class "
-                        "nexus.torch.DiLoCo, which repeats no epoch", ", ".join(written[:10]) + " and more" * (len(written) > 10))
+            log.warning(
+                "on its way to where the group is, the script has written %s. What stands there for earlier epochs "
+                "comes from the newest model: guard that code with `if not run.replaying`, or use the class "
+                "nexus.torch.DiLoCo, which repeats no epoch",
+                ", ".join(written[:10]) + " and more" * (len(written) > 10),
+            )
         self._marker.touch()

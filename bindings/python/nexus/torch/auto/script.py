@@ -36,8 +36,9 @@ class Script:
 
     def describe(self, values: Values | None = None, for_others: bool = False) -> SavedScript:
         """values: of the variables; None: the present ones."""
-        return SavedScript(self.variables.describe(values), self._idle, self.history.send() if for_others else {},
-                           self._spare or None)
+        return SavedScript(
+            self.variables.describe(values), self._idle, self.history.send() if for_others else {}, self._spare or None
+        )
 
     def expect(self, saved: SavedScript) -> None:
         """Takes the state to which the script returns."""
@@ -74,8 +75,10 @@ class Script:
     def warn_of_test(self) -> None:
         if self._warns_of_test:
             self._warns_of_test = False
-            log.warning("the script has read its loader without training, and each rank has got only its share of the data: "
-                        "to test on all of it, make a second loader")
+            log.warning(
+                "the script has read its loader without training, and each rank has got only its share of the data: "
+                "to test on all of it, make a second loader"
+            )
 
     def is_spare(self, number: int) -> bool:
         return number in self._spare
@@ -98,17 +101,24 @@ class Script:
         self._reset_patience(sum(map(self.has_trained, range(target))))
         if not self._warned:
             self._warned = True
-            log.warning("the model after epoch %d was not kept, so the script sees a later one there. It may "
-                        "stop early or save a wrong checkpoint: guard that code with \"if not run.replaying\"", number + 1)
+            log.warning(
+                "the model after epoch %d was not kept, so the script sees a later one there. It may "
+                'stop early or save a wrong checkpoint: guard that code with "if not run.replaying"',
+                number + 1,
+            )
 
     def _reset_patience(self, passes: int) -> None:
         """The script tests the same model after each pass, and must not stop because that does not improve. An integer
         that has grown by less than one in a pass counts such passes. One that the pass itself has set stays."""
         saved, present, first = self._saved, self.variables.read(), self.variables.first
-        numbers = {name: first[name] for name, before in self._before_pass.items()
-                   if type(first.get(name)) is type(saved.numbers.get(name)) is int and name in saved.first
-                   and present.get(name) is before != first[name]
-                   and 0 <= saved.numbers[name] - saved.first[name] < passes}
+        numbers = {
+            name: first[name]
+            for name, before in self._before_pass.items()
+            if type(first.get(name)) is type(saved.numbers.get(name)) is int
+            and name in saved.first
+            and present.get(name) is before != first[name]
+            and 0 <= saved.numbers[name] - saved.first[name] < passes
+        }
         if numbers:
             self.variables.write(SavedVariables(numbers, list(numbers)))
 

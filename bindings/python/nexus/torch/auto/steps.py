@@ -14,12 +14,16 @@ from nexus.torch.core.rank import log, uncompiled
 
 #: So many steps may happen without a batch of the loader.
 STEPS_OUTSIDE_MAX = 20
-STEPS_OUTSIDE = ("the optimizer makes steps without batches of the loader that Nexus has got, so the ranks cannot train "
-                 "together. Give Nexus the loader that the loop uses; with Accelerate, call it after accelerator.prepare. "
-                 "Instead of itertools.cycle or a list of batches, iterate over the loader again")
-CAPTURED = ("the script captures optimizer.step in a CUDA graph, but Nexus does not see the steps that a graph "
-            "replays, so the ranks cannot train together. Leave the step out of the graph: use "
-            'torch.cuda.make_graphed_callables, or torch.compile with mode="reduce-overhead"')
+STEPS_OUTSIDE = (
+    "the optimizer makes steps without batches of the loader that Nexus has got, so the ranks cannot train "
+    "together. Give Nexus the loader that the loop uses; with Accelerate, call it after accelerator.prepare. "
+    "Instead of itertools.cycle or a list of batches, iterate over the loader again"
+)
+CAPTURED = (
+    "the script captures optimizer.step in a CUDA graph, but Nexus does not see the steps that a graph "
+    "replays, so the ranks cannot train together. Leave the step out of the graph: use "
+    'torch.cuda.make_graphed_callables, or torch.compile with mode="reduce-overhead"'
+)
 
 
 def is_capturing() -> bool:
@@ -39,6 +43,7 @@ def call_after_step(optimizer: Any, function: Callable[[], None], before: Callab
     The method of the instance is replaced. The hooks of torch 2 run twice where a user's optimizer calls
     the step of its parent, and torch 1 has none.
     """
+
     def begin() -> None:
         before()
         if is_capturing() and in_job():
@@ -79,6 +84,7 @@ def call_after_skipped_step(optimizer: Any, function: Callable[[], None]) -> Non
 def replace_iteration(loader: Any, iterate: Callable[[Any], Iterator[Any]]) -> None:
     """Lets a loop over the loader call a function with it. Only a subclass can change what a for loop calls, and
     Accelerate hides the attribute ``__class__``."""
+
     def method(self: Any) -> Iterator[Any]:
         return iterate(self)
 

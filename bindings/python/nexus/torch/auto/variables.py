@@ -22,8 +22,10 @@ from nexus.torch.core.state import SavedVariables, loading
 Values = dict[str, Any]
 _NUMBERS = (bool, int, float)
 #: A resumed script may have changed other variables with "epoch" in their names, such as ``num_epochs``.
-_PRESENT_EPOCH = re.compile(r"_?((start|first|begin|init|cur|resum|i_)\w*)?epoch(_(start|i\w*))?"
-                            r"|epochs_(run|done|trained)")
+_PRESENT_EPOCH = re.compile(
+    r"_?((start|first|begin|init|cur|resum|i_)\w*)?epoch(_(start|i\w*))?"
+    r"|epochs_(run|done|trained)"
+)
 _RATE = re.compile(r"(?<![a-z])(lr|learning_rate)(?![a-z])", re.IGNORECASE)
 
 
@@ -48,14 +50,20 @@ def find_copies(models: Sequence[torch.nn.Module], values: Values) -> Iterator[t
     ours = {id(parameter) for model in models for parameter in model.parameters()}
     for name, value in values.items():
         parameters = list(value.parameters()) if isinstance(value, torch.nn.Module) else []
-        if parameters and not any(id(one) in ours or one.is_meta or torch.nn.parameter.is_lazy(one) for one in parameters):
+        if parameters and not any(
+            id(one) in ours or one.is_meta or torch.nn.parameter.is_lazy(one) for one in parameters
+        ):
             yield name, value
 
 
 def keep_changed(saved: SavedVariables) -> SavedVariables:
     """Leaves out the numbers that the training has not changed."""
     first = {name: value for name, value in saved.first.items() if name in saved.changed}
-    return replace(saved, numbers={name: saved.numbers[name] for name in saved.changed}, first={**find_epochs(saved.first), **first})
+    return replace(
+        saved,
+        numbers={name: saved.numbers[name] for name in saved.changed},
+        first={**find_epochs(saved.first), **first},
+    )
 
 
 def shorten(keys: Iterable[str]) -> list[str]:
@@ -83,13 +91,20 @@ class Variables:
 
     def read(self) -> Values:
         """Returns the present numbers and modules. That is cheap enough for each step."""
-        return {f"{scope}:{name}": value for scope, variables in frames.find_scopes() for name, value in variables.items()
-                if is_number(value) or isinstance(value, torch.nn.Module)}
+        return {
+            f"{scope}:{name}": value
+            for scope, variables in frames.find_scopes()
+            for name, value in variables.items()
+            if is_number(value) or isinstance(value, torch.nn.Module)
+        }
 
     def read_counts(self) -> dict[str, int]:
         """Returns the integers that may count steps over several passes. One that is 0 may begin anew in each."""
-        return {name: value for name, value in self.read().items()
-                if type(value) is int and (value or re.search("step|iter", name.rpartition(":")[2]))}
+        return {
+            name: value
+            for name, value in self.read().items()
+            if type(value) is int and (value or re.search("step|iter", name.rpartition(":")[2]))
+        }
 
     def begin(self) -> None:
         """The training has not changed anything yet."""
@@ -102,7 +117,9 @@ class Variables:
     def count_skipped(self, saved: SavedVariables, passes: int) -> int:
         """Returns how many epochs a restarted script leaves out, because it has loaded a checkpoint of its own. Call it
         after ``begin``. saved: a result of ``describe`` after so many passes."""
-        counters = {name: first for name, first in find_counters(saved, passes).items() if type(self._first.get(name)) is int}
+        counters = {
+            name: first for name, first in find_counters(saved, passes).items() if type(self._first.get(name)) is int
+        }
         skipped: int = max([0, *(self._first[name] - first for name, first in counters.items())])
         self._first.update(counters if skipped else {})
         return skipped
@@ -118,17 +135,32 @@ class Variables:
         written = [name for name in kept if count_writes(values[name]) != self._first_writes[name]]
         roles = process.find_roles(numbers)
         return SavedVariables(
-            numbers, [name for name in numbers if name not in kept] + written, written,
-            first={name: self._first[name] for name in numbers if type(self._first.get(name)) is int}, roles=roles,
-            opened=[name for name, found in roles.items() if found[0].startswith("file") and numbers[name] not in self._first_descriptors],
+            numbers,
+            [name for name in numbers if name not in kept] + written,
+            written,
+            first={name: self._first[name] for name in numbers if type(self._first.get(name)) is int},
+            roles=roles,
+            opened=[
+                name
+                for name, found in roles.items()
+                if found[0].startswith("file") and numbers[name] not in self._first_descriptors
+            ],
             rates=self._find_first_rates() or None,
             devices={name: value.device.type for name, value in numbers.items() if isinstance(value, torch.Tensor)},
-            modules={name: module.state_dict() for name, module in find_copies(self._models, values)
-                     if name not in self._first_samples or not torch.equal(sample(module.parameters()), self._first_samples[name])})
+            modules={
+                name: module.state_dict()
+                for name, module in find_copies(self._models, values)
+                if name not in self._first_samples
+                or not torch.equal(sample(module.parameters()), self._first_samples[name])
+            },
+        )
 
     def _find_first_rates(self) -> dict[str, float]:
-        return {key: value for key, value in self._first.items()
-                if type(value) is float and value > 0 and _RATE.search(key.rpartition(":")[2])}
+        return {
+            key: value
+            for key, value in self._first.items()
+            if type(value) is float and value > 0 and _RATE.search(key.rpartition(":")[2])
+        }
 
     def _place(self, saved: SavedVariables, key: str, present: Any) -> Any:
         """Returns the new value of a variable."""
@@ -158,8 +190,11 @@ class Variables:
                 if key in saved.modules and isinstance(value, torch.nn.Module):
                     loading.load_into(value, saved.modules[key])
                     self._restored.add(key)
-                elif (key in saved.numbers and (value is None or is_number(value))
-                      and (key in saved.changed or not _same(value, self._first.get(key)))):
+                elif (
+                    key in saved.numbers
+                    and (value is None or is_number(value))
+                    and (key in saved.changed or not _same(value, self._first.get(key)))
+                ):
                     if set(roles.get(key, ())) & set(now.get(key, ())) or value is None and key in saved.opened:
                         self._left.add(key)
                     elif integers or not isinstance(saved.numbers[key], int):
@@ -176,14 +211,20 @@ class Variables:
 
 def find_epochs(variables: Values) -> dict[str, int]:
     """Returns the variables that may count epochs, such as ``start_epoch``."""
-    return {name: value for name, value in variables.items()
-            if type(value) is int and "epoch" in name.rpartition(":")[2].lower()}
+    return {
+        name: value
+        for name, value in variables.items()
+        if type(value) is int and "epoch" in name.rpartition(":")[2].lower()
+    }
 
 
 def find_present_epochs(variables: Values) -> dict[str, int]:
     """Returns those of them that a script changes only if it resumes by itself."""
-    return {name: value for name, value in find_epochs(variables).items()
-            if not RESUMED or _PRESENT_EPOCH.fullmatch(name.rpartition(":")[2])}
+    return {
+        name: value
+        for name, value in find_epochs(variables).items()
+        if not RESUMED or _PRESENT_EPOCH.fullmatch(name.rpartition(":")[2])
+    }
 
 
 def find_counters(saved: SavedVariables, passes: int) -> dict[str, int]:

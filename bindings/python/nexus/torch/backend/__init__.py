@@ -31,9 +31,11 @@ Handler = Callable[..., Iterator[tuple[Any, int, int]]]
 
 def _check_size(size: int, group: groups.Group) -> None:
     if size != group.world_size:
-        raise Invalid(f"the world size is {size}, but that of the job is {group.world_size}: with the backend nexus, "
-                      "each rank is one process. Start the script without torchrun or spawn, and set --ranks or "
-                      "gang.min instead")
+        raise Invalid(
+            f"the world size is {size}, but that of the job is {group.world_size}: with the backend nexus, "
+            "each rank is one process. Start the script without torchrun or spawn, and set --ranks or "
+            "gang.min instead"
+        )
 
 
 def _join_fixed() -> groups.Group:
@@ -41,17 +43,21 @@ def _join_fixed() -> groups.Group:
     versions.warn_if_untested(group.rank)
     if group.min_ranks:
         ending.show_errors()
-        raise ending.Refusal("torch.distributed needs all ranks, but the job is elastic (gang.elastic, --ranks MIN:MAX): "
-                             "add --processes and use nexus.torch.diloco, or add --launch torchrun")
+        raise ending.Refusal(
+            "torch.distributed needs all ranks, but the job is elastic (gang.elastic, --ranks MIN:MAX): "
+            "add --processes and use nexus.torch.diloco, or add --launch torchrun"
+        )
     return group
 
 
 def _join() -> groups.Group:
     group = _join_fixed()
     if group.attempt and "TORCHELASTIC_RUN_ID" not in os.environ:
-        raise Invalid(f"rank {group.rank} has restarted alone, and torch.distributed can't continue "
-                      "with it: set launch: torchrun in the job file, then all ranks restart "
-                      "together, or use nexus.torch.DistributedDataParallel")
+        raise Invalid(
+            f"rank {group.rank} has restarted alone, and torch.distributed can't continue "
+            "with it: set launch: torchrun in the job file, then all ranks restart "
+            "together, or use nexus.torch.DistributedDataParallel"
+        )
     return group
 
 
@@ -78,15 +84,18 @@ def _rendezvous(url: str, **_: Any) -> Iterator[tuple[Any, int, int]]:
 def _is_initializing_nexus() -> bool:
     """Returns whether ``init_process_group`` is running for this backend. It does not tell that to a rendezvous."""
     frame = inspect.currentframe()
-    while frame and not (frame.f_code.co_name == "init_process_group"
-                         and frame.f_globals is vars(dist.distributed_c10d)):
+    while frame and not (
+        frame.f_code.co_name == "init_process_group" and frame.f_globals is vars(dist.distributed_c10d)
+    ):
         frame = frame.f_back
-    return frame is not None and all(entry.rpartition(":")[2] == NAME
-                                     for entry in str(frame.f_locals.get("backend")).lower().split(","))
+    return frame is not None and all(
+        entry.rpartition(":")[2] == NAME for entry in str(frame.f_locals.get("backend")).lower().split(",")
+    )
 
 
 def _without_port(usual: Handler) -> Handler:
     """Returns a handler that takes the store of Nexus for this backend, and the usual one for others."""
+
     def rendezvous(url: str, **options: Any) -> Iterator[tuple[Any, int, int]]:
         if groups.in_job() and url.startswith("env:") and "MASTER_ADDR" not in os.environ:
             return _rendezvous(url)
@@ -105,8 +114,13 @@ def _permit_monitored_barrier() -> None:
     usual = dist.monitored_barrier
 
     @functools.wraps(usual)
-    def monitored_barrier(group: Any = None, timeout: timedelta | float | None = None,
-                          wait_all_ranks: bool = False, *others: Any, **options: Any) -> Any:
+    def monitored_barrier(
+        group: Any = None,
+        timeout: timedelta | float | None = None,
+        wait_all_ranks: bool = False,
+        *others: Any,
+        **options: Any,
+    ) -> Any:
         chosen = dist.group.WORLD if group is None else group
         if not isinstance(chosen, BaseGroup):
             return usual(group, timeout, wait_all_ranks, *others, **options)
@@ -123,8 +137,9 @@ def register() -> None:
         handlers[scheme] = _without_port(handlers[scheme])
     dist.register_rendezvous_handler(NAME, _rendezvous)
     knows_devices = "devices" in inspect.signature(dist.Backend.register_backend).parameters  # torch 2
-    dist.Backend.register_backend(NAME, _new_process_group, extended_api=True,
-                                  **{"devices": list(DEVICES)} if knows_devices else {})
+    dist.Backend.register_backend(
+        NAME, _new_process_group, extended_api=True, **{"devices": list(DEVICES)} if knows_devices else {}
+    )
     if versions.TORCH_VERSION < (2, 14):
         _permit_monitored_barrier()
     hand_works_to_reducers()

@@ -22,6 +22,7 @@ kept: set[Any] = set()
 
 
 if TORCH_VERSION >= (2, 14):
+
     class _Backend(dist.BackendBase if TORCH_VERSION >= (2, 16) else dist._Backend):  # type: ignore[misc]
         """C++ code such as the flight recorder does not ask a group, but its backend. This one runs no operation."""
 

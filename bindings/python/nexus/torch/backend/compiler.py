@@ -40,8 +40,9 @@ def _all_gather_out(input: torch.Tensor, size: int, group: Any, *, out: torch.Te
     return out
 
 
-def _batch_p2p(usual: Any, keys: Any, names: list[str], peers: list[int], tags: list[int], tensors: list[torch.Tensor],
-               group: Any) -> Any:
+def _batch_p2p(
+    usual: Any, keys: Any, names: list[str], peers: list[int], tags: list[int], tensors: list[torch.Tensor], group: Any
+) -> Any:
     found = _resolve(group)
     if not isinstance(found, BaseGroup):
         return usual.call_boxed(keys, names, peers, tags, tensors, group)

@@ -25,9 +25,19 @@ from nexus.torch.backend.work import Barrier, Work, as_torch_error, dist
 
 Tensors = list[torch.Tensor]
 
-_OPS = {int(getattr(dist.ReduceOp.RedOpType, theirs)): ours for theirs, ours in (
-    ("SUM", "sum"), ("AVG", "mean"), ("PRODUCT", "product"), ("MIN", "min"), ("MAX", "max"), ("BAND", "and"),
-    ("BOR", "or"), ("BXOR", "xor"))}
+_OPS = {
+    int(getattr(dist.ReduceOp.RedOpType, theirs)): ours
+    for theirs, ours in (
+        ("SUM", "sum"),
+        ("AVG", "mean"),
+        ("PRODUCT", "product"),
+        ("MIN", "min"),
+        ("MAX", "max"),
+        ("BAND", "and"),
+        ("BOR", "or"),
+        ("BXOR", "xor"),
+    )
+}
 
 #: How many groups of these ranks this process has made. torch's own names can differ between the members. The
 #: order of the ranks does not count: all groups of the whole job name their rounds at the same aggregators.
@@ -36,6 +46,7 @@ _MAIN_THREAD = threading.main_thread().ident
 
 
 # Scripts may also call the short forms of torch's class: a tensor for a list, and the operation or the root for options.
+
 
 def _op(opts: Any) -> str:
     if opts is None:
@@ -144,14 +155,23 @@ class ProcessGroup(BaseGroup):
     def perform_nocolor_split(self, device: torch.device) -> None:
         """Ranks outside a new group have nothing to do."""
 
-    def split_group(self, ranks: Sequence[int], timeout: timedelta | None = None, opts: Any = None,
-                    group_name: str | None = None, group_desc: str | None = None,
-                    device_types: Any = None) -> ProcessGroup | None:
+    def split_group(
+        self,
+        ranks: Sequence[int],
+        timeout: timedelta | None = None,
+        opts: Any = None,
+        group_name: str | None = None,
+        group_desc: str | None = None,
+        device_types: Any = None,
+    ) -> ProcessGroup | None:
         if self.rank() not in ranks:
             return None
         name = group_name or f"{self.group_name}:split:{list(ranks)}"
-        made = ProcessGroup(dist.PrefixStore(f"{name}/", self._store),
-                            tuple(self._communicator.ranks[rank] for rank in ranks), timeout or dist.default_pg_timeout)
+        made = ProcessGroup(
+            dist.PrefixStore(f"{name}/", self._store),
+            tuple(self._communicator.ranks[rank] for rank in ranks),
+            timeout or dist.default_pg_timeout,
+        )
         made.setGroupName(name)
         made.setGroupDesc(group_desc or f"{self.group_desc}:split")
         return made
@@ -211,16 +231,23 @@ class ProcessGroup(BaseGroup):
     def allgather_coalesced(self, outputs: list[Tensors], inputs: Tensors, opts: Any = None) -> Work:
         if any(len(of_rank) != len(inputs) for of_rank in outputs):
             raise Invalid(f"all_gather_coalesced: expected {len(inputs)} outputs for each rank, one for each input")
-        calls = [self._communicator.all_gather([of_rank[i] for of_rank in outputs], input, async_op=True)
-                 for i, input in enumerate(inputs)]
+        calls = [
+            self._communicator.all_gather([of_rank[i] for of_rank in outputs], input, async_op=True)
+            for i, input in enumerate(inputs)
+        ]
         return self._join(calls, [output for of_rank in outputs for output in of_rank])
 
     def all_gather_single(self, output: torch.Tensor, input: torch.Tensor, opts: Any = None) -> Work:
         return self.all_gather_single_coalesced([output], [input])
 
     def all_gather_single_coalesced(self, outputs: Tensors, inputs: Tensors, opts: Any = None) -> Work:
-        return self._join([self._communicator.all_gather(output, input, async_op=True)
-                           for output, input in zip(outputs, inputs, strict=True)], outputs)
+        return self._join(
+            [
+                self._communicator.all_gather(output, input, async_op=True)
+                for output, input in zip(outputs, inputs, strict=True)
+            ],
+            outputs,
+        )
 
     def gather(self, outputs: list[Tensors], inputs: Tensors, opts: Any = None) -> Work:
         parts = _parts(outputs)
@@ -228,8 +255,10 @@ class ProcessGroup(BaseGroup):
 
     def gather_single(self, output: torch.Tensor, input: torch.Tensor, opts: Any = None) -> Work:
         is_root = _root(opts) == self.rank()
-        return self._work(self._communicator.gather(output if is_root else [], input, _root(opts), async_op=True),
-                          [output] if is_root else [])
+        return self._work(
+            self._communicator.gather(output if is_root else [], input, _root(opts), async_op=True),
+            [output] if is_root else [],
+        )
 
     def scatter(self, outputs: Tensors, inputs: list[Tensors], opts: Any = None) -> Work:
         output = _one(outputs)
@@ -244,17 +273,32 @@ class ProcessGroup(BaseGroup):
 
     def reduce_scatter_single_coalesced(self, outputs: Tensors, inputs: Tensors, opts: Any = None) -> Work:
         op = _op(opts)
-        return self._join([self._communicator.reduce_scatter(output, input, op, async_op=True)
-                           for output, input in zip(outputs, inputs, strict=True)], outputs)
+        return self._join(
+            [
+                self._communicator.reduce_scatter(output, input, op, async_op=True)
+                for output, input in zip(outputs, inputs, strict=True)
+            ],
+            outputs,
+        )
 
     def alltoall(self, outputs: Tensors, inputs: Tensors, opts: Any = None) -> Work:
         return self._work(self._communicator.all_to_all(outputs, inputs, async_op=True), outputs)
 
-    def all_to_all_single(self, output: torch.Tensor, input: torch.Tensor, output_splits: Sequence[int] | None,
-                          input_splits: Sequence[int] | None, opts: Any = None) -> Work:
+    def all_to_all_single(
+        self,
+        output: torch.Tensor,
+        input: torch.Tensor,
+        output_splits: Sequence[int] | None,
+        input_splits: Sequence[int] | None,
+        opts: Any = None,
+    ) -> Work:
         size = self._communicator.size
-        return self._work(self._communicator.all_to_all(output, input, _counts(output, output_splits, size),
-                                                        _counts(input, input_splits, size), async_op=True), [output])
+        return self._work(
+            self._communicator.all_to_all(
+                output, input, _counts(output, output_splits, size), _counts(input, input_splits, size), async_op=True
+            ),
+            [output],
+        )
 
     # Their names in older versions of torch.
     _allgather_base, allgather_into_tensor_coalesced = all_gather_single, all_gather_single_coalesced
@@ -271,10 +315,12 @@ class ProcessGroup(BaseGroup):
 
     def monitored_barrier(self, timeout: timedelta | None = None, wait_all_ranks: bool = False) -> None:
         try:
-            with Communicator(self._communicator.ranks, name=f"{self._communicator.name} monitored",
-                              timeout=self._timeout) as members:
-                failure = monitored.meet(members, dist.default_pg_timeout if timeout is None else timeout,
-                                         wait_all_ranks)
+            with Communicator(
+                self._communicator.ranks, name=f"{self._communicator.name} monitored", timeout=self._timeout
+            ) as members:
+                failure = monitored.meet(
+                    members, dist.default_pg_timeout if timeout is None else timeout, wait_all_ranks
+                )
             if failure:  # outside "with", which would cancel the answers to the other ranks
                 raise failure
         except Error as error:
@@ -297,10 +343,12 @@ class ProcessGroup(BaseGroup):
 
 #: The methods that NCCL may run, by how many of their first arguments have tensors. It has no tags for messages, and in
 #: a gather or scatter only the root would know that the parts have sizes which it refuses.
-_FOR_NCCL = {1: "allreduce allreduce_coalesced reduce broadcast",
-             2: "allgather all_gather_single _allgather_base all_gather_single_coalesced allgather_into_tensor_coalesced "
-                "reduce_scatter reduce_scatter_single _reduce_scatter_base reduce_scatter_single_coalesced "
-                "reduce_scatter_tensor_coalesced alltoall all_to_all_single alltoall_base"}
+_FOR_NCCL = {
+    1: "allreduce allreduce_coalesced reduce broadcast",
+    2: "allgather all_gather_single _allgather_base all_gather_single_coalesced allgather_into_tensor_coalesced "
+    "reduce_scatter reduce_scatter_single _reduce_scatter_base reduce_scatter_single_coalesced "
+    "reduce_scatter_tensor_coalesced alltoall all_to_all_single alltoall_base",
+}
 
 
 def _with_nccl(name: str, count: int) -> Callable[..., Any]:

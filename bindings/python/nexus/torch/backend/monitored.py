@@ -43,15 +43,23 @@ def _describe(first: int, late: list[int], timeout: timedelta, as_list: bool) ->
     if timeout <= timedelta(0):
         return f"Rank {first} timed out in monitoredBarrier after {milliseconds(timeout)} ms: pass a timeout above zero"
     names = ", ".join(map(str, late))
-    return (f"{f'Ranks {names}' if as_list else f'Rank {late[0]}'} failed to pass monitoredBarrier: these ranks have not "
-            f"arrived within {timeout.total_seconds()} s: {names}. Read their logs, or pass a longer timeout")
+    return (
+        f"{f'Ranks {names}' if as_list else f'Rank {late[0]}'} failed to pass monitoredBarrier: these ranks have not "
+        f"arrived within {timeout.total_seconds()} s: {names}. Read their logs, or pass a longer timeout"
+    )
 
 
 def meet(members: Communicator, timeout: timedelta, wait_all_ranks: bool) -> Error | None:
     """Returns the error of the barrier, if it has failed. It names ranks of the job, and always all that are late."""
     first, own = members.ranks[0], members.ranks[members.rank]
-    reached = (f"Rank {own} successfully reached monitoredBarrier, but received errors while waiting for send/recv from "
-               f"rank {first}: ") if members.rank else ""
+    reached = (
+        (
+            f"Rank {own} successfully reached monitoredBarrier, but received errors while waiting for send/recv from "
+            f"rank {first}: "
+        )
+        if members.rank
+        else ""
+    )
     try:
         missing = _ask_for_missing(members) if members.rank else _find_missing(members, timeout.total_seconds())
     except Error as error:

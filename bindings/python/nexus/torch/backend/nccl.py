@@ -70,8 +70,9 @@ def _open_store(communicator: Communicator) -> Callable[[], Any]:
     so it should not need the interpreter. Left to itself, a ``TCPStore`` would listen on all interfaces.
 
     The first rank opens it before it tells the port. So if that fails, the others do not wait for it."""
-    make = functools.partial(dist.TCPStore, "127.0.0.1", timeout=_STORE_TIMEOUT, wait_for_workers=False,
-                             use_libuv=TORCH_VERSION >= (2, 8))  # before that, libuv refuses master_listen_fd
+    make = functools.partial(
+        dist.TCPStore, "127.0.0.1", timeout=_STORE_TIMEOUT, wait_for_workers=False, use_libuv=TORCH_VERSION >= (2, 8)
+    )  # before that, libuv refuses master_listen_fd
     port, store, fault = 0, None, "the first of them cannot open a store"
     if communicator.rank == 0:
         try:
@@ -116,8 +117,11 @@ class Nccl:
             try:
                 self._agree(device)
             except Error as error:
-                raise as_torch_error(error, " (the first call with tensors on GPUs begins with an all_gather, in which the "
-                                            f"ranks of a worker agree on NCCL. {_ADVICE})") from None
+                raise as_torch_error(
+                    error,
+                    " (the first call with tensors on GPUs begins with an all_gather, in which the "
+                    f"ranks of a worker agree on NCCL. {_ADVICE})",
+                ) from None
             self._device = device
         return self._group is not None
 
@@ -134,8 +138,11 @@ class Nccl:
                 raise RuntimeError(f"its sum of {communicator.size} ones is {trial.item()}")
         except Exception as error:
             failed[0] = 1
-            warnings.warn(f"NCCL does not work between the ranks {list(communicator.ranks)}, so their tensors pass through "
-                          f"main memory: {error}. {_ADVICE}", stacklevel=1)
+            warnings.warn(
+                f"NCCL does not work between the ranks {list(communicator.ranks)}, so their tensors pass through "
+                f"main memory: {error}. {_ADVICE}",
+                stacklevel=1,
+            )
         if communicator.all_reduce(failed, "max")[0]:
             self.close(aborts=True)
 
@@ -147,20 +154,24 @@ class Nccl:
         options.group_name = f"{members.name} of {list(members.ranks)}"
         group = dist.ProcessGroup(store, members.rank, members.size)
         group._set_default_backend(kind)
-        group._register_backend(torch.device(device.type), kind,
-                                dist.ProcessGroupNCCL(store, members.rank, members.size, options))
+        group._register_backend(
+            torch.device(device.type), kind, dist.ProcessGroupNCCL(store, members.rank, members.size, options)
+        )
         self._group = group
 
     def run(self, method: str, arguments: Sequence[Any], outputs: list[torch.Tensor], waits: bool) -> Any:
         """Calls a method of torch's ``ProcessGroup``. Returns its work, or None if there is nothing to wait for.
 
         A copy stands in for a tensor that NCCL would refuse, because the other ranks may have none of that kind."""
+
         def prepare(given: torch.Tensor) -> torch.Tensor:
             tensor: torch.Tensor = unwrap(given)
             if tensor.device == self._device and tensor.is_contiguous() and not tensor.is_neg():
                 return tensor
             if id(given) not in copies:
-                copies[id(given)] = torch.empty(tensor.shape, dtype=tensor.dtype, device=self._device).copy_(tensor.detach())
+                copies[id(given)] = torch.empty(tensor.shape, dtype=tensor.dtype, device=self._device).copy_(
+                    tensor.detach()
+                )
             return copies[id(given)]
 
         copies: dict[int, torch.Tensor] = {}

@@ -24,12 +24,25 @@ _EVENTS: dict[str, tuple[Any, ...]] = {
     "all_reduce": (0, "allreduce", "allreduce_coalesced"),
     "reduce": (0, "reduce"),
     "broadcast": (0, "broadcast"),
-    "all_gather": (1, "allgather", "allgather_coalesced", "all_gather_single", "all_gather_single_coalesced",
-                   "_allgather_base", "allgather_into_tensor_coalesced"),
+    "all_gather": (
+        1,
+        "allgather",
+        "allgather_coalesced",
+        "all_gather_single",
+        "all_gather_single_coalesced",
+        "_allgather_base",
+        "allgather_into_tensor_coalesced",
+    ),
     "gather": (1, "gather", "gather_single", "gather_into_tensor"),
     "scatter": (1, "scatter"),
-    "reduce_scatter": (1, "reduce_scatter", "reduce_scatter_single", "reduce_scatter_single_coalesced",
-                       "_reduce_scatter_base", "reduce_scatter_tensor_coalesced"),
+    "reduce_scatter": (
+        1,
+        "reduce_scatter",
+        "reduce_scatter_single",
+        "reduce_scatter_single_coalesced",
+        "_reduce_scatter_base",
+        "reduce_scatter_tensor_coalesced",
+    ),
     "all_to_all": (1, "alltoall", "all_to_all_single", "alltoall_base"),
     "barrier": (0, "barrier"),
     "monitored_barrier": (0, "monitored_barrier"),
@@ -46,7 +59,9 @@ _open: set[Any] = set()  # for each event, the future that ends it
 def _begin(name: str, inputs: Any) -> Any:
     _end_events_with_the_profile()
     event: Any = _torch.futures.Future()
-    record = _autograd._record_function_with_args_enter(f"{NAME}:{name}", *filter(torch.is_tensor, list_tensors(inputs)))
+    record = _autograd._record_function_with_args_enter(
+        f"{NAME}:{name}", *filter(torch.is_tensor, list_tensors(inputs))
+    )
     _torch.ops.profiler._call_end_callbacks_on_jit_fut(record, event)
     with _lock:
         _open.add(event)
@@ -87,7 +102,7 @@ def _with_event(method: Callable[..., Any], name: str, position: int) -> Callabl
         # The ranges of other profilers, such as NVTX, must end on their own thread.
         if not is_profiling() or _autograd._profiler_type().name != "KINETO" or getattr(_thread, "recording", False):
             return method(self, *arguments, **options)
-        event, work = _begin(name, arguments[position:position + 1]), None
+        event, work = _begin(name, arguments[position : position + 1]), None
         _thread.recording = True
         try:
             work = method(self, *arguments, **options)

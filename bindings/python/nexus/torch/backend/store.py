@@ -141,8 +141,9 @@ class Store(dist.Store):  # type: ignore[misc]
         try:
             answer = self._connection.ask((self._number, method, arguments), seconds)
         except TimeoutError:
-            raise StoreError(f"store: {method} of {arguments[0] if arguments else 'all'!r} has timed out after "
-                             f"{seconds} s") from None
+            raise StoreError(
+                f"store: {method} of {arguments[0] if arguments else 'all'!r} has timed out after {seconds} s"
+            ) from None
         except Error as error:
             raise StoreError(f"cannot reach the store on rank 0: {error}") from None
         if isinstance(answer, Exception):

@@ -21,8 +21,11 @@ _thread = threading.local()  # completing: this thread runs the callbacks of a f
 
 @functools.cache
 def _add_runtime_error(kind: type[Exception]) -> type[Exception]:
-    return type(kind.__name__, (kind, getattr(dist, "DistBackendError", RuntimeError)),
-                {"__module__": kind.__module__, "__reduce__": lambda self: (kind, self.args)})
+    return type(
+        kind.__name__,
+        (kind, getattr(dist, "DistBackendError", RuntimeError)),
+        {"__module__": kind.__module__, "__reduce__": lambda self: (kind, self.args)},
+    )
 
 
 def as_torch_error(error: Exception, note: str = "") -> Exception:
@@ -130,8 +133,12 @@ class Barrier(Work):
         except TimeoutError:
             if limit is None or self.call.done():
                 return super().wait()
-            raise as_torch_error(TimeoutError(f"Timed out waiting {milliseconds(limit)}ms for all ranks to reach the "
-                                              "barrier. monitored_barrier names the ranks that are late")) from None
+            raise as_torch_error(
+                TimeoutError(
+                    f"Timed out waiting {milliseconds(limit)}ms for all ranks to reach the "
+                    "barrier. monitored_barrier names the ranks that are late"
+                )
+            ) from None
         return True
 
 

@@ -196,8 +196,11 @@ class JobDriver(Driver):
 
     def _warn_if_unused(self) -> None:
         if not self.is_attached and not self.rank and getattr(sys, "last_value", None) is None:
-            log.warning("the trainer gets the model of %s when it begins to train, and the script has not let it "
-                        "train. So it has worked with the model that it has made: call train or fit first", RESUMED)
+            log.warning(
+                "the trainer gets the model of %s when it begins to train, and the script has not let it "
+                "train. So it has worked with the model that it has made: call train or fit first",
+                RESUMED,
+            )
 
     def note_length(self, total: float, epochs: float) -> None:
         self.revision.note_length(total, epochs)
@@ -240,7 +243,9 @@ class JobDriver(Driver):
     def _outlive_signal(self) -> None:
         """A script that asks whether it must stop ends by itself, so the signal must not end it first."""
         present = signal.getsignal(signal.SIGTERM)
-        if (present == signal.SIG_DFL or isinstance(present, LastModel)) and threading.current_thread() is threading.main_thread():
+        if (
+            present == signal.SIG_DFL or isinstance(present, LastModel)
+        ) and threading.current_thread() is threading.main_thread():
             signal.signal(signal.SIGTERM, lambda *_: None)
 
     def leave_pass(self, end: Callable[[], None]) -> None:

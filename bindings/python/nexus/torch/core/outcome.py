@@ -29,7 +29,14 @@ class File(NamedTuple):
 
 def _walk() -> Iterator[File]:
     job = os.environ.get("NEXUS_JOB_ID")
-    skipped = ".", "__", f"state-{job}", f"history-{job}", f"trained-{job}", os.path.basename(os.environ.get("NEXUS_TASK_FILE", "."))
+    skipped = (
+        ".",
+        "__",
+        f"state-{job}",
+        f"history-{job}",
+        f"trained-{job}",
+        os.path.basename(os.environ.get("NEXUS_TASK_FILE", ".")),
+    )
     for folder, folders, names in os.walk("."):
         folders[:] = [name for name in folders if not name.startswith(skipped)]
         for name in (name for name in names if not name.startswith(skipped)):
@@ -51,10 +58,14 @@ def explain(files: Iterable[File], began: float, changed: float, parameters: int
     """
     newest = max((file for file in files if file.changed >= began and file.size >= parameters), default=None)
     if newest and newest.changed < changed - _CLOCK_S:
-        return (f"the script has saved {os.path.relpath(newest.path)} before the training has ended, so that is not the final "
-                "model. If it should be, save after the loop")
+        return (
+            f"the script has saved {os.path.relpath(newest.path)} before the training has ended, so that is not the final "
+            "model. If it should be, save after the loop"
+        )
     if has_returned and not newest:
-        return "rank 0 has started again, and its script has saved no model in its folder. Save the model after the loop"
+        return (
+            "rank 0 has started again, and its script has saved no model in its folder. Save the model after the loop"
+        )
     return ""
 
 
@@ -86,8 +97,11 @@ class ScheduleWatch:
 
     def _is_past_end(self) -> bool:
         """A cosine rises again there. Scripts use that of ``CosineAnnealingLR`` on purpose."""
-        return any(getattr(one, "last_epoch", 0) > last + max(_STEPS_MIN, _SHARE_MIN * last) for one in self._holders.schedulers
-                   if not hasattr(one, "T_max") and (last := last_step(one)))
+        return any(
+            getattr(one, "last_epoch", 0) > last + max(_STEPS_MIN, _SHARE_MIN * last)
+            for one in self._holders.schedulers
+            if not hasattr(one, "T_max") and (last := last_step(one))
+        )
 
     def step(self) -> None:
         if not self._warns:
@@ -99,13 +113,24 @@ class ScheduleWatch:
         is_idle = self._last_moving and self._steps - self._last_moving > max(_STEPS_MIN, _SHARE_MIN * self._steps)
         if is_idle or not self._steps % 64 and self._is_past_end():
             self._warns = False
-            log.warning("the schedule of the learning rate has ended, but the training goes on. Give the scheduler all steps of "
-                        "the training. One that Accelerate has prepared makes a step for each process: do not prepare it")
+            log.warning(
+                "the schedule of the learning rate has ended, but the training goes on. Give the scheduler all steps of "
+                "the training. One that Accelerate has prepared makes a step for each process: do not prepare it"
+            )
 
     def end(self) -> None:
         """The training has ended."""
         for scheduler in self._holders.schedulers if self._warns else ():
-            if 0 < (reached := getattr(scheduler, "last_epoch", 0)) < _REACHED_MIN * (last := last_step(scheduler) or 0):
-                log.warning("the training has ended after %d of the %d steps of its %s, so the learning rate has not finished "
-                            "its curve. Unless it has stopped early, make the scheduler after the call of diloco, for epochs * "
-                            "len(loader) steps, and do not prepare it with Accelerate", reached, last, type(scheduler).__name__)
+            if (
+                0
+                < (reached := getattr(scheduler, "last_epoch", 0))
+                < _REACHED_MIN * (last := last_step(scheduler) or 0)
+            ):
+                log.warning(
+                    "the training has ended after %d of the %d steps of its %s, so the learning rate has not finished "
+                    "its curve. Unless it has stopped early, make the scheduler after the call of diloco, for epochs * "
+                    "len(loader) steps, and do not prepare it with Accelerate",
+                    reached,
+                    last,
+                    type(scheduler).__name__,
+                )

@@ -22,9 +22,11 @@ from nexus.torch.core.rank import RESUMED, activity, ending, log, replica, show_
 from nexus.torch.core.state import generators
 
 _joined: list[Group] = []  # a process has one run
-_OTHER_OPTIMIZER = ("If it is no optimizer of PyTorch, pass None instead, and name its tensors for a restart. With "
-                    "Keras, call optimizer.build(model.trainable_variables), and pass "
-                    'state={"optimizer": [one.value for one in optimizer.variables]}')
+_OTHER_OPTIMIZER = (
+    "If it is no optimizer of PyTorch, pass None instead, and name its tensors for a restart. With "
+    "Keras, call optimizer.build(model.trainable_variables), and pass "
+    'state={"optimizer": [one.value for one in optimizer.variables]}'
+)
 
 
 @dataclass
@@ -42,8 +44,10 @@ class Options:
         if self.every is not None and self.every < 1:
             raise Invalid(f"every: expected 1 or more steps, found {self.every}")
         if self.overlap is not None and not 0 <= self.overlap < (self.every or STEADY_STEPS):
-            raise Invalid(f"overlap: expected less than the {self.every or STEADY_STEPS} steps between two exchanges, "
-                          f"found {self.overlap}")
+            raise Invalid(
+                f"overlap: expected less than the {self.every or STEADY_STEPS} steps between two exchanges, "
+                f"found {self.overlap}"
+            )
         choose("codec", MERGE_CODECS, self.codec)
         choose("buffers", ("mean", "local"), self.buffers)
 
@@ -57,11 +61,15 @@ def as_list(name: str, things: Any, attribute: str) -> list[Any]:
     for thing in found:
         is_misplaced = hasattr(thing, "parameters") or hasattr(thing, "dataset")
         if name == "optimizer" and not hasattr(thing, attribute) and not is_misplaced:
-            raise Invalid(f"optimizer: found an object of type {type(thing).__name__}, which has no method step. "
-                          + _OTHER_OPTIMIZER)
+            raise Invalid(
+                f"optimizer: found an object of type {type(thing).__name__}, which has no method step. "
+                + _OTHER_OPTIMIZER
+            )
         if not hasattr(thing, attribute):
-            raise Invalid(f"{name}: found an object of type {type(thing).__name__}; pass the model, then the optimizer"
-                          + (", then the DataLoader (not a wrapper that has no dataset)" if name == "loader" else ""))
+            raise Invalid(
+                f"{name}: found an object of type {type(thing).__name__}; pass the model, then the optimizer"
+                + (", then the DataLoader (not a wrapper that has no dataset)" if name == "loader" else "")
+            )
     return found
 
 
@@ -127,8 +135,10 @@ def require_initialized(models: Sequence[torch.nn.Module]) -> None:
     """Raises :class:`Invalid` for a lazy module. The ranks cannot compare or exchange a tensor without a shape."""
     for name, tensor in name_tensors(models).items():
         if torch.nn.parameter.is_lazy(tensor):
-            raise Invalid(f"{name} has no shape yet, because its module is lazy: call the model once with a batch, "
-                          "before you give it to Nexus")
+            raise Invalid(
+                f"{name} has no shape yet, because its module is lazy: call the model once with a batch, "
+                "before you give it to Nexus"
+            )
 
 
 def check_models(models: Sequence[torch.nn.Module]) -> None:
@@ -136,13 +146,15 @@ def check_models(models: Sequence[torch.nn.Module]) -> None:
     require_initialized(models)
     shards.take(models)
     if len(set(replica.gather("the model", tuple(map(same_model.checksum, models))))) > 1:
-        raise Invalid("the processes of this rank have different models, and a pipeline inside a rank is not supported: "
-                      "give all the same one, with DistributedDataParallel or fully_shard")
+        raise Invalid(
+            "the processes of this rank have different models, and a pipeline inside a rank is not supported: "
+            "give all the same one, with DistributedDataParallel or fully_shard"
+        )
 
 
 def draw_order_seed() -> int:
     """Returns the seed for the order of the data that this rank proposes. That of the first rank counts."""
-    return torch.initial_seed() & 0xffffff
+    return torch.initial_seed() & 0xFFFFFF
 
 
 def seed_rank(rank: int) -> None:

@@ -77,8 +77,11 @@ class Buckets:
             parameters = find_parameters()
             if numbers.keys() != set(map(id, parameters)):
                 return original(known, limits, *more)
-            self._indexes = [[numbers[id(parameter)] for parameter in alike] for part in divide(parameters)
-                             for _, alike in itertools.groupby(part, lambda one: (one.dtype, one.device))]
+            self._indexes = [
+                [numbers[id(parameter)] for parameter in alike]
+                for part in divide(parameters)
+                for _, alike in itertools.groupby(part, lambda one: (one.dtype, one.device))
+            ]
             return self._indexes[::-1], [limits[-1]] * len(self._indexes)  # torch reverses them
 
         dist._compute_bucket_assignment_by_size = assign

@@ -49,6 +49,7 @@ class Diary:
 
     def read(self, step: int) -> dict[str, Any] | None:
         """Returns the generators after a step, or None if this rank was on another worker then."""
-        self._entries = ([entry for entry in _read(self._kept_path) if entry[0] == step]
-                         or [entry for entry in _read(self._path) if entry[0] <= step])
+        self._entries = [entry for entry in _read(self._kept_path) if entry[0] == step] or [
+            entry for entry in _read(self._path) if entry[0] <= step
+        ]
         return pickle.loads(self._entries[-1][1]) if self._entries else None

@@ -59,16 +59,26 @@ class Gradients:
     overwritten before an exchange counts. common: what all ranks know.
     """
 
-    def __init__(self, group: Group, parameters: Sequence[torch.Tensor],
-                 buffers: Callable[[], Sequence[torch.Tensor]], some_unused: bool,
-                 rounds: Rounds | None, codec: str, loans: Loans, in_place: bool, common: Hello):
+    def __init__(
+        self,
+        group: Group,
+        parameters: Sequence[torch.Tensor],
+        buffers: Callable[[], Sequence[torch.Tensor]],
+        some_unused: bool,
+        rounds: Rounds | None,
+        codec: str,
+        loans: Loans,
+        in_place: bool,
+        common: Hello,
+    ):
         self._group, self._buffers = group, buffers
         self._rounds, self._codec, self._loans = rounds, codec, loans
         self._name = f"gradients {next(_numbers)}"
         self._known = [buffer.detach().clone() for buffer in buffers()]
         self._gradient_spikes, self._buffer_spikes = (
             Spikes(what, group.rank, group.world_size, task_path(group, f"spike of {what} in {self._name}"))
-            for what in ("a gradient", "a buffer"))
+            for what in ("a gradient", "a buffer")
+        )
         self._members = buckets.divide(parameters)  # the parameters of each part
         self._places: dict[int, tuple[int, slice]] = {}  # the part of a parameter, and its elements
         self._sizes = self._arrange()
@@ -153,9 +163,14 @@ class Gradients:
     def _use_bucket(self, buffer: torch.Tensor, parameters: Sequence[torch.Tensor]) -> bool:
         """Makes a bucket the array of a part, if it is exactly that."""
         part, _ = self._places[id(parameters[0])]
-        if not (self._may_use_buckets and buffer.dtype == torch.float32 and buffer.device == self._device
-                and not parameters[0].is_complex()
-                and buffer.numel() == self._sizes[part] and [*map(id, parameters)] == [*map(id, self._members[part])]):
+        if not (
+            self._may_use_buckets
+            and buffer.dtype == torch.float32
+            and buffer.device == self._device
+            and not parameters[0].is_complex()
+            and buffer.numel() == self._sizes[part]
+            and [*map(id, parameters)] == [*map(id, self._members[part])]
+        ):
             return False
         self._parts[part], self._missing[part] = buffer, 0
         self._in_place.append(part)
@@ -192,8 +207,9 @@ class Gradients:
         waiting, reported = self._buckets, self._reported
         try:
             if self._failed:
-                raise Cancelled("an exchange of gradients was interrupted, so this rank has missed a "
-                                "step: restart the program")
+                raise Cancelled(
+                    "an exchange of gradients was interrupted, so this rank has missed a step: restart the program"
+                )
             self._failed = True
             if self._device.type == "cuda":  # the rest of backward must not count as the time of the exchange
                 stream: Any = torch.cuda.current_stream(self._device)
@@ -212,6 +228,7 @@ class Gradients:
 
     def _raise_later(self, error: BaseException) -> None:
         """Raises an error at the end of backward. From here it would get there as a RuntimeError."""
+
         def throw() -> None:
             raise error
 
@@ -221,8 +238,13 @@ class Gradients:
     # ---- the exchange ----
 
     def _reduce(self, name: str, array: torch.Tensor, codec: str) -> Call[Any]:
-        call: Call[Any] = self._group.all_reduce(array, name=f"{self._name}.{name}", codec=codec, async_op=True,
-                                                 step=self._rounds.ended + 1 if self._rounds else None)
+        call: Call[Any] = self._group.all_reduce(
+            array,
+            name=f"{self._name}.{name}",
+            codec=codec,
+            async_op=True,
+            step=self._rounds.ended + 1 if self._rounds else None,
+        )
         return call
 
     def _send(self, part: int) -> None:
@@ -271,6 +293,7 @@ class Gradients:
 
     def _check_spikes(self, changes: torch.Tensor) -> None:
         """changes: of the buffers, as this rank has sent them."""
+
         def pair(part: int) -> list[tuple[torch.Tensor, torch.Tensor]]:
             if part not in self._in_place:
                 return self._delivered
@@ -282,12 +305,12 @@ class Gradients:
         self._buffer_spikes.check(lambda _: [(changes, self._notes[self._changes])])
 
     def _write_header(self, header: Header) -> None:
-        self._notes.numpy()[:self._header_codec.size] = self._header_codec.encode(header)
+        self._notes.numpy()[: self._header_codec.size] = self._header_codec.encode(header)
 
     @property
     def _header(self) -> Header:
         """The sum of the headers in the last exchange."""
-        return Header(**self._header_codec.decode(self._notes[:self._header_codec.size].tolist()))
+        return Header(**self._header_codec.decode(self._notes[: self._header_codec.size].tolist()))
 
     def _confirm(self) -> bool:
         """Ends an exchange without a vote. If the parts are lent, waits until all ranks have the results."""
@@ -312,15 +335,21 @@ class Gradients:
         progress = self._rounds.progress if self._rounds else None
         if progress and progress.steps >= EQUAL_MAX:
             if not equal:
-                raise disagree(self._group, "the ranks have different learning rates, so their models drift apart. "
-                               "The rate must depend neither on a rank's own loss nor on an object that a restarted "
-                               f"rank loses: use a scheduler, or {REMEDY}")
+                raise disagree(
+                    self._group,
+                    "the ranks have different learning rates, so their models drift apart. "
+                    "The rate must depend neither on a rank's own loss nor on an object that a restarted "
+                    f"rank loses: use a scheduler, or {REMEDY}",
+                )
         else:
             self._equal += equal and self.active == world
         self.steps += 1
         if self.steps == self._equal == EQUAL_MAX and self._group.world_size > 1:
-            warnings.warn("all ranks train on the same data: give the loader to "
-                          "nexus.torch.DistributedDataParallel, or use a DistributedSampler", stacklevel=1)
+            warnings.warn(
+                "all ranks train on the same data: give the loader to "
+                "nexus.torch.DistributedDataParallel, or use a DistributedSampler",
+                stacklevel=1,
+            )
 
     def _count_active(self) -> None:
         world = self._group.world_size
@@ -332,14 +361,20 @@ class Gradients:
         self._notes[self._usage] = self._used
         if self._known:
             device = self._known[0].device  # the host waits for it once
-            self._notes[self._changes] = torch.cat([(buffer.detach() - known).flatten().to(device, torch.float32)
-                                                    for buffer, known in zip(self._buffers(), self._known)]).cpu()
+            self._notes[self._changes] = torch.cat(
+                [
+                    (buffer.detach() - known).flatten().to(device, torch.float32)
+                    for buffer, known in zip(self._buffers(), self._known)
+                ]
+            ).cpu()
 
     def _read_end(self, scale: float) -> None:
         """Changes the buffers by the mean of all ranks' changes: what no rank has changed keeps its
         bits."""
         if self._known:
-            changes = torch.split(self._notes[self._changes].to(self._known[0].device), [one.numel() for one in self._known])
+            changes = torch.split(
+                self._notes[self._changes].to(self._known[0].device), [one.numel() for one in self._known]
+            )
             for buffer, known, change in zip(self._buffers(), self._known, changes):
                 known += change.view(known.shape).to(known.device, known.dtype) * scale
                 buffer.data.copy_(known)  # backward may still need the old one: .data hides the change
@@ -362,8 +397,10 @@ class Gradients:
         if not self._header.active and not self._header.writing:
             return False
         if ending and self._header.checksum:
-            raise Invalid(f"the script of rank {self._group.rank} has ended, but other ranks train on. All ranks must "
-                          "train on the same number of batches, or their loop must be in \"with model.join():\"")
+            raise Invalid(
+                f"the script of rank {self._group.rank} has ended, but other ranks train on. All ranks must "
+                'train on the same number of batches, or their loop must be in "with model.join():"'
+            )
         self._calls = []
         for part, size in enumerate(self._sizes):
             own = self._arrays.get(part)

@@ -76,8 +76,7 @@ class _Alone(dist.ProcessGroup):  # type: ignore[misc]
             self.buckets.answer(tensors[0])
         return self._answer(tensors)
 
-    def allgather(self, outputs: list[list[torch.Tensor]], inputs: list[torch.Tensor],
-                  opts: Any = None) -> Any:
+    def allgather(self, outputs: list[list[torch.Tensor]], inputs: list[torch.Tensor], opts: Any = None) -> Any:
         for targets, source in zip(outputs, inputs):
             targets[0].copy_(source)
         return self._answer(outputs)
@@ -90,34 +89,49 @@ def _check(model: torch.nn.Module) -> None:
     start.require_initialized([model])
     for name, parameter in model.named_parameters():
         if parameter.requires_grad and parameter.dtype not in _DTYPES:
-            remedy = "create it with dtype=torch.complex64" if parameter.is_complex() else "convert the model with .float()"
-            raise ending.Refusal(f"parameter {name} is {parameter.dtype}, and gradients are averaged in float32: {remedy}")
+            remedy = (
+                "create it with dtype=torch.complex64" if parameter.is_complex() else "convert the model with .float()"
+            )
+            raise ending.Refusal(
+                f"parameter {name} is {parameter.dtype}, and gradients are averaged in float32: {remedy}"
+            )
     for name, module in model.named_modules():
-        if getattr(module, "sparse", False) and isinstance(module, (torch.nn.Embedding,
-                                                                    torch.nn.EmbeddingBag)):
-            raise ending.Refusal(f"the gradient of {name} is sparse, and only dense ones are averaged: "
-                                 "create it with sparse=False")
+        if getattr(module, "sparse", False) and isinstance(module, (torch.nn.Embedding, torch.nn.EmbeddingBag)):
+            raise ending.Refusal(
+                f"the gradient of {name} is sparse, and only dense ones are averaged: create it with sparse=False"
+            )
 
 
-def _make_rounds(group: Group, model: torch.nn.Module, optimizer: Any, loader: DataLoader[Any] | None,
-                 also: Sequence[Any], state: dict[str, Any], lent: loans.Loans) -> Rounds | None:
+def _make_rounds(
+    group: Group,
+    model: torch.nn.Module,
+    optimizer: Any,
+    loader: DataLoader[Any] | None,
+    also: Sequence[Any],
+    state: dict[str, Any],
+    lent: loans.Loans,
+) -> Rounds | None:
     """Returns what a rank needs to restart, or None if that is not possible."""
     if optimizer is None or loader is None:
         if group.attempt and "TORCHELASTIC_RUN_ID" not in os.environ:
-            raise ending.Refusal(f"rank {group.rank} has restarted, and needs the state of the others: pass the "
-                                 "optimizer and the loader to DistributedDataParallel")
+            raise ending.Refusal(
+                f"rank {group.rank} has restarted, and needs the state of the others: pass the "
+                "optimizer and the loader to DistributedDataParallel"
+            )
         return None
     if _trained:
-        raise ending.Refusal("only one model of a program can have an optimizer and a loader here: create the "
-                             "others without them")
+        raise ending.Refusal(
+            "only one model of a program can have an optimizer and a loader here: create the others without them"
+        )
     _trained.append(model)
     optimizers = list(optimizer) if isinstance(optimizer, (list, tuple)) else [optimizer]
     ending.check_group(group)
     known = {id(parameter) for parameter in model.parameters()}
     for name, parameter in optimized(optimizers).items():
         if parameter.requires_grad and id(parameter) not in known and group.world_size > 1:
-            raise ending.Refusal(f"{name} is not in the model, so its gradient is not averaged: make it a parameter of "
-                                 "the model")
+            raise ending.Refusal(
+                f"{name} is not in the model, so its gradient is not averaged: make it a parameter of the model"
+            )
     folder = Path(os.environ["NEXUS_TASK_FILE"]).parent
     holders = FoundHolders((), also, state)
     holders.take([model], optimizers)
@@ -163,10 +177,20 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
     """
 
     @ending.refusing()
-    def __init__(self, module: torch.nn.Module, optimizer: Any = None,
-                 loader: DataLoader[Any] | None = None, *, also: Sequence[Any] = (),
-                 state: dict[str, Any] | None = None, codec: str = "auto", broadcast_buffers: bool = True,
-                 find_unused_parameters: bool = False, static_graph: bool = False, **options: Any):
+    def __init__(
+        self,
+        module: torch.nn.Module,
+        optimizer: Any = None,
+        loader: DataLoader[Any] | None = None,
+        *,
+        also: Sequence[Any] = (),
+        state: dict[str, Any] | None = None,
+        codec: str = "auto",
+        broadcast_buffers: bool = True,
+        find_unused_parameters: bool = False,
+        static_graph: bool = False,
+        **options: Any,
+    ):
         _check(module)
         if (optimizer is None) != (loader is None):
             raise ending.Refusal("expected an optimizer and a loader, or none of them, found only one")
@@ -178,19 +202,27 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         trained = [parameter for parameter in module.parameters() if parameter.requires_grad]
         # torch.compile splits backward at this size, so that gradients travel while it runs.
         options = {"bucket_cap_mb": max(4, 4 * part_floats(trained) >> 20), **options}
-        options.update(process_group=alone, broadcast_buffers=False, static_graph=static_graph,
-                       find_unused_parameters=find_unused_parameters)
+        options.update(
+            process_group=alone,
+            broadcast_buffers=False,
+            static_graph=static_graph,
+            find_unused_parameters=find_unused_parameters,
+        )
         if replica.size > 1:
-            raise Invalid("nexus.torch.DistributedDataParallel joins ranks with one process each: remove processes from the "
-                          "job, and give each GPU a rank; or use PyTorch's class inside a rank, and diloco between the ranks")
+            raise Invalid(
+                "nexus.torch.DistributedDataParallel joins ranks with one process each: remove processes from the "
+                "job, and give each GPU a rank; or use PyTorch's class inside a rank, and diloco between the ranks"
+            )
         group = join() if in_job() else None
         if group is None:
             self._init_torch(module, options)
             self._group, self.nexus_state = None, state
             return
         if group.min_ranks:
-            raise ending.Refusal("DistributedDataParallel needs all ranks in every step, but the job is elastic "
-                                 "(gang.elastic, --ranks MIN:MAX): use --ranks N, or nexus.torch.diloco")
+            raise ending.Refusal(
+                "DistributedDataParallel needs all ranks in every step, but the job is elastic "
+                "(gang.elastic, --ranks MIN:MAX): use --ranks N, or nexus.torch.diloco"
+            )
         start.greet(group.rank)
         activity.start(group, 1)
         group.announce_model(sum(parameter.numel() for parameter in trained), merges=False)
@@ -205,8 +237,10 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         with alone.buckets.assigning(self._find_parameters):
             self._init_torch(module, options)
         if getattr(self, "_use_python_reducer", False):
-            raise ending.Refusal('torch._dynamo.config.optimize_ddp is "python_reducer", which bypasses the buckets in '
-                                 "which gradients are averaged: remove that setting")
+            raise ending.Refusal(
+                'torch._dynamo.config.optimize_ddp is "python_reducer", which bypasses the buckets in '
+                "which gradients are averaged: remove that setting"
+            )
         _keep_backward_on_this_thread(trained)
         self._group, self.nexus_state = group, state
         self._gradients = self._prepare(group, broadcast_buffers, rounds, codec, common)
@@ -218,7 +252,9 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         register(None, lambda state, bucket: add(bucket))
         if rounds:
             stored = rounds.find_state(self._gradients.send_zeros, common)
-            rounds.progress.begin(SynchronousSnapshot.from_dict(stored) if stored else None, self._gradients.read_buffers)
+            rounds.progress.begin(
+                SynchronousSnapshot.from_dict(stored) if stored else None, self._gradients.read_buffers
+            )
         self._rounds, self._loads = rounds, Loads([module])
         self._gradients.exchanged = self._loads.clear
         if rounds or not _trained:
@@ -235,23 +271,31 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
     def _find_parameters(self) -> list[torch.Tensor]:
         """Returns the parameters whose gradients are averaged."""
         ignored: Any = self.parameters_to_ignore
-        return [parameter for name, parameter in self.module.named_parameters()
-                if parameter.requires_grad and name not in ignored]
+        return [
+            parameter
+            for name, parameter in self.module.named_parameters()
+            if parameter.requires_grad and name not in ignored
+        ]
 
-    def _prepare(self, group: Group, broadcast_buffers: bool, rounds: Rounds | None,
-                 codec: str, common: Hello) -> Gradients:
+    def _prepare(
+        self, group: Group, broadcast_buffers: bool, rounds: Rounds | None, codec: str, common: Hello
+    ) -> Gradients:
         module: torch.nn.Module = self.module
         ignored: Any = self.parameters_to_ignore
 
         def buffers() -> list[torch.Tensor]:
-            return [buffer for name, buffer in module.named_buffers()
-                    if broadcast_buffers and buffer.is_floating_point() and name not in ignored]
+            return [
+                buffer
+                for name, buffer in module.named_buffers()
+                if broadcast_buffers and buffer.is_floating_point() and name not in ignored
+            ]
 
         some_unused = bool(self.find_unused_parameters or self.static_graph)
         # An exchange is repeated for a restarted rank. That needs the gradients beside the buckets.
         in_place = not (rounds and self.gradient_as_bucket_view)
-        gradients = Gradients(group, self._find_parameters(), buffers, some_unused, rounds, codec, self._loans,
-                              in_place, common)
+        gradients = Gradients(
+            group, self._find_parameters(), buffers, some_unused, rounds, codec, self._loans, in_place, common
+        )
         gradients.waits_for_usage = some_unused and not self.static_graph
         return gradients
 
@@ -287,15 +331,20 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             raise
         ignored: Any = self.parameters_to_ignore
         parameters = {name: parameter for name, parameter in self.module.named_parameters() if name not in ignored}
-        difference = same_model.find_difference(group, parameters, bool(self._loads),
-                                                 rounds.ended + 1 if rounds else None)
+        difference = same_model.find_difference(
+            group, parameters, bool(self._loads), rounds.ended + 1 if rounds else None
+        )
         if difference:
-            raise ending.disagree(group, f"the ranks end with different models: {difference}. Only the optimizer may "
-                                         "change parameters, in the same way on all ranks")
+            raise ending.disagree(
+                group,
+                f"the ranks end with different models: {difference}. Only the optimizer may "
+                "change parameters, in the same way on all ranks",
+            )
 
     @contextmanager
-    def join(self, divide_by_initial_world_size: bool = True, enable: bool = True,
-             throw_on_early_termination: bool = False) -> Iterator[None]:
+    def join(
+        self, divide_by_initial_world_size: bool = True, enable: bool = True, throw_on_early_termination: bool = False
+    ) -> Iterator[None]:
         """Lets ranks have different numbers of batches, as ``join`` of torch's class does. At the
         end of the block, this rank takes part without data until all ranks are there. Then all have
         the model of the last one."""
@@ -315,7 +364,8 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         if self._rounds:
             self._rounds.vote()  # the next exchange needs another number
         steps = group.all_gather(torch.tensor([gradients.steps - before], device="cpu")).flatten()
-        same_model.copy(group, list(same_model.tensors_of(self.module).values()), int(steps.argmax()),
-                        self._loans.lend_model)
+        same_model.copy(
+            group, list(same_model.tensors_of(self.module).values()), int(steps.argmax()), self._loans.lend_model
+        )
         gradients.read_buffers()
         gradients.mean_of_active = gradients.needs_all = False

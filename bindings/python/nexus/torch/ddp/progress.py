@@ -23,9 +23,23 @@ from nexus.torch.core.model import ByName, Tensors, read_gradients, tensors_of
 from nexus.torch.core.model.last_step import LastStep
 from nexus.torch.core.rank import RESUMED, Feature, Hello, Refusal, activity, has_past, log
 from nexus.torch.core.rank.hello import RELEASE_0_5
-from nexus.torch.core.state import (Held, Holders, ModelIndex, SavedScript, State, SynchronousSnapshot, generators,
-                                    is_stateful, loading, plain, read_model, schedules, shorten, tell_restored,
-                                    write_gradients)
+from nexus.torch.core.state import (
+    Held,
+    Holders,
+    ModelIndex,
+    SavedScript,
+    State,
+    SynchronousSnapshot,
+    generators,
+    is_stateful,
+    loading,
+    plain,
+    read_model,
+    schedules,
+    shorten,
+    tell_restored,
+    write_gradients,
+)
 from nexus.torch.core.state.revision import Revision
 from nexus.torch.core.state.snapshots import Schedule
 from nexus.torch.ddp.diary import Diary
@@ -48,8 +62,15 @@ class Script(Protocol):
     def watch_counts(self, position: Position, *totals: int) -> None:
         """The script has got its variables there, after so many steps."""
 
-    def follow(self, loader: Any, optimizers: list[Any], share: Share | None, stream: Stream | None, owner: Owner,
-               target: Position | None) -> Passes:
+    def follow(
+        self,
+        loader: Any,
+        optimizers: list[Any],
+        share: Share | None,
+        stream: Stream | None,
+        owner: Owner,
+        target: Position | None,
+    ) -> Passes:
         """From now on the owner is told about the passes over the loader."""
 
 
@@ -130,13 +151,19 @@ class Progress:
                 before = Position(*saved.position, **saved.details)
                 position = before.resize(saved.schedule.width / self._group.world_size)
                 self._given = (0, 0) if before.ended else (before.given, position.given)
-                saved.position, saved.details, saved.gradients = (position.number, position.given), {**saved.details, "pending": 0}, {}
+                saved.position, saved.details, saved.gradients = (
+                    (position.number, position.given),
+                    {**saved.details, "pending": 0},
+                    {},
+                )
                 self._former = saved.schedule
             if not self._former or resize_data(saved):  # otherwise the ranks have just compared their data
                 self._data = Data(self._group, saved.seed, data)
             self._saved = saved
             self._epochs, self._frozen.sums = saved.epochs, dict(saved.frozen)
-            self.returning = saved.steps > 0  # if all ranks have failed before a checkpoint, they share the state of one that begins
+            self.returning = (
+                saved.steps > 0
+            )  # if all ranks have failed before a checkpoint, they share the state of one that begins
             self._script.expect(saved.script)
             if RESUMED and saved.is_checkpoint:
                 self._made = {name: one.detach().to("cpu", copy=True) for name, one in self._list_saved().items()}
@@ -145,15 +172,18 @@ class Progress:
             if not self.returning:
                 self._frozen.check(self._group.rank)
         stream = None if self._data.deals is None else self._data.deal(self._loader)
-        if self._stream and self._stream.is_dealt and not self._data.deals:  # the checkpoint is of a training that does not deal
+        if (
+            self._stream and self._stream.is_dealt and not self._data.deals
+        ):  # the checkpoint is of a training that does not deal
             self._stream.give_whole()
         share = None if stream else self._data.divide(self._loader, has_processes=False)
         self._data.watch(stream)
         start.seed_rank(self._group.rank)
         self.keep_buffers()
         self._batches = len(share) if share else None
-        self._passes = self._script.follow(self._loader, self.holders.optimizers, share, stream, self,
-                                           self._target() if self.returning else None)
+        self._passes = self._script.follow(
+            self._loader, self.holders.optimizers, share, stream, self, self._target() if self.returning else None
+        )
 
     def _target(self) -> Position:
         position = Position(*self._saved.position, **self._saved.details)
@@ -192,8 +222,11 @@ class Progress:
         self._starts.keep(self._position.number)
 
     def keep_buffers(self) -> None:
-        self._buffers = {name: tensor.clone() for name, tensor in tensors_of(self._model).items()
-                         if not isinstance(tensor, torch.nn.Parameter)}
+        self._buffers = {
+            name: tensor.clone()
+            for name, tensor in tensors_of(self._model).items()
+            if not isinstance(tensor, torch.nn.Parameter)
+        }
 
     def count(self) -> None:
         """An exchange has counted, and the model has its results."""
@@ -213,20 +246,34 @@ class Progress:
         except Exception as error:
             if self.can_save:
                 self.can_save = False
-                log.warning("the state of rank %d cannot be saved, so the training will not survive a failure: %r",
-                            self._group.rank, error)
+                log.warning(
+                    "the state of rank %d cannot be saved, so the training will not survive a failure: %r",
+                    self._group.rank,
+                    error,
+                )
 
     def read(self, is_checkpoint: bool | None = None) -> State:
         """Returns the state after the last step: plain values, and the tensors themselves."""
         position = self._position
-        model = self._frozen.leave_out({name: one.detach() for name, one in tensors_of(self._model).items()}, self.holders.untrained)
+        model = self._frozen.leave_out(
+            {name: one.detach() for name, one in tensors_of(self._model).items()}, self.holders.untrained
+        )
         return SynchronousSnapshot(
-            **vars(self._end_of_pass or self._read_holders()), **vars(self._data.save()), model={**model, **self._buffers},
-            frozen=self._frozen.sums, gradients=self._gradients, steps=self.steps, seed=self._data.seed, agreed=self._data.is_agreed,
-            position=(position.number, position.given), script=self._script.describe(self._variables, True), epochs=self._epochs,
+            **vars(self._end_of_pass or self._read_holders()),
+            **vars(self._data.save()),
+            model={**model, **self._buffers},
+            frozen=self._frozen.sums,
+            gradients=self._gradients,
+            steps=self.steps,
+            seed=self._data.seed,
+            agreed=self._data.is_agreed,
+            position=(position.number, position.given),
+            script=self._script.describe(self._variables, True),
+            epochs=self._epochs,
             details={name: getattr(position, name) for name in ("ended", "unused", "pending", "period")},
             is_checkpoint=is_checkpoint,
-            schedule=schedules.describe(self.holders, self._group.world_size) if is_checkpoint else None).to_dict()
+            schedule=schedules.describe(self.holders, self._group.world_size) if is_checkpoint else None,
+        ).to_dict()
 
     @cached_property
     def _tensors(self) -> Tensors:
@@ -246,8 +293,14 @@ class Progress:
         changed = {one.data_ptr() for one in self.holders.untrained.read().values() if isinstance(one, torch.Tensor)}
         self._tensors.refresh([self._model], ())
         keys = {id(tensor): key for key, tensor in tensors_of(self._model).items()}
-        index.add({name: saved.model.get(keys.get(id(one), "")) for name, one in {**self._tensors.frozen, **self._tensors.own}.items()
-                   if name in self._tensors.own or one.data_ptr() in changed}, {})
+        index.add(
+            {
+                name: saved.model.get(keys.get(id(one), ""))
+                for name, one in {**self._tensors.frozen, **self._tensors.own}.items()
+                if name in self._tensors.own or one.data_ptr() in changed
+            },
+            {},
+        )
         return index
 
     def check_model(self, path: Path) -> None:
@@ -257,15 +310,18 @@ class Progress:
     def _read_holders(self) -> Held:
         held = self.holders.read()
         held.named = held.named if self._named is None else self._named
-        held.untrained = {name: one for name, one in held.untrained.items() if not isinstance(one, torch.Tensor)}  # model has these
+        held.untrained = {
+            name: one for name, one in held.untrained.items() if not isinstance(one, torch.Tensor)
+        }  # model has these
         return Held.from_dict(plain(held.to_dict()))
 
     def keep_values(self) -> None:
         """The next batch may change a named tensor before its exchange. Objects change theirs after a step."""
         named = self.holders.named
         self._variables = self._script.read_variables()
-        self._named = {name: saved if is_stateful(named.values[name]) else deepcopy(saved)
-                       for name, saved in named.read().items()}
+        self._named = {
+            name: saved if is_stateful(named.values[name]) else deepcopy(saved) for name, saved in named.read().items()
+        }
 
     # ---- for the loader ----
 
@@ -286,13 +342,17 @@ class Progress:
         self._revision.begin_loop()
         made, self._made = self._made, {}
         if former := self._former:
-            resizing = schedules.Resizing(self.holders, former, self._saved.position[0], former.width / self._group.world_size)
+            resizing = schedules.Resizing(
+                self.holders, former, self._saved.position[0], former.width / self._group.world_size
+            )
             resizing.align(self._saved.steps, *self._given)
             resizing.move_counters(self._saved.script.variables, self._saved.steps)
             self._former, self._counts = None, resizing.move_counts()
         epochs = self._script.find_epochs()
         if self._saved.is_checkpoint and any(epochs.get(name, first) != first for name, first in self._epochs.items()):
-            log.info("the script of rank %d resumes by itself, so the checkpoint of Nexus is not used", self._group.rank)
+            log.info(
+                "the script of rank %d resumes by itself, so the checkpoint of Nexus is not used", self._group.rank
+            )
             present = self._list_saved()  # the script may also load its model after the constructor
             if made and all(torch.equal(one.cpu(), self._saved.model[name]) for name, one in present.items()):
                 self._write_model(made)

@@ -48,7 +48,9 @@ class Rounds:
         self._group, self.progress, self._loans = group, progress, loans
         self._checkpoint = GroupCheckpoint(group, progress.index_model)
         self._last_model, self._is_in_exchange = None if group.rank else LastModel(self._save_last), False
-        self._lost = torch.zeros(group.world_size, dtype=torch.float32, device="cpu")  # 1 for each rank that has lost its state
+        self._lost = torch.zeros(
+            group.world_size, dtype=torch.float32, device="cpu"
+        )  # 1 for each rank that has lost its state
         self._asking = self._has_final = False
         self._has_waited = False  # for a moment at which the last model can be saved
         self._is_equal = False  # the result of ``equalize``
@@ -80,8 +82,10 @@ class Rounds:
                 return self._ask(send_zeros)
         state = self._read_final()
         if not state:
-            raise Refusal(f"rank {self._group.rank} was restarted after the others had ended, and finds no checkpoint: use "
-                          "their outputs, or submit the job again")
+            raise Refusal(
+                f"rank {self._group.rank} was restarted after the others had ended, and finds no checkpoint: use "
+                "their outputs, or submit the job again"
+            )
         return state
 
     def _ask(self, send_zeros: Callable[[], bool]) -> State:
@@ -107,17 +111,25 @@ class Rounds:
         if not found:
             return {}
         self.progress.check_model(self._checkpoint.path)
-        log.info("rank %d has read the checkpoint of step %d", self._group.rank, SynchronousSnapshot.from_dict(found[1]).steps)
+        log.info(
+            "rank %d has read the checkpoint of step %d",
+            self._group.rank,
+            SynchronousSnapshot.from_dict(found[1]).steps,
+        )
         return found[1]
 
     def reopen(self) -> None:
         """The script trains on after the final checkpoint. That is right if all ranks had left it with an error code."""
         if self.vote():
-            steps = self._group.all_gather(torch.tensor([self.progress.steps + 1], device="cpu"), name="steps", step=self.ended)
+            steps = self._group.all_gather(
+                torch.tensor([self.progress.steps + 1], device="cpu"), name="steps", step=self.ended
+            )
             if len(set(steps.flatten().tolist())) > 1:
-                raise Refusal(f"rank {self._group.rank} was restarted, and trains on after step {self.progress.steps}, "
-                              "but other ranks have ended: use their outputs. Guard early stopping with "
-                              "\"if not model.replaying\"")
+                raise Refusal(
+                    f"rank {self._group.rank} was restarted, and trains on after step {self.progress.steps}, "
+                    "but other ranks have ended: use their outputs. Guard early stopping with "
+                    '"if not model.replaying"'
+                )
         self.is_over = False
 
     # ---- a round ----
@@ -197,7 +209,9 @@ class Rounds:
         # The aggregators subtract the mean of the ranks' arrays, which are 0 except in their own place.
         change = torch.zeros_like(self._lost)
         change[rank] = (self._lost[rank] - int(lost)) * world
-        self._wait(partial(self._group.push_pull, change, self._lost, name=_LOST, learning_rate=1.0, codec="none"), is_slow)
+        self._wait(
+            partial(self._group.push_pull, change, self._lost, name=_LOST, learning_rate=1.0, codec="none"), is_slow
+        )
         self.ended += 1
         self._loans.end()  # each rank votes after it has all results
 
@@ -218,8 +232,10 @@ class Rounds:
         note = torch.tensor([len(state), zlib.crc32(state)], device="cpu")
         self._wait(partial(self._group.broadcast, note, root, name="state note", step=self.ended), all(lost))
         size, checksum = note.tolist()
-        data: Any = torch.zeros((max(size, 1) + 3) // 4 * 4, dtype=torch.uint8, device="cpu")  # whole words travel without a copy
-        memoryview(data.numpy())[:min(len(state), size)] = memoryview(state)[:size]
+        data: Any = torch.zeros(
+            (max(size, 1) + 3) // 4 * 4, dtype=torch.uint8, device="cpu"
+        )  # whole words travel without a copy
+        memoryview(data.numpy())[: min(len(state), size)] = memoryview(state)[:size]
         del state
         self._loans.lend(data)
         self._group.broadcast(data, root, name="state", step=self.ended)

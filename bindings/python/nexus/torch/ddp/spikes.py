@@ -36,8 +36,12 @@ class Spikes:
         """Takes an array before it is sent. A spike that a restart repeats comes from the data, and becomes zeros."""
         size = largest(values)
         if self._broken_bound and self._broken_bound < float(size) < math.inf:
-            log.warning("rank %d leaves out %s of %.2g, which has come again after a restart: check the data of this step",
-                        self._rank, self._what, float(size))
+            log.warning(
+                "rank %d leaves out %s of %.2g, which has come again after a restart: check the data of this step",
+                self._rank,
+                self._what,
+                float(size),
+            )
             size = largest(values.zero_())
         self._sizes[part] = size
 
@@ -53,8 +57,10 @@ class Spikes:
             bound = GROWTH * float(torch.stack(others).max().mul(self._world).clamp(min=self._scale))
             if sizes[part] > bound:
                 self._path.write_text(repr(bound))
-                raise Invalid(f"rank {self._rank}: {self._what} has jumped to {sizes[part]:.2g} on this rank only. Its "
-                              "worker may be broken, or its data")
+                raise Invalid(
+                    f"rank {self._rank}: {self._what} has jumped to {sizes[part]:.2g} on this rank only. Its "
+                    "worker may be broken, or its data"
+                )
         self._scale = max(self._scale, sizes[part])
         if self._broken_bound:
             self._broken_bound = 0.0

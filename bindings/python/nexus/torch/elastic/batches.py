@@ -19,7 +19,18 @@ from typing import Any
 
 from nexus.elastic import Coordinator, Lease
 from nexus.errors import Invalid
-from nexus.torch.core.data import Difference, Fingerprint, Kind, Order, checksum, describe, identify, loaders, share, take_fingerprint
+from nexus.torch.core.data import (
+    Difference,
+    Fingerprint,
+    Kind,
+    Order,
+    checksum,
+    describe,
+    identify,
+    loaders,
+    share,
+    take_fingerprint,
+)
 from nexus.torch.core.rank import RESUMED, replica
 from nexus.torch.core.state import generators
 
@@ -81,7 +92,9 @@ class Batches:
             found = Fingerprint.decode(self.fingerprint[1:]).compare(theirs)
             return None if found and RESUMED and not self._at_other_size.compare(theirs) else found
         if not fingerprint and identity != self.identity:  # release 0.2.0 has described all of a long sampler
-            self.identity = checksum([len(self), describe(loaders.base_loader(self._loader), self._world, math.inf).number])
+            self.identity = checksum(
+                [len(self), describe(loaders.base_loader(self._loader), self._world, math.inf).number]
+            )
         return Difference(Kind.OTHER) if fingerprint or identity != self.identity else None
 
     def order(self, number: int) -> list[Any]:
@@ -95,13 +108,20 @@ class Batches:
             if hasattr(self._loader, "iteration"):
                 self._loader.set_epoch(number)
             newest = sorted(self._orders, key=lambda other: other[1])[-1:]
-            self._orders = {**{other: self._orders[other] for other in newest}, key: self._share.draw_with(self.seed + number)}
+            self._orders = {
+                **{other: self._orders[other] for other in newest},
+                key: self._share.draw_with(self.seed + number),
+            }
         return self._orders[key]
 
     def _copy(self) -> tuple[Any, _Sampler]:
         base, sampler = loaders.base_loader(self._loader), _Sampler(len(self._share))
-        return loaders.copy_loader(self._loader, **{loaders.sampler_name(base): sampler}, in_order=True,
-                                 persistent_workers=base.num_workers > 0), sampler
+        return loaders.copy_loader(
+            self._loader,
+            **{loaders.sampler_name(base): sampler},
+            in_order=True,
+            persistent_workers=base.num_workers > 0,
+        ), sampler
 
     def load(self, units: Iterable[Unit]) -> Generator[tuple[Unit, list[Any]], None, None]:
         """Yields each unit with its batches."""
@@ -188,8 +208,10 @@ class StreamBatches:
                 is_empty = False
                 yield batch
             if is_empty:
-                raise Invalid("the stream of the trainer gives no batch. With gang.elastic each rank must get all of it, "
-                              "and be able to read it again")
+                raise Invalid(
+                    "the stream of the trainer gives no batch. With gang.elastic each rank must get all of it, "
+                    "and be able to read it again"
+                )
 
     def load(self, units: Iterable[Unit]) -> Generator[tuple[Unit, list[Any]], None, None]:
         for unit in units:

@@ -51,8 +51,17 @@ class StateSource(Protocol):
 class Saver:
     """model and shapes: as in Timeline. saved: the progress of the last checkpoint."""
 
-    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, late: Late, model: int,
-                 shapes: int, tensors: Tensors, source: StateSource):
+    def __init__(
+        self,
+        group: Group,
+        coordinator: Coordinator,
+        fragments: Fragments,
+        late: Late,
+        model: int,
+        shapes: int,
+        tensors: Tensors,
+        source: StateSource,
+    ):
         self._group, self._coordinator, self._fragments, self._late = group, coordinator, fragments, late
         self._model, self._shapes, self._tensors, self._source = model, shapes, tensors, source
         self.saved = 0
@@ -143,8 +152,15 @@ class Saver:
     def _index(self, stored: State) -> ModelIndex:
         found, status = Checkpoint.from_dict(stored), self._coordinator.status()
         lean = replace(found, momentum=None, state=found.state and replace(found.state, optimizers=None))
-        index = ModelIndex(self._tensors, "elastic", max(status.ranks, 1), status.progress, self._source.read_loss(),
-                           lean.to_dict(), Parts() if found.is_changed else self._find_parts(status.timeline))
+        index = ModelIndex(
+            self._tensors,
+            "elastic",
+            max(status.ranks, 1),
+            status.progress,
+            self._source.read_loss(),
+            lean.to_dict(),
+            Parts() if found.is_changed else self._find_parts(status.timeline),
+        )
         for tensors, base in (
             (self._tensors.trained, found.base),
             (self._tensors.averaged, found.buffers),

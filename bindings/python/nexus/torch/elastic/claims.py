@@ -22,7 +22,13 @@ class Claims:
     """Those of one pass. write: offers a note with these batches and claims, and waits for the next note."""
 
     def __init__(self, member: Member, number: int, write: Callable[[int, dict[int, int]], None]):
-        self._learner, self._tally, self._rank, self._number, self._write = member.learner, member.tally, member.rank, number, write
+        self._learner, self._tally, self._rank, self._number, self._write = (
+            member.learner,
+            member.tally,
+            member.rank,
+            number,
+            write,
+        )
         self._until = 0  # the end of this rank's claim
 
     @property
@@ -37,7 +43,9 @@ class Claims:
     def _find_free(self, own: int) -> int:
         """Returns the first batch that no rank has taken. The writer of a note without claims trains on until it sees one."""
         note = self._note
-        return note.given + (max((self._learner.status.progress - note.progress) // replica.size - own, 0) if note.claims is None else 0)
+        return note.given + (
+            max((self._learner.status.progress - note.progress) // replica.size - own, 0) if note.claims is None else 0
+        )
 
     def _list_others(self) -> dict[int, int]:
         return {rank: first for rank, first in (self._note.claims or {}).items() if rank != self._rank}
@@ -60,5 +68,11 @@ class Claims:
         while self._rank in (self._note.claims or {}) and not self._is_over:
             self._write(self._note.given, self._list_others())
         deadline = time.monotonic() + 5 * max(_SECONDS, self._measure() * self._tally.period)
-        self._learner.wait_until(lambda _: self._is_over or not self._list_others() or replica.lead(
-            "the claims", lambda: time.monotonic() > deadline), "other ranks have the last batches of the stream")
+        self._learner.wait_until(
+            lambda _: (
+                self._is_over
+                or not self._list_others()
+                or replica.lead("the claims", lambda: time.monotonic() > deadline)
+            ),
+            "other ranks have the last batches of the stream",
+        )

@@ -28,9 +28,11 @@ from nexus.torch.elastic.rates import Rates
 from nexus.torch.elastic.stop import StopSignal
 from nexus.torch.elastic.tally import Tally
 
-_UNSEEN_STEPS = ("the weights have changed, but Nexus has seen no step with a batch, so each rank has trained alone "
-                 "and the job has no model. Give diloco the optimizer and the loader that the loop uses, and call "
-                 "optimizer.step from Python; without an optimizer object, call run.step() after each update")
+_UNSEEN_STEPS = (
+    "the weights have changed, but Nexus has seen no step with a batch, so each rank has trained alone "
+    "and the job has no model. Give diloco the optimizer and the loader that the loop uses, and call "
+    "optimizer.step from Python; without an optimizer object, call run.step() after each update"
+)
 
 
 class Loop(driver.Loop):
@@ -68,11 +70,15 @@ class Driver(driver.JobDriver):
 
     def __init__(self, group: Group, options: start.Options, holders: Holders, make_loop: Callable[[Driver], Loop]):
         if options.buffers != "mean":
-            raise Refusal('with gang.elastic a rank can be replaced at any time, so it cannot keep buffers="local": '
-                          "remove one of the two")
+            raise Refusal(
+                'with gang.elastic a rank can be replaced at any time, so it cannot keep buffers="local": '
+                "remove one of the two"
+            )
         self._script_seed, self.seed = torch.initial_seed(), replica.lead("the seed", start.draw_order_seed)
         self.tally = Tally()
-        self._leased: tuple[Any, Batches | StreamBatches] | None = None  # the arguments of the last ``lease``, and their data
+        self._leased: tuple[Any, Batches | StreamBatches] | None = (
+            None  # the arguments of the last ``lease``, and their data
+        )
         self._batches_of_pass: Batches | StreamBatches | None = None  # the last result of ``prepare``
         self._epoch: Epoch | None = None  # its result
         self._step = ExitStack()  # ends the present step of a framework
@@ -83,12 +89,24 @@ class Driver(driver.JobDriver):
 
     def _join(self) -> None:
         self._learner = Learner(self.group, self._options, self.holders, self)
-        self._member = Member(self._learner, self.tally, self.rates, self.holders, self.rank, self.attempt > 0,
-                              self._arrive, self.revision)
+        self._member = Member(
+            self._learner,
+            self.tally,
+            self.rates,
+            self.holders,
+            self.rank,
+            self.attempt > 0,
+            self._arrive,
+            self.revision,
+        )
         if RESUMED:
             self._learner.show_checkpoint()
         start.seed_attempt(self._script_seed, self.rank, self.attempt)
-        ending.call_at_exit(self.group, lambda: self._end_script(self._finish_at_exit), lambda: self._learner.is_unmerged or self.tally.has_batch)
+        ending.call_at_exit(
+            self.group,
+            lambda: self._end_script(self._finish_at_exit),
+            lambda: self._learner.is_unmerged or self.tally.has_batch,
+        )
         if replica.size == 1:
             ending.call_at_any_exit(self._learner.drain_after_error)
 
@@ -110,8 +128,12 @@ class Driver(driver.JobDriver):
             start.seed_attempt(self._script_seed, self.rank, self.attempt)
         if progress := self._learner.status.progress:
             self.rates.warm_up(int(self._total))
-            log.info("rank %d joins after %d batches of the group%s", self.rank, progress,
-                     ", with a new optimizer that warms up" * (not RESUMED or self.group.attempt > 0))
+            log.info(
+                "rank %d joins after %d batches of the group%s",
+                self.rank,
+                progress,
+                ", with a new optimizer that warms up" * (not RESUMED or self.group.attempt > 0),
+            )
 
     def _arrive(self, note: Note | None) -> None:
         self.loop.arrive(note)
@@ -183,8 +205,13 @@ class Driver(driver.JobDriver):
         self.revision.note_loader(loader)
         division.require_whole(loader, self.rank, self.world)
         length = limit or loaders.find_length(loader)
-        self._batches_of_pass = (Batches(loader, self.world, size, length) if loaders.can_divide(loader) else
-                                 StreamBatches(loader, size, length) if length else None)
+        self._batches_of_pass = (
+            Batches(loader, self.world, size, length)
+            if loaders.can_divide(loader)
+            else StreamBatches(loader, size, length)
+            if length
+            else None
+        )
         return self._batches_of_pass
 
     def convert(self, saved: Snapshot) -> tuple[Note, int, int]:
@@ -195,7 +222,9 @@ class Driver(driver.JobDriver):
     def lease(self, loader: Any, number: int, size: int, limit: int | None) -> Epoch:
         if not self._leased or self._leased[0] != (loader, size, limit, loaders.find_length(loader)):
             if (batches := self.prepare(loader, size, limit)) is None:
-                raise Refusal("with gang.elastic the ranks must know where a stream ends: give its dataset a length, or set a limit")
+                raise Refusal(
+                    "with gang.elastic the ranks must know where a stream ends: give its dataset a length, or set a limit"
+                )
             self._leased = (loader, size, limit, loaders.find_length(loader)), batches
         if self._epoch is not None:
             self._epoch.close()
@@ -209,7 +238,9 @@ class Driver(driver.JobDriver):
     def make_first_step(self) -> FirstStep:
         return FirstStep(self.group, self.holders, lambda: self._learner.timeline)
 
-    def make_free_passes(self, read_variables: Callable[[], SavedVariables], on_repeated: Callable[[Note], None]) -> FreePasses:
+    def make_free_passes(
+        self, read_variables: Callable[[], SavedVariables], on_repeated: Callable[[Note], None]
+    ) -> FreePasses:
         return FreePasses(self._member, self.make_first_step(), read_variables, on_repeated)
 
     def preview(self, batches: Batches | StreamBatches, number: int) -> Generator[tuple[Unit, list[Any]], None, None]:
@@ -280,8 +311,12 @@ class Driver(driver.JobDriver):
         return self._learner.has_loaded
 
     def _finish_at_exit(self) -> int:
-        if replica.lead("the signal", lambda: self.stop_signal.has_come) and not self.is_finished:  # exit code 0 would end all ranks
-            raise Invalid(f"the script of rank {self.rank} has ended after SIGTERM, so the training does not count as finished")
+        if (
+            replica.lead("the signal", lambda: self.stop_signal.has_come) and not self.is_finished
+        ):  # exit code 0 would end all ranks
+            raise Invalid(
+                f"the script of rank {self.rank} has ended after SIGTERM, so the training does not count as finished"
+            )
         self._learner.merge_at_exit()
         self._leave()
         self._learner.coordinator.close()

@@ -47,7 +47,7 @@ class FirstOffer:
         except OSError:
             return False
         for fragment, values in self._fragments.read_each():
-            self._first[fragment.start:fragment.start + len(values)] = values
+            self._first[fragment.start : fragment.start + len(values)] = values
         return True
 
     def wait(self, seconds: float | None = None) -> bool:
@@ -59,7 +59,7 @@ class FirstOffer:
         if self._first is None or not self.wait(0):
             return
         for fragment in self._fragments.trained:
-            first = self._first[fragment.start:fragment.start + len(fragment.base)]
+            first = self._first[fragment.start : fragment.start + len(fragment.base)]
             self._fragments.apply(fragment, self._fragments.lend(fragment).copy_(first))
         self._fragments.background.wait()
         self._calls, self._first = (), None

@@ -25,8 +25,12 @@ _NAME = "first step"
 def _mark(tensors: Iterable[torch.Tensor]) -> int:
     """Returns 0 if the values tell nothing about a batch: all are zero, or some are not finite."""
     values = [as_real(one._values() if one.is_sparse else one.detach()) for one in tensors]
-    sums = [one.new_zeros((), dtype=torch.float32) for one in values]  # a sample may miss the few rows that a batch changes
-    for total, one in zip(sums, values):  # a new result between two conversions would keep malloc from reusing their memory
+    sums = [
+        one.new_zeros((), dtype=torch.float32) for one in values
+    ]  # a sample may miss the few rows that a batch changes
+    for total, one in zip(
+        sums, values
+    ):  # a new result between two conversions would keep malloc from reusing their memory
         total += one.sum(dtype=torch.float32)
     table = sample([*values, *sums])
     return zlib.crc32(table.numpy().tobytes()) if table.any() and table.isfinite().all() else 0
@@ -59,8 +63,10 @@ class FirstStep:
     def _list_gradients(self) -> list[torch.Tensor]:
         """Includes the state of the optimizers, because the script may have cleared the gradients."""
         states = [state for optimizer in self._holders.optimizers for state in getattr(optimizer, "state", {}).values()]
-        values = [*(one.grad for one in self._list_weights()),
-                  *(value for state in states if isinstance(state, dict) for value in state.values())]
+        values = [
+            *(one.grad for one in self._list_weights()),
+            *(value for state in states if isinstance(state, dict) for value in state.values()),
+        ]
         return [one for one in values if isinstance(one, torch.Tensor) and one.dim() and one.is_floating_point()]
 
     def before_batch(self) -> None:
@@ -82,11 +88,17 @@ class FirstStep:
         is_done, self._is_done = self._is_done, True
         if is_done or replica.process:
             return
-        first = torch.tensor([divmod(number, 2**16) for number in (group.rank, *marks)], dtype=torch.float32, device="cpu")
+        first = torch.tensor(
+            [divmod(number, 2**16) for number in (group.rank, *marks)], dtype=torch.float32, device="cpu"
+        )
         with suppress(Error):  # the next merge meets the same failure, and handles it
             group.base(first, name=_NAME, timeline=self._timeline())
         group.release_base(_NAME)
         rank, *others = (int(high) * 2**16 + int(low) for high, low in first.tolist())
         if rank != group.rank and any(mark == other != 0 for mark, other in zip(marks, others)):
-            log.warning("ranks %d and %d train on the same batches: draw them with the generators of torch, numpy or random, "
-                        "or give the script's generator a seed that depends on run.rank and run.attempt", rank, group.rank)
+            log.warning(
+                "ranks %d and %d train on the same batches: draw them with the generators of torch, numpy or random, "
+                "or give the script's generator a seed that depends on run.rank and run.attempt",
+                rank,
+                group.rank,
+            )

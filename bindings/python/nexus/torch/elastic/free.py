@@ -30,11 +30,19 @@ def _has_note_after(number: int, status: Status) -> bool:
 class FreePasses:
     """read_variables: returns those of the script, for a note. on_repeated: as for a :class:`Pass`."""
 
-    def __init__(self, member: Member, first: FirstStep, read_variables: Callable[[], SavedVariables], on_repeated: Callable[[Note], None]):
+    def __init__(
+        self,
+        member: Member,
+        first: FirstStep,
+        read_variables: Callable[[], SavedVariables],
+        on_repeated: Callable[[Note], None],
+    ):
         self._member, self._learner, self._tally, self._rates = member, member.learner, member.tally, member.rates
         self._first, self._read_variables, self._on_repeated = first, read_variables, on_repeated
         self.number = self._timeline = 0
-        self._given = self._skipped = self._first_batch = 0  # batches of the pass; those to leave out; a checksum of the first
+        self._given = self._skipped = self._first_batch = (
+            0  # batches of the pass; those to leave out; a checksum of the first
+        )
         self.has_begun = self.is_in_pass = False  # the loop has made a step: ever, and in the present iteration
         self._follows = False  # the loop and its schedulers count the steps of all ranks
         self._due = 0.0  # the next note
@@ -85,12 +93,20 @@ class FreePasses:
         note, rank = self._learner.note, self._member.rank
         if self._claims or not note:
             return False
-        if note.claims is None and not (note.number == self.number and note.rank != rank and note.order == self._first_batch != 0):
+        if note.claims is None and not (
+            note.number == self.number and note.rank != rank and note.order == self._first_batch != 0
+        ):
             return False
         if note.claims is None or self._member.returning:
-            log.info("the ranks share the stream: each reads all of it, and the schedulers count the batches of all. Those "
-                     "that a lost rank has not merged are not trained again")
-        self._claims, self._follows, self._unclaimed = Claims(self._member, self.number, self._write_claims), True, self._read - 1
+            log.info(
+                "the ranks share the stream: each reads all of it, and the schedulers count the batches of all. Those "
+                "that a lost rank has not merged are not trained again"
+            )
+        self._claims, self._follows, self._unclaimed = (
+            Claims(self._member, self.number, self._write_claims),
+            True,
+            self._read - 1,
+        )
         return True
 
     def _continue_at(self, note: Note | None, is_first: bool) -> None:
@@ -100,23 +116,37 @@ class FreePasses:
         if note:
             self._member.take_rates(note)
             if arrives and not self._claims and note.rank == self._member.rank and note.order == self._first_batch != 0:
-                self._skipped = max(note.given - self._given, 0)  # the stream repeats what an earlier attempt has trained
+                self._skipped = max(
+                    note.given - self._given, 0
+                )  # the stream repeats what an earlier attempt has trained
             self._tally.set_steps(note.steps)
             self._given = max(self._given, note.given)
         self._member.arrive(note if arrives else None)
         if self._follows:
-            self._rates.follow(note.progress if note else self._learner.status.progress if is_first else self._rates.position)
+            self._rates.follow(
+                note.progress if note else self._learner.status.progress if is_first else self._rates.position
+            )
 
     def _write_note(self, given: int, claims: dict[int, int] | None, ended: bool = False) -> None:
         learner, self._due = self._learner, time.monotonic() + _NOTE_S
         progress = self._rates.position if self._follows and self._rates.schedulers else learner.status.progress
-        note = self._member.make_note(self.number, progress, ended=ended, variables=self._read_variables(), order=self._first_batch,
-                                      given=given, rank=self._member.rank, claims=claims)
+        note = self._member.make_note(
+            self.number,
+            progress,
+            ended=ended,
+            variables=self._read_variables(),
+            order=self._first_batch,
+            given=given,
+            rank=self._member.rank,
+            claims=claims,
+        )
         learner.coordinator.begin_pass(learner.status.note_pass + 1, 0, note.encode())
 
     def _write_claims(self, given: int, claims: dict[int, int] | None, ended: bool = False) -> None:
         self._write_note(given, claims, ended)
-        self._learner.wait_until(partial(_has_note_after, self._learner.status.note_pass), "the coordinator has not taken a note")
+        self._learner.wait_until(
+            partial(_has_note_after, self._learner.status.note_pass), "the coordinator has not taken a note"
+        )
         self._learner.require_timeline(self._timeline)
 
     def before_step(self, has_loader: bool) -> None:

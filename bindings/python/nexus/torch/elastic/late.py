@@ -54,7 +54,13 @@ class Late:
     """sums: of the values that the script has made. main: the fragments of the trained parameters."""
 
     def __init__(self, group: Group, coordinator: Coordinator, tensors: Tensors, sums: dict[str, int], main: Fragments):
-        self._group, self._coordinator, self._tensors, self._sums, self._main = group, coordinator, tensors, dict(sums), main
+        self._group, self._coordinator, self._tensors, self._sums, self._main = (
+            group,
+            coordinator,
+            tensors,
+            dict(sums),
+            main,
+        )
         self._rows: dict[str, _Row] = {}
         self._lots: dict[int, Fragments] = {}
         self._table = torch.zeros(len(sums), 3, dtype=torch.float32, device="cpu")
@@ -105,10 +111,16 @@ class Late:
 
     def _add(self, names: Iterable[str], has_thawed: bool) -> None:
         """Gives parameters a lot."""
-        while missing := [name for name in names if not self._rows[name].lot or self._rows[name].has_thawed < has_thawed]:
+        while missing := [
+            name for name in names if not self._rows[name].lot or self._rows[name].has_thawed < has_thawed
+        ]:
             self._changes += 1
-            self._rows.update({name: replace(self._rows[name], lot=self._rows[name].lot or self._changes, has_thawed=has_thawed)
-                               for name in missing})
+            self._rows.update(
+                {
+                    name: replace(self._rows[name], lot=self._rows[name].lot or self._changes, has_thawed=has_thawed)
+                    for name in missing
+                }
+            )
             self._read()
 
     # ---- the lots ----
@@ -141,8 +153,10 @@ class Late:
     def _give_up(self, names: list[str]) -> None:
         if any(self._rows[name].has_thawed for name in names):
             raise NotFound(f"the aggregators have lost {name_some(names)}")
-        text = (f"the script of rank {self._group.rank} has made other values for the frozen {name_some(names)} than the training "
-                "had, and no rank has those any more")
+        text = (
+            f"the script of rank {self._group.rank} has made other values for the frozen {name_some(names)} than the training "
+            "had, and no rank has those any more"
+        )
         if 2 * count_elements(self._tensors.select_frozen(names)) > count_elements(self._tensors.frozen):
             raise Refusal(f"{text}: {SEED}")
         log.warning("%s. If the model uses them, it has changed: %s", text, SEED)
@@ -152,7 +166,9 @@ class Late:
         for number in sorted({row.lot for row in self._rows.values()} - {0, *self._lots}):
             names = self._list(number)
             lot = Fragments(self._tensors.select_frozen(names), {}, f"late {number}", self._main)
-            lacks = is_entering and any(self._rows[name].has_thawed or self._rows[name].checksum != self._sums[name] for name in names)
+            lacks = is_entering and any(
+                self._rows[name].has_thawed or self._rows[name].checksum != self._sums[name] for name in names
+            )
             if saved and number in saved:
                 lot.base.copy_(saved[number])
             elif lacks and (saved is not None or not self._await(lot, names)):
@@ -198,7 +214,11 @@ class Late:
         return self._lots
 
     def describe(self) -> SavedLots:
-        return SavedLots([astuple(row) for row in self._rows.values()], self._changes, {number: lot.base for number, lot in self._lots.items()})
+        return SavedLots(
+            [astuple(row) for row in self._rows.values()],
+            self._changes,
+            {number: lot.base for number, lot in self._lots.items()},
+        )
 
     def abandon(self) -> None:
         """Ends the calls of a timeline that is over."""

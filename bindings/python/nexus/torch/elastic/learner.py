@@ -16,8 +16,18 @@ from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, Error, Invalid, NoAggregators, NotFound, Unavailable
 from nexus.group import Group
 from nexus.torch.core.exchange import Layout, LinkWatch, Wishes, advice, copies, count_elements
-from nexus.torch.core.model import (UNDONE, Loads, Tensors, Undoing, Writes, as_real, differ, explain_drift, same_model,
-                                    sample)
+from nexus.torch.core.model import (
+    UNDONE,
+    Loads,
+    Tensors,
+    Undoing,
+    Writes,
+    as_real,
+    differ,
+    explain_drift,
+    same_model,
+    sample,
+)
 from nexus.torch.core.rank import RESUMED, Refusal, activity, job_ends, log, replica
 from nexus.torch.core.rank.ending import has_failed
 from nexus.torch.core.rank.last_model import SAVE_ERRORS
@@ -101,13 +111,20 @@ class Learner:
         frozen, sums = self._tensors.describe_frozen()
         model = _hash([*facts, agree_on_checksum(self._group, frozen) if sums else frozen])
         try:
-            coordinator = Coordinator(self._group, model=model, seed=self._owner.seed, fragments=len(layout.fragments.trained),
-                                      width=replica.size)
+            coordinator = Coordinator(
+                self._group,
+                model=model,
+                seed=self._owner.seed,
+                fragments=len(layout.fragments.trained),
+                width=replica.size,
+            )
         except NoAggregators:
             raise
         except Invalid as error:
-            raise Invalid(f"{error}. Compare the sizes and types of the tensors on the ranks. If parameters are frozen, "
-                          "call torch.manual_seed before the model is made") from None
+            raise Invalid(
+                f"{error}. Compare the sizes and types of the tensors on the ranks. If parameters are frozen, "
+                "call torch.manual_seed before the model is made"
+            ) from None
         late = Late(self._group, coordinator, self._tensors, sums, layout.fragments)
         # With ``every`` the ranks do not wait, and exchange as often as the link permits.
         watch = LinkWatch(Wishes(), lambda: self._pace.situation if self.status.is_leader else None)
@@ -169,7 +186,10 @@ class Learner:
             self._enter_again()
             return self.update()
         if self._note_of != (status.timeline, status.note_pass):
-            self._note_of, self.note = (status.timeline, status.note_pass), Note.decode(status.note) if status.note else None
+            self._note_of, self.note = (
+                (status.timeline, status.note_pass),
+                Note.decode(status.note) if status.note else None,
+            )
         return status
 
     def _enter_again(self) -> None:
@@ -183,8 +203,10 @@ class Learner:
         """Raises :class:`Unavailable` if there is a newer one. The script cannot go back, but the next attempt can."""
         if self.timeline != timeline:
             self.is_finished = True
-            raise Unavailable(f"the group has returned to a checkpoint, and the script of rank {self._group.rank} is further: "
-                              "the rank must start again")
+            raise Unavailable(
+                f"the group has returned to a checkpoint, and the script of rank {self._group.rank} is further: "
+                "the rank must start again"
+            )
 
     @activity.exchanging
     def wait_until(self, condition: Callable[[Status], bool], reason: str) -> None:
@@ -216,9 +238,12 @@ class Learner:
     def read_state(self) -> Held:
         """Returns what checkpoints have beside the model. Schedulers travel in notes, because each rank takes them at each pass."""
         named, self._tensors.joined = self._holders.named, self._merger.joined
-        return Held(named={name: saved for name, saved in named.read().items() if not has_only_schedulers(named.values[name])},
-                    untrained=self._holders.untrained.read(), settings=self._holders.settings,
-                    optimizers=self._holders.read_common_optimizers() if self._is_last else None)
+        return Held(
+            named={name: saved for name, saved in named.read().items() if not has_only_schedulers(named.values[name])},
+            untrained=self._holders.untrained.read(),
+            settings=self._holders.settings,
+            optimizers=self._holders.read_common_optimizers() if self._is_last else None,
+        )
 
     @property
     def has_loaded(self) -> bool:
@@ -239,8 +264,12 @@ class Learner:
         if not is_fixed(stored):
             return Checkpoint.from_dict(stored).state
         saved = FixedCheckpoint.from_dict(stored).state
-        return Held(saved.holders[:len(self._holders.optimizers)],
-                    named=saved.named, untrained=saved.untrained, settings=saved.settings)
+        return Held(
+            saved.holders[: len(self._holders.optimizers)],
+            named=saved.named,
+            untrained=saved.untrained,
+            settings=saved.settings,
+        )
 
     def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
         if not self.timeline:
@@ -300,9 +329,11 @@ class Learner:
             self._loads.clear()  # it has loaded the same weights again
 
     def _refuse_weights(self) -> NoReturn:
-        self.refuse("the script has loaded or set weights during the training. With gang.elastic the aggregators have the "
-                    "model, and a rank that joins would not repeat the change: set weights before the first batch, and "
-                    "test other weights in a copy of the model; or remove gang.elastic")
+        self.refuse(
+            "the script has loaded or set weights during the training. With gang.elastic the aggregators have the "
+            "model, and a rank that joins would not repeat the change: set weights before the first batch, and "
+            "test other weights in a copy of the model; or remove gang.elastic"
+        )
 
     # ---- rounds ----
 
@@ -466,8 +497,10 @@ class Learner:
         if self._lags:
             self._give_up_batches()
         if self.is_unmerged and not self.is_finished and not self._loads:
-            log.warning("the script has ended between two exchanges, so the model that it has saved lacks the last steps "
-                        "of other ranks: call run.merge() before the model is saved")
+            log.warning(
+                "the script has ended between two exchanges, so the model that it has saved lacks the last steps "
+                "of other ranks: call run.merge() before the model is saved"
+            )
             self.merge()
 
     def count_parameters(self) -> int:
@@ -475,6 +508,7 @@ class Learner:
 
     def _compare_frozen(self) -> None:
         """The aggregators keep the checksum of the first rank that ends."""
+
         def compare() -> None:
             own = self._tensors.describe_frozen()[0] % 2**24
             first = torch.tensor([own], dtype=torch.float32, device="cpu")
@@ -488,6 +522,7 @@ class Learner:
 
     def has_trained_unseen(self) -> bool:
         """Returns whether the weights have changed although the rank has never entered, and has loaded none."""
+
         def compare() -> bool:
             trained = list(self._tensors.trained.values())
             rows = zip(self._made, sample(trained), trained)  # the script may have converted the model to 16 bits
@@ -509,6 +544,13 @@ class Learner:
             self._compare_frozen()
             self._is_last = True  # a job may train on from the final model
             self._timeline.finish(status)
-        log.info("the group has trained %d batches, and rank %d has trained %d since it started. %d batches were trained "
-                 "twice, and %d were dropped", status.progress, self._group.rank, self._trained, status.repeated, status.dropped)
+        log.info(
+            "the group has trained %d batches, and rank %d has trained %d since it started. %d batches were trained "
+            "twice, and %d were dropped",
+            status.progress,
+            self._group.rank,
+            self._trained,
+            status.repeated,
+            status.dropped,
+        )
         return has_model

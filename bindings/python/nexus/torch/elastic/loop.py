@@ -26,8 +26,10 @@ class Epochs(Loop, EpochsAlone):
             self._first = self._first or self._driver.make_first_step()
         data = loaders.as_loader(data)
         if (batches := self._driver.prepare(division.borrow(data) if loaders.can_divide(data) else data)) is None:
-            raise Refusal("with gang.elastic the ranks must know where a stream ends: give its dataset a length, or read it "
-                          "in a loop over run.batches(count)")
+            raise Refusal(
+                "with gang.elastic the ranks must know where a stream ends: give its dataset a length, or read it "
+                "in a loop over run.batches(count)"
+            )
         return batches, len(batches)
 
     def start(self) -> None:

@@ -25,8 +25,17 @@ class Member:
     on_arrival: is called first, with the note whose state the script gets.
     """
 
-    def __init__(self, learner: Learner, tally: Tally, rates: Rates, holders: Holders, rank: int, is_restarted: bool,
-                 on_arrival: Callable[[Note | None], None], revision: Revision):
+    def __init__(
+        self,
+        learner: Learner,
+        tally: Tally,
+        rates: Rates,
+        holders: Holders,
+        rank: int,
+        is_restarted: bool,
+        on_arrival: Callable[[Note | None], None],
+        revision: Revision,
+    ):
         self.learner, self.tally, self.rates, self.holders, self.rank = learner, tally, rates, holders, rank
         self.returning, self.replayed = is_restarted or learner.status.note_pass > 0, 0
         self._on_arrival, self._revision = on_arrival, revision
@@ -34,11 +43,23 @@ class Member:
 
     def make_note(self, number: int, progress: int, **fields: Any) -> Note:
         held = self.learner.read_state()
-        small = {name: saved for name, saved in held.named.items()
-                 if count_bytes(saved) <= _NOTED_BYTES_MAX and not any(map(shards.is_distributed, flatten(saved)))}
-        return Note(number, progress, self.tally.steps, self.rates.read(), named=small, unsaved=self.holders.find_unsaved(),
-                    thawed=self.holders.read_thawed(), has_more=len(small) < len(held.named) or bool(held.untrained),
-                    settings=self.holders.settings, **fields)
+        small = {
+            name: saved
+            for name, saved in held.named.items()
+            if count_bytes(saved) <= _NOTED_BYTES_MAX and not any(map(shards.is_distributed, flatten(saved)))
+        }
+        return Note(
+            number,
+            progress,
+            self.tally.steps,
+            self.rates.read(),
+            named=small,
+            unsaved=self.holders.find_unsaved(),
+            thawed=self.holders.read_thawed(),
+            has_more=len(small) < len(held.named) or bool(held.untrained),
+            settings=self.holders.settings,
+            **fields,
+        )
 
     def take_rates(self, note: Note) -> None:
         """Those in the note of a former job get the changes of the script."""
@@ -82,8 +103,17 @@ class Member:
         if has_optimizers and self._revision.write_optimizers(held, bool(note.thawed)):
             self.rates.end_warm_up()
         if self.learner.status.progress:
-            tell_restored(self.rank, replace(held, kinds=[type(one).__name__ for one in self.rates.schedulers],
-                                             unsaved=[*note.unsaved, *["the objects of also"] * bool(self.holders.also)]), has_generators=False)
+            tell_restored(
+                self.rank,
+                replace(
+                    held,
+                    kinds=[type(one).__name__ for one in self.rates.schedulers],
+                    unsaved=[*note.unsaved, *["the objects of also"] * bool(self.holders.also)],
+                ),
+                has_generators=False,
+            )
             if note.has_more and not self._fetched[0]:
-                log.warning("the group has no checkpoint yet, so rank %d has not got the large parts of its state", self.rank)
+                log.warning(
+                    "the group has no checkpoint yet, so rank %d has not got the large parts of its state", self.rank
+                )
         self._fetched = []

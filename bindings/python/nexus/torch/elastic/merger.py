@@ -48,8 +48,16 @@ class Merger:
     timeline: whose parameters the base has; 0: none. sends: how often each fragment was sent.
     """
 
-    def __init__(self, group: Group, coordinator: Coordinator, fragments: Fragments, late: Late, wishes: Wishes,
-                 watch: LinkWatch, offer: FirstOffer):
+    def __init__(
+        self,
+        group: Group,
+        coordinator: Coordinator,
+        fragments: Fragments,
+        late: Late,
+        wishes: Wishes,
+        watch: LinkWatch,
+        offer: FirstOffer,
+    ):
         self._late, self.thaw, self.follow_late = late, late.thaw, partial(late.follow, waits=True)
         self._group, self._coordinator, self._fragments = group, coordinator, fragments
         self._flights: list[_Flight] = []
@@ -98,10 +106,14 @@ class Merger:
         """Adds what this rank has measured. The quickest recent round has waited least for other ranks, and the first
         round opens connections."""
         self._rate = self._group.link_rate or self._rate
-        return replace(situation, elements=sum(len(lot.base) for lot in (self._fragments, *self._late.thawed)),
-                       step_seconds=policy.estimate_step(situation.step_seconds, self._steps), link_rate=self._rate,
-                       cores=len(os.sched_getaffinity(0)),
-                       exchange_seconds=min(self._seconds) * len(self.sends) if len(self._seconds) > 1 else 0.0)
+        return replace(
+            situation,
+            elements=sum(len(lot.base) for lot in (self._fragments, *self._late.thawed)),
+            step_seconds=policy.estimate_step(situation.step_seconds, self._steps),
+            link_rate=self._rate,
+            cores=len(os.sched_getaffinity(0)),
+            exchange_seconds=min(self._seconds) * len(self.sends) if len(self._seconds) > 1 else 0.0,
+        )
 
     def choose(self, situation: Situation) -> Choice:
         """Asks the policy. The next rounds get its codec. 2 bits stay: at each change of the codec, the aggregators
@@ -121,17 +133,30 @@ class Merger:
             parts = [(self._fragments, self._fragments.trained[round.fragment])]
             if round.fragment == len(self.sends) - 1:
                 parts.append((self._fragments, self._fragments.buffers))
-            parts += [(lot, fragment) for lot in self._late.thawed for fragment in lot.trained[round.fragment::len(self.sends)]]
-            pushes = [Push(owner, fragment, partial(self._check, fragment)) for owner, fragment in parts
-                      if len(fragment.base)]  # all parameters may have been frozen at the start
+            parts += [
+                (lot, fragment)
+                for lot in self._late.thawed
+                for fragment in lot.trained[round.fragment :: len(self.sends)]
+            ]
+            pushes = [
+                Push(owner, fragment, partial(self._check, fragment)) for owner, fragment in parts if len(fragment.base)
+            ]  # all parameters may have been frozen at the start
             weight, rule = self._coordinator.send(round), self._make_rule(round)
             self._flights.append(_Flight(round, rule, pushes))
             self.sends = [count + (number == round.fragment) for number, count in enumerate(self.sends)]
             # The coordinator knows how long a push takes only after the first one.
             grace = round.grace if self._seconds else max(round.grace, min(self._slow_seconds, _FIRST_GRACE_MAX_S))
             for push in pushes:
-                push.start(self._group, push.fragment.name, rule, 0 if is_empty else weight, timeline=self.timeline,
-                           round=round.number, grace=grace, expected=round.expected)
+                push.start(
+                    self._group,
+                    push.fragment.name,
+                    rule,
+                    0 if is_empty else weight,
+                    timeline=self.timeline,
+                    round=round.number,
+                    grace=grace,
+                    expected=round.expected,
+                )
 
     def _check(self, fragment: Fragment, sent: torch.Tensor) -> outliers.Jump | None:
         jump = outliers.check(self._fragments, fragment, sent, self._group.rank)
@@ -164,7 +189,9 @@ class Merger:
             self._flights.remove(flight)
             for push in flight.pushes:
                 push.fragments.apply(push.fragment, push.sent)
-            self._coordinator.sent(flight.round, not any(one.rejected for one in results), any(one.late for one in results))
+            self._coordinator.sent(
+                flight.round, not any(one.rejected for one in results), any(one.late for one in results)
+            )
 
     def wait(self) -> None:
         """Waits a moment for the oldest result."""

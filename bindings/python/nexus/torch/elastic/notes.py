@@ -45,8 +45,10 @@ class Note(Record):
             return replace(self, named={}, has_more=True).encode()
         if self.settings and self.settings.rates:
             return replace(self, settings=Settings(self.settings.job)).encode()
-        raise Refusal(f"the states of the schedulers take {len(data)} bytes, and the ranks of an elastic job share at most "
-                      f"{_BYTES_MAX}: compute the rates with a function instead of a table, or remove gang.elastic")
+        raise Refusal(
+            f"the states of the schedulers take {len(data)} bytes, and the ranks of an elastic job share at most "
+            f"{_BYTES_MAX}: compute the rates with a function instead of a table, or remove gang.elastic"
+        )
 
     @staticmethod
     def decode(data: bytes) -> Note:

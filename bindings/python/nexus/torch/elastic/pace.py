@@ -21,8 +21,15 @@ _UNKNOWN_STEP_S = 0.2
 class Pace:
     """The proposals of this rank. total: returns the batches of the whole training, if they are known."""
 
-    def __init__(self, wishes: Wishes, coordinator: Coordinator, merger: Merger, tally: Tally, holders: Holders,
-                 total: Callable[[], int | None]):
+    def __init__(
+        self,
+        wishes: Wishes,
+        coordinator: Coordinator,
+        merger: Merger,
+        tally: Tally,
+        holders: Holders,
+        total: Callable[[], int | None],
+    ):
         self._wishes, self._coordinator, self._merger = wishes, coordinator, merger
         self._tally, self._holders, self._total = tally, holders, total
         self._log = ChoiceLog(wishes)
@@ -54,12 +61,20 @@ class Pace:
     def _describe(self, status: Status) -> Situation:
         ranks = max(status.ranks, 1)
         processes = ranks * replica.size
-        return self._merger.add_costs(Situation(
-            ranks, 0, len(self._merger.sends), is_elastic=True,
-            steps=status.progress / processes, total=(self._total() or 0) / processes,
-            step_seconds=statistics.median(self._tally.seconds or [_UNKNOWN_STEP_S]),
-            rate_share=self._holders.read_rate_share(),
-            period=self._tally.period, inner_momentum=self._holders.momentum))
+        return self._merger.add_costs(
+            Situation(
+                ranks,
+                0,
+                len(self._merger.sends),
+                is_elastic=True,
+                steps=status.progress / processes,
+                total=(self._total() or 0) / processes,
+                step_seconds=statistics.median(self._tally.seconds or [_UNKNOWN_STEP_S]),
+                rate_share=self._holders.read_rate_share(),
+                period=self._tally.period,
+                inner_momentum=self._holders.momentum,
+            )
+        )
 
     def propose(self, status: Status) -> None:
         """Does that once in a cycle."""

@@ -27,8 +27,14 @@ class Pass:
     on_repeated: is called if the script has ended it on its way to where the group is.
     """
 
-    def __init__(self, member: Member, batches: Batches | StreamBatches, number: int, variables: SavedVariables | None = None,
-                 on_repeated: Callable[[Note], None] = lambda _: None):
+    def __init__(
+        self,
+        member: Member,
+        batches: Batches | StreamBatches,
+        number: int,
+        variables: SavedVariables | None = None,
+        on_repeated: Callable[[Note], None] = lambda _: None,
+    ):
         self._member, self._learner, self._tally, self._rates = member, member.learner, member.tally, member.rates
         self._batches, self.number, self._variables, self._on_repeated = batches, number, variables, on_repeated
         self._leases = Leases(member.learner.coordinator, number, self._skip)
@@ -64,7 +70,11 @@ class Pass:
                 learner.require_timeline(0)
             self._timeline = learner.timeline
             changed, batches.seed = changed or batches.seed != status.seed, status.seed
-            self._leases, self._done, self._is_settled = Leases(learner.coordinator, self.number, self._skip), set(), False
+            self._leases, self._done, self._is_settled = (
+                Leases(learner.coordinator, self.number, self._skip),
+                set(),
+                False,
+            )
             if status.note_pass <= self.number:
                 self._begin()
         self.origin = self.number * len(batches)
@@ -79,15 +89,30 @@ class Pass:
         if not self._own:
             self._rates.search()
             order = zlib.crc32(repr(batches.order(self.number)).encode())
-            if isinstance(batches, StreamBatches) and not self.number and len(set(replica.gather("the stream", order))) > 1:
-                log.warning("the processes of rank %d read different streams, so an epoch misses samples: give each process all "
-                            "the data, because Nexus divides it", self._member.rank)
-            self._own = self._member.make_note(self.number, learner.status.progress, variables=self._variables,
-                                          data=batches.identity, fingerprint=batches.fingerprint, order=order)
+            if (
+                isinstance(batches, StreamBatches)
+                and not self.number
+                and len(set(replica.gather("the stream", order))) > 1
+            ):
+                log.warning(
+                    "the processes of rank %d read different streams, so an epoch misses samples: give each process all "
+                    "the data, because Nexus divides it",
+                    self._member.rank,
+                )
+            self._own = self._member.make_note(
+                self.number,
+                learner.status.progress,
+                variables=self._variables,
+                data=batches.identity,
+                fingerprint=batches.fingerprint,
+                order=order,
+            )
         if not self.is_over:
             learner.catch_up()
             learner.coordinator.begin_pass(self.number, len(batches), self._own.encode())
-            learner.wait_until(lambda status: status.note_pass >= self.number, "the coordinator has not begun the epoch")
+            learner.wait_until(
+                lambda status: status.note_pass >= self.number, "the coordinator has not begun the epoch"
+            )
 
     def _compare_data(self, note: Note) -> None:
         learner, found = self._learner, self._batches.compare(note.data, note.fingerprint)
@@ -108,9 +133,12 @@ class Pass:
         self._member.take_rates(note)
         self._rates.follow(note.progress)
         if self._own and self._own.order != note.order != NO_ORDER and self.number < 2:
-            log.warning("the %s gives rank %d another order than other ranks, so an epoch repeats some samples and "
-                        "misses others: let it draw from the generators of torch, numpy or random, and not keep what it has shuffled",
-                        "sampler" if isinstance(self._batches, Batches) else "stream", self._member.rank)
+            log.warning(
+                "the %s gives rank %d another order than other ranks, so an epoch repeats some samples and "
+                "misses others: let it draw from the generators of torch, numpy or random, and not keep what it has shuffled",
+                "sampler" if isinstance(self._batches, Batches) else "stream",
+                self._member.rank,
+            )
 
     def keep(self, given: int, unchanged: bool) -> None:
         """The loop makes a step with the first batches of the order, for which it has no lease. The step counts if
@@ -132,7 +160,9 @@ class Pass:
         learner = self._learner
         while not self.is_over and not self._leases.fill():
             learner.report_trained()  # accumulated gradients: the pass cannot end without their batches
-            learner.wait_until(lambda _: self.is_over or self._leases.fill(), "other ranks have the last batches of the epoch")
+            learner.wait_until(
+                lambda _: self.is_over or self._leases.fill(), "other ranks have the last batches of the epoch"
+            )
             if self._timeline != learner.timeline:
                 self.open()
         return not self.is_over
@@ -149,7 +179,9 @@ class Pass:
                     self._end_batch()
                     if self.is_over or self._timeline != learner.timeline:
                         break
-                    self._leases.fill(batches.depth * replica.size)  # if the sampler has ended, the next one begins with enough
+                    self._leases.fill(
+                        batches.depth * replica.size
+                    )  # if the sampler has ended, the next one begins with enough
             if self._timeline != learner.timeline:
                 self.open()
         if not self._member.returning:
@@ -171,7 +203,12 @@ class Pass:
 
     def _needs_void(self) -> bool:
         """This rank may be the first in the next pass. Then its schedulers count, so it must know how they are called."""
-        return not self._steps or not self._member.returning and self._steps < _VOID_STEPS_MAX and not self._rates.knows_periods
+        return (
+            not self._steps
+            or not self._member.returning
+            and self._steps < _VOID_STEPS_MAX
+            and not self._rates.knows_periods
+        )
 
     def _settle(self) -> None:
         learner = self._learner
@@ -226,7 +263,7 @@ class Epoch(Pass):
     def next_step(self) -> list[Any]:
         """Returns the batches of the next step, or none if the epoch is over. The last step of the data may have fewer,
         but need not be the last one of this rank. Its batches are repeated, because frameworks count them."""
-        return (next(self._units, []) * self._size)[:self._size]
+        return (next(self._units, []) * self._size)[: self._size]
 
     def close(self, for_all: bool = True) -> None:
         """The model becomes the common one. for_all: the other ranks leave the epoch too."""

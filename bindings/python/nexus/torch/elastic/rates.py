@@ -42,7 +42,13 @@ class Rates:
     position: the progress that the schedulers have followed to. on_found: gets each scheduler.
     """
 
-    def __init__(self, holders: Holders, tally: Tally, progress: Callable[[], int], on_found: Callable[[Any], None] = lambda _: None):
+    def __init__(
+        self,
+        holders: Holders,
+        tally: Tally,
+        progress: Callable[[], int],
+        on_found: Callable[[Any], None] = lambda _: None,
+    ):
         self._holders, self._tally, self._progress, self._on_found = holders, tally, progress, on_found
         self._calls: WeakKeyDictionary[Any, _Calls] = WeakKeyDictionary()
         self._origin: int | None = None  # the progress at which this pass began; None: schedulers run as written
@@ -50,7 +56,9 @@ class Rates:
         self._disagreements = -1  # a rank that comes late has other values at first
         self._warm_steps: dict[int, int] = {}  # by optimizer
         self._told_total = 0
-        self._rates: list[tuple[Any, ...]] = []  # in the warm-up: optimizer, group, the rate of the script, the lower one
+        self._rates: list[
+            tuple[Any, ...]
+        ] = []  # in the warm-up: optimizer, group, the rate of the script, the lower one
         self.position = 0
 
     # ---- schedulers ----
@@ -62,8 +70,13 @@ class Rates:
     @property
     def total(self) -> int | None:
         """The batches of the whole training, if a scheduler that steps within passes tells them."""
-        return max(((last_step(scheduler) or 0) * (calls.period or 0) for scheduler, calls in self._calls.items()),
-                   default=0) or None
+        return (
+            max(
+                ((last_step(scheduler) or 0) * (calls.period or 0) for scheduler, calls in self._calls.items()),
+                default=0,
+            )
+            or None
+        )
 
     @property
     def knows_periods(self) -> bool:
@@ -86,7 +99,9 @@ class Rates:
         if calls.last is not None and calls.last < self._tally.batches:
             calls.gaps[self._tally.batches - calls.last] += 1
         progress = self._progress()
-        is_repeat = calls.last != self._tally.batches and progress == calls.progress  # of batches that were counted before
+        is_repeat = (
+            calls.last != self._tally.batches and progress == calls.progress
+        )  # of batches that were counted before
         calls.last, calls.progress = self._tally.batches, progress
         calls.own += not self._tally.is_void and not is_repeat
         self._advance(scheduler, calls, progress)
@@ -99,7 +114,9 @@ class Rates:
         try:
             while calls.done < target:
                 is_past_end = end is not None and getattr(scheduler, "last_epoch", 0) >= end
-                if is_past_end and (calls.done >= calls.own or hasattr(scheduler, "total_steps")):  # OneCycleLR would fail
+                if is_past_end and (
+                    calls.done >= calls.own or hasattr(scheduler, "total_steps")
+                ):  # OneCycleLR would fail
                     self._warn_of_end(scheduler, target - calls.done, end or 0)
                     break
                 scheduler.step()
@@ -110,8 +127,12 @@ class Rates:
     def _warn_of_end(self, scheduler: Any, beyond: int, end: int) -> None:
         if beyond > 10 + end // 10 and not self._has_warned:
             self._has_warned = True
-            log.warning("the ranks together have passed the %d steps of the %s. In an elastic job it must count the steps of "
-                        "all processes of all ranks, and a loop that ends after a number of steps must compare that with run.progress", end, type(scheduler).__name__)
+            log.warning(
+                "the ranks together have passed the %d steps of the %s. In an elastic job it must count the steps of "
+                "all processes of all ranks, and a loop that ends after a number of steps must compare that with run.progress",
+                end,
+                type(scheduler).__name__,
+            )
 
     def follow(self, origin: int) -> None:
         """A pass begins. origin: the progress to which the present state of the schedulers belongs."""
@@ -131,7 +152,11 @@ class Rates:
     def following(self) -> Iterator[None]:
         """Surrounds a step of a loop whose schedulers run as written. Takes back their steps, and makes those of the group."""
         before = self.read()
-        schedulers = [(one, state) for one, state in zip(self.schedulers, before.states) if self.follows(one) and not hasattr(one, "patience")]
+        schedulers = [
+            (one, state)
+            for one, state in zip(self.schedulers, before.states)
+            if self.follows(one) and not hasattr(one, "patience")
+        ]
         starts = [min(count_steps(state), (last_step(one) or 2**63) - 1) for one, state in schedulers]
         for (scheduler, state), start in zip(schedulers, starts):
             if start < count_steps(state):  # at its end, OneCycleLR refuses a step
@@ -163,20 +188,30 @@ class Rates:
         if kinds == state.kinds:
             self._compare_metrics(state.states)
         else:
-            log.warning("this rank has the schedulers %s, and another one has %s, so their learning rates may differ: "
-                        "make the schedulers before the training loop", kinds, state.kinds)
+            log.warning(
+                "this rank has the schedulers %s, and another one has %s, so their learning rates may differ: "
+                "make the schedulers before the training loop",
+                kinds,
+                state.kinds,
+            )
         write_rates(self._holders, state if kinds == state.kinds else SavedRates(state.groups))
 
     def _compare_metrics(self, states: list[dict[str, Any]]) -> None:
-        pairs = [(one.best, saved["best"]) for one, saved in zip(self.schedulers, states)
-                 if hasattr(one, "patience") and hasattr(one, "best") and "best" in saved]
+        pairs = [
+            (one.best, saved["best"])
+            for one, saved in zip(self.schedulers, states)
+            if hasattr(one, "patience") and hasattr(one, "best") and "best" in saved
+        ]
         others = [pair for pair in pairs if not math.isclose(*pair, rel_tol=0.01)]
         if others or self._disagreements < 0:
             self._disagreements += 1
             if self._disagreements == 2:
-                log.warning("the ranks give their scheduler different values, such as %.4g and %.4g, and the rate follows "
-                            "one of them. A rank trains only some batches of an epoch, so its sum divided by len(loader) "
-                            "depends on its speed: give the scheduler the result of a test of the model", *others[0])
+                log.warning(
+                    "the ranks give their scheduler different values, such as %.4g and %.4g, and the rate follows "
+                    "one of them. A rank trains only some batches of an epoch, so its sum divided by len(loader) "
+                    "depends on its speed: give the scheduler the result of a test of the model",
+                    *others[0],
+                )
 
     # ---- the warm-up ----
 

@@ -29,7 +29,10 @@ class StopSignal:
     def install(self) -> None:
         """Call it again if the script may have set a handler: its ``break`` after the signal must not end the pass."""
         present = signal.getsignal(signal.SIGTERM)
-        if present not in (signal.SIG_IGN, None, self._handle) and threading.current_thread() is threading.main_thread():
+        if (
+            present not in (signal.SIG_IGN, None, self._handle)
+            and threading.current_thread() is threading.main_thread()
+        ):
             self._former = signal.signal(signal.SIGTERM, self._handle)
 
     def leave_to_script(self) -> None:

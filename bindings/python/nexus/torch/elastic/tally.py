@@ -19,7 +19,10 @@ class Tally:
         self.steps_outside = 0  # steps without a batch, since the last batch
         self.has_batch = self.has_stepped = self.is_void = False  # the last two: the present batch
         self.seconds: deque[float] = deque(maxlen=15)  # of the last batches
-        self.period, self._unwritten = 1, 0  # the batches of the last step that has changed the weights, and those since
+        self.period, self._unwritten = (
+            1,
+            0,
+        )  # the batches of the last step that has changed the weights, and those since
         self._pending: list[Lease | None] = []  # batches whose gradients wait for a step
         self._began: float | None = None  # None: the rank has done other things since its last batch
 

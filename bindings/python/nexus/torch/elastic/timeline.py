@@ -67,8 +67,18 @@ class Waiting:
 class Timeline:
     """model: the hash that the coordinator has got. shapes: the same without the values of frozen parameters."""
 
-    def __init__(self, group: Group, coordinator: Coordinator, layout: Layout, late: Late, model: int, shapes: int,
-                 tensors: Tensors, source: Source, offer: FirstOffer):
+    def __init__(
+        self,
+        group: Group,
+        coordinator: Coordinator,
+        layout: Layout,
+        late: Late,
+        model: int,
+        shapes: int,
+        tensors: Tensors,
+        source: Source,
+        offer: FirstOffer,
+    ):
         self._source, self._late, self._shapes, self._tensors = source, late, shapes, tensors
         self._group, self._coordinator, self._fragments, self._model = group, coordinator, layout.fragments, model
         self._layout, self._offer = layout, offer
@@ -84,7 +94,12 @@ class Timeline:
         if not is_fixed(stored):
             return None
         saved = FixedCheckpoint.from_dict(stored).state
-        return Snapshot(position=saved.position, script=saved.script and SavedScript(), framework=saved.framework, schedule=saved.schedule)
+        return Snapshot(
+            position=saved.position,
+            script=saved.script and SavedScript(),
+            framework=saved.framework,
+            schedule=saved.schedule,
+        )
 
     def enter(self) -> int:
         """Fills the base. Returns the number of its timeline."""
@@ -120,9 +135,18 @@ class Timeline:
 
     def _start_trained(self, timeline: int, create: bool, known: first_model.Known | None) -> list[Call[int]]:
         """All fragments travel at once, so all aggregators send or receive."""
-        return [self._group.base(fragment.base, name=fragment.name, timeline=timeline, create=create, async_op=True,
-                                 known=known[fragment] if known else None)
-                for fragment in self._fragments.trained if len(fragment.base)]
+        return [
+            self._group.base(
+                fragment.base,
+                name=fragment.name,
+                timeline=timeline,
+                create=create,
+                async_op=True,
+                known=known[fragment] if known else None,
+            )
+            for fragment in self._fragments.trained
+            if len(fragment.base)
+        ]
 
     def _transfer_buffers(self, timeline: int, create: bool) -> None:
         buffers = self._fragments.buffers
@@ -164,9 +188,11 @@ class Timeline:
 
     def _check_entries(self) -> None:
         if self._layout.has_other_entries:
-            raise Refusal(f"rank {self._group.rank} has other values than the group in {self._layout.entries[0]} or a "
-                          "similar entry of state_dict, and only parameters and registered buffers are exchanged: register "
-                          "it as a buffer, or call torch.manual_seed before the model is made")
+            raise Refusal(
+                f"rank {self._group.rank} has other values than the group in {self._layout.entries[0]} or a "
+                "similar entry of state_dict, and only parameters and registered buffers are exchanged: register "
+                "it as a buffer, or call torch.manual_seed before the model is made"
+            )
 
     def _found(self) -> int:
         fragments = self._fragments
@@ -200,18 +226,30 @@ class Timeline:
         self._create(number, found.momentum)
         publish()
         # The number in the file's name also counts batches that were not merged.
-        log.warning("the training continues from the checkpoint after batch %d, which is %d s old; the group trains "
-                    "all later batches again", self._coordinator.status().progress, max(time.time() - found.time, 0))
+        log.warning(
+            "the training continues from the checkpoint after batch %d, which is %d s old; the group trains "
+            "all later batches again",
+            self._coordinator.status().progress,
+            max(time.time() - found.time, 0),
+        )
         return number
 
     def _continue_fixed(self, found: FixedCheckpoint, model: ByName | None) -> int:
         saved = found.state
         if model is None or not saved.schedule:
-            raise Refusal("the checkpoint is of a fixed job of release 0.3.0 or an earlier one: continue it with the ranks that it had")
+            raise Refusal(
+                "the checkpoint is of a fixed job of release 0.3.0 or an earlier one: continue it with the ranks that it had"
+            )
         note, units, done = self._source.convert(saved)
         self._fragments.fill(model)
-        number = self._coordinator.begin_timeline_at(saved.division[0] if saved.division else 0, note.number if units else 0, units, done,
-                                                     note.progress, note.encode())
+        number = self._coordinator.begin_timeline_at(
+            saved.division[0] if saved.division else 0,
+            note.number if units else 0,
+            units,
+            done,
+            note.progress,
+            note.encode(),
+        )
         self._create(number, found.momentum)
         self._late.enter(number, SavedLots())
         if thawed := [name for name in self._tensors.frozen if name in model]:

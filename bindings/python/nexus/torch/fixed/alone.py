@@ -37,7 +37,9 @@ class Alone(Exchange):
         return self._store.has_time_for_snapshot or self._wants_checkpoint
 
     def join(self, compare_models: Callable[[], None]) -> State:
-        trail, _ = checkpoints.prefer_newer(self._checkpoint, self._store, self._store.find_trail(), self._group, self._tensors)
+        trail, _ = checkpoints.prefer_newer(
+            self._checkpoint, self._store, self._store.find_trail(), self._group, self._tensors
+        )
         self.version = trail.first if trail else 0
         return self._store.read_snapshot(trail.first) if trail else {}
 
@@ -80,5 +82,7 @@ class Alone(Exchange):
         self._store.settle()
         at_exit = not threading.main_thread().is_alive()
         if self.version or at_exit:
-            self._checkpoint.write_final(self.version + at_exit, Checkpoint(read(), Result(), at_exit=at_exit or None).to_dict(), seconds=0)
+            self._checkpoint.write_final(
+                self.version + at_exit, Checkpoint(read(), Result(), at_exit=at_exit or None).to_dict(), seconds=0
+            )
         return True

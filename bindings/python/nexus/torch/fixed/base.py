@@ -63,7 +63,7 @@ class Base:
         """Returns the values of a fragment in a result from the disk, and frees those that were read before."""
         whole: torch.Tensor = result.buffers if fragment is self.fragments.buffers else result.base
         loading.release(whole)
-        return whole[fragment.start:fragment.start + len(fragment.base)]
+        return whole[fragment.start : fragment.start + len(fragment.base)]
 
     def load(self, result: Result) -> None:
         """Takes a result from the disk. The aggregators do not get it."""
@@ -94,9 +94,16 @@ class Base:
     def _start_reading(self, generation: int, create: bool, known: first_model.Known | None = None) -> list[Call[int]]:
         self.release()
         self.generation = generation
-        return [self._group.base(fragment.base, name=self._name(fragment), create=create, async_op=True,
-                                 known=known[fragment] if known else None)
-                for fragment in self.travelling]
+        return [
+            self._group.base(
+                fragment.base,
+                name=self._name(fragment),
+                create=create,
+                async_op=True,
+                known=known[fragment] if known else None,
+            )
+            for fragment in self.travelling
+        ]
 
     def _read_versions(self, generation: int, create: bool) -> dict[Fragment, int]:
         """The buffers are last, so no call is open if the aggregators refuse their size."""
@@ -166,4 +173,11 @@ class Base:
 
     def give_momentum(self, fragment: Fragment, whole: torch.Tensor | None, weight: float) -> None:
         """The buffers have none, but all fragments need the same version."""
-        momentum.give(self._group, self.fragments, fragment, self._name(fragment), None if fragment is self.fragments.buffers else whole, weight)
+        momentum.give(
+            self._group,
+            self.fragments,
+            fragment,
+            self._name(fragment),
+            None if fragment is self.fragments.buffers else whole,
+            weight,
+        )

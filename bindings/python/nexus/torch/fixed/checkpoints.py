@@ -36,7 +36,9 @@ class Checkpoint(RecordWithNotes):
     state: State  # a stored snapshot
     result: Result
     end: Notes | None = None  # in the final one: the note with which its rank has said that it has finished
-    at_exit: bool | None = None  # of a single rank. Its script may have given up within a batch, so a snapshot counts before it.
+    at_exit: bool | None = (
+        None  # of a single rank. Its script may have given up within a batch, so a snapshot counts before it.
+    )
     momentum: Any = None  # of the outer optimizer, if the job ends
     model: ByName | None = None  # of a single rank, if it is newer than the state. A restart does not use it.
     batches: int | None = None  # in that model
@@ -116,8 +118,12 @@ def take_final(checkpoint: GroupCheckpoint, store: Store, last: Notes, rank: int
 
 def tell_skipped(rank: int, batches: int) -> None:
     if batches > 0:
-        log.warning("rank %d continues at the position of another rank, so the model lacks up to %d batches of its share "
-                    "of the data", rank, batches)
+        log.warning(
+            "rank %d continues at the position of another rank, so the model lacks up to %d batches of its share "
+            "of the data",
+            rank,
+            batches,
+        )
 
 
 def adopt(store: Store, cycle: int, state: State, result: Result, rank: int | None) -> Trail:
@@ -126,7 +132,9 @@ def adopt(store: Store, cycle: int, state: State, result: Result, rank: int | No
         reseed(state, rank + cycle)
     store.clear()
     if not store.write_snapshot(cycle, lambda: state, result):
-        raise IoError(f"cannot write the state from which this rank continues into {store.folder}: free some space there")
+        raise IoError(
+            f"cannot write the state from which this rank continues into {store.folder}: free some space there"
+        )
     return Trail(cycle, cycle, 0.0)
 
 
@@ -139,8 +147,12 @@ def adopt_first_release(store: Store, group: Group, wishes: Wishes) -> None:
     result = Result()
     if group.world_size > 1:
         every, overlap = snapshot.pace or (wishes.every or STEADY_STEPS, wishes.overlap or 0)
-        choice = Choice(every, overlap, first_release.OUTER_LR if wishes.outer_lr is None else wishes.outer_lr,
-                        first_release.OUTER_MOMENTUM if wishes.outer_momentum is None else wishes.outer_momentum)
+        choice = Choice(
+            every,
+            overlap,
+            first_release.OUTER_LR if wishes.outer_lr is None else wishes.outer_lr,
+            first_release.OUTER_MOMENTUM if wishes.outer_momentum is None else wishes.outer_momentum,
+        )
         snapshot.pace = continue_pace(choice, snapshot.steps if snapshot.batches is None else snapshot.batches)
         snapshot.division = snapshot.division or (found.seed, False, 0)
         result = Result(found.base, found.buffers, momentum=found.momentum if found.cycle else None)
@@ -162,7 +174,9 @@ def _drop_unmerged_of_all(state: State, tensors: Tensors) -> None:
         one.update(snapshot.to_dict())
 
 
-def write_last(checkpoint: GroupCheckpoint, store: Store, tensors: Tensors, cycle: int = 0, result: Result | None = None) -> None:
+def write_last(
+    checkpoint: GroupCheckpoint, store: Store, tensors: Tensors, cycle: int = 0, result: Result | None = None
+) -> None:
     """The rank ends. Writes the newest result, which is this one or that in the log, with the newest snapshot.
     That snapshot may be older."""
     checkpoint.wait()
@@ -214,8 +228,10 @@ def _keep_frozen(found: Checkpoint, model: ByName, tensors: Tensors) -> None:
     others = [name for name in kept if sums[name] != former.sums[name]]
     if not others:
         return
-    log.info("the script has made other values for the frozen %s. The model gets the values of the checkpoint",
-             name_some(others))
+    log.info(
+        "the script has made other values for the frozen %s. The model gets the values of the checkpoint",
+        name_some(others),
+    )
     for one in list_processes(found.state):
         snapshot = Snapshot.from_dict(one)
         snapshot.given = [*snapshot.given, *others]
@@ -223,8 +239,14 @@ def _keep_frozen(found: Checkpoint, model: ByName, tensors: Tensors) -> None:
         one.update(snapshot.to_dict())
 
 
-def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None, group: Group, tensors: Tensors,
-                 fragments: Fragments | None = None) -> tuple[Trail | None, Any]:
+def prefer_newer(
+    checkpoint: GroupCheckpoint,
+    store: Store,
+    trail: Trail | None,
+    group: Group,
+    tensors: Tensors,
+    fragments: Fragments | None = None,
+) -> tuple[Trail | None, Any]:
     """Takes the checkpoint if it is newer than the files of this rank. Returns the trail, and its outer momentum or None."""
     cycle, found = _read_newest(checkpoint)
     if not found or trail and (trail.last >= cycle or found.at_exit):
@@ -238,14 +260,19 @@ def prefer_newer(checkpoint: GroupCheckpoint, store: Store, trail: Trail | None,
         found.state.update(snapshot.to_dict())
     if RESUMED and (model := read_model(checkpoint.path, tensors)) is None:
         if len((found.result.notes or Notes({})).ranks) != group.world_size * bool(fragments):
-            raise Refusal(f"the checkpoint of {RESUMED} is of release 0.3.0 or an earlier one: resume it with the ranks that it had")
+            raise Refusal(
+                f"the checkpoint of {RESUMED} is of release 0.3.0 or an earlier one: resume it with the ranks that it had"
+            )
     elif RESUMED and model and bool(fragments) != bool(found.result.size):
         _convert(found, model, tensors, fragments)
     if RESUMED and tensors.frozen:
         _keep_frozen(found, read_model(checkpoint.path, tensors, with_constants=True) or {}, tensors)
     log.info("rank %d has read the checkpoint of step %d", rank, snapshot.steps)
     if (checkpoint.has_newer_base or newer_model) and not rank:
-        log.warning("the model is newer than the rest of the checkpoint. The data, the schedulers and the optimizers "
-                    "continue at step %d, so the ranks repeat some steps", snapshot.steps)
+        log.warning(
+            "the model is newer than the rest of the checkpoint. The data, the schedulers and the optimizers "
+            "continue at step %d, so the ranks repeat some steps",
+            snapshot.steps,
+        )
     tell_skipped(rank, snapshot.since if rank else 0)
     return adopt(store, cycle, found.state, found.result, rank or None), found.momentum if RESUMED else None

@@ -15,8 +15,16 @@ from nexus.torch.core import driver, start
 from nexus.torch.core.data import Data, Position, Share, Stream, resize_data
 from nexus.torch.core.model import ByName, shards
 from nexus.torch.core.rank import RELEASE_0_4, RESUMED, activity, ending, log, replica, task_path
-from nexus.torch.core.state import (Holders, SavedData, Snapshot, State, generators, schedules, tell_restored,
-                                    write_gradients)
+from nexus.torch.core.state import (
+    Holders,
+    SavedData,
+    Snapshot,
+    State,
+    generators,
+    schedules,
+    tell_restored,
+    write_gradients,
+)
 from nexus.torch.core.state.revision import tell_of_early_end
 from nexus.torch.core.state.schedules import Resizing
 from nexus.torch.core.state.snapshots import Schedule, Settings
@@ -81,9 +89,17 @@ class Driver(driver.JobDriver):
             if saved.position:
                 before = Position(*saved.position)
                 after = before.resize(saved.schedule.width / self._width)
-                saved.position, saved.gradients, self._given = after.encode(), {}, (0, 0) if before.ended else (before.given, after.given)
-        self._data = Data(self.group, saved.division[0] if saved and saved.division else learner.exchange.seed, data,
-                          by_batch=not saved or saved.release >= RELEASE_0_4)
+                saved.position, saved.gradients, self._given = (
+                    after.encode(),
+                    {},
+                    (0, 0) if before.ended else (before.given, after.given),
+                )
+        self._data = Data(
+            self.group,
+            saved.division[0] if saved and saved.division else learner.exchange.seed,
+            data,
+            by_batch=not saved or saved.release >= RELEASE_0_4,
+        )
         self.saved = saved if learner.exchange.version else None  # otherwise the script reaches that state itself
         if self.attempt and not saved:
             log.warning("rank %d was restarted, but finds no saved state: it begins anew", self.rank)
@@ -91,7 +107,9 @@ class Driver(driver.JobDriver):
             log.info("rank %d continues at step 0", self.rank)
         if RESUMED:
             self.load_model()
-        ending.call_at_exit(self.group, lambda: self._end_script(self._finish_at_exit), lambda: bool(learner.since or self._has_stepped))
+        ending.call_at_exit(
+            self.group, lambda: self._end_script(self._finish_at_exit), lambda: bool(learner.since or self._has_stepped)
+        )
 
     def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
         super().attach(models, optimizers, total)
@@ -124,8 +142,15 @@ class Driver(driver.JobDriver):
             return
         ratio, steps, batches = former.width / self._width, saved.steps, (saved.batches or 0) + saved.since
         has_data = bool(saved.position) or saved.framework is not None
-        resizing = Resizing(self.holders, former, saved.position[0] if saved.position else 0,
-                            ratio if has_data else 1, self._total, ratio, self.revision.find_stretch(saved.settings))
+        resizing = Resizing(
+            self.holders,
+            former,
+            saved.position[0] if saved.position else 0,
+            ratio if has_data else 1,
+            self._total,
+            ratio,
+            self.revision.find_stretch(saved.settings),
+        )
         if saved.position:
             resizing.align(batches, *self._given)
         self._counts, self._scale = resizing.move_counts(), resizing.scale
@@ -135,9 +160,16 @@ class Driver(driver.JobDriver):
         for variables in [one.variables for one in (saved.script, saved.at_step) if one]:
             resizing.move_counters(variables, steps, batches)
         if not self.rank:
-            log.info("the number of processes was %d and is %d now, so its step %d counts as step %d%s", former.width, self._width, steps,
-                     saved.steps, ". A mean over this epoch may be wrong" * bool(self._given[0])
-                     + ". The rest of the epoch has another order" * (bool(self._given[0]) and 1 in (former.width, self._width)))
+            log.info(
+                "the number of processes was %d and is %d now, so its step %d counts as step %d%s",
+                former.width,
+                self._width,
+                steps,
+                saved.steps,
+                ". A mean over this epoch may be wrong" * bool(self._given[0])
+                + ". The rest of the epoch has another order"
+                * (bool(self._given[0]) and 1 in (former.width, self._width)),
+            )
 
     @property
     def version(self) -> int:
@@ -281,17 +313,26 @@ class Driver(driver.JobDriver):
 
     @activity.exchanging
     def save_state(self) -> None:
-        if not (self._accumulates and shards.is_in_use()):  # FSDP2 may keep accumulated gradients where nobody can read them
-            self._learner.save(True, is_first=not (self._has_saved or self.version or self.steps or self._learner.batches))
+        if not (
+            self._accumulates and shards.is_in_use()
+        ):  # FSDP2 may keep accumulated gradients where nobody can read them
+            self._learner.save(
+                True, is_first=not (self._has_saved or self.version or self.steps or self._learner.batches)
+            )
             self._has_saved = True
 
     def read_state(self) -> State:
         if self._inherited and self._inherited[0] == self.version:  # the next script continues where the former one was
             return self._inherited[1].to_dict()
         held = self.holders.read()
-        snapshot = Snapshot(**vars(replace(held, optimizers=None, found=None, also=None)), **vars(self._data.save()), steps=self.steps,
-                            holders=[*(held.optimizers or ()), *(held.found or ()), *(held.also or ())], generators=generators.get(),
-                            schedule=schedules.describe(self.holders, self._width, self._total))
+        snapshot = Snapshot(
+            **vars(replace(held, optimizers=None, found=None, also=None)),
+            **vars(self._data.save()),
+            steps=self.steps,
+            holders=[*(held.optimizers or ()), *(held.found or ()), *(held.also or ())],
+            generators=generators.get(),
+            schedule=schedules.describe(self.holders, self._width, self._total),
+        )
         self._learner.describe(snapshot)
         self.loop.describe(snapshot, self._learner.exchange.is_asked and not replica.process)
         return snapshot.to_dict()
@@ -305,8 +346,11 @@ class Driver(driver.JobDriver):
         """Gives the script a state. Only ``restore`` thaws parameters, because the script may still do that."""
         self._resize()
         self._learner.load_model(saved)
-        self.revision.write(saved.find_held(len(self.holders.optimizers), len(self.holders.also)),
-                            saved.schedule.rates if saved.schedule else None, self._counts)
+        self.revision.write(
+            saved.find_held(len(self.holders.optimizers), len(self.holders.also)),
+            saved.schedule.rates if saved.schedule else None,
+            self._counts,
+        )
         if self._inherited:  # the script may have changed the schedule
             saved = replace(saved, total=0.0, same_rates=False)
         if saved.gradients is not None or not self.loop.is_framework:
@@ -325,15 +369,19 @@ class Driver(driver.JobDriver):
         self.load(saved)
         self.saved = None
         log.info("rank %d continues at step %d", self.rank, self.steps)
-        tell_restored(self.rank, saved.find_held(len(self.holders.optimizers), len(self.holders.also)), has_generators=True)
+        tell_restored(
+            self.rank, saved.find_held(len(self.holders.optimizers), len(self.holders.also)), has_generators=True
+        )
 
     def drop_saved(self) -> None:
         """The restarted script has loaded a checkpoint of its own, which is newer than the saved state."""
         assert self.saved
         if self.world > 1:
             shutil.rmtree(task_path(self.group, "state"), ignore_errors=True)
-            raise Unavailable(f"the script of rank {self.rank} skips epochs that this rank would have to repeat. It starts again, "
-                              "and takes the state of another rank. To prevent that, remove the code that resumes")
+            raise Unavailable(
+                f"the script of rank {self.rank} skips epochs that this rank would have to repeat. It starts again, "
+                "and takes the state of another rank. To prevent that, remove the code that resumes"
+            )
         log.info("the script resumes by itself, so the state that Nexus has saved is not used")
         self._learner.load_counts(self.saved)
         self._steps, self.saved, self._inherited = self.saved.steps, None, None
@@ -377,10 +425,19 @@ class Driver(driver.JobDriver):
         learner.meet(self._has_stepped, may_differ=self.loop.is_framework and self.loop.has_passes)
         self._schedule.end()
         if has_unmerged and not version:
-            raise Invalid(f"the script has ended after {self.steps} steps, before the first exchange, so each rank "
-                          "has trained alone: call run.merge() before the model is saved")
+            raise Invalid(
+                f"the script has ended after {self.steps} steps, before the first exchange, so each rank "
+                "has trained alone: call run.merge() before the model is saved"
+            )
         if has_unmerged and not self.rank:
-            log.warning("the script has ended between two exchanges, so the last steps of the ranks were not merged: "
-                        "call run.merge() before the model is saved")
+            log.warning(
+                "the script has ended between two exchanges, so the last steps of the ranks were not merged: "
+                "call run.merge() before the model is saved"
+            )
         if not self.rank:
-            log.info("%d steps and %d exchanges, for which rank 0 waited %.1f s", self.steps, version, learner.exchange.waited_seconds)
+            log.info(
+                "%d steps and %d exchanges, for which rank 0 waited %.1f s",
+                self.steps,
+                version,
+                learner.exchange.waited_seconds,
+            )

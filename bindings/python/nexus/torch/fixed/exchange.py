@@ -84,8 +84,19 @@ Check = Callable[[dict[int, Signs]], None]
 
 
 #: Those of an exchange. All processes of a rank know them, and only the leader has the exchange itself.
-ATTRIBUTES = ("version", "seed", "is_common", "learned_the_same", "pace_state", "every", "waited_seconds",
-              "is_asked", "wants_state", "level", "skipped")
+ATTRIBUTES = (
+    "version",
+    "seed",
+    "is_common",
+    "learned_the_same",
+    "pace_state",
+    "every",
+    "waited_seconds",
+    "is_asked",
+    "wants_state",
+    "level",
+    "skipped",
+)
 
 
 class Exchange:

@@ -25,7 +25,10 @@ class Frozen:
     def equalize(self) -> None:
         """Gives all ranks the values of rank 0. Only the tensors that differ travel."""
         group = self._group
-        if not self.sums or len({row[0] for row in gather_durable(group, "frozen", [zlib.crc32(repr(self.sums).encode())])}) == 1:
+        if (
+            not self.sums
+            or len({row[0] for row in gather_durable(group, "frozen", [zlib.crc32(repr(self.sums).encode())])}) == 1
+        ):
             return
         rows = gather_durable(group, "each frozen", list(self.sums.values()))
         self.given = [name for name, sums in zip(self.sums, zip(*rows)) if len(set(sums)) > 1]
@@ -44,8 +47,13 @@ class Frozen:
         untrained.keep(self.given, saved.untrained)
         kept = {*self.given, *self._tensors.joined, *saved.untrained, *saved.own}
         if other := [name for name, total in saved.sums.items() if name not in kept and self.sums.get(name) != total]:
-            log.warning("rank %d was restarted, and its script has made other values for the frozen %s than the training had. If "
-                        "the model uses them, it has changed: %s", self._group.rank, name_some(other), SEED)
+            log.warning(
+                "rank %d was restarted, and its script has made other values for the frozen %s than the training had. If "
+                "the model uses them, it has changed: %s",
+                self._group.rank,
+                name_some(other),
+                SEED,
+            )
 
     def note_thawed(self, optimizers: Sequence[Any]) -> None:
         """Thawed parameters train on each rank alone, and join with the next exchange."""

@@ -23,7 +23,7 @@ _ANSWER_SECONDS = 20.0
 
 def _pieces(size: int) -> Iterator[memoryview]:
     buffer = memoryview(bytearray(min(size, _PIECE_BYTES)))
-    return (buffer[:size - start] for start in range(0, size, _PIECE_BYTES))
+    return (buffer[: size - start] for start in range(0, size, _PIECE_BYTES))
 
 
 def _number(value: int = 0) -> torch.Tensor:

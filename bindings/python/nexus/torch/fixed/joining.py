@@ -49,8 +49,16 @@ class Place:
 
 
 class Joining:
-    def __init__(self, group: Group, board: Board, base: Base, store: Store, checkpoint: GroupCheckpoint,
-                 codec: Callable[[Notes], str], tensors: Tensors):
+    def __init__(
+        self,
+        group: Group,
+        board: Board,
+        base: Base,
+        store: Store,
+        checkpoint: GroupCheckpoint,
+        codec: Callable[[Notes], str],
+        tensors: Tensors,
+    ):
         self._group, self._rank, self._codec, self._tensors = group, group.rank, codec, tensors
         self._board, self._base, self._store, self._checkpoint = board, base, store, checkpoint
         self._offers_blocks = Feature.KNOWN_BLOCKS in board.common.features
@@ -96,9 +104,11 @@ class Joining:
         self._trail = checkpoints.take_final(self._checkpoint, self._store, notes, self._rank, self._group.world_size)
         if place := self._find_end():
             return place
-        raise Refusal(f"rank {self._rank} was restarted after the end of the training, and has lost its state. The masters "
-                      "do not have the final model, and the log of rank 0 says why: use the outputs of the other ranks, or "
-                      "submit the job again")
+        raise Refusal(
+            f"rank {self._rank} was restarted after the end of the training, and has lost its state. The masters "
+            "do not have the final model, and the log of rank 0 says why: use the outputs of the other ranks, or "
+            "submit the job again"
+        )
 
     # ---- following ---------------------------------------------------------------------------------------
 
@@ -111,9 +121,12 @@ class Joining:
         if notes.first.level and not self._fits(self._store.read_result(trail.last).base, notes):
             return False
         if trail.seconds > patience_s() and not notes.is_end:
-            log.warning("rank %d would need %d s to repeat the steps since its snapshot, and the others would not wait "
-                        "that long: it asks for the state of another rank. A higher NEXUS_TIMEOUT prevents that",
-                        self._rank, trail.seconds)
+            log.warning(
+                "rank %d would need %d s to repeat the steps since its snapshot, and the others would not wait "
+                "that long: it asks for the state of another rank. A higher NEXUS_TIMEOUT prevents that",
+                self._rank,
+                trail.seconds,
+            )
             return False
         return True
 
@@ -139,8 +152,10 @@ class Joining:
         if not self._has_base or notes.first.grows:
             self._has_base = self._base.read(notes)
             if not self._has_base:
-                raise Corrupt(f"rank {self._rank} cannot read the parameters with which rank {notes.leader} trains: "
-                              "aggregators were lost while it started")
+                raise Corrupt(
+                    f"rank {self._rank} cannot read the parameters with which rank {notes.leader} trains: "
+                    "aggregators were lost while it started"
+                )
             self._sit_out(notes, self._base.merged)
         else:
             self._sit_out(notes, set())
@@ -163,17 +178,28 @@ class Joining:
 
     def _offer(self, lost: Notes) -> Note:
         if not self._rank or not any(note.has_state for note in lost.ranks.values()):
-            self._trail, self._momentum = checkpoints.prefer_newer(self._checkpoint, self._store, self._trail, self._group,
-                                                                   self._tensors, self._base.fragments)
+            self._trail, self._momentum = checkpoints.prefer_newer(
+                self._checkpoint, self._store, self._trail, self._group, self._tensors, self._base.fragments
+            )
         is_first, layout = not self._group.attempt and not self._restores, self._base.layout
-        note = Note(Kind.OFFER, generation=0 if is_first else int.from_bytes(os.urandom(4), "little"),
-                    seed=start.draw_order_seed(), checksum=layout.checksum)
+        note = Note(
+            Kind.OFFER,
+            generation=0 if is_first else int.from_bytes(os.urandom(4), "little"),
+            seed=start.draw_order_seed(),
+            checksum=layout.checksum,
+        )
         if not self._trail:
             return self._describe_first_model(note) if is_first else note
         checksum = self._load_own()
         has_momentum = self._find_momentum(self._store.read_result(self._trail.last)) is not None
-        return note._replace(has_state=True, cycle=self._trail.last, checksum=checksum, is_lean=layout.is_lean,
-                             level=layout.level, has_momentum=has_momentum)
+        return note._replace(
+            has_state=True,
+            cycle=self._trail.last,
+            checksum=checksum,
+            is_lean=layout.is_lean,
+            level=layout.level,
+            has_momentum=has_momentum,
+        )
 
     def _describe_first_model(self, offer: Note) -> Note:
         if not self._offers_blocks or not first_model.is_worth_comparing(self._base.travelling):
@@ -219,7 +245,9 @@ class Joining:
         if not self._has_base and self._restores >= _RESTORES_MAX:
             raise Corrupt(f"the aggregators have not got the parameters of rank {donor} in {self._restores} attempts")
         if self._has_base and not self._rank:
-            log.info("the ranks continue after exchange %d, with the parameters that rank %d has kept", best.cycle, donor)
+            log.info(
+                "the ranks continue after exchange %d, with the parameters that rank %d has kept", best.cycle, donor
+            )
         if self._has_base and follows:
             self._store.remember("generation", Mark(self._base.generation))
         return self._has_base and follows
@@ -250,8 +278,10 @@ class Joining:
         if len(models) > 1 or not said or not any(note.is_slow for note in offers.ranks.values()):
             return False
         if self._group.attempt and said != first_model.checksum(self._base.travelling):
-            raise Refusal(f"rank {self._rank} was restarted before its first step, and its script has made another "
-                          "model: call torch.manual_seed with a constant before the model is made")
+            raise Refusal(
+                f"rank {self._rank} was restarted before its first step, and its script has made another "
+                "model: call torch.manual_seed with a constant before the model is made"
+            )
         return True
 
     def _add_to_zeros(self, generation: int, donor: int, result: Result | None) -> dict[Fragment, int]:

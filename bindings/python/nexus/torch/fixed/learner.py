@@ -72,8 +72,12 @@ class Learner:
         self._tensors = Tensors.find(holders.models, group.world_size, options.buffers == "mean", holders.optimizers)
         copies.follow(self._tensors)
         self._state = JointState("state", owner.read_state)
-        self.exchange: Exchange = replica.mirror("exchange", lambda: _make_exchange(group, self._tensors, options),
-                                                 ATTRIBUTES, ("resume", "find", "save_last"))
+        self.exchange: Exchange = replica.mirror(
+            "exchange",
+            lambda: _make_exchange(group, self._tensors, options),
+            ATTRIBUTES,
+            ("resume", "find", "save_last"),
+        )
         self._frozen, self._checks = Frozen(group, self._tensors), Checks(group, holders)
         self._watch, self._undoing = Watch(holders.models, self._tensors.trained), Undoing(self._tensors.trained)
         self._last_step = LastStep(self._tensors.learned) if group.world_size == replica.size == 1 else None
@@ -95,7 +99,9 @@ class Learner:
         stored = select_own(self.exchange.join(compare))
         saved = Snapshot.from_dict(stored) if stored else None
         self._tensors.set_level(self.exchange.level)
-        if not self.exchange.level:  # otherwise ``load_model`` does that: a pass that is repeated may need the frozen values
+        if (
+            not self.exchange.level
+        ):  # otherwise ``load_model`` does that: a pass that is repeated may need the frozen values
             self.exchange.write_model()
         self._tensors.own_extra(saved.own if saved else ())
         self._holders.untrained.watch(self._tensors)
@@ -212,8 +218,11 @@ class Learner:
 
     def _find_total(self) -> float:
         """Returns the batches of the whole training, if a scheduler tells its length and has begun."""
-        ends = [(last, self.batches / scheduler.last_epoch) for scheduler in self._holders.schedulers
-                if (last := last_step(scheduler)) and 0 < getattr(scheduler, "last_epoch", 0) < last]
+        ends = [
+            (last, self.batches / scheduler.last_epoch)
+            for scheduler in self._holders.schedulers
+            if (last := last_step(scheduler)) and 0 < getattr(scheduler, "last_epoch", 0) < last
+        ]
         # Rounded, the batches of a scheduler's step are the same whether it has made its step for this batch or not.
         return max((float(last * (round(batches) or batches)) for last, batches in ends), default=0.0)
 
@@ -244,7 +253,11 @@ class Learner:
             self._tensors.set_level(cycle.level)
             self._watch.begin(False)
             if not self._group.rank:
-                log.info("parameters have thawed: from step %d the ranks exchange %d more tensors", self._owner.steps, len(self._tensors.joined))
+                log.info(
+                    "parameters have thawed: from step %d the ranks exchange %d more tensors",
+                    self._owner.steps,
+                    len(self._tensors.joined),
+                )
         self._watch.loads.clear()
         self.since, self._has_learned, self._travels = 0, False, True
 
@@ -266,8 +279,11 @@ class Learner:
         if exchange.learned_the_same and not self._has_warned:
             self._has_warned = True
             if not self._group.rank:
-                log.warning("all ranks have learned the same: they train on the same data. Give diloco the loader, or divide the data "
-                            "by run.rank and run.world%s", ": torch.distributed knows only the processes of one rank" * (replica.size > 1))
+                log.warning(
+                    "all ranks have learned the same: they train on the same data. Give diloco the loader, or divide the data "
+                    "by run.rank and run.world%s",
+                    ": torch.distributed knows only the processes of one rank" * (replica.size > 1),
+                )
 
     # ---- the state of this rank ----
 
@@ -276,7 +292,10 @@ class Learner:
         return {**self._tensors.own, **(self._tensors.exchanged if self.since or self._has_unsent else {})}
 
     def describe(self, snapshot: Snapshot) -> None:
-        snapshot.own, snapshot.has_unsent = {name: tensor.detach() for name, tensor in self.find_own().items()}, self._has_unsent
+        snapshot.own, snapshot.has_unsent = (
+            {name: tensor.detach() for name, tensor in self.find_own().items()},
+            self._has_unsent,
+        )
         snapshot.batches, snapshot.since, snapshot.total = self.batches, self.since, self._found_total
         snapshot.pace, snapshot.same_rates = self.exchange.pace_state, self._checks.same_rates
         snapshot.release = self._release
@@ -291,7 +310,9 @@ class Learner:
         if self._leaves and can_continue:
             self._last_model.offer()
         elif can_continue and not (self._group.rank or self._has_stopped or self._travels) and replica.has_to_stop():
-            self._has_stopped = self._is_saving = True  # a script that handles the signal itself may end before the next exchange
+            self._has_stopped = self._is_saving = (
+                True  # a script that handles the signal itself may end before the next exchange
+            )
             self.exchange.save_now(self._state.read)
             self._is_saving = False
 
@@ -348,6 +369,8 @@ class Learner:
         own = self._checks.make_signs(True, self._watch.present_mark() if self.has_loaded else 0)
         frozen = self._holders.untrained.list_changed() if self._group.world_size > 1 else []
         own.sketch = sketch(self._tensors.trained.values())
-        own.frozen = replica.lead("the frozen parameters", lambda: self._tensors.describe_frozen()[0] % 2**32 if frozen else 0)
+        own.frozen = replica.lead(
+            "the frozen parameters", lambda: self._tensors.describe_frozen()[0] % 2**32 if frozen else 0
+        )
         is_same = self.exchange.meet(own, bool(changed), check, self._state.read, is_merged or self.has_loaded)
         self._checks.check_end(replica.lead("the signs", lambda: said), is_same, changed, frozen, may_differ)

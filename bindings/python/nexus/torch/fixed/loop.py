@@ -38,7 +38,10 @@ class Framework(Loop):
         if is_resuming := self._driver.is_resuming:
             self._had_ended = bool(saved.ended) if self._had_ended is None else self._had_ended
             saved.ended = not self._driver.has_more_to_do(self._had_ended)
-        found = {**(saved.framework or {}), **{key: value for key in (*_FIELDS, "ended") if (value := getattr(saved, key)) is not None}}
+        found = {
+            **(saved.framework or {}),
+            **{key: value for key in (*_FIELDS, "ended") if (value := getattr(saved, key)) is not None},
+        }
         if is_resuming:
             found.update(resumed=True, reopened=self._had_ended and not saved.ended)
         if width := self._driver.former_width:
@@ -134,7 +137,9 @@ class Epochs(Loop, EpochsAlone):
         batches, _ = passes.open(lambda: iter(data), self._target)
         self._reach_target()
         position = passes.position
-        for _, batch in zip(range(position.given, length) if length and isinstance(data, repeat) else repeat(0), batches):
+        for _, batch in zip(
+            range(position.given, length) if length and isinstance(data, repeat) else repeat(0), batches
+        ):
             passes.begin_batch(position)
             driver.begin_step()
             steps = driver.steps

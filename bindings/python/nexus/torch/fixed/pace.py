@@ -79,8 +79,15 @@ class Pace:
 
     @property
     def state(self) -> dict[str, Any]:
-        return _SavedPace(_encode(self.choice), self.batches, self._times, self._recent, self._skipped,
-                          self._is_slow, (self._lag_steps, self._total, self._seen)).to_dict()
+        return _SavedPace(
+            _encode(self.choice),
+            self.batches,
+            self._times,
+            self._recent,
+            self._skipped,
+            self._is_slow,
+            (self._lag_steps, self._total, self._seen),
+        ).to_dict()
 
     @state.setter
     def state(self, state: dict[str, Any]) -> None:
@@ -153,11 +160,18 @@ class Pace:
         elif not first.release:
             exchange = min((note.exchange_seconds for note in said if note.is_slow), default=0.0)
         model = self._model()
-        return replace(model, fragments=first.fragments or model.fragments,
-                       steps=first.batches + notes.delay, total=first.total, epoch_end=first.epoch_end,
-                       step_seconds=step, exchange_seconds=exchange, cores=min(note.cores for note in said),
-                       link_rate=min((note.link_rate for note in said if note.link_rate), default=0),
-                       rate_share=max(note.rate_share for note in said) if first.release else 1)
+        return replace(
+            model,
+            fragments=first.fragments or model.fragments,
+            steps=first.batches + notes.delay,
+            total=first.total,
+            epoch_end=first.epoch_end,
+            step_seconds=step,
+            exchange_seconds=exchange,
+            cores=min(note.cores for note in said),
+            link_rate=min((note.link_rate for note in said if note.link_rate), default=0),
+            rate_share=max(note.rate_share for note in said) if first.release else 1,
+        )
 
     def _choose(self, situation: Situation, notes: Notes | None) -> Choice:
         """Notes in the form of 0.4.0 get the cycles of that release, also if they come from the log."""
@@ -196,7 +210,7 @@ class Pace:
         earliest = timing.overlap + 1 if timing.is_eager else 0
         self.choice = replace(choice, every=notes.delay + max(choice.every, earliest))
         self._times = self._add_times(notes)
-        self._recent = [*self._recent, max(notes.first.batches - self.batches, 0)][-policy.RECENT_CYCLES:]
+        self._recent = [*self._recent, max(notes.first.batches - self.batches, 0)][-policy.RECENT_CYCLES :]
         self._skipped = round(situation.total) - choice.last_steps + 1, round(situation.total) + choice.last_steps
         self._lag_steps, self._total = choice.lag_steps, situation.total
         self.batches, self._is_slow = notes.first.batches, notes.is_slow

@@ -68,14 +68,18 @@ class Store:
     def _warn(self, why: str) -> None:
         if why not in self._warned:
             self._warned.add(why)
-            log.warning("rank %d cannot keep all of its state: %s. If the rank fails, it may continue with the state of "
-                        "another one", self._rank, why)
+            log.warning(
+                "rank %d cannot keep all of its state: %s. If the rank fails, it may continue with the state of "
+                "another one",
+                self._rank,
+                why,
+            )
 
     def _warn_of(self, error: OSError) -> None:
         self._warn(f"{error.strerror or error} in {self.folder}")
 
     def _list(self, kind: str) -> list[int]:
-        numbers = (path.name[len(kind) + 1:] for path in self.folder.glob(f"{kind}-*"))
+        numbers = (path.name[len(kind) + 1 :] for path in self.folder.glob(f"{kind}-*"))
         return sorted(int(number) for number in numbers if number.isdecimal())
 
     def _write(self, name: str, state: State) -> bool:
@@ -190,11 +194,14 @@ class Store:
     @property
     def has_time_for_snapshot(self) -> bool:
         """It also has if the next result fills the log."""
-        return (self._snapshot_time.has_room or self._logged + self._result_size >= self._log_bytes) and self._flusher.is_idle
+        return (
+            self._snapshot_time.has_room or self._logged + self._result_size >= self._log_bytes
+        ) and self._flusher.is_idle
 
     def start_snapshot(self, cycle: int, read: Callable[[], State], result: Result) -> None:
         """Writes the state after a cycle, and its result if the log lacks that. Older files go when these are flushed.
         The state may change at once, the result after ``wait``. The background finishes a large file."""
+
         def write_result() -> None:
             if self._written == cycle or self._write(f"result-{cycle}", result.to_dict()):
                 self._written = cycle
@@ -208,8 +215,9 @@ class Store:
 
         def flush() -> None:
             with suppress(OSError):  # also if one is missing
-                flush_files(self.folder / f"snapshot-{cycle}", self.folder / f"result-{cycle}", self.folder,
-                            self.folder.parent)
+                flush_files(
+                    self.folder / f"snapshot-{cycle}", self.folder / f"result-{cycle}", self.folder, self.folder.parent
+                )
                 self._delete(cycle.__gt__)
 
         # The one before the first step is free, so another follows soon: a trainer that repeats its whole run would

@@ -52,7 +52,9 @@ _QUICK_COPY_S = 5.0  # GROUP_QUICK_MS of actors/chunks/worker/group_plan.h
 def _check(notes: Notes, check: Check) -> None:
     check(notes.signs)
     if len({(note.level, note.grows) for note in notes.training.values()}) > 1:
-        raise Refusal("the ranks have thawed parameters at different steps: let that depend only on the epoch or the step")
+        raise Refusal(
+            "the ranks have thawed parameters at different steps: let that depend only on the epoch or the step"
+        )
 
 
 class Streaming(Exchange):
@@ -99,8 +101,9 @@ class Streaming(Exchange):
         return self._base.layout.level
 
     def join(self, compare_models: Callable[[], None]) -> State:
-        joining = Joining(self._group, self._board, self._base, self._store, self._checkpoint, self._pace.find_codec,
-                          self._tensors)
+        joining = Joining(
+            self._group, self._board, self._base, self._store, self._checkpoint, self._pace.find_codec, self._tensors
+        )
         place = joining.find_place(compare_models)
         trail, notes = place.trail, place.notes
         self._link_rate = self._group.measure_link(4 * len(self._fragments.base))
@@ -135,8 +138,17 @@ class Streaming(Exchange):
     # ---- exchanges -------------------------------------------------------------------------------------
 
     def _note(self, kind: Kind, signs: Signs, **fields: Any) -> Note:
-        return Note(kind, rates=signs.rates, weights=signs.weights, cycle=self.version + 1, seed=self.seed,
-                    level=self.level, generation=self._base.generation, version=self._base.version, **fields)
+        return Note(
+            kind,
+            rates=signs.rates,
+            weights=signs.weights,
+            cycle=self.version + 1,
+            seed=self.seed,
+            level=self.level,
+            generation=self._base.generation,
+            version=self._base.version,
+            **fields,
+        )
 
     def _find_repeated(self) -> tuple[Notes | None, Result | None]:
         """Returns the notes of the next cycle if this rank has taken part in it before, and its result if the log has
@@ -160,8 +172,12 @@ class Streaming(Exchange):
         try:
             self._unsent = Unsent([Common(self._fragments, one, self._find_base(one)) for one in self._base.travelling])
         except OSError as error:  # the other ranks make no exchange here
-            log.warning("rank %d gives up its last %d batches, because it cannot keep them on its disk: %s",
-                        self._group.rank, batches, error.strerror or error)
+            log.warning(
+                "rank %d gives up its last %d batches, because it cannot keep them on its disk: %s",
+                self._group.rank,
+                batches,
+                error.strerror or error,
+            )
             self.write_model()
         if not self._group.rank:
             advice.tell_of_lag()
@@ -173,8 +189,9 @@ class Streaming(Exchange):
         self._unsent = None
 
     def _describe_model(self) -> Situation:
-        return Situation(self._group.world_size, len(self._fragments.base), len(self._fragments.trained),
-                         cores=self._cores)
+        return Situation(
+            self._group.world_size, len(self._fragments.base), len(self._fragments.trained), cores=self._cores
+        )
 
     def _count_delay(self, situation: Situation) -> int:
         """Returns the batches that this rank trains while the notes travel, and its share of the first model."""
@@ -186,17 +203,25 @@ class Streaming(Exchange):
     def _times_steps_first(self, cycle: Cycle, step_seconds: float) -> bool:
         if cycle.is_closing or not self._pace.may_delay:
             return False
-        situation = replace(self._describe_model(), link_rate=self._link_rate,
-                            step_seconds=policy.estimate_step(step_seconds, self._steps))
+        situation = replace(
+            self._describe_model(),
+            link_rate=self._link_rate,
+            step_seconds=policy.estimate_step(step_seconds, self._steps),
+        )
         return self._base.owes_first_model or not self.version and self._count_delay(situation) > 0
 
     def _describe_cycle(self, cycle: Cycle, step_seconds: float, delay: int = 0) -> Note:
         """delay: the batches since the exchange has begun."""
         self._link_rate = self._group.link_rate or self._link_rate
         batches = self._pace.batches + cycle.batches
-        situation = replace(self._describe_model(), steps=batches, total=cycle.total, link_rate=self._link_rate,
-                            step_seconds=step_seconds if delay else policy.estimate_step(step_seconds, self._steps),
-                            exchange_seconds=self._exchange_seconds)
+        situation = replace(
+            self._describe_model(),
+            steps=batches,
+            total=cycle.total,
+            link_rate=self._link_rate,
+            step_seconds=step_seconds if delay else policy.estimate_step(step_seconds, self._steps),
+            exchange_seconds=self._exchange_seconds,
+        )
         self._situation = None if self._group.rank else replace(situation, step_seconds=step_seconds)
         if self._pace.may_delay and not cycle.is_closing:
             delay += self._count_delay(situation)
@@ -205,14 +230,27 @@ class Streaming(Exchange):
         else:
             rate, momentum = self._pace.choose_first_step(replace(situation, steps=0), cycle.batches + delay)
         return self._note(
-            Kind.TRAINING, cycle.signs, has_time_for_snapshot=self._store.has_time_for_snapshot,
-            is_set=cycle.is_set, is_closing=cycle.is_closing, checksum=cycle.learned,
-            batches=batches, total=cycle.total, delay=delay,
+            Kind.TRAINING,
+            cycle.signs,
+            has_time_for_snapshot=self._store.has_time_for_snapshot,
+            is_set=cycle.is_set,
+            is_closing=cycle.is_closing,
+            checksum=cycle.learned,
+            batches=batches,
+            total=cycle.total,
+            delay=delay,
             epoch_end=batches + cycle.until_epoch_end if cycle.until_epoch_end else 0,
-            step_seconds=situation.step_seconds, exchange_seconds=self._pace.tell_seconds(situation),
-            is_slow=situation.is_slow and self._wishes.leave_cycle_open, link_rate=self._link_rate,
-            cores=self._cores, outer_lr=rate, outer_momentum=momentum, rate_share=cycle.rate_share,
-            fragments=situation.fragments, release=RELEASE_0_5)
+            step_seconds=situation.step_seconds,
+            exchange_seconds=self._pace.tell_seconds(situation),
+            is_slow=situation.is_slow and self._wishes.leave_cycle_open,
+            link_rate=self._link_rate,
+            cores=self._cores,
+            outer_lr=rate,
+            outer_momentum=momentum,
+            rate_share=cycle.rate_share,
+            fragments=situation.fragments,
+            release=RELEASE_0_5,
+        )
 
     def begin(self, cycle: Cycle, check: Check) -> None:
         step_seconds, self._cycle_seconds = self._clock.lap()
@@ -222,7 +260,9 @@ class Streaming(Exchange):
             self._cycle, self._check_notes, self._delay = cycle, lambda said: _check(said, check), 0
             notes, result = self._find_repeated()
             if notes and not notes.training:
-                raise Refusal(f"rank {self._group.rank} was restarted, and trains beyond the step at which it had ended")
+                raise Refusal(
+                    f"rank {self._group.rank} was restarted, and trains beyond the step at which it had ended"
+                )
             if not notes and cycle.level > self.level:
                 notes = self._grow(self._describe_cycle(cycle, step_seconds / cycle.batches), cycle.level, check)
             elif not notes and self._times_steps_first(cycle, step_seconds / cycle.batches):
@@ -244,13 +284,30 @@ class Streaming(Exchange):
         timing = Timing() if cycle.is_closing else self._pace.timing
         if self._pace.awaits_notes and not cycle.is_closing:
             timing = self._pace.find_timing(notes or self._board.wait())
-        return Window(self._base, self._group.rank, timing, self._pace.find_codec, notes or self._board,
-                      self._check_notes, self._base.merged if notes else (), result, watch=self._watch)
+        return Window(
+            self._base,
+            self._group.rank,
+            timing,
+            self._pace.find_codec,
+            notes or self._board,
+            self._check_notes,
+            self._base.merged if notes else (),
+            result,
+            watch=self._watch,
+        )
 
     def _grow(self, note: Note, level: int, check: Check) -> Notes:
         """Lets frozen parameters join. The new generation begins with the model of rank 0, and gets a plain mean."""
-        notes = self._board.say(note._replace(level=level, grows=True, is_lean=self._base.layout.is_lean, is_set=True,
-                                              version=0, generation=self._base.name_growth(level)))
+        notes = self._board.say(
+            note._replace(
+                level=level,
+                grows=True,
+                is_lean=self._base.layout.is_lean,
+                is_set=True,
+                version=0,
+                generation=self._base.name_growth(level),
+            )
+        )
         _check(notes, check)
         if not self._base.read(notes):
             raise Corrupt(f"rank {self._group.rank} cannot give the thawed parameters to the aggregators")
@@ -307,24 +364,37 @@ class Streaming(Exchange):
     def _find_parts(self, result: Result) -> Parts:
         """Returns nothing for a result of other fragments than the aggregators have now."""
         notes, fragments = result.notes, self._fragments
-        if not (notes and notes.is_cycle and notes.first.generation == self._base.generation) or \
-                (result.size, len(result.buffers)) != (len(fragments.base), len(fragments.buffers.base)):
+        if not (notes and notes.is_cycle and notes.first.generation == self._base.generation) or (
+            result.size,
+            len(result.buffers),
+        ) != (len(fragments.base), len(fragments.buffers.base)):
             return Parts()
         arrays = [(result.base, fragments.trained), (result.buffers, [fragments.buffers])]
-        return Parts([(array, self._base.count_by_name(ones)) for array, ones in arrays if len(array)],
-                     step=notes.first.version + bool(notes.training))
+        return Parts(
+            [(array, self._base.count_by_name(ones)) for array, ones in arrays if len(array)],
+            step=notes.first.version + bool(notes.training),
+        )
 
     # ---- the state of this rank --------------------------------------------------------------------------
 
     @property
     def is_asked(self) -> bool:
         notes = self._notes
-        helps = bool(notes.lost) and notes.is_cycle and notes.leader == self._group.rank and self.version >= self._live_cycle
+        helps = (
+            bool(notes.lost)
+            and notes.is_cycle
+            and notes.leader == self._group.rank
+            and self.version >= self._live_cycle
+        )
         return helps or self._ends
 
     @property
     def _wants_checkpoint(self) -> bool:
-        return not (self._group.rank or self._replayed or self._has_final) and self.version > 0 and (self._checkpoint.is_due() or job_ends())
+        return (
+            not (self._group.rank or self._replayed or self._has_final)
+            and self.version > 0
+            and (self._checkpoint.is_due() or job_ends())
+        )
 
     @property
     def wants_state(self) -> bool:
@@ -353,16 +423,25 @@ class Streaming(Exchange):
 
     def save_last(self, batches: int | None) -> None:
         is_steady = not (self._window or self._replayed)
-        checkpoints.write_last(self._checkpoint, self._store, self._tensors, self.version * is_steady, self._result() if is_steady else None)
+        checkpoints.write_last(
+            self._checkpoint,
+            self._store,
+            self._tensors,
+            self.version * is_steady,
+            self._result() if is_steady else None,
+        )
 
     def _help(self, read: Callable[[], State] | None) -> None:
         path = self._store.folder.with_suffix(".sent")
         try:
             if read:
                 state = read()
-                write_state(path, {**state, handover.SKIPPED: self._count_skipped(Snapshot.from_dict(state).since)}, flush=False)
-            handover.send(path if read else None, self._group.rank, self._notes.lost, self.version,
-                          self._exchange_seconds)
+                write_state(
+                    path, {**state, handover.SKIPPED: self._count_skipped(Snapshot.from_dict(state).since)}, flush=False
+                )
+            handover.send(
+                path if read else None, self._group.rank, self._notes.lost, self.version, self._exchange_seconds
+            )
         finally:
             path.unlink(missing_ok=True)
         self._live_cycle = self.version + 1

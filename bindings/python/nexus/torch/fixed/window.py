@@ -38,8 +38,12 @@ class Event(NamedTuple):
 
 def plan(fragments: int, overlap: int) -> list[Event]:
     """Divides the overlap into slots. A fragment leaves at the beginning of its slot, and returns two slots later."""
-    return [Event(slot * overlap // (fragments + 1), leaves, fragment) for slot in range(fragments + 2)
-            for leaves, fragment in ((False, slot - 2), (True, slot)) if 0 <= fragment < fragments]
+    return [
+        Event(slot * overlap // (fragments + 1), leaves, fragment)
+        for slot in range(fragments + 2)
+        for leaves, fragment in ((False, slot - 2), (True, slot))
+        if 0 <= fragment < fragments
+    ]
 
 
 def busy_seconds(spans: list[tuple[float, float]]) -> float:
@@ -60,23 +64,36 @@ class Window:
     is_lost: the rank has no model, and takes part with weight 0.
     """
 
-    def __init__(self, base: Base, rank: int, timing: Timing, codec: Callable[[Notes], str], notes: Board | Notes,
-                 check: Callable[[Notes], None], merged: Collection[Fragment] = (), result: Result | None = None,
-                 is_lost: bool = False, watch: LinkWatch | None = None):
+    def __init__(
+        self,
+        base: Base,
+        rank: int,
+        timing: Timing,
+        codec: Callable[[Notes], str],
+        notes: Board | Notes,
+        check: Callable[[Notes], None],
+        merged: Collection[Fragment] = (),
+        result: Result | None = None,
+        is_lost: bool = False,
+        watch: LinkWatch | None = None,
+    ):
         self._base, self._rank, self.timing, self._codec = base, rank, timing, codec
         self._source, self._check, self._watch = notes, check, watch
         self._merged, self.result, self._is_lost = base.travelling if result else merged, result, is_lost
         trained, buffers = base.fragments.trained, base.fragments.buffers
-        events = [(0, True, buffers), *((batch, leaves, trained[number])
-                                        for batch, leaves, number in plan(len(trained), timing.overlap))]
+        events = [
+            (0, True, buffers),
+            *((batch, leaves, trained[number]) for batch, leaves, number in plan(len(trained), timing.overlap)),
+        ]
         # Running statistics change within a few steps, so an eager rank takes them before the first fragment.
         place = next(at for at, (_, leaves, _) in enumerate(events) if not leaves)
         if timing.is_eager:
             events.insert(place, (events[place][0], False, buffers))
         else:
             events.append((timing.overlap, False, buffers))
-        self._events = deque((timing.delay + batch, leaves, fragment)
-                             for batch, leaves, fragment in events if len(fragment.base))
+        self._events = deque(
+            (timing.delay + batch, leaves, fragment) for batch, leaves, fragment in events if len(fragment.base)
+        )
         self._notes: Notes | None = None
         self._pushes: dict[Fragment, Push] = {}
         self._began = time.perf_counter()

@@ -52,8 +52,8 @@ def decode(data: bytes | bytearray, world: int) -> FirstSnapshot | None:
     if count != _ARRAYS or end != len(data):
         return None
     base, shared, momentum = (torch.frombuffer(bytearray(4) + data[place], dtype=torch.float32)[1:] for place in places)
-    state = unpack(bytes(data[_HEADER.size:_HEADER.size + state_bytes]))
-    buffers = shared[_NOTES_OF_GROUP + _NOTES_OF_RANK * world:]
+    state = unpack(bytes(data[_HEADER.size : _HEADER.size + state_bytes]))
+    buffers = shared[_NOTES_OF_GROUP + _NOTES_OF_RANK * world :]
     return FirstSnapshot(cycle, state, base, buffers, momentum, round(float(shared[_SEED_INDEX])))
 
 

@@ -8,8 +8,11 @@ from typing import Any
 from nexus.torch.explicit import DiLoCo
 from nexus.torch.trainers import hugging_face, lightning
 
-_CONNECT = {"transformers.trainer": hugging_face.connect, "lightning.pytorch.trainer.trainer": lightning.connect,
-            "pytorch_lightning.trainer.trainer": lightning.connect}
+_CONNECT = {
+    "transformers.trainer": hugging_face.connect,
+    "lightning.pytorch.trainer.trainer": lightning.connect,
+    "pytorch_lightning.trainer.trainer": lightning.connect,
+}
 
 
 def find(thing: Any) -> Callable[[DiLoCo, Any], None] | None:

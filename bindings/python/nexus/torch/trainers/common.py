@@ -35,8 +35,10 @@ def find_step(old: int, reached: int, intervals: Iterable[float]) -> int:
 def refuse_resuming(run: DiLoCo, argument: str) -> None:
     """A rank that comes later ignores the argument: scripts pass it if an earlier attempt has left a checkpoint."""
     if not run.rank and not run.attempt:
-        raise Refusal(f"with gang.elastic the group knows the position of the training, so {argument} cannot set it: load "
-                      "the weights into the model and remove the argument; or remove gang.elastic")
+        raise Refusal(
+            f"with gang.elastic the group knows the position of the training, so {argument} cannot set it: load "
+            "the weights into the model and remove the argument; or remove gang.elastic"
+        )
 
 
 class Meter:

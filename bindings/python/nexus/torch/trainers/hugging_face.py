@@ -80,13 +80,21 @@ class _Hooks:
 
     def _find_others(self) -> dict[str, torch.nn.Module]:
         """Returns the modules of the trainer beside the model, such as a reference or a teacher."""
-        return {f"trainer.{name}": value for name, value in vars(self._trainer).items()
-                if isinstance(value, torch.nn.Module) and name not in ("model", "model_wrapped")}
+        return {
+            f"trainer.{name}": value
+            for name, value in vars(self._trainer).items()
+            if isinstance(value, torch.nn.Module) and name not in ("model", "model_wrapped")
+        }
 
     def _start(self, state: Any, objects: dict[str, Any]) -> None:
         run, scheduler = self._run, objects["lr_scheduler"]
-        run.attach(self._trainer.model, objects["optimizer"], total=state.max_steps, others=self._find_others(),
-                   epochs=self._epochs)
+        run.attach(
+            self._trainer.model,
+            objects["optimizer"],
+            total=state.max_steps,
+            others=self._find_others(),
+            epochs=self._epochs,
+        )
         run.state.update({SCHEDULERS: [scheduler] if scheduler else [], SCALER: self._trainer.accelerator.scaler})
         run.start()
 
@@ -103,9 +111,11 @@ class _Hooks:
 
     def _warn_of_best(self, args: Any) -> None:
         if args.load_best_model_at_end:
-            log.warning("the best checkpoint of rank %d has stayed on another worker or in a former job, so the rank "
-                        "may end with another model than the best one. To prevent that, set output_dir=\"checkpoints\"",
-                        self._run.rank)
+            log.warning(
+                "the best checkpoint of rank %d has stayed on another worker or in a former job, so the rank "
+                'may end with another model than the best one. To prevent that, set output_dir="checkpoints"',
+                self._run.rank,
+            )
 
     def _prepare(self, args: Any, control: Any) -> None:
         """Tests, checkpoints and the result get the common model."""
@@ -143,12 +153,19 @@ class _Fixed(_Hooks):
         state = json.loads(saved["trainer"])
         if "resized" in saved or "resumed" in saved:
             args, length = trainer.args, find_length(trainer.get_train_dataloader()) or 0
-            total = args.max_steps if args.max_steps > 0 else math.ceil(args.num_train_epochs * -(-length // args.gradient_accumulation_steps))
+            total = (
+                args.max_steps
+                if args.max_steps > 0
+                else math.ceil(args.num_train_epochs * -(-length // args.gradient_accumulation_steps))
+            )
             saved.update(self._run.attach(trainer.model, trainer.optimizer, total=total, epochs=self._epochs))
             state["global_step"] = saved.get("steps", state["global_step"])
             if "resized" in saved and total == state["max_steps"] and not self._run.rank:
-                log.warning("max_steps counts the steps of one rank, and the trainer finds its place in the data by its step. So at "
-                            "this size it %s samples", "repeats some" if saved["resized"] > 1 else "leaves out some")
+                log.warning(
+                    "max_steps counts the steps of one rank, and the trainer finds its place in the data by its step. So at "
+                    "this size it %s samples",
+                    "repeats some" if saved["resized"] > 1 else "leaves out some",
+                )
         if state.get("best_model_checkpoint") and not Path(state["best_model_checkpoint"]).is_dir():
             self._warn_of_best(trainer.args)
         if saved.get("stream"):  # the trainer takes each epoch of a stream without a length for max_steps long
@@ -158,8 +175,11 @@ class _Fixed(_Hooks):
             state["global_step"] = sys.maxsize * (state["max_steps"] + 1)
         with tempfile.TemporaryDirectory(dir=Path(os.environ["NEXUS_TASK_FILE"]).parent) as folder:
             Path(folder, "trainer_state.json").write_text(json.dumps(state))
-            wrap(trainer, "_load_from_checkpoint",  # the model has its weights
-                 lambda load, path, *others, **options: None if path == folder else load(path, *others, **options))
+            wrap(
+                trainer,
+                "_load_from_checkpoint",  # the model has its weights
+                lambda load, path, *others, **options: None if path == folder else load(path, *others, **options),
+            )
             trainer.args.ignore_data_skip = False
             return train(folder)
 
@@ -189,9 +209,13 @@ class _Fixed(_Hooks):
         return [callback for callback in self._trainer.callback_handler.callbacks if isinstance(callback, kind)]
 
     def _read(self) -> dict[str, Any]:
-        return {"trainer": json.dumps(dataclasses.asdict(self._trainer.state), default=float),
-                "stream": None if find_length(self._trainer.callback_handler.train_dataloader) else [self._number - 1, self._began],
-                "callbacks": [callback.state().get("attributes", {}) for callback in self._stateful()]}
+        return {
+            "trainer": json.dumps(dataclasses.asdict(self._trainer.state), default=float),
+            "stream": None
+            if find_length(self._trainer.callback_handler.train_dataloader)
+            else [self._number - 1, self._began],
+            "callbacks": [callback.state().get("attributes", {}) for callback in self._stateful()],
+        }
 
     def _load_callbacks(self) -> None:
         for callback, attributes in zip(self._stateful(), self._saved.get("callbacks", ())):
@@ -200,7 +224,9 @@ class _Fixed(_Hooks):
     def on_train_begin(self, args: Any, state: Any, control: Any, **objects: Any) -> None:
         self._start(state, objects)
         if self._saved:
-            state.global_step = self._trainer._globalstep_last_logged = self._trainer._initial_global_step = self._run.steps
+            state.global_step = self._trainer._globalstep_last_logged = self._trainer._initial_global_step = (
+                self._run.steps
+            )
             self._load_callbacks()
             if "resumed" in self._saved and hasattr(state, "compute_steps"):  # the intervals of the script count
                 state.compute_steps(args, state.max_steps)
@@ -215,9 +241,16 @@ class _Fixed(_Hooks):
         epochs = args.num_train_epochs
         alone = epochs * whole / args.gradient_accumulation_steps
         if args.max_steps > 0 and own < whole and math.isclose(args.max_steps, alone, rel_tol=0.05):
-            log.warning("max_steps is %d, which are %g epochs on one rank. Each rank makes so many steps, so %d ranks "
-                        "train %.3g epochs. For %g epochs, set max_steps to %d", args.max_steps, epochs,
-                        self._run.world, epochs * whole / own, epochs, math.ceil(args.max_steps * own / whole))
+            log.warning(
+                "max_steps is %d, which are %g epochs on one rank. Each rank makes so many steps, so %d ranks "
+                "train %.3g epochs. For %g epochs, set max_steps to %d",
+                args.max_steps,
+                epochs,
+                self._run.world,
+                epochs * whole / own,
+                epochs,
+                math.ceil(args.max_steps * own / whole),
+            )
 
     def on_epoch_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         self._is_in_epoch = True
@@ -273,15 +306,21 @@ class _Elastic(_Hooks):
         if not self._called:
             return make()
         if self._repeats > 1 and args.gradient_accumulation_steps % self._repeats and not self._run.rank:
-            log.warning("with gang.elastic the ranks share single steps, but one generation serves several. So an epoch repeats "
-                        "some prompts and misses others: set num_iterations=1, and leave steps_per_generation out")
+            log.warning(
+                "with gang.elastic the ranks share single steps, but one generation serves several. So an epoch repeats "
+                "some prompts and misses others: set num_iterations=1, and leave steps_per_generation out"
+            )
         generated = getattr(args, "generation_batch_size", None)
         if not generated:
             return self._make_whole(make)
         if generated // processes % args.num_generations:
-            raise Refusal("with gang.elastic each process must generate all answers to its prompts: make "
-                          "per_device_train_batch_size x gradient_accumulation_steps a multiple of num_generations")
-        args.generation_batch_size = generated // processes  # the order of one process does not depend on the rank's size
+            raise Refusal(
+                "with gang.elastic each process must generate all answers to its prompts: make "
+                "per_device_train_batch_size x gradient_accumulation_steps a multiple of num_generations"
+            )
+        args.generation_batch_size = (
+            generated // processes
+        )  # the order of one process does not depend on the rank's size
         try:
             return self._make_whole(make)
         finally:
@@ -293,8 +332,9 @@ class _Elastic(_Hooks):
             self._run.divide(loader := make())
             return loader
         prepare = sys.modules["accelerate.data_loader"].prepare_data_loader
-        accelerator.prepare_data_loader = lambda loader, **_: prepare(loader, accelerator.device, 1, 0, put_on_device=True,
-                                                                      dispatch_batches=False)
+        accelerator.prepare_data_loader = lambda loader, **_: prepare(
+            loader, accelerator.device, 1, 0, put_on_device=True, dispatch_batches=False
+        )
         try:
             return make()
         finally:
@@ -307,7 +347,9 @@ class _Elastic(_Hooks):
         return get(iter(batches), *arguments, **options)
 
     def training_step(self, step: Any, /, *arguments: Any, **options: Any) -> Any:
-        return super().training_step(step, *arguments, **options) * self._advance  # the trainer divides by all ranks' steps
+        return (
+            super().training_step(step, *arguments, **options) * self._advance
+        )  # the trainer divides by all ranks' steps
 
     def on_train_begin(self, args: Any, state: Any, control: Any, **objects: Any) -> None:
         self._start(state, objects)
@@ -326,15 +368,19 @@ class _Elastic(_Hooks):
 
     def on_epoch_begin(self, args: Any, state: Any, control: Any, train_dataloader: Any, **_: Any) -> None:
         size = args.gradient_accumulation_steps
-        self._epoch = self._run.lease(train_dataloader, self._number, per_step=size,
-                                      limit=find_length(train_dataloader) or state.max_steps * size)
+        self._epoch = self._run.lease(
+            train_dataloader, self._number, per_step=size, limit=find_length(train_dataloader) or state.max_steps * size
+        )
         self._seen = self._seen if self._epoch.joined is None else self._epoch.joined
         self._number += 1
 
     def _move(self, args: Any, state: Any, reached: int) -> int:
         """Returns the step that follows. Strategies other than "steps" have intervals too, but do not use them."""
-        intervals = [getattr(state, f"{name}_steps") for name in ("logging", "eval", "save")
-                     if getattr(args, f"{name}_strategy") == "steps"] + [self._sync_steps]
+        intervals = [
+            getattr(state, f"{name}_steps")
+            for name in ("logging", "eval", "save")
+            if getattr(args, f"{name}_strategy") == "steps"
+        ] + [self._sync_steps]
         if not self._run.replaying:
             self._seen = min(find_step(self._seen, min(reached, state.max_steps), intervals), state.max_steps)
         return self._seen
@@ -371,7 +417,9 @@ class _Elastic(_Hooks):
 
     def _set_epoch(self, state: Any) -> None:
         epoch = self._epoch
-        state.epoch = epoch.number + (1 if epoch.is_over else min(max(state.global_step - epoch.origin, 0) / len(epoch), 1))
+        state.epoch = epoch.number + (
+            1 if epoch.is_over else min(max(state.global_step - epoch.origin, 0) / len(epoch), 1)
+        )
 
     def on_epoch_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         self._end_epoch(state, control)
@@ -388,7 +436,9 @@ class _Elastic(_Hooks):
     def _skip_to(self, state: Any, step: int) -> None:
         """This rank has no loss for these steps, so they must not lower the means."""
         trainer, skipped = self._trainer, step - state.global_step
-        trainer._total_loss_scalar += skipped * trainer._total_loss_scalar / max(trainer._globalstep_last_logged - self._first, 1)
+        trainer._total_loss_scalar += (
+            skipped * trainer._total_loss_scalar / max(trainer._globalstep_last_logged - self._first, 1)
+        )
         trainer._globalstep_last_logged += skipped
         state.global_step = step
 
@@ -417,11 +467,15 @@ def connect(run: DiLoCo, trainer: Any) -> None:
     if trainer.is_deepspeed_enabled:
         raise Refusal("DeepSpeed keeps its own copy of the weights, so it would undo each exchange: use FSDP2 instead")
     if trainer.args.world_size > run.processes:
-        raise Refusal("the trainer is set up for a parallel training of its own over several ranks: submit the job with "
-                      "--processes instead of launch: torchrun; or do not call diloco")
+        raise Refusal(
+            "the trainer is set up for a parallel training of its own over several ranks: submit the job with "
+            "--processes instead of launch: torchrun; or do not call diloco"
+        )
     if trainer.args.world_size < run.processes:
-        raise Refusal(f"the rank has {run.processes} processes, but the trainer does not join them: give the job GPUs, or the "
-                      "trainer use_cpu=True")
+        raise Refusal(
+            f"the rank has {run.processes} processes, but the trainer does not join them: give the job GPUs, or the "
+            "trainer use_cpu=True"
+        )
     if trainer.args.auto_find_batch_size:
         raise Refusal("with auto_find_batch_size the ranks may choose different sizes: set per_device_train_batch_size")
     bases = _Elastic if run.is_elastic else _Fixed, sys.modules["transformers"].TrainerCallback

@@ -75,7 +75,9 @@ class _Hooks:
 
     def _find_intervals(self) -> list[int]:
         """Returns the steps between two checkpoints of each kind."""
-        return [steps for one in self._trainer.checkpoint_callbacks if (steps := getattr(one, "_every_n_train_steps", 0))]
+        return [
+            steps for one in self._trainer.checkpoint_callbacks if (steps := getattr(one, "_every_n_train_steps", 0))
+        ]
 
     def _report(self, trainer: Any) -> None:
         self._meter.report({name: value for name, value in trainer.callback_metrics.items() if name != "loss"})
@@ -120,13 +122,18 @@ def _follow_folder(callback: Any, state: dict[str, Any]) -> None:
 
     models = {here(path): score for path, score in state["best_k_models"].items()}
     if "://" in present or all(map(os.path.exists, models)):
-        state.update({name: here(state[name]) for name in ("best_model_path", "kth_best_model_path", "last_model_path")},
-                     dirpath=callback.dirpath, best_k_models=models)
+        state.update(
+            {name: here(state[name]) for name in ("best_model_path", "kth_best_model_path", "last_model_path")},
+            dirpath=callback.dirpath,
+            best_k_models=models,
+        )
         return
     if callback.monitor:
-        log.warning("the best checkpoints of this rank have stayed on another worker, or were deleted. So the trainer "
-                    "chooses the best one among new checkpoints. Only the folder \"checkpoints\" moves with a rank: "
-                    "use ModelCheckpoint(dirpath=\"checkpoints\")")
+        log.warning(
+            "the best checkpoints of this rank have stayed on another worker, or were deleted. So the trainer "
+            'chooses the best one among new checkpoints. Only the folder "checkpoints" moves with a rank: '
+            'use ModelCheckpoint(dirpath="checkpoints")'
+        )
     state.clear()
 
 
@@ -136,13 +143,17 @@ class _Fixed(_Hooks):
     def __init__(self, run: DiLoCo, trainer: Any):
         timed = [getattr(callback, "_duration", None) for callback in trainer.callbacks]
         if run.world > 1 and (getattr(trainer, "_val_check_time_interval", None) or any(timed)):
-            raise Refusal("with a time in max_time or val_check_interval the ranks would act at different steps: give a "
-                          "number of steps")
+            raise Refusal(
+                "with a time in max_time or val_check_interval the ranks would act at different steps: give a "
+                "number of steps"
+            )
         super().__init__(run, trainer)
         self._shares: dict[int, Share | Stream | None] = {}  # of the present loaders
         self._loaded_epoch = -1  # in which the trainer has taken these loaders
         self._saved: dict[str, Any] = {}
-        if not hasattr(trainer.strategy, "parallel_devices"):  # as in a parallel training: scripts divide streams by these
+        if not hasattr(
+            trainer.strategy, "parallel_devices"
+        ):  # as in a parallel training: scripts divide streams by these
             trainer.strategy.global_rank, trainer.strategy.world_size = run.rank, run.world
 
     def _join(self) -> None:
@@ -155,7 +166,8 @@ class _Fixed(_Hooks):
         if self._loaded_epoch != trainer.current_epoch:
             self._shares, self._loaded_epoch = {}, trainer.current_epoch
         self._shares[id(loader)] = self._run.deal(loader) or self._run.divide(
-            loader, may_change=bool(trainer.reload_dataloaders_every_n_epochs))
+            loader, may_change=bool(trainer.reload_dataloaders_every_n_epochs)
+        )
         self._begin_shares()
         return loader
 
@@ -170,8 +182,11 @@ class _Fixed(_Hooks):
         return [thing for thing in things if thing is not None and thing is not self]
 
     def _read(self) -> dict[str, Any]:
-        return {"loop": self._trainer.fit_loop.state_dict(), "objects": [thing.state_dict() for thing in self._stateful()],
-                "epoch": self._trainer.current_epoch}
+        return {
+            "loop": self._trainer.fit_loop.state_dict(),
+            "objects": [thing.state_dict() for thing in self._stateful()],
+            "epoch": self._trainer.current_epoch,
+        }
 
     def _resize(self, ratio: float) -> None:
         """Converts the counts of a job of another size."""
@@ -180,7 +195,9 @@ class _Fixed(_Hooks):
         steps = loop.automatic_optimization.optim_progress.optimizer.step, loop.manual_optimization.optim_step_progress
         done = int(loop.batch_progress.current.completed * ratio) // size  # steps of this epoch
         fitting = self._run.steps - self._trainer.current_epoch * -(-self._trainer.num_training_batches // size)
-        done = fitting if 0 <= fitting and abs(fitting - done) <= 2 else done  # a scheduler may refuse a step beyond its end
+        done = (
+            fitting if 0 <= fitting and abs(fitting - done) <= 2 else done
+        )  # a scheduler may refuse a step beyond its end
         for progress, unit in ((loop.batch_progress, size), *((one, 1) for one in steps)):
             vars(progress.total).update({name: round(count * scale) for name, count in vars(progress.total).items()})
             vars(progress.current).update(dict.fromkeys(vars(progress.current), done * unit))
@@ -339,18 +356,23 @@ class _Elastic(_Hooks):
             limit = trainer.limit_train_batches
             length = limit if isinstance(limit, int) else trainer.max_steps * trainer.accumulate_grad_batches
         if length < 0:
-            raise Refusal("with gang.elastic the ranks must know where a stream ends: give the trainer max_steps or an "
-                          "integer in limit_train_batches, or give the dataset a length")
+            raise Refusal(
+                "with gang.elastic the ranks must know where a stream ends: give the trainer max_steps or an "
+                "integer in limit_train_batches, or give the dataset a length"
+            )
         return _Leased(loader, length, self._iterate)
 
     def _iterate(self, loader: Any) -> Iterator[Any]:
         trainer = self._trainer
         if len(trainer.fit_loop._combined_loader.flattened) > 1:
-            raise Refusal("with gang.elastic the ranks share the batches of one loader, but the trainer has several: join "
-                          "their datasets, or remove gang.elastic")
+            raise Refusal(
+                "with gang.elastic the ranks share the batches of one loader, but the trainer has several: join "
+                "their datasets, or remove gang.elastic"
+            )
         self._name_schedulers()
-        epoch = self._epoch = self._run.lease(loader, trainer.current_epoch, per_step=trainer.accumulate_grad_batches,
-                                              limit=trainer.num_training_batches)
+        epoch = self._epoch = self._run.lease(
+            loader, trainer.current_epoch, per_step=trainer.accumulate_grad_batches, limit=trainer.num_training_batches
+        )
         self._seen = self._seen if epoch.joined is None else epoch.joined
         self._next, self._position = deque(epoch.next_step()), 0
         while self._next:
@@ -359,7 +381,9 @@ class _Elastic(_Hooks):
     def on_train_start(self, trainer: Any, module: Any) -> None:
         self._attach(trainer, module)
         self._run.start()
-        for callback in (one for one in trainer.callbacks if hasattr(one, "finetune_function")):  # it thaws in certain epochs
+        for callback in (
+            one for one in trainer.callbacks if hasattr(one, "finetune_function")
+        ):  # it thaws in certain epochs
             for number, optimizer in product(range(self._run.epoch), trainer.optimizers):
                 callback.finetune_function(module, number, optimizer)
         epochs = trainer.fit_loop.epoch_progress
@@ -434,12 +458,16 @@ def connect(run: DiLoCo, trainer: Any) -> None:
     package, strategy = sys.modules[name.removesuffix(".trainer.trainer")], trainer.strategy
     kinds, count = package.strategies, max(trainer.num_devices * trainer.num_nodes, strategy.world_size)
     if isinstance(strategy, (kinds.DeepSpeedStrategy, kinds.FSDPStrategy)):
-        raise Refusal(f"Nexus cannot reach the weights in a {type(strategy).__name__}: use ModelParallelStrategy with "
-                      "fully_shard, which is FSDP2")
+        raise Refusal(
+            f"Nexus cannot reach the weights in a {type(strategy).__name__}: use ModelParallelStrategy with "
+            "fully_shard, which is FSDP2"
+        )
     if count != run.processes:
-        raise Refusal(f"the trainer has the strategy {type(strategy).__name__} with {count} devices, and the rank has "
-                      f"{run.processes} processes. For a parallel training of its own, submit the job with --processes instead "
-                      "of launch: torchrun, and give the trainer as many devices; otherwise give it devices=1")
+        raise Refusal(
+            f"the trainer has the strategy {type(strategy).__name__} with {count} devices, and the rank has "
+            f"{run.processes} processes. For a parallel training of its own, submit the job with --processes instead "
+            "of launch: torchrun, and give the trainer as many devices; otherwise give it devices=1"
+        )
     hooks = type("DiLoCoCallback", (_Elastic if run.is_elastic else _Fixed, package.Callback), {})(run, trainer)
     trainer.callbacks.insert(0, hooks)  # as the first one, it lets the others see the common model
     package.utilities.rank_zero_only.rank = run.rank * run.processes + run.process  # only rank 0 logs

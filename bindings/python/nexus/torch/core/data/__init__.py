@@ -9,5 +9,24 @@ from nexus.torch.core.data.passes import Owner, Passes, Position
 from nexus.torch.core.data.share import Share
 from nexus.torch.core.data.streams import Stream
 
-__all__ = ["Data", "Difference", "Fingerprint", "GIVE_ALL", "Kind", "Order", "Owner", "Passes", "Position", "Share", "Stream", "can_divide",
-           "checksum", "describe", "find_length", "identify", "make_whole", "resize_data", "take_fingerprint"]
+__all__ = [
+    "Data",
+    "Difference",
+    "Fingerprint",
+    "GIVE_ALL",
+    "Kind",
+    "Order",
+    "Owner",
+    "Passes",
+    "Position",
+    "Share",
+    "Stream",
+    "can_divide",
+    "checksum",
+    "describe",
+    "find_length",
+    "identify",
+    "make_whole",
+    "resize_data",
+    "take_fingerprint",
+]

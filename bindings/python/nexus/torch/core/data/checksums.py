@@ -38,9 +38,17 @@ def checksum(value: Any) -> int:
 
 def identify(batch: Any) -> int:
     """Returns a checksum of a batch; 0 if it has no tensor, array or text that could tell it from other batches."""
-    values = list(batch.values()) if isinstance(batch, Mapping) else batch if isinstance(batch, (list, tuple)) else [batch]
-    sizes = [math.prod(value.shape) if hasattr(value, "shape") else len(value) if isinstance(value, (str, list, tuple))
-             else 0 for value in values]
+    values = (
+        list(batch.values()) if isinstance(batch, Mapping) else batch if isinstance(batch, (list, tuple)) else [batch]
+    )
+    sizes = [
+        math.prod(value.shape)
+        if hasattr(value, "shape")
+        else len(value)
+        if isinstance(value, (str, list, tuple))
+        else 0
+        for value in values
+    ]
     return checksum(batch) if sum(sizes) >= 16 else 0
 
 

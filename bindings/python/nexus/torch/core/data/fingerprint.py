@@ -31,15 +31,23 @@ _OBJECTS_MAX = 256  # in a block of a list
 
 
 class Kind(Enum):
-    OTHER = ("{one} has other data than {other}{detail}: compare their files, and seed the generators before the data is "
-             "made, shuffled or split")
-    COPY = ("{one} has other data than {other}, although the size is the same and most samples agree{detail}. Give all "
-            "workers the same version of the files, and let no sample depend on the rank or on a generator without a seed")
-    SPLIT = ("{one} has another split of the data than {other}, so the model would be trained on its test data. Give the "
-             "split a seed: random_split(..., generator=torch.Generator().manual_seed(0)), or seed the generator that "
-             "shuffles the indices")
-    ORDER = ("{one} has the samples in another order than {other}, so an epoch repeats some and misses others: seed the "
-             "generator that shuffles the indices")
+    OTHER = (
+        "{one} has other data than {other}{detail}: compare their files, and seed the generators before the data is "
+        "made, shuffled or split"
+    )
+    COPY = (
+        "{one} has other data than {other}, although the size is the same and most samples agree{detail}. Give all "
+        "workers the same version of the files, and let no sample depend on the rank or on a generator without a seed"
+    )
+    SPLIT = (
+        "{one} has another split of the data than {other}, so the model would be trained on its test data. Give the "
+        "split a seed: random_split(..., generator=torch.Generator().manual_seed(0)), or seed the generator that "
+        "shuffles the indices"
+    )
+    ORDER = (
+        "{one} has the samples in another order than {other}, so an epoch repeats some and misses others: seed the "
+        "generator that shuffles the indices"
+    )
 
 
 class Difference(NamedTuple):
@@ -85,8 +93,8 @@ class Fingerprint:
 
     @staticmethod
     def decode(numbers: list[int]) -> Fingerprint:
-        head: list[Any] = numbers[:-_SAMPLES_MAX - _BLOCKS]
-        return Fingerprint(*[*head, numbers[len(head):-_BLOCKS], numbers[-_BLOCKS:]])
+        head: list[Any] = numbers[: -_SAMPLES_MAX - _BLOCKS]
+        return Fingerprint(*[*head, numbers[len(head) : -_BLOCKS], numbers[-_BLOCKS:]])
 
     def compare(self, other: Fingerprint) -> Difference | None:
         if self.size != other.size:
@@ -151,7 +159,7 @@ def _read_samples(dataset: Any, places: list[int]) -> tuple[list[list[Measure]],
                 break
             fields, again = _read(dataset, place), _read(dataset, place)
             for number in range(max(len(fields), len(again)) if fields and again else 0):
-                random_fields |= (fields[number:number + 1] != again[number:number + 1]) << number % 32
+                random_fields |= (fields[number : number + 1] != again[number : number + 1]) << number % 32
             samples.append(fields if again else [])
     return samples, random_fields
 
@@ -188,7 +196,7 @@ def _measure_block(array: Any, number: int) -> Measure:
         rows = VALUES_MAX // max(math.prod(array.shape[1:]), 1) or 1
     else:
         rows = VALUES_MAX if start < stop and isinstance(array[start], (int, float)) else _OBJECTS_MAX
-    return measure(array[start:min(stop, start + rows)], min(stop - start, rows))
+    return measure(array[start : min(stop, start + rows)], min(stop - start, rows))
 
 
 def _measure_blocks(arrays: list[Any]) -> list[int]:
@@ -216,13 +224,22 @@ def take_fingerprint(loader: Any, world: int, description: Description) -> Finge
     places = _choose_places(size)
     rows = _read_attributes(dataset, size, places[:_SAMPLES_MIN])  # first, so that a cache is still empty
     samples, found.random_fields = _read_samples(dataset, places)
-    found.samples = [combine([one for number, one in enumerate(fields) if not found.random_fields >> number % 32 & 1]).number
-                     if fields else 0 for fields in samples]
-    inputs = [fields[0] for fields, place in zip(samples[:_SAMPLES_MIN], places) if fields and fields[0] != measure(place)]
+    found.samples = [
+        combine([one for number, one in enumerate(fields) if not found.random_fields >> number % 32 & 1]).number
+        if fields
+        else 0
+        for fields in samples
+    ]
+    inputs = [
+        fields[0] for fields, place in zip(samples[:_SAMPLES_MIN], places) if fields and fields[0] != measure(place)
+    ]
     found.inputs = _checksum(inputs) if len(set(inputs)) == _SAMPLES_MIN and not found.random_fields & 1 else 0
     # An attribute counts as data if the samples show its rows.
-    names = sorted(name for name, row in rows.items()
-                   if len(set(row)) > 1 and all(one in fields for one, fields in zip(row, samples)))
+    names = sorted(
+        name
+        for name, row in rows.items()
+        if len(set(row)) > 1 and all(one in fields for one, fields in zip(row, samples))
+    )
     found.arrays = _checksum(names)
     found.blocks = _measure_blocks([*_list_arrays(dataset), *(vars(dataset)[name] for name in names)])
     return found

@@ -17,8 +17,11 @@ def _find_path(loader: Any, depth: int = _WRAPPERS_MAX) -> list[str] | None:
         return []
     if not depth or not hasattr(type(loader), "__iter__"):
         return None
-    paths = [[name, *path] for name, inner in getattr(loader, "__dict__", {}).items()
-             if (path := _find_path(inner, depth - 1)) is not None]
+    paths = [
+        [name, *path]
+        for name, inner in getattr(loader, "__dict__", {}).items()
+        if (path := _find_path(inner, depth - 1)) is not None
+    ]
     return paths[0] if len(paths) == 1 else None
 
 
@@ -97,7 +100,10 @@ def can_divide(loader: Any) -> bool:
     base = layers[-1]
     if not hasattr(loader, "batch_sampler") or not all(hasattr(base, name) for name in ("dataset", "num_workers")):
         return False
-    if isinstance(base.dataset, IterableDataset) or None in (find_length(loader), find_length(next(samplers(base), None))):
+    if isinstance(base.dataset, IterableDataset) or None in (
+        find_length(loader),
+        find_length(next(samplers(base), None)),
+    ):
         return False
     return base is getattr(loader, "base_dataloader", loader) or _passes_batches_on(layers)
 

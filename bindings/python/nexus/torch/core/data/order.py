@@ -84,4 +84,4 @@ class Order:
             del self._items[:spare]
             self._dropped += spare
             self._continue()
-        return self._items[start - self._dropped:stop - self._dropped:step]
+        return self._items[start - self._dropped : stop - self._dropped : step]

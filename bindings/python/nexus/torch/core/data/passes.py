@@ -70,8 +70,13 @@ class Passes:
     def begin(self, trains: bool) -> None:
         """Moves to the next pass."""
         last = self.position
-        self.position = Position(last.number + 1, unused=last.unused + (not last.trains), trains=trains,
-                                 pending=last.pending, period=last.period)
+        self.position = Position(
+            last.number + 1,
+            unused=last.unused + (not last.trains),
+            trains=trains,
+            pending=last.pending,
+            period=last.period,
+        )
 
     def open(self, start: Callable[[], Iterator[Any]], target: Position | None) -> tuple[Iterator[Any], list[Any]]:
         """Returns the batches of this pass that follow the target. If it must load the others, also the last of them."""

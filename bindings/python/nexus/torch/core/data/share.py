@@ -74,11 +74,15 @@ class Share:
         self._order: Order | None = None
         self.number = self.skipped = 0
         if len(self._whole) < self._turns * processes:
-            raise Invalid(f"the loader has {len(self._whole)} {'samples' if self._by_sample else 'batches'} for "
-                          f"{world} ranks{f' of {processes} processes' * (processes > 1)}: use fewer ranks")
+            raise Invalid(
+                f"the loader has {len(self._whole)} {'samples' if self._by_sample else 'batches'} for "
+                f"{world} ranks{f' of {processes} processes' * (processes > 1)}: use fewer ranks"
+            )
         if not len(self):
-            raise Refusal(f"the loader gives no batch: with drop_last, {len(self._whole)} samples for {self._turns * processes} "
-                          f"ranks are too few for batches of {self._size}")
+            raise Refusal(
+                f"the loader gives no batch: with drop_last, {len(self._whole)} samples for {self._turns * processes} "
+                f"ranks are too few for batches of {self._size}"
+            )
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_"):
@@ -132,7 +136,10 @@ class Share:
     def __iter__(self) -> Iterator[Any]:
         order, first, self.skipped = self.draw(), self.skipped, 0
         for index in range(first, len(self)):
-            yield self._pack(self._take_own(order, index), None if self._alone else hash((self._seed, self._rank, self.number, index)))
+            yield self._pack(
+                self._take_own(order, index),
+                None if self._alone else hash((self._seed, self._rank, self.number, index)),
+            )
 
 
 class _SampleShare(Share):
@@ -150,7 +157,7 @@ class _SampleShare(Share):
         return int(min(self._batches(len(self._find_items())), self._limit // self._processes or math.inf))
 
     def _take_own(self, order: Order, index: int) -> list[Any]:
-        items = self._find_items()[index * self._size:(index + 1) * self._size]
+        items = self._find_items()[index * self._size : (index + 1) * self._size]
         return order.take(items.start, items.stop, items.step)
 
 
@@ -158,7 +165,9 @@ def _make_share(loader: Any, rank: int, world: int, division: Division, processe
     return (Share if division.by_batch else _SampleShare)(loader, rank, world, division, processes, together)
 
 
-def divide(loader: Any, rank: int, world: int, division: Division, processes: int = 1, together: int = 1) -> Share | None:
+def divide(
+    loader: Any, rank: int, world: int, division: Division, processes: int = 1, together: int = 1
+) -> Share | None:
     """Lets a loader give this rank's share. Returns its new sampler, or None if its data can't be divided."""
     base = base_loader(loader)
     present = next(samplers(base), None)
@@ -186,8 +195,10 @@ def _find_distributed(loader: Any, rank: int, world: int) -> str:
             if found == (rank, world):
                 return name
             if isinstance(found[0], int) and found[1] > 1:
-                raise Invalid(f"the loader's {name} is made for rank {found[0]} of {found[1]}, but this is rank {rank} "
-                              f"of {world}: remove the sampler, because Nexus divides the data")
+                raise Invalid(
+                    f"the loader's {name} is made for rank {found[0]} of {found[1]}, but this is rank {rank} "
+                    f"of {world}: remove the sampler, because Nexus divides the data"
+                )
     return ""
 
 
@@ -214,12 +225,16 @@ def find_divider(loader: Any, rank: int, world: int) -> str:
 
 def explain_stream(loader: Any, world: int) -> str:
     if derives_from(type(loader), "fastai.DataLoader", "ultralytics.InfiniteDataLoader"):
-        return (f"Nexus cannot divide a {type(loader).__name__}, so each of the {world} ranks trains on all of its "
-                "data. Use the callbacks for fastai or Ultralytics instead, which docs/use/frameworks.md describes")
+        return (
+            f"Nexus cannot divide a {type(loader).__name__}, so each of the {world} ranks trains on all of its "
+            "data. Use the callbacks for fastai or Ultralytics instead, which docs/use/frameworks.md describes"
+        )
     text = f"the script must give each of the {world} ranks its own part, and the same number of batches"
     if base_loader(loader) is not loader and can_divide(base_loader(loader)):
-        return (f"Nexus does not divide the data of the {type(loader).__name__} around the loader. Pass the DataLoader in "
-                f"it, or let it pass on the len and the batch_sampler of that; otherwise {text}")
+        return (
+            f"Nexus does not divide the data of the {type(loader).__name__} around the loader. Pass the DataLoader in "
+            f"it, or let it pass on the len and the batch_sampler of that; otherwise {text}"
+        )
     return f"the loader has no sampler with a length, so Nexus does not divide its data: {text}"
 
 
@@ -286,18 +301,28 @@ def agree(group: Group, loader: Any, seed: int, together: int = 1) -> Division:
     if not division.own:
         division.fingerprints = division.fingerprints[:1]
         if first:
-            log.info("%d ranks share the data: %d batches in each epoch instead of %d", world,
-                     len(_make_share(base, 0, world, division, 1, together)), len(base))
+            log.info(
+                "%d ranks share the data: %d batches in each epoch instead of %d",
+                world,
+                len(_make_share(base, 0, world, division, 1, together)),
+                len(base),
+            )
         return division
     if first and sampler:
         log.info("the loader's %s divides the data, so Nexus does not divide it again", sampler)
     elif first:
-        log.warning("the ranks have different data, so Nexus does not divide it again. If they should have the same "
-                    "data, compare their files, and seed the generators before it is made, shuffled or split%s",
-                    ". After a split without a seed, each rank trains on the test data of the others: write "
-                    "train_test_split(..., seed=0)" * (len(set(lengths)) == 1))
+        log.warning(
+            "the ranks have different data, so Nexus does not divide it again. If they should have the same "
+            "data, compare their files, and seed the generators before it is made, shuffled or split%s",
+            ". After a split without a seed, each rank trains on the test data of the others: write "
+            "train_test_split(..., seed=0)" * (len(set(lengths)) == 1),
+        )
     if first and min(lengths) < max(lengths):
-        log.warning("the ranks have %d to %d batches, and each takes %d of them in an epoch", min(lengths),
-                    max(lengths), min(lengths))
+        log.warning(
+            "the ranks have %d to %d batches, and each takes %d of them in an epoch",
+            min(lengths),
+            max(lengths),
+            min(lengths),
+        )
     division.batches = min(lengths)
     return division

@@ -49,7 +49,10 @@ class Turns:
         while True:
             own: list[list[Any]] = []
             with apart:
-                blocks = [self._read_block(batches, own, turn == self.rank or not (turn or spare)) for turn in range(self.world)]
+                blocks = [
+                    self._read_block(batches, own, turn == self.rank or not (turn or spare))
+                    for turn in range(self.world)
+                ]
             if not blocks[0] or not self.pads and blocks[-1] < self.block:
                 return
             spare = spare or own
@@ -118,10 +121,20 @@ class Stream:
         if loader.num_workers:  # the stream may depend on them, and must not be open when they start
             whole = Stream(self.data, Turns(0, 1), self.seed, self.number, is_dealt=True)
             with suppress(Exception):  # the training will show it
-                sums = list(islice(DataLoader(
-                    _Dealt(whole), None, num_workers=loader.num_workers, collate_fn=checksum, worker_init_fn=loader.worker_init_fn,
-                    multiprocessing_context=loader.multiprocessing_context, generator=torch.Generator().manual_seed(self.turns.rank)),
-                    _COMPARED))
+                sums = list(
+                    islice(
+                        DataLoader(
+                            _Dealt(whole),
+                            None,
+                            num_workers=loader.num_workers,
+                            collate_fn=checksum,
+                            worker_init_fn=loader.worker_init_fn,
+                            multiprocessing_context=loader.multiprocessing_context,
+                            generator=torch.Generator().manual_seed(self.turns.rank),
+                        ),
+                        _COMPARED,
+                    )
+                )
         else:
             samples, apart = self._open()
             with apart:
@@ -164,11 +177,17 @@ class _SizedDealt(_Dealt):
 def can_deal(loader: Any) -> bool:
     """Returns whether it is a ``DataLoader`` over a stream, or Accelerate's. A data pipe divides itself."""
     base = base_loader(loader)
-    return (base is getattr(loader, "base_dataloader", loader) and isinstance(base, DataLoader)
-            and isinstance(base.dataset, IterableDataset) and not isinstance(base.dataset, IterDataPipe))
+    return (
+        base is getattr(loader, "base_dataloader", loader)
+        and isinstance(base, DataLoader)
+        and isinstance(base.dataset, IterableDataset)
+        and not isinstance(base.dataset, IterDataPipe)
+    )
 
 
-def deal(loader: Any, rank: int, world: int, seed: int, together: int | None, decide: Callable[[Callable[[], int]], bool]) -> Stream:
+def deal(
+    loader: Any, rank: int, world: int, seed: int, together: int | None, decide: Callable[[Callable[[], int]], bool]
+) -> Stream:
     """Lets such a loader give this rank's batches, if a function agrees. That is asked when the stream is first needed, and
     can call ``identify``. together: as for a share; None: the way of releases up to 0.3.0."""
     base = base_loader(loader)
@@ -179,10 +198,19 @@ def deal(loader: Any, rank: int, world: int, seed: int, together: int | None, de
     is_dispatcher = derives_from(type(loader), "accelerate.DataLoaderDispatcher")
     processes = replica.size if is_dispatcher and not loader.split_batches else 1
     block = together * processes if together else 1
-    turns = Turns(rank, world, base.batch_size or 1, block, base.drop_last, pads=bool(together) or not base.drop_last,
-                  fills=block > 1 or replica.size > 1 or not together)
+    turns = Turns(
+        rank,
+        world,
+        base.batch_size or 1,
+        block,
+        base.drop_last,
+        pads=bool(together) or not base.drop_last,
+        fills=block > 1 or replica.size > 1 or not together,
+    )
     number = torch.zeros((), dtype=torch.int64, device="cpu")
     stream = Stream(base.dataset, turns, seed, number.share_memory_() if base.num_workers else number)  # type: ignore[no-untyped-call]
     stream.decide = lambda: decide(lambda: stream.identify(base))
-    vars(base)["dataset"] = (_Dealt if find_length(base.dataset) is None else _SizedDealt)(stream)  # torch forbids an assignment
+    vars(base)["dataset"] = (_Dealt if find_length(base.dataset) is None else _SizedDealt)(
+        stream
+    )  # torch forbids an assignment
     return stream

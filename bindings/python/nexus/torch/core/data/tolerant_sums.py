@@ -55,7 +55,7 @@ def _project(values: torch.Tensor) -> torch.Tensor:
     weights = _weights(not values.is_floating_point())
     while len(values) > _WEIGHTS:
         values = (torch.cat([values, values.new_zeros(-len(values) % _WEIGHTS)]).view(-1, _WEIGHTS) * weights).sum(1)
-    return (values * weights[:len(values)]).sum()
+    return (values * weights[: len(values)]).sum()
 
 
 def _measure_tensor(tensor: torch.Tensor, rows: int) -> Measure:
@@ -86,7 +86,9 @@ def measure(value: Any, rows: int = 1) -> Measure:
         is_plain = value.layout == torch.strided and not (value.is_quantized or value.is_meta or value.is_nested)
         return _measure_tensor(value, rows) if is_plain else Measure()
     if isinstance(value, str):
-        value = (os.path.basename(value) if os.path.isabs(value) and "\n" not in value else value).encode(errors="replace")
+        value = (os.path.basename(value) if os.path.isabs(value) and "\n" not in value else value).encode(
+            errors="replace"
+        )
     if isinstance(value, bytes):
         return Measure(zlib.crc32(value))
     if kind := getattr(getattr(value, "dtype", None), "kind", ""):  # of numpy
@@ -98,4 +100,8 @@ def measure(value: Any, rows: int = 1) -> Measure:
     if _are_numbers(numbers):
         dtype = torch.int64 if all(isinstance(number, int) for number in numbers) else torch.float64
         return _measure_tensor(torch.tensor(numbers, dtype=dtype, device="cpu"), rows)
-    return combine([measure(part) for part in list_fields(value)]) if isinstance(value, (Mapping, list, tuple)) else Measure()
+    return (
+        combine([measure(part) for part in list_fields(value)])
+        if isinstance(value, (Mapping, list, tuple))
+        else Measure()
+    )

@@ -8,5 +8,20 @@ from nexus.torch.core.exchange.policy import STEADY_STEPS, Choice, Situation, Wi
 from nexus.torch.core.exchange.push import Push, Rule
 from nexus.torch.core.exchange.unsent import Common, Unsent
 
-__all__ = ["Choice", "ChoiceLog", "Common", "Fragment", "Fragments", "Layout", "LinkWatch", "Push", "Rule",
-           "STEADY_STEPS", "Situation", "Unsent", "Wishes", "count_elements", "largest"]
+__all__ = [
+    "Choice",
+    "ChoiceLog",
+    "Common",
+    "Fragment",
+    "Fragments",
+    "Layout",
+    "LinkWatch",
+    "Push",
+    "Rule",
+    "STEADY_STEPS",
+    "Situation",
+    "Unsent",
+    "Wishes",
+    "count_elements",
+    "largest",
+]

@@ -23,8 +23,10 @@ _COPIES = 2  # of the model that a worker sends in an exchange: one as a rank, a
 _NOTICE_S = 20.0
 _EXCHANGES_MIN = 3  # a training that is shorter than these gains nothing
 _SLOW_SECONDS = 5  # a shorter exchange may be due to a busy machine, and gets no warning
-_REMEDIES = ("train fewer parameters, as with LoRA; make longer steps, with larger batches or accumulated gradients; "
-             "or use machines with a faster uplink")
+_REMEDIES = (
+    "train fewer parameters, as with LoRA; make longer steps, with larger batches or accumulated gradients; "
+    "or use machines with a faster uplink"
+)
 
 
 def format_duration(seconds: float) -> str:
@@ -33,10 +35,12 @@ def format_duration(seconds: float) -> str:
 
 def _is_similar(choice: Choice, before: Choice, situation: Situation) -> bool:
     full_momentum = 0.8 if situation.total else 0.7
-    return (before.every / 4 < choice.every < before.every * 4
-            and choice.codec == before.codec
-            and (before.overlap > 0 or not choice.overlap)
-            and not before.outer_momentum < full_momentum <= choice.outer_momentum)
+    return (
+        before.every / 4 < choice.every < before.every * 4
+        and choice.codec == before.codec
+        and (before.overlap > 0 or not choice.overlap)
+        and not before.outer_momentum < full_momentum <= choice.outer_momentum
+    )
 
 
 class ChoiceLog:
@@ -57,25 +61,33 @@ class ChoiceLog:
         link = " over a slow link" if situation.is_slow else ""
         share = seconds / (seconds + choice.every * situation.step_seconds)
         waiting = ", in the background" if choice.overlap else f" ({share:.1%} of the time)"
-        return (f"a step takes {format_duration(situation.step_seconds)} and an exchange {format_duration(seconds)}; "
-                f"{since}the ranks exchange {often}{link}{waiting}, with codec {choice.codec}, "
-                f"outer rate {choice.outer_lr:.2g} and momentum {choice.outer_momentum:.2g}")
+        return (
+            f"a step takes {format_duration(situation.step_seconds)} and an exchange {format_duration(seconds)}; "
+            f"{since}the ranks exchange {often}{link}{waiting}, with codec {choice.codec}, "
+            f"outer rate {choice.outer_lr:.2g} and momentum {choice.outer_momentum:.2g}"
+        )
 
 
 def tell_of_skipped_exchange() -> None:
-    log.info("the ranks leave out the last exchange, because the link is slow and the learning rate has decayed. "
-             "The final model is that of the previous exchange")
+    log.info(
+        "the ranks leave out the last exchange, because the link is slow and the learning rate has decayed. "
+        "The final model is that of the previous exchange"
+    )
 
 
 @cache
 def tell_of_lag() -> None:
-    log.info("the link is slow, so the ranks do not wait for an exchange before a test. The test sees the model of the "
-             "last exchange. Each rank then trains on from its own weights")
+    log.info(
+        "the link is slow, so the ranks do not wait for an exchange before a test. The test sees the model of the "
+        "last exchange. Each rank then trains on from its own weights"
+    )
 
 
 def tell_of_lagging_end() -> None:
-    log.info("the script has ended before its schedule. The final model is the model of the last exchange, which the "
-             "script has tested. It lacks the later steps")
+    log.info(
+        "the script has ended before its schedule. The final model is the model of the last exchange, which the "
+        "script has tested. It lacks the later steps"
+    )
 
 
 def explain_slow_link(wishes: Wishes, situation: Situation) -> str | None:
@@ -94,21 +106,31 @@ def explain_slow_link(wishes: Wishes, situation: Situation) -> str | None:
         return None
     remedy = _REMEDIES if count_delay(Wishes()) >= 1 else "remove every and overlap from the call of diloco"
     length = f", and the training has {situation.total:,.0f}" if situation.total else ""
-    return ("the link is too slow to gain from further machines: an exchange takes "
-            f"{format_duration(situation.exchange_seconds)}, as long as {cost:,.0f} steps{length}. "
-            f"What helps: {remedy}")
+    return (
+        "the link is too slow to gain from further machines: an exchange takes "
+        f"{format_duration(situation.exchange_seconds)}, as long as {cost:,.0f} steps{length}. "
+        f"What helps: {remedy}"
+    )
 
 
 @contextmanager
 def giving_model(group: Group, elements: int) -> Iterator[None]:
     """While a model travels to the ranks, no step is measured yet. If that takes long, this says what to expect."""
+
     def tell() -> None:
         if rate := group.link_rate:
             seconds = _COPIES * 4 * elements / rate
-            log.warning("the first model travels unencoded: %.0f MB at %.3g Mbit/s take up to %.0f min, and each later "
-                        "exchange at least %s. Further machines gain little if the training takes less than %.0f min. "
-                        "What helps: %s", elements * 4e-6, rate * 8e-6, max(seconds / 60, 1),
-                        format_duration(seconds * CODEC_SHARES["int2"]), max(2 * seconds / 60, 1), _REMEDIES)
+            log.warning(
+                "the first model travels unencoded: %.0f MB at %.3g Mbit/s take up to %.0f min, and each later "
+                "exchange at least %s. Further machines gain little if the training takes less than %.0f min. "
+                "What helps: %s",
+                elements * 4e-6,
+                rate * 8e-6,
+                max(seconds / 60, 1),
+                format_duration(seconds * CODEC_SHARES["int2"]),
+                max(2 * seconds / 60, 1),
+                _REMEDIES,
+            )
 
     timer = threading.Timer(_NOTICE_S, tell)
     timer.start()

@@ -60,7 +60,11 @@ def _apply(piece: torch.Tensor, sent: torch.Tensor, base: torch.Tensor, compares
 
 
 _ACTIONS: dict[str, Callable[..., torch.Tensor | None]] = {
-    "read": _read, "write": _write, "apply": _apply, "apply and compare": lambda *values: _apply(*values, compares=True)}  # type: ignore[misc]
+    "read": _read,
+    "write": _write,
+    "apply": _apply,
+    "apply and compare": lambda *values: _apply(*values, compares=True),
+}  # type: ignore[misc]
 
 
 def _cut(tensor: torch.Tensor, span: Span, writes: bool) -> Iterator[tuple[torch.Tensor, slice]]:
@@ -73,7 +77,7 @@ def _cut(tensor: torch.Tensor, span: Span, writes: bool) -> Iterator[tuple[torch
         return
     flat, size = values.contiguous().view(-1), _GPU_PIECE if values.is_cuda else _PIECE
     for at in range(first, stop, size):
-        yield flat[at - begin:min(at + size, stop) - begin], slice(at, min(at + size, stop))
+        yield flat[at - begin : min(at + size, stop) - begin], slice(at, min(at + size, stop))
     if writes and not values.is_contiguous():
         values.copy_(flat.view(values.shape))
 
@@ -89,8 +93,9 @@ def _pin(array: torch.Tensor, device: torch.device) -> None:
                     torch.ones(1, device=device)
 
 
-def _start(action: str, tensors: Mapping[str, torch.Tensor], spans: Sequence[Span], arrays: Sequence[torch.Tensor],
-           pins: bool) -> Callable[[], bool]:
+def _start(
+    action: str, tensors: Mapping[str, torch.Tensor], spans: Sequence[Span], arrays: Sequence[torch.Tensor], pins: bool
+) -> Callable[[], bool]:
     """Returns a function that waits for the end, and tells whether all that was compared is equal."""
     if action != "read":
         shards.reshard()
@@ -112,8 +117,14 @@ def _start(action: str, tensors: Mapping[str, torch.Tensor], spans: Sequence[Spa
     return end
 
 
-def start(background: Background, action: str, tensors: Mapping[str, torch.Tensor], spans: Sequence[Span],
-          arrays: Sequence[torch.Tensor], pins: bool) -> Future[bool]:
+def start(
+    background: Background,
+    action: str,
+    tensors: Mapping[str, torch.Tensor],
+    spans: Sequence[Span],
+    arrays: Sequence[torch.Tensor],
+    pins: bool,
+) -> Future[bool]:
     """Begins an action of ``_ACTIONS``. arrays: of ``replica.new_array``. pins: they live as long as the process."""
     replica.order("copy", action, spans, [replica.find_place(array) for array in arrays])
     end = _start(action, tensors, spans, arrays, pins)
@@ -130,14 +141,23 @@ def compare_processes(trained: Mapping[str, torch.Tensor]) -> None:
     for process, theirs in enumerate(replica.ask("sample"), 1):
         for name, own in _sample_replicated({name: one for name, one in trained.items() if name in theirs}).items():
             if differ(own[None].nan_to_num(), theirs[name][None].nan_to_num()).any():
-                raise Refusal("wrap the model in PyTorch's DistributedDataParallel, or call fully_shard: "
-                              f"processes 0 and {process} of a rank have different values in {name}")
+                raise Refusal(
+                    "wrap the model in PyTorch's DistributedDataParallel, or call fully_shard: "
+                    f"processes 0 and {process} of a rank have different values in {name}"
+                )
 
 
 def follow(tensors: Tensors) -> None:
     """Lets a follower obey the orders of this module."""
+
     def copy(action: str, spans: list[Span], places: list[Place]) -> None:
-        end = _start(action, {**tensors.extra, **tensors.frozen, **tensors.exchanged}, spans, list(map(replica.find_values, places)), True)
+        end = _start(
+            action,
+            {**tensors.extra, **tensors.frozen, **tensors.exchanged},
+            spans,
+            list(map(replica.find_values, places)),
+            True,
+        )
         background.submit(lambda: replica.report(end()))
 
     if replica.process:

@@ -32,7 +32,7 @@ def _read(owner: Fragments, fragments: list[Fragment]) -> torch.Tensor:
     for fragment in fragments:
         values = owner.lend(fragment)
         owner.read(fragment, values)
-        whole[fragment.start:fragment.start + len(values)] = values
+        whole[fragment.start : fragment.start + len(values)] = values
         owner.release(fragment, values)
     return whole
 
@@ -46,8 +46,10 @@ def read_changed(lots: list[Fragments]) -> list[Weights] | None:
         if any(one.parameters.isnan().any() for one in found):
             raise ValueError("they contain NaN")
     except (OSError, RuntimeError, ValueError) as error:  # the script may also have freed or reshaped a tensor
-        log.warning("the final model is that of the last exchange, without the weights that the script has set "
-                    "afterwards: %s", error)
+        log.warning(
+            "the final model is that of the last exchange, without the weights that the script has set afterwards: %s",
+            error,
+        )
         return None
     log.info("the final model has the weights that were set after the last step, such as the best or averaged ones")
     return found

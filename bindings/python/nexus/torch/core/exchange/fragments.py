@@ -71,7 +71,11 @@ class Fragment:
         for name, _, place in self.spans:
             tensor = self.tensors[name]
             for at in range(place.start, place.stop, _PIECE):
-                yield name, torch.float32 if tensor.is_complex() else tensor.dtype, slice(at, min(at + _PIECE, place.stop))
+                yield (
+                    name,
+                    torch.float32 if tensor.is_complex() else tensor.dtype,
+                    slice(at, min(at + _PIECE, place.stop)),
+                )
 
     def add_rounded_off(self, values: torch.Tensor) -> None:
         """Adds to values that were read what their type has dropped of the base, unless they would round differently."""
@@ -83,7 +87,11 @@ class Fragment:
 
     def find_changes(self, values: torch.Tensor) -> list[str]:
         """Returns the tensors whose values differ from the base. A conversion to another type is no change."""
-        return [name for name, kind, place in self._pieces() if not torch.equal(values[place].to(kind), self.base[place].to(kind))]
+        return [
+            name
+            for name, kind, place in self._pieces()
+            if not torch.equal(values[place].to(kind), self.base[place].to(kind))
+        ]
 
 
 class Fragments:
@@ -95,10 +103,20 @@ class Fragments:
     grain: fragments may be as small as this, and are multiples of it. 0: the division of release 0.4.0.
     """
 
-    def __init__(self, parameters: ByName, buffers: ByName, name: str = "fragment", beside: Fragments | None = None,
-                 grain: int = 0):
-        is_small = 4 * count_elements(parameters) < SMALL_BYTES and all(one.device.type == "cpu" for one in parameters.values())
-        self.background: Background = beside.background if beside else Background("fragments", is_small and replica.size == 1)
+    def __init__(
+        self,
+        parameters: ByName,
+        buffers: ByName,
+        name: str = "fragment",
+        beside: Fragments | None = None,
+        grain: int = 0,
+    ):
+        is_small = 4 * count_elements(parameters) < SMALL_BYTES and all(
+            one.device.type == "cpu" for one in parameters.values()
+        )
+        self.background: Background = (
+            beside.background if beside else Background("fragments", is_small and replica.size == 1)
+        )
         self._name, self._grain, self._takes = name, grain, 0
         self.set_buffers(buffers)
         self.set_parameters(parameters)
@@ -109,8 +127,10 @@ class Fragments:
         bounds, is_fine = _divide(total, self._grain)
         name = f"fine {self._name}" if is_fine else self._name  # the aggregators refuse another size for a name
         self.base = replica.new_array(total)
-        self.trained = [Fragment(f"{name} {number}", parameters, start, self.base[start:stop])
-                        for number, (start, stop) in enumerate(zip(bounds, bounds[1:]))]
+        self.trained = [
+            Fragment(f"{name} {number}", parameters, start, self.base[start:stop])
+            for number, (start, stop) in enumerate(zip(bounds, bounds[1:]))
+        ]
         self._size = max(len(fragment.base) for fragment in self.trained)
         self._free: dict[int, list[tuple[torch.Tensor, Future[bool]]]] = {}  # by size; each with its last use
         self._made: dict[int, int] = {}
@@ -138,7 +158,7 @@ class Fragments:
             use.result()
         else:
             buffer, self._made[size] = replica.new_array(size), self._made.get(size, 0) + 1
-        return buffer[:len(fragment.base)]
+        return buffer[: len(fragment.base)]
 
     def release(self, fragment: Fragment, sent: torch.Tensor, use: Future[bool] | None = None) -> None:
         """Keeps ``sent`` for a later call of ``lend``. use: of it, if that may still go on."""
@@ -147,8 +167,11 @@ class Fragments:
     # ---- copies that go on in the background ----
 
     def _copy(self, action: str, fragment: Fragment, *arrays: torch.Tensor, pins: bool = True) -> Future[bool]:
-        return copies.start(self.background, action, fragment.tensors, fragment.spans, arrays, pins) \
-            if fragment.spans else finished(True)
+        return (
+            copies.start(self.background, action, fragment.tensors, fragment.spans, arrays, pins)
+            if fragment.spans
+            else finished(True)
+        )
 
     def take(self, fragment: Fragment) -> torch.Tensor:
         """Returns ``sent``. It has the model's values when the background has done its work so far."""
@@ -161,13 +184,17 @@ class Fragments:
         self.background.submit(lambda: fragment.add_rounded_off(sent))
         return sent
 
-    def apply(self, fragment: Fragment, sent: torch.Tensor, base: torch.Tensor | None = None,
-              compares: bool = False) -> Future[bool]:
+    def apply(
+        self, fragment: Fragment, sent: torch.Tensor, base: torch.Tensor | None = None, compares: bool = False
+    ) -> Future[bool]:
         """Gives the model ``base + (model - sent)``, and releases ``sent``. base: another one than that of the fragment.
         compares: the result says whether the model had the values of ``sent``, and so has those of the base now."""
         action = "apply and compare" if compares else "apply"
-        use = self._copy(action, fragment, sent, fragment.base) if base is None else \
-            finished(self._copy_from(action, fragment, sent, base))
+        use = (
+            self._copy(action, fragment, sent, fragment.base)
+            if base is None
+            else finished(self._copy_from(action, fragment, sent, base))
+        )
         self.release(fragment, sent, use)
         return use
 
@@ -199,7 +226,7 @@ class Fragments:
         """Gives the base those of these whole tensors that it has."""
         for fragment in self:
             for name, first, place in (span for span in fragment.spans if span.name in values):
-                fragment.base[place] = as_real(values[name]).reshape(-1)[first:first + place.stop - place.start]
+                fragment.base[place] = as_real(values[name]).reshape(-1)[first : first + place.stop - place.start]
 
     def read_each(self) -> Iterator[tuple[Fragment, torch.Tensor]]:
         """Yields the fragments of the parameters with the model's values."""
@@ -211,16 +238,22 @@ class Fragments:
 
     def find_changes(self) -> list[str]:
         """Returns the names of the parameters that differ from the base."""
-        return list(dict.fromkeys(name for fragment, values in self.read_each() for name in fragment.find_changes(values)))
+        return list(
+            dict.fromkeys(name for fragment, values in self.read_each() for name in fragment.find_changes(values))
+        )
 
     def find(self, tensor: torch.Tensor, bases: Sequence[torch.Tensor] = ()) -> torch.Tensor | None:
         """Returns the base of a tensor of the model, or None if it is not exchanged. bases: other ones, of the
         parameters and of the buffers."""
-        for tensors, base in zip((self.trained[0].tensors, self.buffers.tensors), bases or (self.base, self.buffers.base)):
+        for tensors, base in zip(
+            (self.trained[0].tensors, self.buffers.tensors), bases or (self.base, self.buffers.base)
+        ):
             start = 0
             for other in tensors.values():
                 if other is tensor:
-                    values = base[start:start + count_floats(tensor)].view((*tensor.shape, *[2] * tensor.is_complex()))
+                    values = base[start : start + count_floats(tensor)].view(
+                        (*tensor.shape, *[2] * tensor.is_complex())
+                    )
                     return torch.complex(values[..., 0], values[..., 1]) if tensor.is_complex() else values
                 start += count_floats(other)
         return None

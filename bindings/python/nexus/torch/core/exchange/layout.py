@@ -53,7 +53,10 @@ class Layout:
 
     def fit_level(self, stored: torch.Tensor) -> None:
         """Takes the level of the parameters in a file."""
-        sizes = [self._first_size + count_elements(self._tensors.select_frozen(names)) for names in self._tensors.list_levels()]
+        sizes = [
+            self._first_size + count_elements(self._tensors.select_frozen(names))
+            for names in self._tensors.list_levels()
+        ]
         self.set_level(sizes.index(len(stored)) if len(stored) in sizes else 0)
 
     def choose(self, is_lean: bool) -> None:
@@ -83,4 +86,6 @@ class Layout:
     @property
     def has_other_entries(self) -> bool:
         """Whether the base has the sample of a script that has made other values. The last bits don't count."""
-        return self.is_lean and bool(differ(self.fragments.buffers.base[None, -len(self._sample):], self._sample[None]))
+        return self.is_lean and bool(
+            differ(self.fragments.buffers.base[None, -len(self._sample) :], self._sample[None])
+        )

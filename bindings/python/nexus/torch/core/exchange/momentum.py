@@ -34,22 +34,33 @@ def read(group: Group, fragments: Fragments, name: Callable[[Fragment], str], ti
     try:
         whole = map_array(len(fragments.base))
         for fragment in fragments.trained:
-            own, part = name(fragment) + _SUFFIX, whole[fragment.start:fragment.start + len(fragment.base)]
-            group.base(part, name=own, timeline=timeline, create=False, async_op=True).wait(max(until - time.monotonic(), 0))
+            own, part = name(fragment) + _SUFFIX, whole[fragment.start : fragment.start + len(fragment.base)]
+            group.base(part, name=own, timeline=timeline, create=False, async_op=True).wait(
+                max(until - time.monotonic(), 0)
+            )
             group.release_base(own)
         return whole
     except (Error, OSError) as error:
-        log.warning("a job that resumes this one begins with an outer momentum of zero: %s",
-                    "it has not arrived within a quarter of stop.grace" if isinstance(error, TimeoutError) else error)
+        log.warning(
+            "a job that resumes this one begins with an outer momentum of zero: %s",
+            "it has not arrived within a quarter of stop.grace" if isinstance(error, TimeoutError) else error,
+        )
         return None
 
 
-def give(group: Group, fragments: Fragments, fragment: Fragment, name: str, whole: torch.Tensor | None, weight: float,
-         **round: Any) -> None:
+def give(
+    group: Group,
+    fragments: Fragments,
+    fragment: Fragment,
+    name: str,
+    whole: torch.Tensor | None,
+    weight: float,
+    **round: Any,
+) -> None:
     """A merge with the rate 0 and the momentum 0 changes no parameter, and makes its mean the momentum."""
     sent = fragments.lend(fragment).copy_(fragment.base)
     if whole is not None:
-        sent.sub_(whole[fragment.start:fragment.start + len(sent)])
+        sent.sub_(whole[fragment.start : fragment.start + len(sent)])
     push = Push(fragments, fragment, lambda _: None, sent)
     push.start(group, name, Rule(rate=0), weight, measures=False, **round)
     push.wait()

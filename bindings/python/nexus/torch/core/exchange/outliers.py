@@ -61,8 +61,10 @@ class Jump:
     def check_result(self, outer_lr: float) -> None:
         """Raises :class:`Invalid` if the merge, which has ended, shows no such jump of the other ranks."""
         if self.size * min(outer_lr, 1.0) > self.growth * _scale(self.base):
-            raise Invalid(f"rank {self.rank}: {self.name} has jumped to {self.size:.2g} on this rank only, and was not "
-                          "merged. Its worker may be broken, or its data")
+            raise Invalid(
+                f"rank {self.rank}: {self.name} has jumped to {self.size:.2g} on this rank only, and was not "
+                "merged. Its worker may be broken, or its data"
+            )
 
 
 def _list_broken(tensors: ByName) -> list[str]:
@@ -88,7 +90,9 @@ class Finite:
                 raise kind(_explain_broken(self._rank, name))
 
 
-def check(fragments: Fragments, fragment: Fragment, sent: torch.Tensor, rank: int, has_base: bool = True) -> Jump | None:
+def check(
+    fragments: Fragments, fragment: Fragment, sent: torch.Tensor, rank: int, has_base: bool = True
+) -> Jump | None:
     """Returns the largest jump in ``sent``, a copy of the model's values. Raises :class:`Invalid` if they are not
     finite, or too large for any weight. has_base: the base is the one from which the model has started."""
     jumps, growth = [], BUFFER_GROWTH if fragment is fragments.buffers else PARAMETER_GROWTH

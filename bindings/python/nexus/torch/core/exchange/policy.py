@@ -11,8 +11,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 #: The bytes of each codec, as a share of those of float32.
-CODEC_SHARES = {"none": 1, "bfloat16": 1 / 2, "float16": 1 / 2, "int8": 0.254, "int4": 0.133, "int2": 0.07,
-                "top_k": 0.07}
+CODEC_SHARES = {
+    "none": 1,
+    "bfloat16": 1 / 2,
+    "float16": 1 / 2,
+    "int8": 0.254,
+    "int4": 0.133,
+    "int2": 0.07,
+    "top_k": 0.07,
+}
 #: Bytes a second of a link that was never full.
 FAST_LINK = 125e6
 #: The processor time of an exchange: in any case, and for each parameter.
@@ -203,13 +210,15 @@ def choose_outer_step(wishes: Wishes, situation: Situation, every: int) -> tuple
     """Returns the outer rate and momentum. The mean of the ranks' changes is less noisy than each, and allows longer
     steps. Momentum makes them."""
     if wishes.outer_lr is not None or wishes.outer_momentum is not None:
-        return (OUTER_LR if wishes.outer_lr is None else wishes.outer_lr,
-                OUTER_MOMENTUM if wishes.outer_momentum is None else wishes.outer_momentum)
+        return (
+            OUTER_LR if wishes.outer_lr is None else wishes.outer_lr,
+            OUTER_MOMENTUM if wishes.outer_momentum is None else wishes.outer_momentum,
+        )
     # Momentum harms while the model changes quickly. It rises from step 100 to 700, or earlier in a short training.
     age = situation.steps * max(1, 1500 / (situation.total or 1500))
     risen = _clamp(min((age - 100) / 600, situation.steps / every / 12))
     # In cycles of a few steps it adds to the inner momentum, and the model oscillates. lag: 2 for 0.9, 8 for 0.95.
-    lag = situation.period * round(0.02 / (1 - min(max(situation.inner_momentum, 0.9), 0.99))**2)
+    lag = situation.period * round(0.02 / (1 - min(max(situation.inner_momentum, 0.9), 0.99)) ** 2)
     # Without a known end the inner rate may never fall. Then the noise that momentum adds stays in the result.
     momentum = min((0.8 if situation.total else 0.7) * risen, every / (every + lag))
     has_long_cycles = situation.is_slow and wishes.every is None
@@ -236,12 +245,19 @@ def choose(wishes: Wishes, situation: Situation) -> Choice:
     has_decayed = situation.rate_share <= DECAYED and situation.steps + last_steps <= situation.total
     if not (has_decayed and _may_skip_last(wishes, situation, cost)):
         last_steps = 0
-    return Choice(every, min(overlap, every - 1), *choose_outer_step(wishes, situation, every),
-                  _choose_codec(wishes, situation), last_steps, _count_lag_steps(wishes, situation, cost))
+    return Choice(
+        every,
+        min(overlap, every - 1),
+        *choose_outer_step(wishes, situation, every),
+        _choose_codec(wishes, situation),
+        last_steps,
+        _count_lag_steps(wishes, situation, cost),
+    )
 
 
-def fit_to_cycle(wishes: Wishes, rate: float, momentum: float, steps: int,
-                 recent: Sequence[int]) -> tuple[float, float]:
+def fit_to_cycle(
+    wishes: Wishes, rate: float, momentum: float, steps: int, recent: Sequence[int]
+) -> tuple[float, float]:
     """Returns the outer rate and momentum for a cycle that has had so many steps. recent: those of the cycles before.
 
     A whole step of momentum overshoots after a cycle that was cut short, as at the end of an epoch. So the model moves
@@ -250,5 +266,5 @@ def fit_to_cycle(wishes: Wishes, rate: float, momentum: float, steps: int,
     share = steps / max(recent) if any(recent) else 1
     if share >= 0.75 or wishes.outer_lr is not None or wishes.outer_momentum is not None:
         return rate, momentum
-    cut = (1 - share) * (1 - (1 - momentum)**2)
+    cut = (1 - share) * (1 - (1 - momentum) ** 2)
     return rate * (1 - cut), momentum + cut * (1 - momentum)

@@ -28,8 +28,13 @@ class Push:
     sent: these values instead of the model's. span: when the merge was started, and when it has ended; 0: not yet.
     """
 
-    def __init__(self, fragments: Fragments, fragment: Fragment, check: Callable[[torch.Tensor], Jump | None],
-                 sent: torch.Tensor | None = None):
+    def __init__(
+        self,
+        fragments: Fragments,
+        fragment: Fragment,
+        check: Callable[[torch.Tensor], Jump | None],
+        sent: torch.Tensor | None = None,
+    ):
         self.fragments, self.fragment, self._background = fragments, fragment, fragments.background
         self.sent = fragments.take(fragment) if sent is None else sent
         self._jump = self._background.submit(lambda: check(self.sent))
@@ -55,10 +60,19 @@ class Push:
 
     def start(self, group: Group, name: str, rule: Rule, weight: float, measures: bool = True, **round: Any) -> None:
         """round: the further arguments of ``group.merge`` in an elastic job."""
+
         def start() -> Call[Any]:
             rate, momentum, codec = self._fit(rule)
-            call = group.merge(self.fragment.base, self.sent, name=name, learning_rate=rate, momentum=momentum, codec=codec,
-                               weight=weight * JUMP_WEIGHT if self.jump else weight, **round)
+            call = group.merge(
+                self.fragment.base,
+                self.sent,
+                name=name,
+                learning_rate=rate,
+                momentum=momentum,
+                codec=codec,
+                weight=weight * JUMP_WEIGHT if self.jump else weight,
+                **round,
+            )
             if measures:
                 call.add_done_callback(end)
             return call
@@ -86,5 +100,7 @@ class Push:
         if not futures.wait([self._call], seconds[0] if seconds else None).done:
             raise TimeoutError
         result = self._call.result().wait(*seconds)
-        self.span = self.span if self.span[1] or not self.span[0] else (self.span[0], time.monotonic())  # its thread is late
+        self.span = (
+            self.span if self.span[1] or not self.span[0] else (self.span[0], time.monotonic())
+        )  # its thread is late
         return result

@@ -38,8 +38,10 @@ def _describe(name: str, tensor: torch.Tensor) -> str:
 
 
 def _gather(group: Group, data: bytes, name: str = "all_gather") -> list[bytes]:
-    return [bytes(part.tolist()) for part in
-            group.all_gather(torch.frombuffer(bytearray(data), dtype=torch.uint8), name=name)]
+    return [
+        bytes(part.tolist())
+        for part in group.all_gather(torch.frombuffer(bytearray(data), dtype=torch.uint8), name=name)
+    ]
 
 
 def _layout(model: torch.nn.Module) -> bytes:
@@ -59,17 +61,19 @@ def compare(group: Group, model: torch.nn.Module, gather: Callable[[Group, bytes
     if len(set(digests)) == 1:
         return
     if bytes(len(digests[0])) in digests:
-        raise NotFound(f"rank {digests.index(bytes(len(digests[0])))} has ended before the ranks have compared their models")
+        raise NotFound(
+            f"rank {digests.index(bytes(len(digests[0])))} has ended before the ranks have compared their models"
+        )
     room = max(int.from_bytes(digest[:8], "big") for digest in digests)
-    models = [part.rstrip(b"\0").decode().splitlines() for part in
-              _gather(group, text.ljust(room, b"\0"))]
+    models = [part.rstrip(b"\0").decode().splitlines() for part in _gather(group, text.ljust(room, b"\0"))]
     rank = next(rank for rank, found in enumerate(models) if found != models[0])
     length = max(len(models[0]), len(models[rank]))
-    ours, theirs = ([*found, *["nothing"] * (length - len(found))] for found in
-                    (models[0], models[rank]))
+    ours, theirs = ([*found, *["nothing"] * (length - len(found))] for found in (models[0], models[rank]))
     first = next(i for i in range(length) if ours[i] != theirs[i])
-    raise Invalid(f"the ranks have different models: tensor {first + 1} is {ours[first]} on rank 0 "
-                  f"and {theirs[first]} on rank {rank}")
+    raise Invalid(
+        f"the ranks have different models: tensor {first + 1} is {ours[first]} on rank 0 "
+        f"and {theirs[first]} on rank {rank}"
+    )
 
 
 def _bytes(tensor: torch.Tensor) -> torch.Tensor:
@@ -77,8 +81,9 @@ def _bytes(tensor: torch.Tensor) -> torch.Tensor:
     return tensor.data.contiguous().reshape(-1).view(torch.uint8)
 
 
-def copy(group: Group, tensors: list[torch.Tensor], root: int = 0,
-         lend: Callable[[torch.Tensor], None] = lambda data: None) -> None:
+def copy(
+    group: Group, tensors: list[torch.Tensor], root: int = 0, lend: Callable[[torch.Tensor], None] = lambda data: None
+) -> None:
     """Copies the tensors of rank ``root`` to all ranks. lend: gets the array that travels.
 
     That is one exchange. Its array is the only copy in main memory."""
@@ -102,8 +107,9 @@ def _checksum_values(tensor: torch.Tensor) -> int:
     total = 0
     for piece in cut(tensor.data):
         if piece.numel():
-            total = zlib.crc32(piece.cpu().clone(memory_format=torch.contiguous_format).view(-1)
-                               .view(torch.uint8).numpy().data, total)
+            total = zlib.crc32(
+                piece.cpu().clone(memory_format=torch.contiguous_format).view(-1).view(torch.uint8).numpy().data, total
+            )
     return total
 
 
@@ -133,8 +139,10 @@ def equalize(group: Group, model: torch.nn.Module, lend: Callable[[torch.Tensor]
 def _sums(tensor: torch.Tensor) -> list[float]:
     """Returns the sum of the values, and that of their amounts. A whole tensor in float64 could be large."""
     pieces = torch.split(tensor.reshape(-1), 1 << 20)
-    return [float(sum(piece.sum(dtype=torch.float64) for piece in pieces)),
-            float(sum(piece.abs().sum(dtype=torch.float64) for piece in pieces))]
+    return [
+        float(sum(piece.sum(dtype=torch.float64) for piece in pieces)),
+        float(sum(piece.abs().sum(dtype=torch.float64) for piece in pieces)),
+    ]
 
 
 def find_difference(group: Group, parameters: Mapping[str, torch.Tensor], exempt: bool, step: int | None) -> str:
@@ -160,6 +168,8 @@ def name_some(names: Sequence[str]) -> str:
 
 
 def explain_drift(names: Sequence[str]) -> str:
-    return (f"the ranks end with different models: the script has changed the frozen {name_some(names)} on each rank in another "
-            "way, and frozen parameters are not exchanged. Call run.merge() before it changes them; a moving average that "
-            "changes in each step needs no repair")
+    return (
+        f"the ranks end with different models: the script has changed the frozen {name_some(names)} on each rank in another "
+        "way, and frozen parameters are not exchanged. Call run.merge() before it changes them; a moving average that "
+        "changes in each step needs no repair"
+    )

@@ -61,7 +61,7 @@ def select(target: Any, whole: torch.Tensor) -> torch.Tensor:
     if not is_sharded(target):
         return whole
     shard = locate(target)
-    return whole.reshape(-1)[shard.first:shard.first + shard.values.numel()].view(shard.values.shape)
+    return whole.reshape(-1)[shard.first : shard.first + shard.values.numel()].view(shard.values.shape)
 
 
 def new_like(like: Any, saved: torch.Tensor) -> torch.Tensor:
@@ -72,8 +72,9 @@ def new_like(like: Any, saved: torch.Tensor) -> torch.Tensor:
     placements = like.placements if has_rows else [module.Replicate()] * like.device_mesh.ndim
     # from_local moves all other tensors to the device of the mesh.
     part = torch.empty((len(own), *saved.shape[1:]) if has_rows else saved.shape, dtype=saved.dtype, device="meta")
-    outline = module.DTensor.from_local(part, like.device_mesh, placements, shape=saved.shape,
-                                        stride=torch.empty(saved.shape, device="meta").stride())
+    outline = module.DTensor.from_local(
+        part, like.device_mesh, placements, shape=saved.shape, stride=torch.empty(saved.shape, device="meta").stride()
+    )
     return torch.empty_like(outline, device=own.device)
 
 
@@ -100,23 +101,33 @@ def is_in_use() -> bool:
 def _check(name: str, tensor: Any) -> None:
     count = tensor.device_mesh.size()
     if count > 1 and replica.size == 1:
-        raise Invalid(f"{name} is sharded over {count} ranks, but DiLoCo joins ranks that have a whole model each: submit "
-                      "the job with --processes gpu instead of launch: torchrun, and shard the model among these processes")
+        raise Invalid(
+            f"{name} is sharded over {count} ranks, but DiLoCo joins ranks that have a whole model each: submit "
+            "the job with --processes gpu instead of launch: torchrun, and shard the model among these processes"
+        )
     if count != replica.size:
-        raise Invalid(f"{name} is on a mesh of {count} processes, and the rank has {replica.size}: pipelines and experts "
-                      "inside a rank are not supported. Shard the whole model with fully_shard")
+        raise Invalid(
+            f"{name} is on a mesh of {count} processes, and the rank has {replica.size}: pipelines and experts "
+            "inside a rank are not supported. Shard the whole model with fully_shard"
+        )
     if count > 1 and not (_sharded and is_sharded(tensor)):
-        raise Invalid("a rank can have no tensor parallelism: use fully_shard with its default placement, or "
-                      f"DistributedDataParallel. {name} is divided in another way: {tensor.placements}")
+        raise Invalid(
+            "a rank can have no tensor parallelism: use fully_shard with its default placement, or "
+            f"DistributedDataParallel. {name} is divided in another way: {tensor.placements}"
+        )
 
 
 def take(models: Sequence[torch.nn.Module]) -> None:
     """Takes the models of the training. Raises :class:`Invalid` if they are divided in a way that is not supported."""
     modules = [module for model in models for module in model.modules()]
-    if any(derives_from(type(module), "torch.FullyShardedDataParallel", "fairscale.FullyShardedDataParallel")
-           for module in modules):
-        raise Invalid("the model has a FullyShardedDataParallel, which is FSDP1. Use FSDP2: fully_shard, fsdp_version 2 in "
-                      "Accelerate and Transformers, or ModelParallelStrategy in Lightning")
+    if any(
+        derives_from(type(module), "torch.FullyShardedDataParallel", "fairscale.FullyShardedDataParallel")
+        for module in modules
+    ):
+        raise Invalid(
+            "the model has a FullyShardedDataParallel, which is FSDP1. Use FSDP2: fully_shard, fsdp_version 2 in "
+            "Accelerate and Transformers, or ModelParallelStrategy in Lightning"
+        )
     _sharded[:] = [module for module in modules if derives_from(type(module), "torch.FSDPModule")]
     reshard()
     for model in models:

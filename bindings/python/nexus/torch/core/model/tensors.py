@@ -43,27 +43,42 @@ def _name(models: Sequence[torch.nn.Module], index: int, name: str) -> str:
 
 def optimized(optimizers: Sequence[Any]) -> ByName:
     """Returns the tensors that the optimizers change."""
-    return {f"parameter {index} of optimizer {number}": tensor for number, optimizer in enumerate(optimizers)
-            for index, tensor in enumerate(tensor for group in optimizer.param_groups for tensor in group["params"])}
+    return {
+        f"parameter {index} of optimizer {number}": tensor
+        for number, optimizer in enumerate(optimizers)
+        for index, tensor in enumerate(tensor for group in optimizer.param_groups for tensor in group["params"])
+    }
 
 
 def _list_entries(models: Sequence[torch.nn.Module]) -> Iterator[tuple[str, torch.Tensor]]:
-    return ((_name(models, index, name), tensor) for index, model in enumerate(models)
-            for name, tensor in model.state_dict(keep_vars=True).items() if isinstance(tensor, torch.Tensor))
+    return (
+        (_name(models, index, name), tensor)
+        for index, model in enumerate(models)
+        for name, tensor in model.state_dict(keep_vars=True).items()
+        if isinstance(tensor, torch.Tensor)
+    )
 
 
 def _list_wrappers(models: Sequence[torch.nn.Module]) -> list[str]:
     """Returns how the names in those parts begin that DDP or ``torch.compile`` has wrapped, the innermost first."""
     kinds = torch.nn.DataParallel, torch.nn.parallel.DistributedDataParallel
-    return sorted((_name(models, index, path + ("." if path else "") + inner) + "." for index, model in enumerate(models)
-                   for path, module in model.named_modules() for inner, _ in module.named_children()
-                   if inner == "_orig_mod" or isinstance(module, kinds)), key=len, reverse=True)
+    return sorted(
+        (
+            _name(models, index, path + ("." if path else "") + inner) + "."
+            for index, model in enumerate(models)
+            for path, module in model.named_modules()
+            for inner, _ in module.named_children()
+            if inner == "_orig_mod" or isinstance(module, kinds)
+        ),
+        key=len,
+        reverse=True,
+    )
 
 
 def _unwrap_name(name: str, wrappers: list[str]) -> str:
     for start in (one.replace(_RECOMPUTED, "") for one in wrappers):
         if name.startswith(start):
-            name = start[:start.rfind(".", 0, -1) + 1] + name[len(start):]
+            name = start[: start.rfind(".", 0, -1) + 1] + name[len(start) :]
     return name
 
 
@@ -75,8 +90,11 @@ def find_prefix(models: Sequence[torch.nn.Module], index: int, path: str) -> str
 
 def name_tensors(models: Sequence[torch.nn.Module]) -> ByName:
     """Returns the parameters and buffers that the models have now."""
-    return {_name(models, index, name.replace(_RECOMPUTED, "")): tensor for index, model in enumerate(models)
-            for name, tensor in (*model.named_parameters(), *model.named_buffers())}
+    return {
+        _name(models, index, name.replace(_RECOMPUTED, "")): tensor
+        for index, model in enumerate(models)
+        for name, tensor in (*model.named_parameters(), *model.named_buffers())
+    }
 
 
 def _identify(tensor: torch.Tensor) -> Any:
@@ -125,8 +143,11 @@ def sum_bytes(tensor: torch.Tensor) -> int:
 
 @cache
 def _warn_of_pruning(name: str) -> None:
-    log.warning("the script has pruned or reparametrized %s after the call of diloco. Checkpoints and the model of "
-                "this job lack its mask, so a restart or a resume may choose another one: prune before that call", name)
+    log.warning(
+        "the script has pruned or reparametrized %s after the call of diloco. Checkpoints and the model of "
+        "this job lack its mask, so a restart or a resume may choose another one: prune before that call",
+        name,
+    )
 
 
 @dataclass
@@ -142,7 +163,9 @@ class Tensors:
     former: list[str] = field(default_factory=list)  # the names of those that release 0.2.0 averages, with the buffers
     joined: set[str] = field(default_factory=set)  # the frozen ones that are exchanged now, because some have thawed
     outside: set[str] = field(default_factory=set)  # the trained ones that are in no model
-    public: dict[str, str] = field(default_factory=dict)  # by each name that the model has without wrappers: the name here
+    public: dict[str, str] = field(
+        default_factory=dict
+    )  # by each name that the model has without wrappers: the name here
 
     @property
     def exchanged(self) -> ByName:
@@ -159,8 +182,9 @@ class Tensors:
         return {name: one for name, one in self.learned.items() if name not in self.frozen and name not in self.outside}
 
     @staticmethod
-    def find(models: Sequence[torch.nn.Module], world: int, average_buffers: bool,
-             optimizers: Sequence[Any] = ()) -> Tensors:
+    def find(
+        models: Sequence[torch.nn.Module], world: int, average_buffers: bool, optimizers: Sequence[Any] = ()
+    ) -> Tensors:
         """Divides the tensors of the models and other ones that the optimizers train, and checks that they can be
         exchanged."""
         found = Tensors(alone=world == 1)
@@ -178,7 +202,13 @@ class Tensors:
                     found.former.append(name)
             else:
                 found.extra[name] = tensor
-                if average_buffers and world > 1 and tensor.dtype in _FLOATS and not tensor.is_sparse and tensor.numel():
+                if (
+                    average_buffers
+                    and world > 1
+                    and tensor.dtype in _FLOATS
+                    and not tensor.is_sparse
+                    and tensor.numel()
+                ):
                     found.former.append(name)
         for name, tensor in optimized(optimizers).items():
             if id(tensor) not in seen:
@@ -194,7 +224,9 @@ class Tensors:
             self.own[name] = tensor
         elif tensor.dtype not in _TRAINABLE:
             advice = "torch.complex64" if tensor.is_complex() else "torch.float32, or convert the model with .float ()"
-            raise Invalid(f"{name} is {tensor.dtype}, and parameters are exchanged in float32: create it with dtype={advice}")
+            raise Invalid(
+                f"{name} is {tensor.dtype}, and parameters are exchanged in float32: create it with dtype={advice}"
+            )
         else:
             (self.trained if parameter else self.averaged)[name] = tensor
 
@@ -218,14 +250,18 @@ class Tensors:
 
     def read_extra(self, models: Sequence[torch.nn.Module]) -> ByName:
         """Returns the extra entries that are neither averaged nor own ones. The script may have replaced them."""
-        names = {name for name in self.extra.keys() - self.averaged.keys() - self.own.keys()
-                 if name.rpartition(".")[2] != "_extra_state"}  # set_extra_state restores that
+        names = {
+            name
+            for name in self.extra.keys() - self.averaged.keys() - self.own.keys()
+            if name.rpartition(".")[2] != "_extra_state"
+        }  # set_extra_state restores that
         return {name: tensor for name, tensor in _list_entries(models) if name in names} if names else {}
 
     # ---- frozen parameters ----
 
     def sum_frozen(self) -> list[tuple[int, int]]:
         """Returns for each the sum of the bytes that this process owns. Small ones also have that of their squares."""
+
         def add(tensor: torch.Tensor) -> tuple[int, int]:
             shard = shards.locate(tensor)
             if not shard.is_owner or tensor.numel() > _SMALL_ELEMENTS:
@@ -240,20 +276,26 @@ class Tensors:
         depend on the first, so it must not change."""
         replica.order("frozen", is_question=True)
         sums = [tuple(map(sum, zip(*parts))) for parts in zip(self.sum_frozen(), *replica.read_answers("frozen"))]
-        return (sum(number * own[0] for number, own in enumerate(sums, 1)),
-                {name: zlib.crc32(repr(own).encode()) % 2**24 for name, own in zip(self.frozen, sums)})
+        return (
+            sum(number * own[0] for number, own in enumerate(sums, 1)),
+            {name: zlib.crc32(repr(own).encode()) % 2**24 for name, own in zip(self.frozen, sums)},
+        )
 
     def select_frozen(self, names: Iterable[str]) -> ByName:
         """Returns those that must travel. Raises :class:`Invalid` if float32 cannot hold their values."""
         chosen = {name: self.frozen[name] for name in names}
         for name, tensor in chosen.items():
             if not is_plain(tensor):
-                raise Invalid(f"the frozen {name} differs between the ranks, and cannot be sent because it is "
-                              "quantized or offloaded: call torch.manual_seed before the model is made, and give all "
-                              "workers the same files and the same device map")
+                raise Invalid(
+                    f"the frozen {name} differs between the ranks, and cannot be sent because it is "
+                    "quantized or offloaded: call torch.manual_seed before the model is made, and give all "
+                    "workers the same files and the same device map"
+                )
             if tensor.dtype not in (*_TRAINABLE, torch.bool, torch.int8, torch.uint8, torch.int16):
-                raise Invalid(f"{name} was frozen at the start and must be sent to other ranks, but it is {tensor.dtype}: create "
-                              "it with dtype=torch.float32. If it stays frozen, call torch.manual_seed before the model is made")
+                raise Invalid(
+                    f"{name} was frozen at the start and must be sent to other ranks, but it is {tensor.dtype}: create "
+                    "it with dtype=torch.float32. If it stays frozen, call torch.manual_seed before the model is made"
+                )
         return chosen
 
     def find_thawed(self, optimizers: Sequence[Any] = ()) -> list[str]:
@@ -296,8 +338,9 @@ class Tensors:
         for tensors in kinds:
             for name in tensors.keys() & present.keys():
                 if not self.alone and tensors is not self.own and present[name].shape != tensors[name].shape:
-                    raise Invalid(f"{name} has changed its size after the call of diloco: call diloco when the model "
-                                  "is complete")
+                    raise Invalid(
+                        f"{name} has changed its size after the call of diloco: call diloco when the model is complete"
+                    )
                 tensors[name] = present[name]
         known = {id(tensor) for tensors in kinds for tensor in tensors.values()}
         thawed = {name: tensor for name, tensor in self.frozen.items() if tensor.requires_grad}
@@ -306,8 +349,10 @@ class Tensors:
             self.own.update({**thawed, **added})
             self.outside.update(added)
         elif added:
-            raise Invalid(f"{next(iter(added))} was not in the model when diloco was called: make it before that call, and "
-                          "put it into the model or the optimizer. It may stay frozen until it is needed")
+            raise Invalid(
+                f"{next(iter(added))} was not in the model when diloco was called: make it before that call, and "
+                "put it into the model or the optimizer. It may stay frozen until it is needed"
+            )
 
 
 def read_gradients(optimizers: Sequence[Any]) -> ByName:

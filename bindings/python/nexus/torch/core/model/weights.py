@@ -41,8 +41,10 @@ class Sample:
             values = as_real(largest).reshape(-1)
             places = torch.arange(_SAMPLE, device=values.device) * (len(values) - 1) // (_SAMPLE - 1)
             rows.append(values[places].float())
-        self._parts = [torch.stack(list(same)).to("cpu", non_blocking=device.type == "cuda")
-                       for device, same in groupby(rows, lambda row: row.device)]
+        self._parts = [
+            torch.stack(list(same)).to("cpu", non_blocking=device.type == "cuda")
+            for device, same in groupby(rows, lambda row: row.device)
+        ]
         self._wait = record_events(row.device for row in rows)
 
     def read(self) -> torch.Tensor:
@@ -54,8 +56,11 @@ def record_events(devices: Iterable[torch.device]) -> Callable[[], None]:
     """Returns a function that waits until the GPUs among the devices have done what they have got so far. Any thread may
     call it."""
     cuda: Any = torch.cuda
-    events = {device: cuda.current_stream(device).record_event(cuda.Event(blocking=True))  # others spin on a core
-              for device in set(devices) if device.type == "cuda"}
+    events = {
+        device: cuda.current_stream(device).record_event(cuda.Event(blocking=True))  # others spin on a core
+        for device in set(devices)
+        if device.type == "cuda"
+    }
 
     def wait() -> None:
         for device, event in events.items():
@@ -79,7 +84,9 @@ def sketch(tensors: Iterable[torch.Tensor]) -> tuple[float, ...]:
     """Returns the norm of a sample, and four random projections of it."""
     values = sample(tensors).view(-1).nan_to_num().clamp(-1e9, 1e9)
     source = random.Random(0)
-    signs = torch.tensor([[source.choice((-1.0, 1.0)) for _ in range(len(values))] for _ in range(4)], dtype=torch.float32, device="cpu")
+    signs = torch.tensor(
+        [[source.choice((-1.0, 1.0)) for _ in range(len(values))] for _ in range(4)], dtype=torch.float32, device="cpu"
+    )
     return float(values.square().sum().sqrt()), *(signs * values).sum(1).tolist()
 
 
@@ -133,7 +140,9 @@ class Watch:
         self.loads.clear()
         self._common, self._steps, self._changed, self._mark = common, 0, False, 0
         self._first = self._sample = Sample(self._tensors.values())
-        self._pairs: list[tuple[Sample, Sample, int]] = []  # before a step, and its number. A GPU may not have them yet.
+        self._pairs: list[
+            tuple[Sample, Sample, int]
+        ] = []  # before a step, and its number. A GPU may not have them yet.
 
     def _compare(self) -> bool:
         """Returns whether the last pair is equal."""
@@ -247,9 +256,15 @@ class Undoing:
         return self._strikes >= self._STRIKES
 
 
-_REMEDY = ("It probably keeps its own copy of them. Use an optimizer that reads the model's weights, with autocast for mixed "
-           "precision; or use DistributedDataParallel")
-UNDONE = ("the optimizer undoes each exchange, so the ranks do not learn from each other: its first step leads back to the "
-          f"weights before the exchange. {_REMEDY}")
-_DRIFTS = ("the optimizer undoes each exchange, so the ranks drift apart and the model learns less: each step leads back to the "
-           f"weights before the exchange. {_REMEDY}")
+_REMEDY = (
+    "It probably keeps its own copy of them. Use an optimizer that reads the model's weights, with autocast for mixed "
+    "precision; or use DistributedDataParallel"
+)
+UNDONE = (
+    "the optimizer undoes each exchange, so the ranks do not learn from each other: its first step leads back to the "
+    f"weights before the exchange. {_REMEDY}"
+)
+_DRIFTS = (
+    "the optimizer undoes each exchange, so the ranks drift apart and the model learns less: each step leads back to the "
+    f"weights before the exchange. {_REMEDY}"
+)

@@ -10,6 +10,30 @@ from nexus.torch.core.rank.table import Table
 from nexus.torch.core.rank.task_files import OWN_FOLDER, RESUMED, has_past, job_ends, own_folder, patience_s, task_path
 from nexus.torch.core.rank.versions import TORCH_VERSION, uncompiled
 
-__all__ = ["DifferentWeights", "Feature", "HAS_PROCESSES", "Hello", "OWN_FOLDER", "Place", "RELEASE_0_4", "RESUMED",
-           "Refusal", "TORCH_VERSION", "Table", "activity", "disagree", "gather_durable", "has_past", "job_ends", "log",
-           "meet", "own_folder", "patience_s", "refusing", "replica", "show_log", "task_path", "uncompiled"]
+__all__ = [
+    "DifferentWeights",
+    "Feature",
+    "HAS_PROCESSES",
+    "Hello",
+    "OWN_FOLDER",
+    "Place",
+    "RELEASE_0_4",
+    "RESUMED",
+    "Refusal",
+    "TORCH_VERSION",
+    "Table",
+    "activity",
+    "disagree",
+    "gather_durable",
+    "has_past",
+    "job_ends",
+    "log",
+    "meet",
+    "own_folder",
+    "patience_s",
+    "refusing",
+    "replica",
+    "show_log",
+    "task_path",
+    "uncompiled",
+]

@@ -36,6 +36,7 @@ class Activity:
 
     def exchanging(self, function: Function) -> Function:
         """Decorates a function that works or waits for an exchange. Such functions may call each other."""
+
         @functools.wraps(function)
         def call(*arguments: Any, **options: Any) -> Any:
             group = self._group

@@ -65,8 +65,10 @@ def check_group(group: Group) -> None:
     """Raises :class:`Refusal` if the ranks of this job cannot end with one model."""
     show_errors()
     if group.quorum < group.world_size:
-        raise Refusal(f"the job has aggregation.quorum {group.quorum}, so slow ranks would end with another model: "
-                      "remove the quorum from the job file")
+        raise Refusal(
+            f"the job has aggregation.quorum {group.quorum}, so slow ranks would end with another model: "
+            "remove the quorum from the job file"
+        )
     if task_path(group, "disagreement").exists():
         raise Disagreement(task_path(group, "disagreement").read_text())
 
@@ -79,8 +81,10 @@ def disagree(group: Group, text: str) -> Disagreement:
 
 def explain_unfinished_return(rank: int, name: str = "run") -> Invalid:
     """The script of a new or restarted rank has ended on its way to where the training is. name: of what it asks."""
-    return Invalid(f"rank {rank} has returned to a training that had begun, and its script has ended before it was where the "
-                   f"training is. A script must not skip epochs to resume, and must not stop early while {name}.replaying is true")
+    return Invalid(
+        f"rank {rank} has returned to a training that had begun, and its script has ended before it was where the "
+        f"training is. A script must not skip epochs to resume, and must not stop early while {name}.replaying is true"
+    )
 
 
 def has_failed() -> bool:
@@ -98,6 +102,7 @@ def call_at_exit(group: Group, finish: Callable[[], None], is_training: Callable
     """Calls a function when the script has ended without an exception. If it fails, so does the rank.
 
     is_training: the loop has not ended properly. So the other processes of the rank may wait for this one in a step."""
+
     def end() -> None:
         if has_failed():
             return

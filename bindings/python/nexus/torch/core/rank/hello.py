@@ -68,8 +68,9 @@ def _exchange(group: Group) -> Hello:
             raise
         return OWN
     rows = table.rows
-    return find_common([Hello.decode(rows[start:start + _ROW_BYTES])
-                        for start in range(0, len(rows), _ROW_BYTES) if rows[start]])
+    return find_common(
+        [Hello.decode(rows[start : start + _ROW_BYTES]) for start in range(0, len(rows), _ROW_BYTES) if rows[start]]
+    )
 
 
 def meet(group: Group) -> Hello:
@@ -87,6 +88,8 @@ def meet(group: Group) -> Hello:
                 raise
     group.require_release(0)
     if not group.rank:
-        log.info("the job has begun before an upgrade, or may get a rank of release 0.4.0. So its ranks use only "
-                 "what that release knows")
+        log.info(
+            "the job has begun before an upgrade, or may get a rank of release 0.4.0. So its ranks use only "
+            "what that release knows"
+        )
     return Hello(RELEASE_0_4, frozenset())

@@ -99,7 +99,9 @@ class Replica:
     def _receive(self, line: Connection, process: int, seconds: float = math.inf) -> Any:
         began, notice_s = time.monotonic(), _FOLLOWER_NOTICE_S if self.process else _NOTICE_S
         while not line.poll(min(notice_s, seconds) - (time.monotonic() - began)):
-            text = f"process {self.process} has waited {time.monotonic() - began:.0f} s for process {process}. {_REMEDY}"
+            text = (
+                f"process {self.process} has waited {time.monotonic() - began:.0f} s for process {process}. {_REMEDY}"
+            )
             if seconds <= notice_s:
                 raise Invalid(text)
             print(f"nexus: {text}", file=sys.stderr, flush=True)
@@ -115,8 +117,10 @@ class Replica:
 
     def _check(self, name: str, other: str, process: int) -> None:
         if name != other:
-            raise Invalid(f"the processes of this rank have taken different ways: process {self.process} is at {name}, and "
-                          f"process {process} at {other}. {_REMEDY}")
+            raise Invalid(
+                f"the processes of this rank have taken different ways: process {self.process} is at {name}, and "
+                f"process {process} at {other}. {_REMEDY}"
+            )
 
     # ---- calls of all processes ----
 
@@ -161,7 +165,9 @@ class Replica:
             self._send(self._lines, name, value)
         return self.lead(name, lambda: [value, *self.read_answers(name, seconds)], seconds)
 
-    def mirror(self, name: str, make: Callable[[], T], attributes: Collection[str] = (), silent: Collection[str] = ()) -> T:
+    def mirror(
+        self, name: str, make: Callable[[], T], attributes: Collection[str] = (), silent: Collection[str] = ()
+    ) -> T:
         """Makes an object on the leader. Its methods are led. attributes: all processes know them as the last such call
         has left them. silent: methods that run on the leader, and return None on followers."""
         return make() if self.size == 1 else cast(T, _Mirror(self, name, make, attributes, silent))
@@ -211,7 +217,9 @@ class Replica:
             return torch.empty(0, dtype=torch.float32, device="cpu")
         if self.size == 1:
             return torch.frombuffer(mmap.mmap(-1, 4 * count), dtype=torch.float32)
-        descriptor = ctypes.CDLL(None).memfd_create(b"nexus-replica", 1)  # MFD_CLOEXEC; the Python of conda lacks this call
+        descriptor = ctypes.CDLL(None).memfd_create(
+            b"nexus-replica", 1
+        )  # MFD_CLOEXEC; the Python of conda lacks this call
         os.ftruncate(descriptor, 4 * count)
         self.order("map")
         for line in self._lines:
@@ -228,27 +236,38 @@ class Replica:
     def find_place(self, values: torch.Tensor) -> Place | None:
         """Returns where a part of such an array is. None: the followers cannot see these values."""
         firsts = ((values.data_ptr() - array.data_ptr()) // 4 for array in self._arrays)
-        return next(((number, first, len(values)) for number, first in enumerate(firsts)
-                     if 0 <= first < len(self._arrays[number])), None)
+        return next(
+            (
+                (number, first, len(values))
+                for number, first in enumerate(firsts)
+                if 0 <= first < len(self._arrays[number])
+            ),
+            None,
+        )
 
     def find_values(self, place: Place) -> torch.Tensor:
         number, first, count = place
-        return self._arrays[number][first:first + count]
+        return self._arrays[number][first : first + count]
 
 
 class _Mirror:
-    def __init__(self, replica: Replica, name: str, make: Callable[[], Any], attributes: Collection[str],
-                 silent: Collection[str]):
+    def __init__(
+        self, replica: Replica, name: str, make: Callable[[], Any], attributes: Collection[str], silent: Collection[str]
+    ):
         vars(self).update(_replica=replica, _name=name, _real=None, _known=dict.fromkeys(attributes), _silent=silent)
         self._lead(name, lambda: vars(self).update(_real=make()))
 
     def _lead(self, name: str, function: Callable[[], Any]) -> Any:
-        result, known = self._replica.lead(name, lambda: (function(), {one: getattr(self._real, one) for one in self._known}))
+        result, known = self._replica.lead(
+            name, lambda: (function(), {one: getattr(self._real, one) for one in self._known})
+        )
         self._known.update(known)
         return result
 
     def __setattr__(self, name: str, value: Any) -> None:
-        self._lead(f"{self._name}.{name}", lambda: self._real.__setattr__(name, value))  # other attributes may follow from it
+        self._lead(
+            f"{self._name}.{name}", lambda: self._real.__setattr__(name, value)
+        )  # other attributes may follow from it
 
     def __getattr__(self, name: str) -> Any:
         if self._replica.is_alone:
@@ -257,8 +276,9 @@ class _Mirror:
             return self._known[name]
         if name in self._silent:
             return (lambda *_, **__: None) if self._replica.process else getattr(self._real, name)
-        return lambda *arguments, **options: self._lead(f"{self._name}.{name}",
-                                                        lambda: getattr(self._real, name)(*arguments, **options))
+        return lambda *arguments, **options: self._lead(
+            f"{self._name}.{name}", lambda: getattr(self._real, name)(*arguments, **options)
+        )
 
 
 #: Whether the job has ``processes``. Then other ranks may have several, also if this one has not.

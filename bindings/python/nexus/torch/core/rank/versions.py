@@ -21,9 +21,11 @@ def warn_if_untested(rank: int) -> None:
     if rank == 0 and TORCH_VERSION > NEWEST_TESTED:
         tested = ".".join(map(str, NEWEST_TESTED))
         show_log()
-        log.warning(f"PyTorch {torch.__version__} is newer than {tested}, the newest one that this release of Nexus was "
-                    f"tested with. If the job fails or learns badly, upgrade Nexus, or write torch=={tested}.* in its "
-                    "requirements")
+        log.warning(
+            f"PyTorch {torch.__version__} is newer than {tested}, the newest one that this release of Nexus was "
+            f"tested with. If the job fails or learns badly, upgrade Nexus, or write torch=={tested}.* in its "
+            "requirements"
+        )
 
 
 def uncompiled(function: F) -> F:

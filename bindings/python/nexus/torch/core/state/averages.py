@@ -33,6 +33,7 @@ def _read(average: Any, others: set[int]) -> State:
 
 def _sort(averages: Sequence[Any], others: Sequence[Any]) -> list[tuple[Any, State]]:
     """Returns each with its state, in an order that is the same after a restart."""
+
     def describe(pair: tuple[Any, State]) -> tuple[int, list[float]]:
         state = pair[1]
         return count_bytes(state), [state[name] for name in _DECAYS if type(state.get(name)) is float]

@@ -13,8 +13,18 @@ from typing import Any
 from nexus.torch.core.state.snapshots import SavedRates, Settings, State
 
 #: What a scheduler of PyTorch changes in itself.
-CHANGING = {"last_epoch", "_step_count", "_last_lr", "best", "num_bad_epochs", "cooldown_counter",
-            "T_cur", "T_i", "_is_initial", "_get_lr_called_within_step"}
+CHANGING = {
+    "last_epoch",
+    "_step_count",
+    "_last_lr",
+    "best",
+    "num_bad_epochs",
+    "cooldown_counter",
+    "T_cur",
+    "T_i",
+    "_is_initial",
+    "_get_lr_called_within_step",
+}
 #: The keys of a group that are no settings, or that must fit the saved moments.
 _FIXED = {"params", "param_names", "foreach", "fused", "capturable", "differentiable"}
 _RATES = ("lr", "initial_lr", "max_lr", "min_lr")
@@ -22,8 +32,17 @@ _MOMENTA = ("momentum", "betas")
 #: Other keys of a group may be the state of its optimizer.
 _USUAL = {"initial_lr", "max_lr", "min_lr", "weight_decay", "eps", "nesterov", "dampening", *_MOMENTA}
 #: The log leaves these out, because they follow from other settings.
-_DERIVED = {"lr", "initial_lr", "base_lrs", "base_values", "_schedulers", "_schedule_phases", "lr_lambdas",
-            "min_lrs", "mode_worse"}
+_DERIVED = {
+    "lr",
+    "initial_lr",
+    "base_lrs",
+    "base_values",
+    "_schedulers",
+    "_schedule_phases",
+    "lr_lambdas",
+    "min_lrs",
+    "mode_worse",
+}
 _ITEMS_MAX = 256
 
 
@@ -63,9 +82,14 @@ def _find_base(then: State, now: State) -> tuple[Any, Any]:
 def guess_former(saved: SavedRates, kinds: list[str]) -> Settings:
     """Returns what a checkpoint of release 0.4.0 tells about the start of its script. kinds: of its schedulers."""
     bases = next((state["base_lrs"] for state in saved.states if "base_lrs" in state), ())
-    groups = [{name: simplify(value) for name, value in group.items()
-               if name in _USUAL and not (name in _MOMENTA and any("cycle_momentum" in one for one in saved.states))}
-              for group in saved.groups]
+    groups = [
+        {
+            name: simplify(value)
+            for name, value in group.items()
+            if name in _USUAL and not (name in _MOMENTA and any("cycle_momentum" in one for one in saved.states))
+        }
+        for group in saved.groups
+    ]
     for group, base in zip(groups, bases if len(bases) == len(groups) else ()):
         group.setdefault("initial_lr", simplify(base))
     states = [simplify(state) if "last_epoch" in state else {} for state in saved.states if kinds == saved.kinds]
@@ -79,8 +103,10 @@ def has_other_optimizers(former: Settings | None, new: Settings | None) -> bool:
     """Returns whether the saved moments do not fit. A script may add groups on its way to the saved state."""
     if not (former and new and former.optimizers and new.optimizers) or former.job == new.job:
         return False
-    return any(kind != other or any(one != two for one, two in zip(sizes, others))
-               for (kind, sizes), (other, others) in zip(former.optimizers, new.optimizers))
+    return any(
+        kind != other or any(one != two for one, two in zip(sizes, others))
+        for (kind, sizes), (other, others) in zip(former.optimizers, new.optimizers)
+    )
 
 
 def has_other_schedulers(former: Settings | None, new: Settings | None) -> bool:
@@ -92,19 +118,26 @@ def has_other_schedulers(former: Settings | None, new: Settings | None) -> bool:
 def has_first_schedulers(former: Settings, saved: SavedRates) -> bool:
     """Returns whether the saved schedulers are those of the start, and have only counted their steps."""
     first = former.rates or SavedRates()
-    return (first.kinds == saved.kinds and len(first.groups) == len(saved.groups)
-            and not any(_list_changed(_list_constants(then), _list_constants(simplify(state)))
-                        for then, state in zip(first.states, saved.states)))
+    return (
+        first.kinds == saved.kinds
+        and len(first.groups) == len(saved.groups)
+        and not any(
+            _list_changed(_list_constants(then), _list_constants(simplify(state)))
+            for then, state in zip(first.states, saved.states)
+        )
+    )
 
 
 def has_other_curve(former: Settings, new: Settings) -> bool:
     """Returns whether the schedulers of the new script give other rates."""
     then, now = former.rates or SavedRates(), new.rates or SavedRates()
     groups = (name for pair in zip(then.groups, now.groups) for name in _list_changed(*pair))
-    constants = zip([*map(_list_constants, then.states), *former.functions],
-                    [*map(_list_constants, now.states), *new.functions])
-    return (any(name in _RATES or name.endswith("_momentum") for name in groups)
-            or any(_list_changed(*pair) for pair in constants))
+    constants = zip(
+        [*map(_list_constants, then.states), *former.functions], [*map(_list_constants, now.states), *new.functions]
+    )
+    return any(name in _RATES or name.endswith("_momentum") for name in groups) or any(
+        _list_changed(*pair) for pair in constants
+    )
 
 
 def is_longer(former: Settings | None, new: Settings, scale: float = 1) -> bool:
@@ -123,8 +156,11 @@ def describe_change(name: str, then: Any, now: Any) -> str:
 
 
 def _describe_all(then: State, now: State, owner: str) -> Iterable[str]:
-    return (describe_change(f"{name.lstrip('_')} of {owner}", then[name], now[name])
-            for name in _list_changed(then, now) if name not in _DERIVED and name not in CHANGING)
+    return (
+        describe_change(f"{name.lstrip('_')} of {owner}", then[name], now[name])
+        for name in _list_changed(then, now)
+        if name not in _DERIVED and name not in CHANGING
+    )
 
 
 def describe_changes(former: Settings, new: Settings) -> list[str]:
@@ -136,8 +172,10 @@ def describe_changes(former: Settings, new: Settings) -> list[str]:
             phrases.append(describe_change("the learning rate", before, base))
         phrases += _describe_all(old, group, "the optimizer")
     if then.kinds == now.kinds:
-        for kind, old, state in [*zip(now.kinds, then.states, now.states),
-                                 *zip(now.kinds, former.functions, new.functions)]:
+        for kind, old, state in [
+            *zip(now.kinds, then.states, now.states),
+            *zip(now.kinds, former.functions, new.functions),
+        ]:
             phrases += _describe_all(old, state, kind)
     if former.epochs and new.epochs and former.epochs != new.epochs:
         phrases.append(describe_change("the number of epochs", former.epochs, new.epochs))
@@ -169,13 +207,17 @@ def list_warnings(former: Settings, new: Settings, revised: SavedRates) -> list[
     """Says what begins anew, and which rate of the script does not count."""
     texts = []
     if buffers := [name for name, value in new.buffers.items() if former.buffers.get(name, value) != value]:
-        texts.append(f"the script begins with other values in the buffer {', '.join(buffers[:3])}. But a buffer in "
-                     "state_dict belongs to the model, and keeps its saved values. To change it, set it in each step")
+        texts.append(
+            f"the script begins with other values in the buffer {', '.join(buffers[:3])}. But a buffer in "
+            "state_dict belongs to the model, and keeps its saved values. To change it, set it in each step"
+        )
     if former.batch_size and new.batch_size not in (0, former.batch_size):
-        texts.append(f"the batch size was {former.batch_size}, and is {new.batch_size} now. The training continues "
-                     "after the same number of batches. So the schedule may end too early or too late, and this epoch "
-                     "may repeat or miss samples. To avoid that, take the model with nexus job model, and submit a "
-                     "new job")
+        texts.append(
+            f"the batch size was {former.batch_size}, and is {new.batch_size} now. The training continues "
+            "after the same number of batches. So the schedule may end too early or too late, and this epoch "
+            "may repeat or miss samples. To avoid that, take the model with nexus job model, and submit a "
+            "new job"
+        )
     if has_other_optimizers(former, new):
         then, now = _name_optimizers(former), _name_optimizers(new)
         found = f"was {then}, and is {now} now" if then != now else "has other parameters in its groups"
@@ -186,9 +228,11 @@ def list_warnings(former: Settings, new: Settings, revised: SavedRates) -> list[
     elif ignored := _find_ignored_rate(former, new, revised):
         is_loaded = former.is_loaded or new.is_loaded
         why = "it loads the state of its optimizer itself" if is_loaded else "the checkpoint is of release 0.4.0"
-        texts.append(f"the script begins with the learning rate {ignored[0]:.6g}, but the training continues with the "
-                     f"saved {ignored[1]:.6g}. Nexus cannot tell whether the script has changed it, because {why}. To "
-                     "change it, set it in each step")
+        texts.append(
+            f"the script begins with the learning rate {ignored[0]:.6g}, but the training continues with the "
+            f"saved {ignored[1]:.6g}. Nexus cannot tell whether the script has changed it, because {why}. To "
+            "change it, set it in each step"
+        )
     return texts
 
 
@@ -240,7 +284,7 @@ def merge(former: Settings, new: Settings, saved: SavedRates) -> SavedRates:
     before, base = _find_base(*first)
     factor = base / before if before and not _is_unsure(former, new, first[0]) else 1
     groups = [_merge_group(former, new, *versions) for versions in zip(then.groups, now.groups, saved.groups)]
-    groups += [_merge_added_group(*first, group, factor) for group in saved.groups[len(groups):]]
+    groups += [_merge_added_group(*first, group, factor) for group in saved.groups[len(groups) :]]
     if not then.kinds == now.kinds == saved.kinds:
         return replace(saved, groups=groups)
     states = [_merge_state(*versions, factor) for versions in zip(then.states, now.states, saved.states)]
@@ -249,6 +293,8 @@ def merge(former: Settings, new: Settings, saved: SavedRates) -> SavedRates:
 
 def begin_schedule(fresh: SavedRates, saved: SavedRates) -> SavedRates:
     """Returns the saved settings with the schedulers and the rates with which the script begins."""
-    groups = [{**now, **group, **{name: now[name] for name in (*_RATES, *_MOMENTA) if name in now}}
-              for now, group in zip(fresh.groups, saved.groups)]
+    groups = [
+        {**now, **group, **{name: now[name] for name in (*_RATES, *_MOMENTA) if name in now}}
+        for now, group in zip(fresh.groups, saved.groups)
+    ]
     return replace(fresh, groups=groups)

@@ -20,8 +20,10 @@ STRIDE = 1 if replica.size == 1 else 1 << 16
 def get(gpus: bool = True) -> dict[str, Any]:
     """Returns the state of all generators, in types that ``torch.load`` accepts from untrusted files."""
     version, words, gauss = random.getstate()
-    state: dict[str, Any] = {"torch": torch.get_rng_state(),
-                             "random": (version, torch.tensor(words, device="cpu"), gauss)}
+    state: dict[str, Any] = {
+        "torch": torch.get_rng_state(),
+        "random": (version, torch.tensor(words, device="cpu"), gauss),
+    }
     cuda: Any = torch.cuda
     if gpus and cuda.is_initialized():
         state["cuda"], state["current gpu"] = cuda.get_rng_state_all(), cuda.current_device()
@@ -36,7 +38,7 @@ def _set_gpus(states: list[torch.Tensor], current: int | None) -> None:
     """A restarted rank may see more or fewer GPUs than before, and its own may have another number."""
     if not states or not torch.cuda.device_count():
         return
-    torch.cuda.set_rng_state_all(states[:torch.cuda.device_count()])
+    torch.cuda.set_rng_state_all(states[: torch.cuda.device_count()])
     if current is not None:
         torch.cuda.set_rng_state(states[current], torch.cuda.current_device())
 

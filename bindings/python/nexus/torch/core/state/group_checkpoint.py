@@ -102,10 +102,12 @@ class GroupCheckpoint:
         self.wait()
         return self._is_written
 
-    def start(self, progress: int, state: dict[str, Any], steady: Sequence[torch.Tensor] = (),
-              user: Background | None = None) -> None:
+    def start(
+        self, progress: int, state: dict[str, Any], steady: Sequence[torch.Tensor] = (), user: Background | None = None
+    ) -> None:
         """The same, but a large file is finished in the background. steady: tensors that are copied there too. Only work
         of the user changes them, so that waits meanwhile."""
+
         def finish(draft: Draft) -> None:
             try:
                 draft.copy_steady()
@@ -121,8 +123,12 @@ class GroupCheckpoint:
 
         def end(error: OSError | None) -> None:
             if error:
-                log.warning("cannot write the checkpoint %s: %s. After a failure of all ranks, the training continues "
-                            "from an older one, or begins again", path, error.strerror or error)
+                log.warning(
+                    "cannot write the checkpoint %s: %s. After a failure of all ranks, the training continues "
+                    "from an older one, or begins again",
+                    path,
+                    error.strerror or error,
+                )
             now, self._is_written = time.monotonic(), not error
             # An elastic job has no snapshots. So it pauses no longer than it has trained, and loses at most half of its work.
             age_s = now - self._began if getattr(self._group, "min_ranks", 0) else math.inf
@@ -131,7 +137,11 @@ class GroupCheckpoint:
         self.wait()
         began, copied, self._is_beginning = time.monotonic(), threading.Event(), False
         is_first = not self.written
-        path, is_wanted, self.written = self._folder / f"{progress}-{self._group.rank}.state", self._wanted.exists(), progress
+        path, is_wanted, self.written = (
+            self._folder / f"{progress}-{self._group.rank}.state",
+            self._wanted.exists(),
+            progress,
+        )
         try:
             self._wanted.unlink(missing_ok=True)
             self._delete_own(spare=self._list_own()[:1])
@@ -210,7 +220,9 @@ class GroupCheckpoint:
         except OSError as error:
             why = f"{error.strerror or error} in {self._folder}"
         if why:
-            log.warning("the final model is not on the masters: %s. A rank that loses its worker now may not get it", why)
+            log.warning(
+                "the final model is not on the masters: %s. A rank that loses its worker now may not get it", why
+            )
 
     def _wait_until_sent(self, began: float, seconds: float) -> str | None:
         """Returns the reason if the masters do not have the newest file."""
@@ -220,8 +232,12 @@ class GroupCheckpoint:
             if self._group.stopping:
                 return "the rank must stop"
             if not is_unseen and polls == _ANSWER_POLLS:
-                log.info("the training has ended, and rank %d copies its final checkpoint to the masters, for at most %.0f s. "
-                         "nexus job show has the progress", self._group.rank, seconds)
+                log.info(
+                    "the training has ended, and rank %d copies its final checkpoint to the masters, for at most %.0f s. "
+                    "nexus job show has the progress",
+                    self._group.rank,
+                    seconds,
+                )
             if is_unseen and polls > _ANSWER_POLLS:
                 return "the worker does not answer"
             if time.monotonic() - began > seconds:
@@ -267,8 +283,9 @@ class GroupCheckpoint:
 
     def _list_own(self) -> list[Path]:
         """On a disk of its own, a rank also owns the files that it has fetched."""
-        return [path for _, path in self._list()
-                if not self._is_shared or path.name.endswith(f"-{self._group.rank}.state")]
+        return [
+            path for _, path in self._list() if not self._is_shared or path.name.endswith(f"-{self._group.rank}.state")
+        ]
 
     def _delete_own(self, spare: list[Path]) -> None:
         for path in [*self._list_own(), *self._folder.glob(f"*-{self._group.rank}.state.partial")]:
@@ -308,6 +325,10 @@ class GroupCheckpoint:
                 raise Cancelled("the rank must stop, and does not have its checkpoint yet")
             if now - noticed > _NOTICE_S:
                 noticed = now
-                log.info("rank %d has waited %d s for the newest checkpoint from the masters; the log of its worker "
-                         "has the details", self._group.rank, now - began)
+                log.info(
+                    "rank %d has waited %d s for the newest checkpoint from the masters; the log of its worker "
+                    "has the details",
+                    self._group.rank,
+                    now - began,
+                )
             time.sleep(_POLL_S)

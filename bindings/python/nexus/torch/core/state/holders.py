@@ -29,8 +29,10 @@ REMEDY = 'name it, as in state={"name": value}'
 
 def is_scheduler(thing: Any) -> bool:
     attributes = getattr(thing, "__dict__", ())
-    return (("optimizer" in attributes or "optimizers" in attributes and "scheduler" in attributes)  # Accelerate's
-            and not isinstance(thing, (torch.optim.Optimizer, torch.nn.Module)))
+    return (
+        ("optimizer" in attributes or "optimizers" in attributes and "scheduler" in attributes)  # Accelerate's
+        and not isinstance(thing, (torch.optim.Optimizer, torch.nn.Module))
+    )
 
 
 def has_only_schedulers(value: Any) -> bool:
@@ -93,8 +95,10 @@ class Holders:
         self._peak_rate = 0.0
         for thing in also:
             if not is_stateful(thing):
-                raise Invalid(f"also: expected objects with state_dict and load_state_dict, found a "
-                              f"{type(thing).__name__}; for other values, {REMEDY}")
+                raise Invalid(
+                    f"also: expected objects with state_dict and load_state_dict, found a "
+                    f"{type(thing).__name__}; for other values, {REMEDY}"
+                )
         self.optimizers, self.also = list(optimizers), list(also)
         self.named, self.untrained = NamedState({} if state is None else state), Untrained([])
         self.libraries: dict[str, Any] = {}
@@ -157,8 +161,11 @@ class Holders:
 
     @property
     def schedulers(self) -> list[Any]:
-        things = (getattr(thing, "scheduler", thing) if "optimizer" not in vars(thing) else thing
-                  for thing in [*self.found, *self.given] if is_scheduler(thing))
+        things = (
+            getattr(thing, "scheduler", thing) if "optimizer" not in vars(thing) else thing
+            for thing in [*self.found, *self.given]
+            if is_scheduler(thing)
+        )
         return list({id(thing): thing for thing in things}.values())
 
     @property
@@ -194,8 +201,13 @@ class Holders:
         if not (thawed := self.untrained.list_thawed()):
             return None
         names = {id(tensor): name for name, tensor in self.untrained.name_parameters().items()}
-        return Thawed(thawed, [[[names.get(id(tensor), "") for tensor in group["params"]] for group in one.param_groups]
-                               for one in self.optimizers])
+        return Thawed(
+            thawed,
+            [
+                [[names.get(id(tensor), "") for tensor in group["params"]] for group in one.param_groups]
+                for one in self.optimizers
+            ],
+        )
 
     def write_thawed(self, thawed: Thawed | None) -> None:
         if not thawed:
@@ -203,7 +215,7 @@ class Holders:
         self.untrained.thaw(thawed.names)
         tensors = self.untrained.name_parameters()
         for optimizer, groups in zip(self.optimizers, thawed.groups):
-            for names in groups[len(optimizer.param_groups):]:
+            for names in groups[len(optimizer.param_groups) :]:
                 optimizer.add_param_group({"params": [tensors[name] for name in names if name]})
 
     def _list_saved(self) -> list[Any]:
@@ -213,13 +225,26 @@ class Holders:
     def read_objects(self) -> Held:
         """Returns what a script can see between two passes: not the optimizers."""
         averages = read_averages(self.averages, self._list_saved()) if self.averages else None
-        return Held([], [plain(thing.state_dict()) for thing in self.found], self.kinds, [one.state_dict() for one in self.also],
-                    self.named.read(), self.untrained.read(), settings=self.settings, averages=averages)
+        return Held(
+            [],
+            [plain(thing.state_dict()) for thing in self.found],
+            self.kinds,
+            [one.state_dict() for one in self.also],
+            self.named.read(),
+            self.untrained.read(),
+            settings=self.settings,
+            averages=averages,
+        )
 
     def read(self) -> Held:
         """Returns plain values and the tensors themselves."""
-        return replace(self.read_objects(), optimizers=list(map(_read_optimizer, self.optimizers)), unsaved=self.find_unsaved(),
-                       thawed=self.read_thawed(), libraries={name: one.state_dict() for name, one in self.libraries.items()})
+        return replace(
+            self.read_objects(),
+            optimizers=list(map(_read_optimizer, self.optimizers)),
+            unsaved=self.find_unsaved(),
+            thawed=self.read_thawed(),
+            libraries={name: one.state_dict() for name, one in self.libraries.items()},
+        )
 
     def read_common_optimizers(self) -> list[Any] | None:
         """Returns their states if a rank of any size can take them."""
@@ -244,19 +269,30 @@ class Holders:
         former, values = rates.kinds, self.named.values
         found = [(kind, state) for kind, state in zip(held.kinds or (), held.found or ()) if kind not in former]
         also = [one.state_dict() if is_scheduler(one) else state for one, state in zip(self.also, held.also or ())]
-        others = {name for name in values
-                  if any(one is not None and not is_scheduler(one) for one in flatten(values[name]))}
-        named = {name: saved for name, saved in held.named.items()
-                 if name in others or not (holds_objects(saved) or has_only_schedulers(values.get(name)))}
-        return replace(held, kinds=[kind for kind, _ in found], found=[state for _, state in found], named=named,
-                       also=also if len(also) == len(held.also or ()) else held.also)
+        others = {
+            name for name in values if any(one is not None and not is_scheduler(one) for one in flatten(values[name]))
+        }
+        named = {
+            name: saved
+            for name, saved in held.named.items()
+            if name in others or not (holds_objects(saved) or has_only_schedulers(values.get(name)))
+        }
+        return replace(
+            held,
+            kinds=[kind for kind, _ in found],
+            found=[state for _, state in found],
+            named=named,
+            also=also if len(also) == len(held.also or ()) else held.also,
+        )
 
     def write(self, held: Held) -> None:
         """Takes a result of ``read``, also one of an earlier release."""
         held = self.leave_out_replaced(held)
         found, also = held.found or [], held.also or []
         if len(also) != len(self.also):
-            raise Invalid(f"also: the saved state has {len(also)} objects, but the restarted script has {len(self.also)}")
+            raise Invalid(
+                f"also: the saved state has {len(also)} objects, but the restarted script has {len(self.also)}"
+            )
         things = self.match_found(len(found), held.kinds)
         self.write_optimizers(held.optimizers or (), bool(held.thawed))
         libraries = [(self.libraries[name], state) for name, state in (held.libraries or {}).items()]
@@ -271,12 +307,25 @@ class Holders:
 def tell_restored(rank: int, held: Held, has_generators: bool) -> None:
     """Logs what a restarted rank has got back, and what it has lost."""
     has_moments = not any(isinstance(one, dict) and one.get("state", {}) is None for one in held.optimizers or ())
-    parts = {"the optimizer" if has_moments else "the settings of the optimizer": held.optimizers,
-             "the objects of also": held.also, "what the model has beside its trained weights": held.untrained}
-    names = ["the model", *filter(parts.get, parts), *(held.kinds or ()), *(kind for kind, _ in held.averages or ()),
-             *(f"state[{name!r}]" for name in held.named),
-             *["the random generators"] * has_generators, "the position in the data"]
+    parts = {
+        "the optimizer" if has_moments else "the settings of the optimizer": held.optimizers,
+        "the objects of also": held.also,
+        "what the model has beside its trained weights": held.untrained,
+    }
+    names = [
+        "the model",
+        *filter(parts.get, parts),
+        *(held.kinds or ()),
+        *(kind for kind, _ in held.averages or ()),
+        *(f"state[{name!r}]" for name in held.named),
+        *["the random generators"] * has_generators,
+        "the position in the data",
+    ]
     log.info("rank %d has restored: %s", rank, ", ".join(names))
     if held.unsaved:
-        log.warning("the training has changed what rank %d has not restored: %s. If the training needs it, %s", rank,
-                    ", ".join(held.unsaved), REMEDY)
+        log.warning(
+            "the training has changed what rank %d has not restored: %s. If the training needs it, %s",
+            rank,
+            ", ".join(held.unsaved),
+            REMEDY,
+        )

@@ -55,7 +55,13 @@ class JointState:
                 return shard.values.to("cpu", copy=True)
             self._held.append(values)
             if is_sharded:
-                return _Held(len(self._held) - 1, tensor.dtype, tuple(tensor.shape), None, shard.first if shard.is_owner else None)
+                return _Held(
+                    len(self._held) - 1,
+                    tensor.dtype,
+                    tuple(tensor.shape),
+                    None,
+                    shard.first if shard.is_owner else None,
+                )
             return _Held(len(self._held) - 1, tensor.dtype, tuple(values.shape), _summarize(values), 0)
 
         self._held = []
@@ -86,8 +92,11 @@ class JointState:
                 if not isinstance(found, Scattered):
                     raise self._explain(path)
                 seen[path] = seen.get(path, 0) + 1
-            elif isinstance(found, torch.Tensor) and not found.is_sparse and \
-                    held.summary == (summaries.get(path) or summaries.setdefault(path, _summarize(found))):
+            elif (
+                isinstance(found, torch.Tensor)
+                and not found.is_sparse
+                and held.summary == (summaries.get(path) or summaries.setdefault(path, _summarize(found)))
+            ):
                 return found
             else:
                 found = Scattered(held.dtype, held.shape, None)
@@ -98,16 +107,22 @@ class JointState:
         replica.order(self._name, is_question=True)
         state: State = convert(plain(self._read()), place_own)
         seen: dict[Keys, int] = {}
-        followers = [convert(one, partial(place, process), _Held)
-                     for process, one in enumerate(replica.read_answers(self._name), 1)]
-        for path in (path for path, one in own.items() if isinstance(one, Scattered) and seen.get(path) != len(followers)):
+        followers = [
+            convert(one, partial(place, process), _Held)
+            for process, one in enumerate(replica.read_answers(self._name), 1)
+        ]
+        for path in (
+            path for path, one in own.items() if isinstance(one, Scattered) and seen.get(path) != len(followers)
+        ):
             raise self._explain(path)
         return {**state, "followers": followers} if self._has_followers else state
 
     @staticmethod
     def _explain(path: Keys) -> Invalid:
-        return Invalid(f"only some processes of this rank have their shard of {'/'.join(map(str, path))} in their state: "
-                       "name the same state in all processes")
+        return Invalid(
+            f"only some processes of this rank have their shard of {'/'.join(map(str, path))} in their state: "
+            "name the same state in all processes"
+        )
 
 
 def list_processes(state: State) -> list[State]:
@@ -118,10 +133,17 @@ def list_processes(state: State) -> list[State]:
 def select_own(state: State) -> State:
     """Returns the state of this process in a saved one. Raises :class:`Invalid` if it is of a replica of another size."""
     if state and RESUMED and len(followers := state.get("followers", ())) + 1 != replica.size:
-        state = {**state, "followers": [{**(followers[0] if followers else state), "seed offset": one} for one in range(1, replica.size)]}
+        state = {
+            **state,
+            "followers": [
+                {**(followers[0] if followers else state), "seed offset": one} for one in range(1, replica.size)
+            ],
+        }
     if state and len(state.get("followers", ())) + 1 != replica.size:
-        raise Invalid(f"the saved state is that of a rank with {len(state.get('followers', ())) + 1} processes, and this rank "
-                      f"has {replica.size}: give the job another checkpoint.dir, or the same number of processes")
+        raise Invalid(
+            f"the saved state is that of a rank with {len(state.get('followers', ())) + 1} processes, and this rank "
+            f"has {replica.size}: give the job another checkpoint.dir, or the same number of processes"
+        )
     own: State = state["followers"][replica.process - 1] if state and replica.process else state
     if "seed offset" in own:
         reseed(own, own.pop("seed offset"))

@@ -29,9 +29,11 @@ def shorten(stored: State) -> State:
     """Returns a stored snapshot without the moments of its optimizers, accumulated gradients, and the models of earlier
     epochs."""
     found = _Large.from_dict(stored)
-    lean = _Large(holders=found.holders and [_empty_optimizer(one) for one in found.holders],
-                  optimizers=found.optimizers and [_empty_optimizer(one) for one in found.optimizers],
-                  gradients=found.gradients and {},
-                  script=found.script and replace(found.script, history={}),
-                  followers=found.followers and [shorten(one) for one in found.followers])
+    lean = _Large(
+        holders=found.holders and [_empty_optimizer(one) for one in found.holders],
+        optimizers=found.optimizers and [_empty_optimizer(one) for one in found.optimizers],
+        gradients=found.gradients and {},
+        script=found.script and replace(found.script, history={}),
+        followers=found.followers and [shorten(one) for one in found.followers],
+    )
     return {**stored, **lean.to_dict()}

@@ -36,6 +36,7 @@ def read(path: Path) -> dict[str, Any]:
 
 def release(state: Any) -> None:
     """Frees the memory of the marked tensors in a state, or of one. They keep their values."""
+
     def drop(_: Keys, tensor: torch.Tensor) -> torch.Tensor:
         if is_mapped(tensor):
             drop_pages(tensor)
@@ -46,7 +47,10 @@ def release(state: Any) -> None:
 
 def copy(target: torch.Tensor, source: torch.Tensor) -> torch.Tensor:
     """Copies a tensor that may be marked. Returns the target, which may be sharded."""
-    own, part = shards.local(target), shards.local(source) if shards.is_distributed(source) else shards.select(target, source)
+    own, part = (
+        shards.local(target),
+        shards.local(source) if shards.is_distributed(source) else shards.select(target, source),
+    )
     if is_mapped(source) and own.is_contiguous() and own.shape == part.shape:
         for into, piece in zip(torch.split(own.view(-1), _PIECE), torch.split(part.view(-1), _PIECE)):
             into.copy_(piece)
@@ -74,6 +78,7 @@ def copy_beside(parameter: torch.Tensor, source: torch.Tensor, device: torch.dev
 
 def load(state: Any, parameter: torch.Tensor | None = None, device: torch.device | str = "cpu") -> Any:
     """Returns a part of a state with its large tensors in memory, for ``load_state_dict``. parameter: whose state it is."""
+
     def take(_: Keys, tensor: torch.Tensor) -> torch.Tensor:
         like = tensor if parameter is None else parameter
         is_ready = not _fits(tensor, like) or like.stride() == tensor.stride()
@@ -92,7 +97,11 @@ def _shard_like(present: Any, saved: Any) -> Any:
         return {key: _shard_like(present.get(key), item) for key, item in saved.items()}
     if isinstance(saved, (list, tuple)) and isinstance(present, (list, tuple)) and len(present) == len(saved):
         return type(saved)(map(_shard_like, present, saved))
-    return copy_beside(present, saved, "cpu") if shards.is_distributed(present) and isinstance(saved, torch.Tensor) else saved
+    return (
+        copy_beside(present, saved, "cpu")
+        if shards.is_distributed(present) and isinstance(saved, torch.Tensor)
+        else saved
+    )
 
 
 def load_into(thing: Any, state: Any) -> None:
@@ -109,10 +118,15 @@ def load_optimizer(optimizer: Any, state: dict[str, Any]) -> dict[str, Any]:
         inner.state.clear()
     elif not isinstance(state.get("state"), dict) or "param_groups" not in state:
         return dict(load(state))
-    parameters = {number: tensor for saved, group in zip(state["param_groups"], inner.param_groups)
-                  for number, tensor in zip(saved.get("params", ()), group["params"])}
-    moments = {key: load(value, parameters.get(key), parameters[key].device if is_plain and key in parameters else "cpu")
-               for key, value in state["state"].items()}
+    parameters = {
+        number: tensor
+        for saved, group in zip(state["param_groups"], inner.param_groups)
+        for number, tensor in zip(saved.get("params", ()), group["params"])
+    }
+    moments = {
+        key: load(value, parameters.get(key), parameters[key].device if is_plain and key in parameters else "cpu")
+        for key, value in state["state"].items()
+    }
     return {key: moments if key == "state" else load(value) for key, value in state.items()}
 
 

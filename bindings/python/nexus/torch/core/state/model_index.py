@@ -27,9 +27,24 @@ from nexus.torch.core.state.state_file import map_tensors
 _END, _MAGIC = struct.Struct("<Q8s"), b"NXMODEL\n"
 _NOTE_BYTES_MAX = 1000
 #: The names of safetensors for those of torch.
-_TYPES = {"bool": "BOOL", "uint8": "U8", "int8": "I8", "int16": "I16", "int32": "I32", "int64": "I64", "uint16": "U16", "uint32": "U32",
-          "uint64": "U64", "float16": "F16", "bfloat16": "BF16", "float32": "F32", "float64": "F64", "complex64": "C64",
-          "float8_e4m3fn": "F8_E4M3", "float8_e5m2": "F8_E5M2"}
+_TYPES = {
+    "bool": "BOOL",
+    "uint8": "U8",
+    "int8": "I8",
+    "int16": "I16",
+    "int32": "I32",
+    "int64": "I64",
+    "uint16": "U16",
+    "uint32": "U32",
+    "uint64": "U64",
+    "float16": "F16",
+    "bfloat16": "BF16",
+    "float32": "F32",
+    "float64": "F64",
+    "complex64": "C64",
+    "float8_e4m3fn": "F8_E4M3",
+    "float8_e5m2": "F8_E5M2",
+}
 
 
 def _name_type(dtype: torch.dtype) -> str | None:
@@ -85,7 +100,9 @@ class ModelIndex:
     loss: float | None
     lean: dict[str, Any]
     parts: Parts = field(default_factory=Parts)
-    _places: dict[str, tuple[Any, int, Any]] = field(default_factory=dict)  # a value of the state, the first float in it, its like
+    _places: dict[str, tuple[Any, int, Any]] = field(
+        default_factory=dict
+    )  # a value of the state, the first float in it, its like
     _additions: Additions = field(default_factory=Additions)
 
     def add_base(self, tensors: ByName, base: torch.Tensor) -> None:
@@ -111,15 +128,20 @@ class ModelIndex:
     def _encode_variants(self, name: str, owner: str, like: Any, offsets: Mapping[int, int]) -> dict[str, Any]:
         found, average = self._additions, self._additions.average.get(owner)
         fits = average is not None and (average.shape, average.dtype) == (tuple(like.shape), like.dtype)
-        variants = {"whole": found.layout.whole.get(name), "adapter": found.layout.adapter.get(name),
-                    "average": offsets[id(average)] if fits else None, "constant": owner in found.frozen or None}
+        variants = {
+            "whole": found.layout.whole.get(name),
+            "adapter": found.layout.adapter.get(name),
+            "average": offsets[id(average)] if fits else None,
+            "constant": owner in found.frozen or None,
+        }
         return {key: value for key, value in variants.items() if value is not None}
 
     def _encode_folder(self, offsets: Mapping[int, int]) -> dict[str, Any]:
         found = self._additions
         return {
-            "files": [{"name": name, "offset": offsets[id(one)], "size": len(one)}
-                      for name, one in found.layout.files.items()],
+            "files": [
+                {"name": name, "offset": offsets[id(one)], "size": len(one)} for name, one in found.layout.files.items()
+            ],
             "left_out": _make_note(found.left_out),
             "folder_note": _make_note("; ".join(found.layout.notes)),
             "average": _make_note(found.average_name),
@@ -131,9 +153,16 @@ class ModelIndex:
         for name, owner in self.tensors.public.items():
             source, first, like = self._places.get(owner, (None, 0, None))
             if id(source) in offsets and (dtype := _name_type(like.dtype)):
-                entries.append({"name": name, "dtype": dtype, "stored": dtype if like.dtype.is_complex else _name_type(source.dtype),
-                                "shape": list(like.shape), "offset": offsets[id(source)] + 4 * first,
-                                **self._encode_variants(name, owner, like, offsets)})
+                entries.append(
+                    {
+                        "name": name,
+                        "dtype": dtype,
+                        "stored": dtype if like.dtype.is_complex else _name_type(source.dtype),
+                        "shape": list(like.shape),
+                        "offset": offsets[id(source)] + 4 * first,
+                        **self._encode_variants(name, owner, like, offsets),
+                    }
+                )
         loss = {"loss": self.loss} if self.loss is not None and math.isfinite(self.loss) else {}
         text = json.dumps(
             {
@@ -166,19 +195,27 @@ def read_model(path: Path, tensors: Tensors, with_constants: bool = False) -> By
     has not changed, as far as the file has them and they fit."""
     with path.open("rb") as file:
         data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
-    size, magic = _END.unpack(data[-_END.size:])
+    size, magic = _END.unpack(data[-_END.size :])
     if magic != _MAGIC:
         return None
-    entries = json.loads(data[-_END.size - size:-_END.size])["tensors"]
+    entries = json.loads(data[-_END.size - size : -_END.size])["tensors"]
     data = map_tensors(path)
     present, found = {**tensors.extra, **tensors.frozen, **tensors.own, **tensors.exchanged}, dict[str, torch.Tensor]()
     for name, values in ((one["name"], _view(data, **one)) for one in entries if "constant" not in one):
         found[tensors.public.get(name, name)] = values
-    others = [name for name in {**tensors.learned, **found}
-              if name not in found or name not in present or name in tensors.learned and found[name].shape != present[name].shape]
+    others = [
+        name
+        for name in {**tensors.learned, **found}
+        if name not in found
+        or name not in present
+        or name in tensors.learned
+        and found[name].shape != present[name].shape
+    ]
     if others:
-        raise Refusal(f"the checkpoint is of another model: it differs in {name_some(others)}. Continue with the model and the "
-                      "frozen parameters that the training had, or submit a new job")
+        raise Refusal(
+            f"the checkpoint is of another model: it differs in {name_some(others)}. Continue with the model and the "
+            "frozen parameters that the training had, or submit a new job"
+        )
     for entry in (one for one in entries if with_constants and "constant" in one):
         name, values = tensors.public.get(entry["name"], ""), _view(data, **entry)
         if name in tensors.frozen and tensors.frozen[name].shape == values.shape:

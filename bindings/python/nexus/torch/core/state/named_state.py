@@ -31,14 +31,19 @@ def _set_numpy(generator: Any, state: Any) -> None:
 
 def _find_generator(value: Any) -> _Generator | None:
     if isinstance(value, torch.Generator):
-        return _Generator(lambda one: one.get_state().tolist(),
-                          lambda one, state: one.set_state(torch.tensor(state, dtype=torch.uint8, device="cpu")),
-                          torch.Generator.manual_seed)
+        return _Generator(
+            lambda one: one.get_state().tolist(),
+            lambda one, state: one.set_state(torch.tensor(state, dtype=torch.uint8, device="cpu")),
+            torch.Generator.manual_seed,
+        )
     if isinstance(value, random.Random):
         return _Generator(random.Random.getstate, random.Random.setstate, random.Random.seed)
     if hasattr(value, "bit_generator"):
-        return _Generator(lambda one: one.bit_generator.state, _set_numpy,
-                          lambda one, seed: _set_numpy(one, type(one.bit_generator)(seed).state))
+        return _Generator(
+            lambda one: one.bit_generator.state,
+            _set_numpy,
+            lambda one, seed: _set_numpy(one, type(one.bit_generator)(seed).state),
+        )
     return None
 
 
@@ -95,8 +100,10 @@ class NamedState:
 
     def _note_object(self, path: str) -> None:
         if self._is_complete and path not in self._objects:
-            raise Invalid(f"{path} was named after the start of the run, so a restarted rank could not restore it: "
-                          "name it before the with statement")
+            raise Invalid(
+                f"{path} was named after the start of the run, so a restarted rank could not restore it: "
+                "name it before the with statement"
+            )
         self._objects.add(path)
 
     def _encode(self, path: str, value: Any) -> Any:
@@ -118,8 +125,10 @@ class NamedState:
             return type(value).__name__, [self._encode(f"{path}[{index}]", item) for index, item in enumerate(value)]
         if type(value).__module__ == "numpy" and hasattr(value, "item"):
             return ("array", value) if value.shape else value.item()
-        raise Invalid(f"{path} is a {type(value).__name__}, which cannot be saved: give it state_dict and load_state_dict, "
-                      "or name its tensors, generators and numbers")
+        raise Invalid(
+            f"{path} is a {type(value).__name__}, which cannot be saved: give it state_dict and load_state_dict, "
+            "or name its tensors, generators and numbers"
+        )
 
     def write(self, saved: dict[str, Any]) -> None:
         """Takes a result of ``read``, or a part of it."""
@@ -145,7 +154,9 @@ class NamedState:
             for key, item in items.items():  # update would add to a Counter
                 present[key] = item
         elif kind in _CONTAINERS:
-            return self._decode_items(path, present if type(present) is _CONTAINERS[kind] else _CONTAINERS[kind](), value)
+            return self._decode_items(
+                path, present if type(present) is _CONTAINERS[kind] else _CONTAINERS[kind](), value
+            )
         elif kind == "object" and is_stateful(present):
             loading.load_into(present, value)
         elif kind == "generator" and (generator := _find_generator(present)):
@@ -154,8 +165,10 @@ class NamedState:
             else:  # the state is that of another rank, which has another seed
                 generator.seed(present, _checksum((value, self._streams[path])))
         else:
-            raise Invalid(f"the saved state has {path}, but the restarted script has not made that {kind}: name it before "
-                          "the training loop")
+            raise Invalid(
+                f"the saved state has {path}, but the restarted script has not made that {kind}: name it before "
+                "the training loop"
+            )
         return present
 
     def _decode_items(self, path: str, present: Any, saved: list[Any]) -> Any:

@@ -60,8 +60,10 @@ def _has_other_function(scheduler: Any, saved: State) -> bool:
     if not isinstance(scheduler, torch.optim.lr_scheduler.LambdaLR) or count_steps(saved) < 1:
         return False
     try:
-        return any(not math.isclose(float(base) * function(count_steps(saved)), float(last), rel_tol=1e-5)
-                   for function, base, last in zip(scheduler.lr_lambdas, saved["base_lrs"], saved["_last_lr"]))
+        return any(
+            not math.isclose(float(base) * function(count_steps(saved)), float(last), rel_tol=1e-5)
+            for function, base, last in zip(scheduler.lr_lambdas, saved["base_lrs"], saved["_last_lr"])
+        )
     except (ArithmeticError, LookupError, ValueError):  # its curve ends earlier now
         return False
 
@@ -86,8 +88,9 @@ class Revision:
         """Notes the present settings."""
         optimizers = list(map(_unwrap, self._holders.optimizers))
         self._own.is_loaded = any(map(_has_stepped, optimizers))
-        self._own.optimizers = [(type(one).__name__, [len(group["params"]) for group in one.param_groups])
-                                for one in optimizers]
+        self._own.optimizers = [
+            (type(one).__name__, [len(group["params"]) for group in one.param_groups]) for one in optimizers
+        ]
         self._note(self._read())
 
     def begin_loop(self) -> None:
@@ -104,8 +107,10 @@ class Revision:
         if not self._own.rates:
             return self.look()
         now = self._read()
-        now.groups[:len(self._fresh.groups)] = [group if "initial_lr" in group else {**group, **earlier}
-                                                for group, earlier in zip(now.groups, self._fresh.groups)]
+        now.groups[: len(self._fresh.groups)] = [
+            group if "initial_lr" in group else {**group, **earlier}
+            for group, earlier in zip(now.groups, self._fresh.groups)
+        ]
         self._note(now)
 
     def complete(self, searches: bool = True) -> None:
@@ -128,8 +133,12 @@ class Revision:
 
     def note_buffers(self) -> None:
         """Call it before the models get a saved state."""
-        buffers = {name: one for model in self._holders.models for name, one in model.named_buffers()
-                   if name.rpartition(".")[2] not in _STATISTICS and one.is_floating_point()}
+        buffers = {
+            name: one
+            for model in self._holders.models
+            for name, one in model.named_buffers()
+            if name.rpartition(".")[2] not in _STATISTICS and one.is_floating_point()
+        }
         rows = sample(buffers.values())
         self._own.buffers = {name: zlib.crc32(row.numpy().tobytes()) for name, row in zip(buffers, rows)}
 
@@ -179,7 +188,7 @@ class Revision:
         saved = self._read()
         if rates:
             saved.kinds, saved.states = rates.kinds, rates.states
-            saved.groups[:len(rates.groups)] = [{**one, **other} for one, other in zip(saved.groups, rates.groups)]
+            saved.groups[: len(rates.groups)] = [{**one, **other} for one, other in zip(saved.groups, rates.groups)]
         self._write_changes(self.revise(former, saved, counts, present))
         if differences.has_other_schedulers(held.settings, holders.settings):
             self._forget_base()
@@ -208,9 +217,14 @@ class Revision:
 
     def _write_changes(self, rates: SavedRates) -> None:
         """A setting that has not changed keeps its object."""
-        groups = [{name: value for name, value in group.items()
-                   if name not in present or differences.simplify(value) != differences.simplify(present[name])}
-                  for group, present in zip(rates.groups, self._list_groups())]
+        groups = [
+            {
+                name: value
+                for name, value in group.items()
+                if name not in present or differences.simplify(value) != differences.simplify(present[name])
+            }
+            for group, present in zip(rates.groups, self._list_groups())
+        ]
         states = rates.states if rates.kinds == self._list_kinds() else []
         write_rates(self._holders, SavedRates(groups, rates.kinds, states))
 
@@ -224,17 +238,24 @@ class Revision:
         elif is_former and not self._applies:
             self._holders.settings = replace(former or Settings(), job=own.job)
         elif is_former and former and former.optimizers and len(former.optimizers) != len(own.optimizers):
-            raise Refusal(f"the checkpoint has {len(former.optimizers)} optimizers, and the script has "
-                          f"{len(own.optimizers)}: give it as many, or take the model with nexus job model and "
-                          "submit a new job")
+            raise Refusal(
+                f"the checkpoint has {len(former.optimizers)} optimizers, and the script has "
+                f"{len(own.optimizers)}: give it as many, or take the model with nexus job model and "
+                "submit a new job"
+            )
         return is_former
 
     def _guess(self, saved: SavedRates) -> Settings:
         """The training may have replaced the first schedulers by the saved ones."""
         return differences.guess_former(saved, self._fresh.kinds if saved.kinds == self._list_kinds() else saved.kinds)
 
-    def revise(self, former: Settings | None, saved: SavedRates, counts: Sequence[int] | None = None,
-               present: SavedRates | None = None) -> SavedRates:
+    def revise(
+        self,
+        former: Settings | None,
+        saved: SavedRates,
+        counts: Sequence[int] | None = None,
+        present: SavedRates | None = None,
+    ) -> SavedRates:
         """Returns the settings with which this script continues. former: with which the saved ones have begun.
 
         counts: the steps of the schedulers at the size of this job; None: the saved ones.
@@ -244,9 +265,11 @@ class Revision:
         if not is_former:
             return self._replay(saved, present, counts)
         former = former if former and former.rates else self._guess(saved)
-        functions = [f"the function of {kind}"
-                     for kind, one, state in zip(saved.kinds, self._holders.schedulers, saved.states)
-                     if not counts and kind == type(one).__name__ and _has_other_function(one, state)]
+        functions = [
+            f"the function of {kind}"
+            for kind, one, state in zip(saved.kinds, self._holders.schedulers, saved.states)
+            if not counts and kind == type(one).__name__ and _has_other_function(one, state)
+        ]
         if self._applies:
             revised = self._apply(former, saved, counts, present, bool(functions))
         else:
@@ -257,16 +280,25 @@ class Revision:
             self._tell(former, [] if is_named else functions, saved, revised)
         return revised
 
-    def _apply(self, former: Settings, saved: SavedRates, counts: Sequence[int] | None, present: SavedRates | None,
-               has_other_function: bool) -> SavedRates:
+    def _apply(
+        self,
+        former: Settings,
+        saved: SavedRates,
+        counts: Sequence[int] | None,
+        present: SavedRates | None,
+        has_other_function: bool,
+    ) -> SavedRates:
         own, fresh = self._own, self._fresh
         merged = differences.merge(former, own, saved)
         if is_anew := differences.has_other_optimizers(former, own):
             merged = replace(merged, groups=fresh.groups)
         if differences.has_other_schedulers(former, own):
             return differences.begin_schedule(fresh, merged)
-        has_first = fresh.kinds == saved.kinds and not own.is_loaded and (
-            is_anew or differences.has_first_schedulers(former, saved))
+        has_first = (
+            fresh.kinds == saved.kinds
+            and not own.is_loaded
+            and (is_anew or differences.has_first_schedulers(former, saved))
+        )
         if counts:
             return self._replay(merged, fresh if has_first else present, counts)
         has_changed = is_anew or has_other_function or differences.has_other_curve(former, own)
@@ -280,8 +312,10 @@ class Revision:
             return saved
         if not (moved := replay(self._holders, first, counts)):
             return saved
-        states = [old if hasattr(one, "patience") else new
-                  for one, old, new in zip(self._holders.schedulers, saved.states, moved.states)]
+        states = [
+            old if hasattr(one, "patience") else new
+            for one, old, new in zip(self._holders.schedulers, saved.states, moved.states)
+        ]
         return SavedRates([{**old, **new} for old, new in zip(saved.groups, moved.groups)], saved.kinds, states)
 
     # ---- the log ----
@@ -292,8 +326,11 @@ class Revision:
             changes[_TOLD_MAX:] = [f"{len(changes) - _TOLD_MAX} more settings"]
         if not self._applies:
             if changes:
-                log.warning("the script has changed %s. But workers of release 0.4.0 may run its ranks, so the "
-                            "optimizers and schedulers keep their settings: upgrade all workers", "; ".join(changes))
+                log.warning(
+                    "the script has changed %s. But workers of release 0.4.0 may run its ranks, so the "
+                    "optimizers and schedulers keep their settings: upgrade all workers",
+                    "; ".join(changes),
+                )
             return
         for change in changes:
             log.info("the script has changed %s", change)
@@ -315,6 +352,9 @@ def load_model(path: Path, tensors: Tensors) -> None:
 def tell_of_early_end(rank: int, name: str = "run") -> None:
     """The script of a resumed job has ended on its way to the checkpoint. name: of what it asks."""
     if not rank:
-        log.warning("the script has ended before the place of the checkpoint, so it has trained nothing, and the job "
-                    "keeps the model of that checkpoint. To train on, give the script more epochs or steps, and guard "
-                    "early stopping with \"if not %s.replaying\"", name)
+        log.warning(
+            "the script has ended before the place of the checkpoint, so it has trained nothing, and the job "
+            "keeps the model of that checkpoint. To train on, give the script more epochs or steps, and guard "
+            'early stopping with "if not %s.replaying"',
+            name,
+        )

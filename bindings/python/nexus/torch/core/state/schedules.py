@@ -39,8 +39,11 @@ def read_groups(holders: Holders) -> list[dict[str, Any]]:
 
 def read_rates(holders: Holders) -> SavedRates:
     schedulers = holders.schedulers
-    return SavedRates(read_groups(holders),
-                      [type(one).__name__ for one in schedulers], [plain(one.state_dict()) for one in schedulers])
+    return SavedRates(
+        read_groups(holders),
+        [type(one).__name__ for one in schedulers],
+        [plain(one.state_dict()) for one in schedulers],
+    )
 
 
 def write_rates(holders: Holders, rates: SavedRates) -> None:
@@ -60,15 +63,22 @@ def replay(holders: Holders, first: SavedRates, counts: Sequence[int]) -> SavedR
     schedulers, groups = holders.schedulers, _list_groups(holders)
     present, settings = deepcopy(read_rates(holders)), [dict(group) for group in groups]
     inner = [id(one) for scheduler in schedulers for one in getattr(scheduler, "_schedulers", ())]
-    events = sorted((step / count, number) for number, (one, count) in enumerate(zip(schedulers, counts))
-                    if id(one) not in inner and not hasattr(one, "patience")
-                    for step in range(count_steps(first.states[number]),
-                                      min(count, getattr(one, "total_steps", 0) or count)))
+    events = sorted(
+        (step / count, number)
+        for number, (one, count) in enumerate(zip(schedulers, counts))
+        if id(one) not in inner and not hasattr(one, "patience")
+        for step in range(count_steps(first.states[number]), min(count, getattr(one, "total_steps", 0) or count))
+    )
     try:
         for group, values in zip(groups, first.groups):
             tensors = {name for name, value in group.items() if isinstance(value, torch.Tensor)}
-            group.update({name: torch.full_like(group[name], value) if name in tensors else value
-                          for name, value in values.items() if value is not None})
+            group.update(
+                {
+                    name: torch.full_like(group[name], value) if name in tensors else value
+                    for name, value in values.items()
+                    if value is not None
+                }
+            )
         write_rates(holders, replace(first, groups=[]))
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # no optimizer has made these steps
@@ -88,8 +98,11 @@ def _find_end(scheduler: Any) -> int:
     """Of a function, that is the largest integer that it uses."""
     values = [last_step(scheduler), *map(_find_end, getattr(scheduler, "_schedulers", ()))]
     for function in (one for one in getattr(scheduler, "lr_lambdas", ()) if hasattr(one, "__code__")):
-        values += [*(cell.cell_contents for cell in function.__closure__ or ()), *map(function.__globals__.get, function.__code__.co_names),
-                   *function.__code__.co_consts]
+        values += [
+            *(cell.cell_contents for cell in function.__closure__ or ()),
+            *map(function.__globals__.get, function.__code__.co_names),
+            *function.__code__.co_consts,
+        ]
     return max(value for value in [0, *values] if type(value) is int)
 
 
@@ -104,17 +117,29 @@ class Resizing:
     ratio: the former processes for each one of now. stretch: the epochs of this job for each one of that; 0: not known.
     """
 
-    def __init__(self, holders: Holders, saved: Schedule, passes: int, default: float, total: float = 0,
-                 ratio: float = 0, stretch: float = 0):
+    def __init__(
+        self,
+        holders: Holders,
+        saved: Schedule,
+        passes: int,
+        default: float,
+        total: float = 0,
+        ratio: float = 0,
+        stretch: float = 0,
+    ):
         holders.forget()
         self._passes = passes
         self._counts = list(map(count_steps, saved.rates.states))
         ratio = ratio or default
         # The batches of a pass are rounded, so the ratio of two ends is inexact by that slack.
-        ends = [(total, saved.total, _FRAMEWORK_SLACK),
-                *((_find_end(one), end, (passes + 1) / count * (1 + 1 / ratio))
-                  for one, end, count in zip(holders.schedulers, saved.ends, self._counts)
-                  if end >= count > passes + 1)]
+        ends = [
+            (total, saved.total, _FRAMEWORK_SLACK),
+            *(
+                (_find_end(one), end, (passes + 1) / count * (1 + 1 / ratio))
+                for one, end, count in zip(holders.schedulers, saved.ends, self._counts)
+                if end >= count > passes + 1
+            ),
+        ]
         scale, slack = next(((now / then, slack) for now, then, slack in ends if now and then), (default, 0))
         if stretch and total and saved.total:
             self.scale: float = scale / stretch
@@ -142,5 +167,9 @@ class Resizing:
             if not self._passes and not re.search("step|iter", name.rpartition(":")[2]):
                 continue
             value = variables.numbers.get(name)
-            if type(value) is int and value - first > self._passes + 1 and any(abs(value - first - count) <= 1 for count in counts):
+            if (
+                type(value) is int
+                and value - first > self._passes + 1
+                and any(abs(value - first - count) <= 1 for count in counts)
+            ):
                 variables.numbers[name] = first + round((value - first) * self.scale)

@@ -27,10 +27,14 @@ class _Field(NamedTuple):
 
 
 def _find_fields(record: Any) -> list[_Field]:
-    kinds = {name: next((kind for kind in (hint, *get_args(hint)) if Record in getattr(kind, "__mro__", ())), None)
-             for name, hint in get_type_hints(record).items()}
-    return [_Field(one.name, record.KEYS.get(one.name, one.name.replace("_", " ")), one.default is None, kinds[one.name])
-            for one in fields(record)]
+    kinds = {
+        name: next((kind for kind in (hint, *get_args(hint)) if Record in getattr(kind, "__mro__", ())), None)
+        for name, hint in get_type_hints(record).items()
+    }
+    return [
+        _Field(one.name, record.KEYS.get(one.name, one.name.replace("_", " ")), one.default is None, kinds[one.name])
+        for one in fields(record)
+    ]
 
 
 _list_fields: Callable[[Any], list[_Field]] = functools.cache(_find_fields)
@@ -43,14 +47,22 @@ class Record:
     KEYS: ClassVar[dict[str, str]] = {}
 
     def to_dict(self) -> State:
-        return {one.key: value.to_dict() if isinstance(value, Record) else value for one in _list_fields(type(self))
-                if (value := getattr(self, one.name)) is not None or not one.is_optional}
+        return {
+            one.key: value.to_dict() if isinstance(value, Record) else value
+            for one in _list_fields(type(self))
+            if (value := getattr(self, one.name)) is not None or not one.is_optional
+        }
 
     @classmethod
     def from_dict(cls: type[R], stored: State) -> R:
         """Ignores the keys of later releases."""
-        return cls(**{one.name: one.kind.from_dict(stored[one.key]) if one.kind else stored[one.key] for one in _list_fields(cls)
-                      if (stored.get(one.key) if one.kind else one.key in stored)})
+        return cls(
+            **{
+                one.name: one.kind.from_dict(stored[one.key]) if one.kind else stored[one.key]
+                for one in _list_fields(cls)
+                if (stored.get(one.key) if one.kind else one.key in stored)
+            }
+        )
 
 
 @dataclass
@@ -194,8 +206,13 @@ class Snapshot(Held, SavedData):
     def find_held(self, optimizers: int, also: int) -> Held:
         """Takes ``holders`` apart, for a script that has so many. After its end a trainer may not make its schedulers again."""
         last = max(len(self.holders) - also, optimizers)
-        return replace(self, optimizers=self.holders[:optimizers], found=self.holders[optimizers:last], also=self.holders[last:],
-                       kinds=[] if self.ended else self.kinds)
+        return replace(
+            self,
+            optimizers=self.holders[:optimizers],
+            found=self.holders[optimizers:last],
+            also=self.holders[last:],
+            kinds=[] if self.ended else self.kinds,
+        )
 
 
 @dataclass

@@ -105,13 +105,25 @@ def plain(value: Any) -> Any:
         return plain if any(item is plain for item in items) else tuple(items) if isinstance(value, tuple) else items
     if type(value).__module__ == "numpy" and not callable(value) and hasattr(value, "item"):
         return value if is_class(type(value), "numpy.ndarray") else value.item()
-    if isinstance(value, (torch.Tensor, Scattered)) or type(value) in (bool, int, float, str, bytes, type(None), set, deque):
+    if isinstance(value, (torch.Tensor, Scattered)) or type(value) in (
+        bool,
+        int,
+        float,
+        str,
+        bytes,
+        type(None),
+        set,
+        deque,
+    ):
         return value
     kind = type(value).__name__
     if not (callable(value) or hasattr(value, "state_dict") or isinstance(value, _CONSTANTS) or kind in _warned):
         _warned.add(kind)
-        log.warning("a state contains an object of type %s, which is not saved: a restarted rank has it as the script "
-                    "has made it", kind)
+        log.warning(
+            "a state contains an object of type %s, which is not saved: a restarted rank has it as the script "
+            "has made it",
+            kind,
+        )
     return plain
 
 
@@ -148,7 +160,9 @@ def drop_pages(tensor: torch.Tensor) -> None:
     start = -(-tensor.data_ptr() // mmap.PAGESIZE) * mmap.PAGESIZE
     end = (tensor.data_ptr() + tensor.numel() * tensor.element_size()) // mmap.PAGESIZE * mmap.PAGESIZE
     if start < end:
-        find_c_function("madvise", ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)(start, end - start, mmap.MADV_DONTNEED)
+        find_c_function("madvise", ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)(
+            start, end - start, mmap.MADV_DONTNEED
+        )
 
 
 def _pad(size: int) -> int:
@@ -193,7 +207,7 @@ class _Describer(pickle.Pickler):
     def _place_base(self, base: torch.Tensor, counts: Sequence[int]) -> None:
         self.offsets[id(base)], first = self.size, 0
         for count in counts:
-            part = base[first:first + count]
+            part = base[first : first + count]
             vars(part)["is_mapped"] = is_mapped(base)
             self.tensors.append((part, self.size))
             self.parts.append((self.offsets[id(base)] + 4 * first, 4 * count))
@@ -275,7 +289,17 @@ def write_parts(tensors: Sequence[torch.Tensor], path: Path, parts: Sequence[tup
             tensor = tensors[number]
             file.seek(offset + first * tensor.element_size())
             for piece in cut(tensor) if tensor.numel() else ():
-                file.write(piece.detach().cpu().resolve_conj().resolve_neg().contiguous().view(-1).view(torch.uint8).numpy().data)
+                file.write(
+                    piece.detach()
+                    .cpu()
+                    .resolve_conj()
+                    .resolve_neg()
+                    .contiguous()
+                    .view(-1)
+                    .view(torch.uint8)
+                    .numpy()
+                    .data
+                )
                 if is_mapped(tensor):
                     drop_pages(piece)
             if is_mapped(tensor):
@@ -316,8 +340,14 @@ class Draft:
         describer, pickles, regions = _describe(state, split)
         self._regions, self._described = regions, regions.base - _HEADER.size if regions else len(pickles)
         start = _HEADER.size + self._described + _pad(_HEADER.size + self._described)
-        end = make_end({key: start + offset for key, offset in describer.offsets.items()
-                        if not regions or start + offset < regions.optional}, regions)
+        end = make_end(
+            {
+                key: start + offset
+                for key, offset in describer.offsets.items()
+                if not regions or start + offset < regions.optional
+            },
+            regions,
+        )
         self.size = (regions.index if regions else start + describer.size) + len(end)
         addresses = {tensor.data_ptr() for tensor in steady}
         are_bases_steady = all(base.data_ptr() in addresses for base, _ in (split.bases if split else ()))
@@ -435,8 +465,10 @@ def _verify(file: IO[bytes], path: Path) -> tuple[int, Regions | None]:
         raise Corrupt(f"{path} is damaged: it does not begin like a state of Nexus")
     magic, version, expected, described, size = _HEADER.unpack(header)
     if version != _VERSION:
-        raise Invalid(f"{path} has format {version}, and this release of Nexus reads format {_VERSION}: upgrade the "
-                      "Python package on this worker")
+        raise Invalid(
+            f"{path} has format {version}, and this release of Nexus reads format {_VERSION}: upgrade the "
+            "Python package on this worker"
+        )
     try:
         if regions := Regions.read(file, _HEADER.size + described, size):
             regions.has_newer_base = magic == _MAGIC_OF_NEWER_BASE

@@ -64,34 +64,65 @@ class Untrained:
             if tensor.shape == saved[name].shape:
                 loading.copy(tensor, saved[name])
         present = self._find_entries() if entries and not self._has_warned else {}
-        if lost := [name for name in entries if present and self._summarize(present[name]) != self._summarize(saved[name])]:
+        if lost := [
+            name for name in entries if present and self._summarize(present[name]) != self._summarize(saved[name])
+        ]:
             self._has_warned = True
-            log.warning("the training has changed the %s of state_dict, which cannot be restored: it is a copy, or has "
-                        "another size. Register it as a buffer, or use get_extra_state", lost[0])
+            log.warning(
+                "the training has changed the %s of state_dict, which cannot be restored: it is a copy, or has "
+                "another size. Register it as a buffer, or use get_extra_state",
+                lost[0],
+            )
 
     def _find_tensors(self, every_parameter: bool = False) -> dict[str, torch.Tensor]:
         found: dict[str, torch.Tensor] = {}
         shards.reshard()
         tensors = self._tensors
-        frozen = {id(one) for name, one in tensors.frozen.items() if name not in tensors.own}  # also if they have just thawed
+        frozen = {
+            id(one) for name, one in tensors.frozen.items() if name not in tensors.own
+        }  # also if they have just thawed
         exchanged = {id(tensors.frozen[name]) for name in tensors.joined}
         for index, model in enumerate(self.models):
             prefix = f"{index}:" if index else ""
-            found.update({prefix + name: one for name, one in model.named_parameters()
-                          if every_parameter or (not one.requires_grad or id(one) in frozen) and id(one) not in exchanged})
+            found.update(
+                {
+                    prefix + name: one
+                    for name, one in model.named_parameters()
+                    if every_parameter or (not one.requires_grad or id(one) in frozen) and id(one) not in exchanged
+                }
+            )
             for path, module in model.named_modules():
-                found.update({f"{prefix}{path}.{name}": one for name, one in module.named_buffers(recurse=False)
-                              if name in getattr(module, "_non_persistent_buffers_set", ())})
-        known = {id(one) for model in self.models for one in (*model.parameters(), *model.buffers())} if self.others else set()
+                found.update(
+                    {
+                        f"{prefix}{path}.{name}": one
+                        for name, one in module.named_buffers(recurse=False)
+                        if name in getattr(module, "_non_persistent_buffers_set", ())
+                    }
+                )
+        known = (
+            {id(one) for model in self.models for one in (*model.parameters(), *model.buffers())}
+            if self.others
+            else set()
+        )
         known.update(id(one) for name, one in tensors.learned.items() if name in tensors.outside)
-        found.update({f"{owner}:{name}": one for owner, module in self.others.items()
-                      for name, one in (*module.named_parameters(), *module.named_buffers()) if id(one) not in known})
+        found.update(
+            {
+                f"{owner}:{name}": one
+                for owner, module in self.others.items()
+                for name, one in (*module.named_parameters(), *module.named_buffers())
+                if id(one) not in known
+            }
+        )
         return found
 
     def _find_modules(self) -> dict[str, torch.nn.Module]:
         plain_module = torch.nn.Module.get_extra_state
-        return {f"{index}:{path}": module for index, model in enumerate(self.models) for path, module in model.named_modules()
-                if getattr(type(module), "get_extra_state", plain_module) is not plain_module}
+        return {
+            f"{index}:{path}": module
+            for index, model in enumerate(self.models)
+            for path, module in model.named_modules()
+            if getattr(type(module), "get_extra_state", plain_module) is not plain_module
+        }
 
     @staticmethod
     def _look(tensor: torch.Tensor) -> tuple[int, torch.Tensor]:
@@ -112,11 +143,18 @@ class Untrained:
             if not first or first[0] != now[0] or not torch.equal(first[1], now[1]):
                 self._changed.add(name)
         entries = self._find_entries()
-        self._changed.update([name for name in entries.keys() - self._changed
-                              if self._summarize(entries[name]) != self._entries.get(name)])
-        return {**{name: tensor.detach() for name, tensor in {**tensors, **entries}.items() if name in self._changed},
-                **{f"given {name}": self._tensors.frozen[name].detach() for name in self._given},
-                **{name: plain({_EXTRA: module.get_extra_state()}) for name, module in self._find_modules().items()}}
+        self._changed.update(
+            [
+                name
+                for name in entries.keys() - self._changed
+                if self._summarize(entries[name]) != self._entries.get(name)
+            ]
+        )
+        return {
+            **{name: tensor.detach() for name, tensor in {**tensors, **entries}.items() if name in self._changed},
+            **{f"given {name}": self._tensors.frozen[name].detach() for name in self._given},
+            **{name: plain({_EXTRA: module.get_extra_state()}) for name, module in self._find_modules().items()},
+        }
 
     def write(self, saved: dict[str, Any]) -> None:
         self.begin()

@@ -79,9 +79,12 @@ def _explain(tensors: Tensors, present: Collection[str], equal: Collection[str],
     texts = [f"the model leaves out the frozen {name_some(same)}, which are those of {base}"] if same else []
     if others:
         origin = f"Nexus has not found their values in the files of {base}" if bases else "They have no named base"
-        texts.insert(0, f"warning: the model lacks the frozen {name_some(others)}. {origin}, so make them as the "
-                        f"script did. A model has up to {FROZEN_BYTES_MAX >> 20} MiB of such tensors, and none that "
-                        "are sharded or quantized")
+        texts.insert(
+            0,
+            f"warning: the model lacks the frozen {name_some(others)}. {origin}, so make them as the "
+            f"script did. A model has up to {FROZEN_BYTES_MAX >> 20} MiB of such tensors, and none that "
+            "are sharded or quantized",
+        )
     return "; ".join(texts)
 
 
@@ -131,8 +134,11 @@ class Export:
             self._prepare(source, tensors)
         # A script that has merged an adapter has changed the parameters, and has given them other names.
         live = name_tensors(source.models)
-        frozen = {name: live[name].detach() for name in tensors.frozen
-                  if name in self._kept and name not in saved and name in live and _can_keep(live[name])}
+        frozen = {
+            name: live[name].detach()
+            for name in tensors.frozen
+            if name in self._kept and name not in saved and name in live and _can_keep(live[name])
+        }
         present = {*saved, *frozen}
         layout = self._folder.arrange(present) if self._folder else Layout(notes=self._why_no_folder)
         additions = Additions(frozen, layout, _explain(tensors, present, self._equal, self._bases))

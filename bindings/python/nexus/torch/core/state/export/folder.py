@@ -23,8 +23,12 @@ _SAFE_NAME = re.compile(r"(?!.*\.safetensors)\w[\w.-]{0,89}\.(json|txt|jinja|mod
 _FILES_MAX = 30
 _CONFIG = "config.json"
 #: A processor saves the others that it has, so it comes last and its files count.
-_PROCESSORS = ("transformers.PreTrainedTokenizerBase", "transformers.ImageProcessingMixin",
-               "transformers.FeatureExtractionMixin", "transformers.ProcessorMixin")
+_PROCESSORS = (
+    "transformers.PreTrainedTokenizerBase",
+    "transformers.ImageProcessingMixin",
+    "transformers.FeatureExtractionMixin",
+    "transformers.ProcessorMixin",
+)
 _PROCESSOR_FILES = re.compile(r"token|vocab|merges|processor_config|chat_template|normalizer|\.(model|spm)$")
 _PEFT_PREFIX = "base_model.model."
 _PEFT_WRAPPERS = ("base_layer", "original_module", "token_adapter")
@@ -66,6 +70,7 @@ def _save_adapter_config(config: Any, model: Any, folder: Path) -> None:
 
 def _save_processors(processors: Sequence[Any], model: Any, folder: Path) -> None:
     """Saves one of each kind. A script may also have the tokenizer of another model, such as a teacher."""
+
     def judge(one: Any) -> tuple[bool, int]:
         return getattr(one, "name_or_path", "") == model.name_or_path, len(one) if hasattr(one, "__len__") else 0
 
@@ -110,8 +115,11 @@ class Folder:
         self._notes: list[str] = []
         self._adapter: dict[str, str] = {}
         self._parameters = {**tensors.learned, **tensors.frozen}.keys()
-        self._owners = {name: owner for name, owner in tensors.public.items()
-                        if name.startswith(prefix) and owner not in tensors.outside}
+        self._owners = {
+            name: owner
+            for name, owner in tensors.public.items()
+            if name.startswith(prefix) and owner not in tensors.outside
+        }
         names = [name.removeprefix(prefix) for name in self._owners if not name.endswith("._extra_state")]
         self._rest = [prefix + name for name in names if not adapters.keys() & name.split(".")]  # of the base
         self._whole = self._name_whole(model)
@@ -120,8 +128,10 @@ class Folder:
             _save_config(model, folder)
             if adapters:
                 active = module.active_adapters if is_wrapper else module.active_adapters()
-                self._adapter = {prefix + name: self._missing_prefix + alias
-                                 for name, alias in _name_adapter(module, active[0], names).items()}
+                self._adapter = {
+                    prefix + name: self._missing_prefix + alias
+                    for name, alias in _name_adapter(module, active[0], names).items()
+                }
                 _save_adapter_config(adapters[active[0]], model, folder)
                 if len(adapters) > 1:
                     self._notes.append(f"it has only the adapter {active[0]}, and the model has {len(adapters)}")
@@ -135,6 +145,7 @@ class Folder:
 
     def _name_whole(self, model: Any) -> dict[str, str]:
         """Transformers ties the weights that its model declares, so the file has them once."""
+
         def rename(name: str) -> str:
             parts = name.removeprefix(self._prefix).removeprefix(_PEFT_PREFIX).split(".")
             return ".".join(part for part in parts if part not in _PEFT_WRAPPERS)
@@ -153,8 +164,14 @@ class Folder:
 
     def _list_changed(self, present: Collection[str]) -> list[str]:
         """Returns the parameters of the base among these. PEFT does not use an ``original_module``."""
-        return [name for name in self._rest if self._owners[name] in present and self._owners[name] in self._parameters
-                and name not in self._adapter and "original_module" not in name.split(".")]
+        return [
+            name
+            for name in self._rest
+            if self._owners[name] in present
+            and self._owners[name] in self._parameters
+            and name not in self._adapter
+            and "original_module" not in name.split(".")
+        ]
 
     def needs_base(self, equal: Collection[str]) -> bool:
         """Returns whether the folder loads only with all tensors. equal: those that the named base has."""
@@ -165,21 +182,29 @@ class Folder:
         if all(self._owners[name] in present for name in self._whole):
             return Layout(self._whole, self._adapter, self._files, self._notes)
         if not self._adapter:
-            note = ("it has no configuration, because model.safetensors lacks frozen tensors. Load the base, and then "
-                    "that file with load_state_dict(..., strict=False)")
+            note = (
+                "it has no configuration, because model.safetensors lacks frozen tensors. Load the base, and then "
+                "that file with load_state_dict(..., strict=False)"
+            )
             return Layout(notes=[note])
-        rest = {name: self._missing_prefix + name.removeprefix(self._prefix) for name in self._rest
-                if self._owners[name] in present and "original_module" not in name.split(".")}
+        rest = {
+            name: self._missing_prefix + name.removeprefix(self._prefix)
+            for name in self._rest
+            if self._owners[name] in present and "original_module" not in name.split(".")
+        }
         notes = list(self._notes)
         if changed := self._list_changed(present):
-            notes.append(f"the adapter also has {name_some(changed)} of the base. pipeline cannot load that: use "
-                         "PEFT, as in AutoPeftModelForCausalLM.from_pretrained")
+            notes.append(
+                f"the adapter also has {name_some(changed)} of the base. pipeline cannot load that: use "
+                "PEFT, as in AutoPeftModelForCausalLM.from_pretrained"
+            )
         files = {name: one for name, one in self._files.items() if name != _CONFIG}
         return Layout({}, {**rest, **self._adapter}, files, notes)
 
 
-def find_folder(models: Sequence[torch.nn.Module], tensors: Tensors, bases: Sequence[Base],
-                processors: Sequence[Any]) -> Folder | None:
+def find_folder(
+    models: Sequence[torch.nn.Module], tensors: Tensors, bases: Sequence[Base], processors: Sequence[Any]
+) -> Folder | None:
     """Takes the outermost part that one of the two libraries can save, if it has all trained parameters."""
     learned = [name for name, owner in tensors.public.items() if owner in tensors.learned.keys() - tensors.outside]
     for index, model in enumerate(models):

@@ -99,8 +99,8 @@ def _is_equal(tensor: torch.Tensor, path: Path, name: str, is_sampled: bool) -> 
         count = 1 if is_sampled else max(_PIECE_ELEMENTS // width, 1)
         first = shard.first // width
         for row in range(0, rows, max(rows // _SAMPLES, 1) if is_sampled else count):
-            own = shard.values[row:row + count].cpu()
-            if not torch.equal(stored[first + row:first + row + len(own)].to(own.dtype), own):
+            own = shard.values[row : row + count].cpu()
+            if not torch.equal(stored[first + row : first + row + len(own)].to(own.dtype), own):
                 return False
     return True
 
