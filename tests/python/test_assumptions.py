@@ -18,7 +18,7 @@ from torch.utils.data import DataLoader, DistributedSampler, IterableDataset, Su
 import nexus
 import nexus.torch
 from nexus.torch.core.data.share import agree
-from nexus.torch.fixed.store import Store
+from nexus.torch.fixed.journal import Journal
 
 RANK = int(os.environ.get("NEXUS_RANK", "0"))
 RESTART = {"attempts": 3, "delay": "100ms"}
@@ -28,7 +28,7 @@ DATA = TensorDataset(INPUTS, INPUTS[:, :1] - INPUTS[:, 1:2])
 
 def make(data=DATA, **options):
     if "NEXUS_RANK" in os.environ:
-        Store.has_time_for_snapshot = True  # otherwise a training this short is repeated from its first step
+        Journal.has_time_for_snapshot = True  # otherwise a training this short is repeated from its first step
     torch.manual_seed(0)
     model = nn.Sequential(nn.Linear(8, 16), nn.Tanh(), nn.Dropout(0.1), nn.Linear(16, 1))
     return model, torch.optim.AdamW(model.parameters(), 0.01), DataLoader(data, 8, **options)
@@ -144,7 +144,7 @@ def overlap(kill):
     """A pass has 16 batches. Rank 1 fails after a snapshot of its last one, and then after a merge inside a batch."""
     model, optimizer, loader = make(shuffle=True)
     run = nexus.torch.diloco(model, optimizer, loader, every=7, overlap=2)
-    Store.has_time_for_snapshot = property(lambda _: run.version in (1, 4))
+    Journal.has_time_for_snapshot = property(lambda _: run.version in (1, 4))
     scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.9)
     for epoch in range(3):
         for number, batch in enumerate(loader):
@@ -301,7 +301,7 @@ def count_steps(method, slow_disk=False):
         for batch in loader:
             number = next(numbers)
             if slow_disk and number == 20 and RANK == 1 and os.environ["NEXUS_ATTEMPT"] == "0":
-                Store.write_snapshot = lambda *_: None  # the rank repeats the next exchange
+                Journal.write_snapshot = lambda *_: None  # the rank repeats the next exchange
             die(number == 26)
             optimizer.param_groups[0]["lr"] = 0.01 / number
             step(net, optimizer, batch)

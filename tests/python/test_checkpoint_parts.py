@@ -19,9 +19,9 @@ from torch.utils.data import DataLoader
 import nexus.torch
 from nexus.errors import Corrupt
 from nexus.torch.core.exchange import fragments
-from nexus.torch.core.state import Held, Holders, group_checkpoint, shorten
+from nexus.torch.core.state import SavedTrainState, TrainState, group_checkpoint, shorten
 from nexus.torch.core.state.regions import CHUNK_BYTES, Regions
-from nexus.torch.core.state.state_file import Draft, Split, read_state
+from nexus.torch.core.state.state_file import Draft, RegionSplit, read_state
 
 COUNTS = [70_001, 65_536, 3]
 
@@ -30,7 +30,7 @@ def write(path: Path, suffices: bool = False) -> dict[str, Any]:
     base = torch.arange(float(sum(COUNTS)))
     lean = {"base": base, "own": torch.ones(3), "name": path.name}
     state = {**lean, "moments": torch.rand(300_000)}
-    Draft(path, state, [base], lambda *_: b"index", Split(lean, [(base, COUNTS)], suffices)).finish()
+    Draft(path, state, [base], lambda *_: b"index", RegionSplit(lean, [(base, COUNTS)], suffices)).finish()
     return state
 
 
@@ -78,7 +78,7 @@ def test_a_file_without_gaps_is_valid_without_its_regions(tmp_path: Path, monkey
     """Release 0.4.0 reads it in that way."""
     base, path = torch.rand(1000), tmp_path / "s"
     state = {"base": base, "moments": torch.rand(300_000)}
-    Draft(path, state, split=Split({"base": base}, [(base, [1000])])).finish()
+    Draft(path, state, split=RegionSplit({"base": base}, [(base, [1000])])).finish()
     assert path.read_bytes().startswith(b"NXSTATE\n") and read_state(path).regions
     monkeypatch.setattr(Regions, "read", lambda *_: None)
     assert all(torch.equal(found, state[key]) for key, found in read_state(path).items())
@@ -103,10 +103,10 @@ def test_a_restart_prefers_the_checkpoint_with_optimizers(
 
 @pytest.mark.parametrize("kind", [torch.optim.AdamW, torch.optim.Adagrad])
 def test_an_optimizer_without_its_moments_keeps_its_rate_and_trains(kind: Any) -> None:
-    def make(rate: float) -> Holders:
+    def make(rate: float) -> TrainState:
         weight = nn.Parameter(torch.zeros(3))
         weight.grad = torch.ones(3)
-        return Holders([kind([weight], rate)])
+        return TrainState([kind([weight], rate)])
 
     before, after = make(0.25), make(1)
     before.optimizers[0].step()
@@ -115,7 +115,7 @@ def test_an_optimizer_without_its_moments_keeps_its_rate_and_trains(kind: Any) -
     after.optimizers[0].step()
     weight.data.zero_()
     weight.grad = torch.ones(3)
-    after.write(Held.from_dict(shorten(before.read().to_dict())))
+    after.write(SavedTrainState.from_dict(shorten(before.read().to_dict())))
     after.optimizers[0].step()
     assert weight.tolist() == pytest.approx([-0.25] * 3)
 

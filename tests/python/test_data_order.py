@@ -21,19 +21,19 @@ from torch.utils.data import (DataLoader, RandomSampler, Sampler, SubsetRandomSa
 
 import nexus
 from nexus.torch.core.data import order
-from nexus.torch.core.state import Held, generators
-from nexus.torch.auto.holders import FoundHolders, find_schedulers
-from nexus.torch.auto.passes import ScriptPasses
-from nexus.torch.core.data.passes import Position
+from nexus.torch.core.state import SavedTrainState, generators
+from nexus.torch.auto.discovered_state import DiscoveredState, find_schedulers
+from nexus.torch.auto.epochs import ScriptEpochs
+from nexus.torch.core.data.epochs import Position
 from nexus.torch.core.data.loaders import as_loader, can_divide, copy_loader
 from nexus.torch.core.data.share import Division, divide, explain_stream, find_divider
-from nexus.torch.elastic.batches import Batches
+from nexus.torch.elastic.batches import LeasedBatches
 from nexus.torch.core.state.packing import pack, unpack
 from nexus.torch.auto.steps import call_after_step
 
 
 class Loop:
-    """Notes what :class:`ScriptPasses` tells a run."""
+    """Notes what :class:`ScriptEpochs` tells a run."""
 
     def __init__(self, returning: bool = False):
         self.returning, self.calls = returning, Counter[str]()
@@ -66,7 +66,7 @@ def make(samples: int = 1003, **options: Any) -> DataLoader[Any]:
 
 def observe(loader: DataLoader[Any], rank: int, world: int, target: Position | None = None) -> Loop:
     loop = Loop(target is not None)
-    ScriptPasses(loader, divide(loader, rank, world, Division(7)), loop, target, Mock(is_spare=lambda _: False))
+    ScriptEpochs(loader, divide(loader, rank, world, Division(7)), loop, target, Mock(is_spare=lambda _: False))
     return loop
 
 
@@ -137,7 +137,7 @@ def test_a_rank_returns_to_its_position(workers: int) -> None:
 
     loader = start()
     loop = Loop()
-    passes = ScriptPasses(loader, divide(loader, 1, 2, Division(7)), loop, None, Mock())
+    passes = ScriptEpochs(loader, divide(loader, 1, 2, Division(7)), loop, None, Mock())
     whole = [[batch.tolist() for batch, in loader] for _ in range(2)]
     third = iter(loader)
     for _ in range(5):
@@ -162,7 +162,7 @@ def test_a_rank_returns_to_the_end_of_a_pass() -> None:
 
 def test_a_pass_that_was_left_is_over() -> None:
     loader = make()
-    passes = ScriptPasses(loader, divide(loader, 0, 2, Division(7)), Loop(), None, Mock())
+    passes = ScriptEpochs(loader, divide(loader, 0, 2, Division(7)), Loop(), None, Mock())
     for batch in loader:
         break
     assert passes.position.ended and passes.position.given == 1
@@ -278,7 +278,7 @@ def test_an_order_in_blocks_is_the_whole_order(small_blocks):
             assert drawn == (random.random(), numpy.random.rand(), float(torch.rand(())))
             torch.rand(1, generator=sampler.generator)
         assert seen == [item for place in range(rank, 63, 3) for item in whole[16 * place:16 * place + 16]]
-    leased = Batches(make(sampler=sampler), 2)
+    leased = LeasedBatches(make(sampler=sampler), 2)
     leased.seed = 7
     for (_, _, index), ((batch,),) in leased.load((None, 0, index) for index in (3, 60, 59, 0, 62)):
         assert batch.tolist() == whole[16 * index:16 * index + 16]
@@ -291,7 +291,7 @@ def test_a_rank_returns_into_an_endless_pass(small_blocks, world, has_length):
         return make(sampler=Endless() if has_length else map(random.randrange, itertools.repeat(1000)))
 
     loader = start()
-    passes = ScriptPasses(loader, divide(loader, 0, world, Division(7)), Loop(), None, Mock())
+    passes = ScriptEpochs(loader, divide(loader, 0, world, Division(7)), Loop(), None, Mock())
     batches = iter(loader)
     first(batches, 40)
     position, rest = replace(passes.position, pending=0), first(batches, 10)
@@ -320,7 +320,7 @@ def test_memory_does_not_grow_with_the_position(small_blocks, name):
             return (Index(index) if name == "sampler" else [Index(index)] * 2 for index in itertools.count())
 
     loader = DataLoader(range(10**6), **{name: Long()})
-    leased = Batches(loader, 10**4)
+    leased = LeasedBatches(loader, 10**4)
     divide(loader, 1, 2, Division(7)).skipped = 3000
     assert next(iter(loader))[0] == 6001 and next(leased.load([(None, 0, 3000)]))[1][0][0] == 3000
     assert alive["most"] < 1500
@@ -360,7 +360,7 @@ def test_wrappers_and_lists_of_batches_are_divided(wrap):
         observe(own, rank, 2)
         assert (len(own), len(loader)) == (2, 4)
         seen += itertools.chain(*first(own, 9))
-    leased = Batches(loader, 2).load((None, 0, index) for index in range(4))
+    leased = LeasedBatches(loader, 2).load((None, 0, index) for index in range(4))
     assert sorted(seen) == sorted(int(x) for _, ((batch,),) in leased for x in batch) == list(range(64))
 
 
@@ -386,12 +386,12 @@ def test_state_of_objects_that_are_no_schedulers_of_torch() -> None:
     def build():
         model = nn.Linear(2, 2)
         optimizer = torch.optim.SGD(model.parameters(), 0.1)
-        return FoundHolders([optimizer], []), Warmup(optimizer), torch.optim.swa_utils.AveragedModel(model)
+        return DiscoveredState([optimizer], []), Warmup(optimizer), torch.optim.swa_utils.AveragedModel(model)
 
     holders, warmup, average = build()
     warmup.state = {"rate": numpy.cos(1.0), "losses": deque([1.0], 3), "weights": numpy.arange(3)}
     weight = average.module.weight.clone()
-    saved = Held.from_dict(unpack(pack(replace(holders.read(), optimizers=[]).to_dict())))
+    saved = SavedTrainState.from_dict(unpack(pack(replace(holders.read(), optimizers=[]).to_dict())))
     del holders, warmup, average
     holders, warmup, average = build()
     holders.write(saved)

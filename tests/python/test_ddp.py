@@ -165,7 +165,7 @@ def reduce_in_place(store: str) -> None:
     """A model of several parts, which are lent. Only the part with two types needs an array of its own."""
     rank = nexus.join().rank
     dist.init_process_group("gloo", init_method=f"file://{store}", rank=rank, world_size=2)
-    nexus.torch.ddp.loans.BYTES_MIN = 0
+    nexus.torch.ddp.zero_copy.BYTES_MIN = 0
 
     def gradients(wrap: Wrap, **options: Any) -> tuple[Any, list[torch.Tensor]]:
         torch.manual_seed(0)

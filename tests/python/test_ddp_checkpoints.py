@@ -238,14 +238,14 @@ def test_ranks_of_two_releases_give_each_other_their_state(cluster):
 
 
 def test_a_diary_has_the_generators_of_a_checkpoint(tmp_path):
-    from nexus.torch.ddp.diary import Diary
+    from nexus.torch.ddp.rng_history import RngHistory
 
-    diary = Diary(tmp_path / "generators")
+    diary = RngHistory(tmp_path / "generators")
     for step in range(1, 10):
         diary.write(step, {"step": step})
         if step == 4:
             diary.keep(3)
-    found = [Diary(tmp_path / "generators").read(step) for step in (3, 5, 8, 9)]
+    found = [RngHistory(tmp_path / "generators").read(step) for step in (3, 5, 8, 9)]
     assert found == [{"step": 3}, None, {"step": 8}, {"step": 9}]
     (tmp_path / "generators").write_bytes(b"")  # as after a power failure
     assert diary.read(9) is None

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.nightly
 
 def train(epochs: int, pause: float = 0.0, workers: int = 0, holds: str = "") -> None:
     """A script with dropout, BatchNorm and schedulers. It knows nothing of ranks and restarts."""
-    nexus.torch.ddp.loans.BYTES_MIN = 0  # as for a large model
+    nexus.torch.ddp.zero_copy.BYTES_MIN = 0  # as for a large model
     torch.manual_seed(1)
     x = torch.randn(1000, 20)
     data = TensorDataset(x, x[:, :4].argmax(1))

@@ -263,10 +263,10 @@ def count_waits():
     from nexus.torch.core.exchange import fragments
     from nexus.torch.core.model import weights
     from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
-    from nexus.torch.fixed.store import Store
+    from nexus.torch.fixed.journal import Journal
 
     fragments.FRAGMENT_ELEMENTS, weights.Undoing._CHECKS = 20, 1
-    Store.has_time_for_snapshot, GroupCheckpoint.is_due = False, lambda _: False
+    Journal.has_time_for_snapshot, GroupCheckpoint.is_due = False, lambda _: False
     model = nn.Sequential(nn.Linear(4, 8), nn.Linear(8, 1).bfloat16()).to("cuda")
     optimizer, waits = torch.optim.SGD(model.parameters(), 0.1), {}
     with nexus.torch.DiLoCo(model, optimizer, every=5, overlap=4) as run:

@@ -17,7 +17,7 @@ from torch.nn import functional as F
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
-from nexus.torch.auto.holders import longest
+from nexus.torch.auto.discovered_state import longest
 
 
 def digest(model: nn.Module) -> str:

@@ -18,7 +18,7 @@ from test_diloco import find, train
 from torch.utils.data import DataLoader
 
 import nexus.torch
-from nexus.torch.fixed.store import Store
+from nexus.torch.fixed.journal import Journal
 
 pytestmark = pytest.mark.nightly
 
@@ -95,7 +95,7 @@ def measure(layers: int, overlap: int) -> None:
     optimizer.state.clear()  # as at the start of a script
     optimizer.zero_grad(set_to_none=True)
     run = nexus.torch.diloco(model, optimizer, loader, every=3, overlap=overlap)
-    Store.has_time_for_snapshot = property(lambda _: run.version % 2 == 0)  # type: ignore[method-assign]
+    Journal.has_time_for_snapshot = property(lambda _: run.version % 2 == 0)  # type: ignore[method-assign]
     for _ in range(3):
         for x in loader:
             step(x)
@@ -144,7 +144,7 @@ def count(faults: Faults) -> None:
     torch.nn.init.zeros_(model.weight)
     optimizer = torch.optim.SGD(model.parameters(), 1.0)
     run = nexus.torch.diloco(model, optimizer, every=3, overlap=2, outer_lr=1.0, outer_momentum=0.0, codec="none")
-    Store.has_time_for_snapshot = property(lambda _: run.version % 4 == 0)  # type: ignore[method-assign]
+    Journal.has_time_for_snapshot = property(lambda _: run.version % 4 == 0)  # type: ignore[method-assign]
     moment, fault = faults.get((RANK, run.attempt), (-1, ""))
     print("first", run.steps, flush=True)
     for step in range(run.steps, STEPS):

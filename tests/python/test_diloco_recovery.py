@@ -22,17 +22,17 @@ from nexus.errors import Deadline
 from nexus.torch.core.exchange import first_model, fragments
 from nexus.torch.core.state import background, loading
 from nexus.torch.core.rank.ending import Refusal
-from nexus.torch.fixed.exchange import Cycle, Signs
-from nexus.torch.fixed import handover, store, streaming
-from nexus.torch.fixed.store import Store
-from nexus.torch.fixed.window import busy_seconds, plan
-from nexus.torch.core.exchange.policy import Wishes
+from nexus.torch.fixed.exchange import Cycle, Digest
+from nexus.torch.fixed import handover, journal, streaming
+from nexus.torch.fixed.journal import Journal
+from nexus.torch.fixed.transfer import busy_seconds, plan
+from nexus.torch.core.exchange.policy import Overrides
 from nexus.torch.core.state.state_file import write_state
 from nexus.torch.core.model.tensors import Tensors
 
 STEPS = 16
-MOMENTUM, MEAN = Wishes(3, 2, 0.7, 0.9, "none"), Wishes(3, 2, 1.0, 0.0, "none")
-OPEN = Wishes(None, None, 1.0, 0.0, "none")
+MOMENTUM, MEAN = Overrides(3, 2, 0.7, 0.9, "none"), Overrides(3, 2, 1.0, 0.0, "none")
+OPEN = Overrides(None, None, 1.0, 0.0, "none")
 Fault = Callable[[Job], None]
 
 
@@ -59,13 +59,13 @@ def fakes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(streaming.checkpoints, "open_checkpoint", lambda group, *_: fake_job.GroupCheckpoint(group))
     monkeypatch.setattr(streaming, "job_ends", lambda: False)
     monkeypatch.setattr(handover, "Communicator", fake_job.Communicator)
-    monkeypatch.setattr(store, "Background", Late)
-    monkeypatch.setattr(store, "flush_files", lambda *_: None)
-    monkeypatch.setattr(Store, "has_time_for_snapshot", property(lambda self: self._written % 3 == 2))
+    monkeypatch.setattr(journal, "BackgroundThread", Late)
+    monkeypatch.setattr(journal, "flush_files", lambda *_: None)
+    monkeypatch.setattr(Journal, "has_time_for_snapshot", property(lambda self: self._written % 3 == 2))
 
 
 def train(
-    wishes: Wishes,
+    wishes: Overrides,
     rank: Rank,
     on_step: Callable[[int], None] = lambda _: None,
     thaws: tuple[int, ...] = (),
@@ -77,9 +77,9 @@ def train(
     """
     weights, mean = torch.arange(8.0) + spread * rank.rank, torch.zeros(1)
     frozen = [torch.zeros(3**number) for number in range(len(thaws))]
-    exchange = streaming.Streaming(
+    exchange = streaming.StreamingExchange(
         rank,
-        Store(rank.folder, rank.rank),  # type: ignore[arg-type]
+        Journal(rank.folder, rank.rank),  # type: ignore[arg-type]
         Tensors({"weights": weights}, {"mean": mean}, frozen=dict(enumerate(frozen[::-1]))),
         wishes,
     )
@@ -98,7 +98,7 @@ def train(
     def begin(is_closing: bool) -> None:
         level = sum(step < own["steps"] for step in thaws)
         exchange.begin(
-            Cycle(Signs(False, 0, 0), own["since"], False, is_closing or level > exchange.level, level=level),
+            Cycle(Digest(False, 0, 0), own["since"], False, is_closing or level > exchange.level, level=level),
             lambda _: None,
         )
         own["since"] = 0
@@ -130,13 +130,13 @@ def train(
     if own["since"]:
         begin(True)
         advance(True, True)
-    assert exchange.meet(Signs(True, 0, 0), False, lambda _: None, read, True)
+    assert exchange.meet(Digest(True, 0, 0), False, lambda _: None, read, True)
     rank.wait()
     return [*weights.tolist(), *mean.tolist(), *(number for tensor in frozen for number in tensor.tolist())], first
 
 
 def disturb(
-    folder: Path, wishes: Wishes, world: int, stride: int, *faults: Fault, **options: Any
+    folder: Path, wishes: Overrides, world: int, stride: int, *faults: Fault, **options: Any
 ) -> Iterator[tuple[Job, list[Any]]]:
     """Runs a job for each stride-th moment of the first fault. The others follow soon. NEXUS_TEST_STRIDE=1 tries all."""
     calm = Job(folder / "calm", world, partial(train, wishes, **options))
@@ -229,7 +229,7 @@ def test_all_ranks_follow_one_with_a_slow_link(tmp_path: Path, monkeypatch: pyte
     monkeypatch.setattr(streaming.policy, "ELEMENTS_MIN", 0)
     monkeypatch.setattr(streaming.Clock, "lap", lambda _: (1.0, 0.0))
     monkeypatch.setattr(Rank, "link_rate", property(lambda rank: (2 + rank.attempt) * (rank.rank == 1)))
-    monkeypatch.setattr(streaming.Window, "seconds", 0.5)
+    monkeypatch.setattr(streaming.Transfer, "seconds", 0.5)
     for job, results in disturb(tmp_path, OPEN, 3, 53, *{**FAULTS, "killed": [kill(1), kill(0)]}[name]):
         assert [model for model, _ in results] == [FINAL] * 3, job.folder
         assert job.parameters["fragment 0"].version <= 5
@@ -242,7 +242,7 @@ def slow_links(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(first_model, "_ELEMENTS_MIN", 0)
     monkeypatch.setattr(streaming.Clock, "lap", lambda _: (1.0, 0.0))
     monkeypatch.setattr(streaming.Clock, "peek", lambda _: 2.0)
-    monkeypatch.setattr(streaming.Window, "seconds", 0.5)
+    monkeypatch.setattr(streaming.Transfer, "seconds", 0.5)
     monkeypatch.setattr(Rank, "link_rate", 3)
 
 
@@ -292,16 +292,16 @@ def test_the_aggregators_get_the_momentum_of_release_0_1(tmp_path: Path, donor: 
     """The other rank is one exchange behind. The donor fails at each moment of the start."""
 
     def start(rank: Rank) -> None:
-        files, cycle = Store(rank.folder, rank.rank), 5 + (rank.rank == donor)
+        files, cycle = Journal(rank.folder, rank.rank), 5 + (rank.rank == donor)
         if not files.find_trail():
             files.write_snapshot(
-                cycle, dict, store.Result(torch.ones(3) * cycle, torch.ones(1), momentum=torch.ones(3) / 4)
+                cycle, dict, journal.CycleResult(torch.ones(3) * cycle, torch.ones(1), momentum=torch.ones(3) / 4)
             )
         tensors = Tensors({"weights": torch.zeros(3)}, {"mean": torch.zeros(1)})
-        exchange = streaming.Streaming(rank, files, tensors, MOMENTUM)
+        exchange = streaming.StreamingExchange(rank, files, tensors, MOMENTUM)
         exchange.join(lambda: None)
         exchange.write_model()
-        exchange.begin(Cycle(Signs(False, 0, 0), 3, False, True), lambda _: None)
+        exchange.begin(Cycle(Digest(False, 0, 0), 3, False, True), lambda _: None)
         exchange.advance(0, True, True)
         exchange.save(dict, True)
         raise StopIteration(tensors.trained["weights"].tolist())
@@ -390,8 +390,8 @@ def test_a_rank_that_gives_up_waiting_keeps_the_final_model(tmp_path: Path, monk
         if job.ranks[1].has_ended and not job.ranks[0].attempt:
             move(0)(job)
 
-    real = streaming.Streaming.meet
-    monkeypatch.setattr(streaming.Streaming, "meet", meet)
+    real = streaming.StreamingExchange.meet
+    monkeypatch.setattr(streaming.StreamingExchange, "meet", meet)
     assert Job(tmp_path, 2, program, fault=fault).run() == [(FINAL, STEPS), None]
 
 
@@ -453,7 +453,7 @@ def test_pauses_are_no_part_of_an_exchange() -> None:
 def test_saving_takes_its_share_of_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = SimpleNamespace(now=0.0)
     monkeypatch.setattr(background, "time", SimpleNamespace(monotonic=lambda: clock.now))
-    share, spent = background.Budget(0.02, free_seconds=5), 0.0
+    share, spent = background.TimeBudget(0.02, free_seconds=5), 0.0
     while clock.now < 10000:
         clock.now += 0.5
         if share.has_room:
@@ -465,16 +465,18 @@ def test_saving_takes_its_share_of_the_time(monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_a_log_that_is_too_large_ends_until_the_next_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.undo()
-    monkeypatch.setattr(store.shutil, "disk_usage", lambda _: SimpleNamespace(free=1 << 40))
-    monkeypatch.setattr(store.Budget, "has_room", property(lambda self: self._free_seconds > 0))  # none for snapshots
-    files, result = Store(tmp_path, 0), store.Result(seconds=1.0)
+    monkeypatch.setattr(journal.shutil, "disk_usage", lambda _: SimpleNamespace(free=1 << 40))
+    monkeypatch.setattr(
+        journal.TimeBudget, "has_room", property(lambda self: self._free_seconds > 0)
+    )  # none for snapshots
+    files, result = Journal(tmp_path, 0), journal.CycleResult(seconds=1.0)
     for first in (0, 12):
         files.write_snapshot(first, dict, result)
         for cycle in range(first + 1, first + 13):
             assert files.has_time_for_snapshot == (cycle - first >= 4)
             files.append(cycle, result, 1 << 29)
         files.settle()
-        assert Store(tmp_path, 0).find_trail() == store.Trail(first, first + 8, 8.0)
+        assert Journal(tmp_path, 0).find_trail() == journal.Trail(first, first + 8, 8.0)
 
 
 def test_a_state_from_a_file_is_written_without_staying_in_memory(tmp_path: Path) -> None:

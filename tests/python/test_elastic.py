@@ -24,15 +24,15 @@ from nexus.elastic import Lease
 from nexus.torch.auto import steps as auto_steps
 from nexus.torch.core.model import Writes
 from nexus.torch.core.rank.replica import replica
-from nexus.torch.elastic.batches import Batches, Leases, StreamBatches
+from nexus.torch.elastic.batches import LeasedBatches, Leases, StreamBatches
 from nexus.torch.trainers.common import find_step
-from nexus.torch.elastic.notes import Note
+from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.auto.elastic_loops import intercept_steps
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.elastic.rates import Rates
-from nexus.torch.elastic.tally import Tally
+from nexus.torch.elastic.step_counter import StepCounter
 from nexus.torch.auto.replay import Replay
-from nexus.torch.auto.holders import FoundHolders
+from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.core.data.share import find_divider
 from nexus.torch.trainers.common import Meter
 
@@ -68,7 +68,7 @@ class Coordinator:
 def test_the_leases_of_a_pass_give_each_batch_of_the_loader_once(options):
     loader = DataLoader(range(30), shuffle="batch_sampler" not in options, **options)
     coordinator, found = Coordinator(), []
-    batches, leases = Batches(loader, 4), Leases(coordinator, 2, lambda unit: False)
+    batches, leases = LeasedBatches(loader, 4), Leases(coordinator, 2, lambda unit: False)
     assert len(batches) == len(loader)
     for start, stop in ((3, len(loader)), (0, 1), (1, 3)):  # the sampler ends each time, and does not wait
         coordinator.leases += [Lease(1, 1, 0, 2), Lease(2, 2, start, stop)]
@@ -94,7 +94,7 @@ def test_a_step_of_a_replica_has_a_unit_for_each_process(monkeypatch, process, e
 
 @pytest.mark.parametrize("calls_each", [False, True])
 def test_the_batches_of_a_step_are_counted_whoever_accumulates_them(calls_each):
-    tally = Tally()
+    tally = StepCounter()
     for number in range(1, 9):
         tally.begin_batch(None)
         if calls_each or not number % 4:
@@ -104,16 +104,16 @@ def test_the_batches_of_a_step_are_counted_whoever_accumulates_them(calls_each):
 
 
 def test_all_ranks_draw_the_same_order_and_each_pass_another():
-    one, other = (Batches(DataLoader(range(30), 4, shuffle=True), 2) for _ in range(2))
+    one, other = (LeasedBatches(DataLoader(range(30), 4, shuffle=True), 2) for _ in range(2))
     assert one.order(0) != one.order(1) == other.order(1)
-    assert one.identity == other.identity != Batches(DataLoader(range(1, 31), 4), 2).identity
+    assert one.identity == other.identity != LeasedBatches(DataLoader(range(1, 31), 4), 2).identity
 
 
 def test_a_trainer_leases_whole_steps_of_a_loader_or_a_stream():
     def load(batches, *indices):
         return [[int(batch) for batch in whole] for _, whole in batches.load((None, 0, index) for index in indices)]
 
-    assert load(Batches(DataLoader(range(8)), 2, size=3), 2, 0) == [[6, 7], [0, 1, 2]]
+    assert load(LeasedBatches(DataLoader(range(8)), 2, size=3), 2, 0) == [[6, 7], [0, 1, 2]]
     assert load(StreamBatches(range(9), 2, 20), 1, 3, 0, 5) == [[2, 3], [6, 7], [0, 1], [1, 2]]
     assert [find_step(old, reached, [10, 0, 25]) for old, reached in ((3, 7), (18, 28), (20, 28), (9, 8))] == [
         7,
@@ -153,8 +153,8 @@ def curve(schedule, steps):
 
 def make_rates(optimizer, progress=int, tally=None):
     rates = Rates(
-        FoundHolders([optimizer], []),
-        tally or Tally(),
+        DiscoveredState([optimizer], []),
+        tally or StepCounter(),
         progress,
         lambda scheduler: intercept_steps(rates, type(scheduler)),
     )
@@ -164,7 +164,7 @@ def make_rates(optimizer, progress=int, tally=None):
 @pytest.mark.parametrize(("schedule", "period"), [(cycle, 1), (warm_cosine, 3)])
 def test_a_scheduler_follows_the_progress_of_the_group(schedule, period):
     expected, optimizer, progress = curve(schedule, 40), make()[1], 0
-    scheduler, rates = schedule(optimizer), make_rates(optimizer, lambda: progress, tally := Tally())
+    scheduler, rates = schedule(optimizer), make_rates(optimizer, lambda: progress, tally := StepCounter())
     optimizer.step()
     rates.search()
     rates.follow(0)
@@ -172,7 +172,7 @@ def test_a_scheduler_follows_the_progress_of_the_group(schedule, period):
         tally.batches, progress = own * period, 4 * own * period
         scheduler.step()
         assert optimizer.param_groups[0]["lr"] == expected[4 * own if own > 1 else 1]
-    state = Note.decode(Note(rates=rates.read()).encode()).rates
+    state = EpochRecord.decode(EpochRecord(rates=rates.read()).encode()).rates
     rates.release(1000)  # not past the end of the curve
     assert schedule is not cycle or scheduler.last_epoch == 40
     rates.write(state)
@@ -182,7 +182,7 @@ def test_a_scheduler_follows_the_progress_of_the_group(schedule, period):
 
 def test_a_repeated_batch_does_not_advance_the_scheduler():
     optimizer, progress = make()[1], 0
-    scheduler, rates = linear(optimizer, 40), make_rates(optimizer, lambda: progress, tally := Tally())
+    scheduler, rates = linear(optimizer, 40), make_rates(optimizer, lambda: progress, tally := StepCounter())
     optimizer.step()
     rates.search()
     rates.follow(0)
@@ -498,7 +498,7 @@ def loss_of_all(folder, moment):
         time.sleep(0.1 if isinstance(moment, tuple) and moment[0] == 1 and not ATTEMPT else 0)
         return
     mark(folder, str(moment))
-    learner = next(thing for thing in gc.get_objects() if type(thing) is nexus.torch.elastic.learner.Learner)
+    learner = next(thing for thing in gc.get_objects() if type(thing) is nexus.torch.elastic.learner.ElasticLearner)
     if moment == (1, 20):
         learner.merge()
         learner._timeline.save(learner.update())

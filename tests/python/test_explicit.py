@@ -21,8 +21,8 @@ from torch.utils.data import DataLoader, TensorDataset
 import nexus
 import nexus.torch
 from nexus.torch.core.state.named_state import NamedState
-from nexus.torch.core.state.holders import Holders
-from nexus.torch.core.state.untrained import Untrained
+from nexus.torch.core.state.train_state import TrainState
+from nexus.torch.core.state.untrained import UntrainedState
 from nexus.torch.core.state.state_file import read_state, write_state
 from nexus.torch.core.model.weights import Undoing
 
@@ -98,7 +98,7 @@ def test_only_changed_frozen_and_hidden_tensors_are_saved(tmp_path):
         torch.manual_seed(0)
         model = nn.ModuleDict({name: nn.Linear(300, 1, bias=False) for name in ("base", "teacher", "queue")})
         model.register_buffer("centre", torch.zeros(2), persistent=False)
-        rest = Untrained([model.requires_grad_(False)])
+        rest = UntrainedState([model.requires_grad_(False)])
         rest.begin()
         return model, rest
 
@@ -117,11 +117,11 @@ def test_only_changed_frozen_and_hidden_tensors_are_saved(tmp_path):
 def test_schedulers_count_also_in_a_list():
     optimizer = make()[1]
     schedulers = [StepLR(optimizer, 1), CosineAnnealingLR(optimizer, 4)]
-    assert Holders([optimizer], state={"parts": {"rates": schedulers}}).schedulers == schedulers
+    assert TrainState([optimizer], state={"parts": {"rates": schedulers}}).schedulers == schedulers
 
 
 def test_a_reported_loss_outlasts_the_next_run_of_a_cuda_graph():
-    holders, output = Holders([make()[1]]), torch.tensor(2.0)
+    holders, output = TrainState([make()[1]]), torch.tensor(2.0)
     holders.note_loss(output)
     output.zero_()
     if hasattr(torch._C, "_set_storage_access_error_msg"):  # as mode="reduce-overhead" does
@@ -132,8 +132,8 @@ def test_a_reported_loss_outlasts_the_next_run_of_a_cuda_graph():
 def test_a_scheduler_without_a_name_is_noticed():
     optimizer = make()[1]
     scheduler = StepLR(optimizer, 1)
-    assert Holders([optimizer]).find_unsaved() == ["the scheduler of the optimizer"]
-    assert Holders([optimizer], state={"scheduler": scheduler}).find_unsaved() == []
+    assert TrainState([optimizer]).find_unsaved() == ["the scheduler of the optimizer"]
+    assert TrainState([optimizer], state={"scheduler": scheduler}).find_unsaved() == []
 
 
 @pytest.mark.parametrize("keeps_copy", [False, True])

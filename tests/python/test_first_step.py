@@ -8,7 +8,7 @@ import pytest
 import torch
 
 import nexus.torch
-from nexus.torch.core.state.holders import Holders
+from nexus.torch.core.state.train_state import TrainState
 from nexus.torch.elastic import first_step
 
 
@@ -31,7 +31,7 @@ def make_step(group, rank, seed, kind=torch.optim.AdamW, rate=0.1, scale=1.0, cl
     model, source = torch.nn.Embedding(5000, 2), torch.Generator().manual_seed(seed)
     optimizer = kind(model.parameters(), rate, weight_decay=0.1)
     state = {"unused": torch.Generator().manual_seed(0), "data": [source if named else None]}
-    group.rank, holders = rank, Holders(state=state)
+    group.rank, holders = rank, TrainState(state=state)
     holders.take([model], [optimizer])
     first = first_step.FirstStep(group, holders, lambda: 1)
     for _ in range(2):

@@ -18,7 +18,7 @@ import torch
 
 from nexus.torch.auto import frames
 from nexus.torch.auto.files import Files
-from nexus.torch.auto.holders import FoundHolders
+from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.variables import Variables
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.core.state.packing import pack, unpack
@@ -221,7 +221,7 @@ def test_the_variables_that_hold_unsaved_state_are_named():
         numpy.zeros(3),
     )
     norm, lazy, sparse = torch.nn.BatchNorm1d(8, affine=False), torch.nn.LazyLinear(1), torch.eye(2).to_sparse()
-    holders = FoundHolders([optimizer], state={"named": named})
+    holders = DiscoveredState([optimizer], state={"named": named})
     holders.untrained.models = [model]
     for number in range(4):
         batch = {"x": torch.randn(8, 8, generator=of_torch)}

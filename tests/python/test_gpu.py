@@ -218,7 +218,7 @@ def through_main_memory() -> None:
 
     from nexus.torch.core.rank import meet
     from nexus.torch.ddp.gradients import Gradients
-    from nexus.torch.ddp.loans import Loans
+    from nexus.torch.ddp.zero_copy import ZeroCopyResults
 
     group = nexus.join()
     tensor = GpuTensor(torch.full((5,), float(group.rank)))
@@ -229,7 +229,7 @@ def through_main_memory() -> None:
         parameters = GpuTensor(torch.full((5,), 3.0 + group.rank))
         group.parameters(parameters)
         assert group.push_pull(tensor, parameters, learning_rate=1).values.tolist() == [2] * 5
-        gradients = Gradients(group, [parameters], list, False, None, "auto", Loans(group, False), True, meet(group))
+        gradients = Gradients(group, [parameters], list, False, None, "auto", ZeroCopyResults(group, False), True, meet(group))
         assert gradients._device.type == "cpu"
     print("done")
 

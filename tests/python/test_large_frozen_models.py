@@ -59,14 +59,14 @@ def find(model, world=2):
 
 
 def test_only_registered_buffers_are_averaged_unless_the_layout_is_the_former_one():
-    from nexus.torch.core.exchange.layout import Layout
+    from nexus.torch.core.exchange.layout import BufferLayout
 
     model = make_model(5)
     tensors = find(model)
     assert list(tensors.averaged) == ["1.running_mean", "1.running_var"] and list(tensors.own) == [
         "1.num_batches_tracked"
     ]
-    layout = Layout(tensors)
+    layout = BufferLayout(tensors)
     lean = layout.fragments.buffers.base.clone()
     former = torch.cat([model[0].scales, model[0].level, model[1].running_mean, model[1].running_var])
     for stored in (former, lean):
@@ -76,9 +76,9 @@ def test_only_registered_buffers_are_averaged_unless_the_layout_is_the_former_on
 
 @pytest.mark.parametrize("scales", [0, 62, 63, 64])
 def test_release_0_2_0_can_neither_read_nor_broadcast_the_lean_layout(scales):
-    from nexus.torch.core.exchange.layout import Layout
+    from nexus.torch.core.exchange.layout import BufferLayout
 
-    assert len(Layout(find(Quantized(scales))).fragments.buffers.base) not in (0, 1, scales + 1)
+    assert len(BufferLayout(find(Quantized(scales))).fragments.buffers.base) not in (0, 1, scales + 1)
 
 
 def test_a_buffer_that_state_dict_gives_as_a_view_is_averaged():
@@ -92,11 +92,11 @@ def test_a_buffer_that_state_dict_gives_as_a_view_is_averaged():
 
 @pytest.mark.parametrize("world", [1, 2])
 def test_only_changed_entries_are_saved(world, caplog):
-    from nexus.torch.core.state.untrained import Untrained
+    from nexus.torch.core.state.untrained import UntrainedState
 
     def build():
         model = make_model(300)
-        rest = Untrained([model])
+        rest = UntrainedState([model])
         rest.watch(find(model, world))
         return model[0], rest
 

@@ -49,7 +49,7 @@ def test_weights_of_a_step_are_told_from_others():
 
 def test_only_weights_that_have_become_infinite_are_refused():
     tensors = {"mask": torch.tensor([-torch.inf, 0]), "weight": torch.ones(2, dtype=torch.bfloat16)}
-    finite = outliers.Finite(tensors, 0)
+    finite = outliers.FiniteCheck(tensors, 0)
     finite.require(tensors)
     tensors["weight"][1] = torch.nan
     with pytest.raises(nexus.Invalid, match="rank 0: weight contains NaN"):

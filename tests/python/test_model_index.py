@@ -10,7 +10,7 @@ from torch import nn
 from nexus.torch.core.exchange import Fragments
 from nexus.torch.core.model import Tensors
 from nexus.torch.core.rank import Refusal
-from nexus.torch.core.state import Draft, ModelIndex, Untrained, read_model
+from nexus.torch.core.state import Draft, ModelIndex, UntrainedState, read_model
 from nexus.torch.core.state.state_file import read_state
 
 
@@ -29,7 +29,7 @@ def make(width=6):
 
 
 def write(path, model, loss):
-    tensors, untrained = Tensors.find([model], 2, True), Untrained([model])
+    tensors, untrained = Tensors.find([model], 2, True), UntrainedState([model])
     untrained.watch(tensors)
     untrained.begin()
     model[4].bias.add_(1)

@@ -18,15 +18,15 @@ from torch.utils.data import DataLoader, TensorDataset
 import nexus.torch
 from nexus.torch.auto.counts import WHILE, Counts
 from nexus.torch.auto.engines import Engines
-from nexus.torch.auto.holders import FoundHolders
+from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.last_batch import LastBatch
-from nexus.torch.auto.passes import ScriptPasses
-from nexus.torch.auto.script import Script
+from nexus.torch.auto.epochs import ScriptEpochs
+from nexus.torch.auto.script import ScriptState
 from nexus.torch.core import start
 from nexus.torch.core.data.share import Division, divide
 from nexus.torch.core.model.tensors import Tensors
 from nexus.torch.core.rank import Refusal
-from nexus.torch.core.state import Held, Holders, NamedState, SavedVariables, pack, unpack
+from nexus.torch.core.state import SavedTrainState, TrainState, NamedState, SavedVariables, pack, unpack
 
 RANK, ATTEMPT = (int(os.environ.get(f"NEXUS_{name}", "0")) for name in ("RANK", "ATTEMPT"))
 RESTART = {"attempts": 1, "delay": "100ms"}
@@ -48,7 +48,7 @@ def step(model, optimizer, batch):
 
 
 def store(holders):
-    return Held.from_dict(unpack(pack(holders.read().to_dict())))
+    return SavedTrainState.from_dict(unpack(pack(holders.read().to_dict())))
 
 
 # ---- state ----
@@ -72,7 +72,7 @@ class OwnLists(torch.optim.SGD):
         self.own = {name: state[name] for name in self.own}
 
 
-@pytest.mark.parametrize("hold", [lambda one: Holders([one]), lambda one: Holders(state={"one": one})])
+@pytest.mark.parametrize("hold", [lambda one: TrainState([one]), lambda one: TrainState(state={"one": one})])
 def test_an_object_gets_back_its_lists_and_what_was_not_saved(hold):
     trained, restarted = OwnLists(0.5), OwnLists(0.1)
     rule = restarted.own["steps"][0]["rule"]
@@ -91,7 +91,7 @@ class BareEMA:
 
 def test_moving_averages_without_state_dict_are_restored(caplog):
     def hold(model):
-        holders = FoundHolders()
+        holders = DiscoveredState()
         holders.untrained.models = [model]
         return holders
 
@@ -114,7 +114,7 @@ def test_moving_averages_without_state_dict_are_restored(caplog):
 
 def test_the_average_of_a_progress_bar_is_no_state():
     of_bar, of_script = (type("EMA", (), {"__module__": module})() for module in ("tqdm.std", "train"))
-    found = FoundHolders().averages
+    found = DiscoveredState().averages
     assert of_script in found and of_bar not in found
 
 
@@ -175,13 +175,13 @@ def test_a_count_that_falls_after_a_restart(caplog, before, values, outcome):
 
 def follow(folder, monkeypatch, loader, model, saved=None, target=None, last_batch=None):
     monkeypatch.setattr("nexus.torch.auto.script.task_path", lambda *_: folder)
-    holders, owner = FoundHolders(), Loop(target is not None)
+    holders, owner = DiscoveredState(), Loop(target is not None)
     holders.untrained.models = [model]
-    script = Script(SimpleNamespace(rank=0, world_size=2), holders)
+    script = ScriptState(SimpleNamespace(rank=0, world_size=2), holders)
     if saved:
         script.expect(saved)
     share = divide(loader, 0, 2, Division(7))
-    return ScriptPasses(loader, share, owner, target, script, last_batch=last_batch), script
+    return ScriptEpochs(loader, share, owner, target, script, last_batch=last_batch), script
 
 
 @pytest.mark.parametrize("logs", [False, True])

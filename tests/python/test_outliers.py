@@ -13,7 +13,7 @@ from torch import nn
 
 import nexus
 import nexus.torch
-from nexus.torch.core.exchange import Wishes, fragments, outliers
+from nexus.torch.core.exchange import Overrides, fragments, outliers
 from nexus.torch.elastic.merger import Merger
 
 # ---- without a cluster ---------------------------------------------------------------------------------------
@@ -140,7 +140,7 @@ def test_an_elastic_rank_sends_only_a_plausible_jump(size, attempt, cycle, is_se
         coordinator,
         fragments.Fragments({"weights": weights}, {}),
         Mock(thawed=[]),
-        Wishes(codec="none"),
+        Overrides(codec="none"),
         Mock(),
         Mock(is_open=False),
     )

@@ -14,7 +14,7 @@ _path = Path(__file__).parents[2] / "bindings/python/nexus/torch/core/exchange/p
 _spec = importlib.util.spec_from_file_location("policy", _path)
 policy = sys.modules["policy"] = importlib.util.module_from_spec(_spec)
 _spec.loader.exec_module(policy)
-Choice, Situation, Wishes = policy.Choice, policy.Situation, policy.Wishes
+Choice, Measurements, Overrides = policy.Choice, policy.Measurements, policy.Overrides
 
 MBIT = 125_000
 COSTS = (0.01, 0.3, 1, 2, 3, 7, 8, 30, 100, 5000)  # of an exchange, in steps
@@ -22,12 +22,12 @@ COSTS = (0.01, 0.3, 1, 2, 3, 7, 8, 30, 100, 5000)  # of an exchange, in steps
 
 def fast(cost, **fields):
     """The processor makes an exchange take so many steps."""
-    return Situation(4, 10**7, **{"step_seconds": 0.3 / cost, "exchange_seconds": 0.3, **fields})
+    return Measurements(4, 10**7, **{"step_seconds": 0.3 / cost, "exchange_seconds": 0.3, **fields})
 
 
 def slow(cost, **fields):
     """The link makes an exchange with 2 bits take so many steps of a second."""
-    return Situation(4, 10**6, step_seconds=1, exchange_seconds=cost, link_rate=2 * 0.07 * 4e6 / cost, **fields)
+    return Measurements(4, 10**6, step_seconds=1, exchange_seconds=cost, link_rate=2 * 0.07 * 4e6 / cost, **fields)
 
 
 def train(situation, steps=5000, noise=0, decays=False, **wishes):
@@ -36,7 +36,7 @@ def train(situation, steps=5000, noise=0, decays=False, **wishes):
     while done < steps:
         seconds = situation.exchange_seconds * dice.uniform(1 - noise, 1 + noise)
         now = replace(situation, steps=done, exchange_seconds=seconds, rate_share=1 - decays * done / steps)
-        cycles.append((done, policy.choose(Wishes(**wishes), now)))
+        cycles.append((done, policy.choose(Overrides(**wishes), now)))
         done += cycles[-1][1].every
     return cycles
 
@@ -65,12 +65,15 @@ def choices(*arguments, **options):
     ],
 )
 def test_the_codec_follows_the_time_of_the_bytes(elements, mbit, wishes, codec):
-    assert policy.choose(Wishes(**wishes), Situation(4, elements, step_seconds=1, link_rate=mbit * MBIT)).codec == codec
+    assert (
+        policy.choose(Overrides(**wishes), Measurements(4, elements, step_seconds=1, link_rate=mbit * MBIT)).codec
+        == codec
+    )
 
 
 @pytest.mark.parametrize(("steps", "is_slow"), [(1, True), (3, True), (4, False)])
 def test_a_long_first_step_does_not_hide_a_slow_link(steps, is_slow):
-    situation = Situation(4, 25_000_000, step_seconds=policy.estimate_step(60, steps), link_rate=20 * MBIT)
+    situation = Measurements(4, 25_000_000, step_seconds=policy.estimate_step(60, steps), link_rate=20 * MBIT)
     assert situation.is_slow == is_slow
 
 
@@ -97,10 +100,10 @@ def test_on_a_fast_link_the_work_of_an_exchange_sets_the_shortest_cycle(cost, fi
 @pytest.mark.parametrize("mbit", [0, 900, 100, 20, 5, 1])
 def test_ranks_wait_8_percent_at_most_from_the_first_step(mbit, fragments, is_elastic):
     for step_seconds in (0.05, 0.5, 5, 50):
-        situation = Situation(
+        situation = Measurements(
             4, fragments * 4_000_000, fragments, is_elastic, step_seconds=step_seconds, link_rate=mbit * MBIT
         )
-        cost = policy.estimate_cost(Wishes(), situation)
+        cost = policy.estimate_cost(Overrides(), situation)
         for choice in choices(situation, 2000):
             assert cost - choice.overlap <= 0.08 * choice.every + 1e-9 or choice.every == policy.STEPS_MAX
 
@@ -117,17 +120,17 @@ def test_in_a_long_training_the_outer_rate_falls_while_the_momentum_rises():
 
 
 def test_idle_cores_let_the_link_set_the_cycle():
-    situation = Situation(4, 10**9, 16, steps=1, step_seconds=1, link_rate=100 * MBIT)
-    assert [policy.choose(Wishes(), replace(situation, cores=cores)).every for cores in (2, 16)] == [467, 69]
+    situation = Measurements(4, 10**9, 16, steps=1, step_seconds=1, link_rate=100 * MBIT)
+    assert [policy.choose(Overrides(), replace(situation, cores=cores)).every for cores in (2, 16)] == [467, 69]
 
 
 def test_one_slow_exchange_does_not_cause_a_long_cycle():
-    assert policy.choose(Wishes(), Situation(4, 1000, steps=1, step_seconds=0.01, exchange_seconds=3)).every == 7
-    assert policy.choose(Wishes(), replace(slow(10, fragments=16, steps=900), exchange_seconds=600)).every <= 32
+    assert policy.choose(Overrides(), Measurements(4, 1000, steps=1, step_seconds=0.01, exchange_seconds=3)).every == 7
+    assert policy.choose(Overrides(), replace(slow(10, fragments=16, steps=900), exchange_seconds=600)).every <= 32
 
 
 def test_round_trips_count_once_they_are_measured():
-    choice = policy.choose(Wishes(), Situation(4, 1000, steps=100, step_seconds=0.1, exchange_seconds=1))
+    choice = policy.choose(Overrides(), Measurements(4, 1000, steps=100, step_seconds=0.1, exchange_seconds=1))
     assert (choice.every, choice.overlap) == (16, 15)
 
 
@@ -147,20 +150,22 @@ def test_each_choice_is_possible_and_stable(cost, total):
     [(1.9, 1, 9), (2, 16, 10), (7, 16, 14), (49.9, 16, 56), (49.9, 1, 76), (900, 16, 500)],
 )
 def test_a_slow_link_is_kept_busy_unless_results_would_be_late(cost, fragments, every):
-    choice = policy.choose(Wishes(), slow(cost, steps=1, fragments=fragments, is_elastic=True))
+    choice = policy.choose(Overrides(), slow(cost, steps=1, fragments=fragments, is_elastic=True))
     assert (choice.every, choice.outer_lr) == (every, 1) and choice.overlap >= min(cost, every - 1)
 
 
 @pytest.mark.parametrize("fragments", [3, 6, 16])
 @pytest.mark.parametrize("cost", [11, 56, 200])
 def test_a_fixed_job_on_a_slow_link_has_room_for_late_fragments(cost, fragments):
-    assert policy.choose(Wishes(), slow(cost, steps=1, fragments=fragments)).overlap >= 1.5 * cost
+    assert policy.choose(Overrides(), slow(cost, steps=1, fragments=fragments)).overlap >= 1.5 * cost
 
 
 def test_the_last_cycle_of_each_epoch_ends_with_it():
     steps, ends = 1, []
     while steps < 600:
-        steps += policy.choose(Wishes(), slow(11, steps=steps, fragments=6, epoch_end=(steps // 200 + 1) * 200)).every
+        steps += policy.choose(
+            Overrides(), slow(11, steps=steps, fragments=6, epoch_end=(steps // 200 + 1) * 200)
+        ).every
         ends.append(steps)
     assert {200, 400, 600} <= set(ends)
 
@@ -241,7 +246,7 @@ def test_momentum_needs_steps_and_exchanges():
 )
 def test_momentum_is_lower_if_a_cycle_has_few_steps_beside_the_memory_of_the_inner_optimizer(period, inner, expected):
     situation = fast(1, steps=4000, total=5000, period=period, inner_momentum=inner)
-    assert policy.choose(Wishes(every=16), situation).outer_momentum == pytest.approx(expected)
+    assert policy.choose(Overrides(every=16), situation).outer_momentum == pytest.approx(expected)
 
 
 def test_momentum_rises_earlier_in_a_training_that_is_known_to_be_short():
@@ -256,14 +261,14 @@ def test_momentum_stays_lower_without_a_known_end():
 @pytest.mark.parametrize("link", [fast, slow])
 @pytest.mark.parametrize(("steps", "rule"), [(2000, (0.8, 0.8)), (4860, (1, 0.5)), (4980, (1, 0.3)), (9000, (1, 0.3))])
 def test_momentum_fades_in_the_last_cycles(link, steps, rule):
-    choice = policy.choose(Wishes(), link(2, steps=steps, total=5000, fragments=16))
+    choice = policy.choose(Overrides(), link(2, steps=steps, total=5000, fragments=16))
     assert (choice.outer_lr, choice.outer_momentum) == pytest.approx(rule)
 
 
 @pytest.mark.parametrize("momentum", [0.1, 0.5, 0.8])
 @pytest.mark.parametrize("steps", [0, 1, 10, 14])
 def test_a_short_cycle_moves_the_model_less_and_keeps_the_speed_of_the_training(momentum, steps):
-    rate, kept = policy.fit_to_cycle(Wishes(), 0.8, momentum, steps, [20, 20, 2])
+    rate, kept = policy.fit_to_cycle(Overrides(), 0.8, momentum, steps, [20, 20, 2])
     assert rate / (1 - kept) == pytest.approx(0.8 / (1 - momentum))
     assert momentum < kept < 1 and 0.8 * steps / 20 < rate < 0.8
     if momentum == 0.8:
@@ -284,4 +289,4 @@ def test_a_short_cycle_moves_the_model_less_and_keeps_the_speed_of_the_training(
     ],
 )
 def test_usual_cycles_plain_means_and_the_choice_of_the_script_stay(wishes, momentum, steps, recent):
-    assert policy.fit_to_cycle(Wishes(**wishes), 0.8, momentum, steps, recent) == (0.8, momentum)
+    assert policy.fit_to_cycle(Overrides(**wishes), 0.8, momentum, steps, recent) == (0.8, momentum)

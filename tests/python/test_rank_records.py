@@ -14,21 +14,29 @@ from nexus.torch.core.rank import hello, table
 from nexus.torch.core.rank.hello import Hello
 from nexus.torch.core.state import pack
 from nexus.torch.ddp.header import Header, HeaderCodec
-from nexus.torch.fixed.exchange import Signs
-from nexus.torch.fixed.notes import ROW_BYTES, Kind, Note, Notes
-from nexus.torch.fixed.store import Result
+from nexus.torch.fixed.exchange import Digest
+from nexus.torch.fixed.sync_header import ROW_BYTES, RankStatus, SyncHeader, SyncHeaders
+from nexus.torch.fixed.journal import CycleResult
 from nexus.torch.legacy import snapshots
 
 COMMON = {"cycle": 9, "generation": 6, "version": 8, "seed": 0xABCDEF, "level": 2, "checksum": 77}
-NOTES = Notes(
+NOTES = SyncHeaders(
     {
-        0: Note(
-            Kind.TRAINING, **COMMON, is_slow=True, has_time_for_snapshot=True, batches=40, total=100.0, step_seconds=0.5
+        0: SyncHeader(
+            RankStatus.TRAINING,
+            **COMMON,
+            is_slow=True,
+            has_time_for_snapshot=True,
+            batches=40,
+            total=100.0,
+            step_seconds=0.5,
         ),
-        1: Note(Kind.TRAINING, **COMMON, grows=True, is_set=True, step_seconds=0.25, outer_lr=0.75, outer_momentum=0.5),
-        3: Note(Kind.FINISHED, **COMMON).end_with(Signs(True, 0, 0, 5, (1.0, -2.0, 3.0, 4.0, 5.0))),
-        4: Note(Kind.LOST, has_state=True),
-        5: Note(Kind.OFFER, **COMMON, has_state=True, is_lean=True, has_momentum=True),
+        1: SyncHeader(
+            RankStatus.TRAINING, **COMMON, grows=True, is_set=True, step_seconds=0.25, outer_lr=0.75, outer_momentum=0.5
+        ),
+        3: SyncHeader(RankStatus.FINISHED, **COMMON).end_with(Digest(True, 0, 0, 5, (1.0, -2.0, 3.0, 4.0, 5.0))),
+        4: SyncHeader(RankStatus.LOST, has_state=True),
+        5: SyncHeader(RankStatus.OFFER, **COMMON, has_state=True, is_lean=True, has_momentum=True),
     }
 )
 #: What release 0.4.0 writes for these notes.
@@ -57,7 +65,7 @@ def test_ranks_use_what_all_know(tmp_path):
 
     def meet(rank):
         if rank.rank:
-            own = table.Table(rank, "hello of 2 ranks", len(later))
+            own = table.SharedTable(rank, "hello of 2 ranks", len(later))
             own.read()
             return own.start_writing(later).wait()
         return hello.meet(rank), hello.meet(rank)  # the second call is that of a restarted rank
@@ -84,20 +92,20 @@ def test_notes_have_room_for_later_fields():
     rows = bytearray(NOTES.encode())
     assert ROW_BYTES == 120 and not any(rows[ROW_BYTES - 14 : ROW_BYTES])
     rows[ROW_BYTES - 14 : ROW_BYTES] = b"\xff" * 14
-    assert Notes.decode(bytes(rows)) == NOTES
+    assert SyncHeaders.decode(bytes(rows)) == NOTES
 
 
 def test_notes_of_release_0_4():
     assert release_0_4.encode_notes(NOTES.ranks) == ROWS_OF_0_4
-    assert Result.from_dict({"notes": ROWS_OF_0_4}).notes == NOTES
-    stored = Result(notes=NOTES).to_dict()
-    assert stored.pop("notes") == ROWS_OF_0_4 and Result.from_dict(stored).notes == NOTES
+    assert CycleResult.from_dict({"notes": ROWS_OF_0_4}).notes == NOTES
+    stored = CycleResult(notes=NOTES).to_dict()
+    assert stored.pop("notes") == ROWS_OF_0_4 and CycleResult.from_dict(stored).notes == NOTES
 
 
 def test_stored_notes_with_a_rank_of_release_0_3_have_no_slow_link():
     rows = bytearray(ROWS_OF_0_4)
     struct.pack_into("<f", rows, 50 + 30, 100.0)  # the total of rank 1 has no sign
-    assert NOTES.is_slow and not Notes.decode_legacy(bytes(rows)).is_slow
+    assert NOTES.is_slow and not SyncHeaders.decode_legacy(bytes(rows)).is_slow
 
 
 @pytest.mark.parametrize("codec", [HeaderCodec, release_0_4.HeaderCodec])

@@ -18,7 +18,7 @@ from nexus.torch.auto.variables import find_counters
 from nexus.torch.core.outcome import File, explain
 from nexus.torch.core.outcome import ScheduleWatch
 from nexus.torch.core.state import SavedVariables
-from nexus.torch.core.state.untrained import Untrained
+from nexus.torch.core.state.untrained import UntrainedState
 from nexus.torch.core.model.weights import are_close, sketch
 
 RANK, PROCESS, ATTEMPT = (int(os.environ.get(f"NEXUS_{name}", "0")) for name in ("RANK", "PROCESS", "ATTEMPT"))
@@ -77,7 +77,7 @@ def test_a_variable_that_grows_with_the_passes_counts_epochs():
 
 def test_a_reference_model_is_saved_once_it_changes():
     model, reference, restarted = nn.Linear(2, 2), nn.Linear(2, 2), nn.Linear(2, 2)
-    rest, other = Untrained([model]), Untrained([model])
+    rest, other = UntrainedState([model]), UntrainedState([model])
     rest.others, other.others = ({"reference": nn.Sequential(one, model)} for one in (reference, restarted))
     assert not rest.read()
     reference.weight.data.add_(1), model.weight.data.add_(1)

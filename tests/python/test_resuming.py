@@ -14,7 +14,7 @@ from torch.optim.lr_scheduler import CosineAnnealingLR, LambdaLR, LinearLR, OneC
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
-from nexus.torch.core.state import Holders, SavedVariables, schedules
+from nexus.torch.core.state import TrainState, SavedVariables, schedules
 
 nightly = pytest.mark.nightly
 SOURCE = torch.Generator().manual_seed(1)
@@ -37,7 +37,7 @@ def schedule(curve, total, steps):
     for _ in range(steps):
         optimizer.step()
         scheduler.step()
-    return Holders([optimizer], state={"scheduler": scheduler})
+    return TrainState([optimizer], state={"scheduler": scheduler})
 
 
 @pytest.mark.parametrize("curve", CURVES)

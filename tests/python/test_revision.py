@@ -19,9 +19,9 @@ from torch.optim.lr_scheduler import (
 )
 
 from nexus.torch.auto import variables
-from nexus.torch.auto.holders import FoundHolders
+from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.core.rank import Refusal, log
-from nexus.torch.core.state import Held, Holders, pack, schedules, unpack
+from nexus.torch.core.state import SavedTrainState, TrainState, pack, schedules, unpack
 from nexus.torch.core.state.revision import Revision
 
 
@@ -53,7 +53,7 @@ class Script:
         self.optimizer = kind([self.weight], lr=rate, **settings)
         self.scheduler = curve and curve(self.optimizer, rate, total)
         state = {"scheduler": self.scheduler} if curve and is_named else {}
-        self.holders = (Holders if is_named else FoundHolders)([self.optimizer], state=state)
+        self.holders = (TrainState if is_named else DiscoveredState)([self.optimizer], state=state)
         with pytest.MonkeyPatch.context() as patch:
             patch.setenv("NEXUS_JOB_ID", job)
             self.revision = Revision(self.holders, applies, is_resumed=job != "first")
@@ -76,7 +76,7 @@ class Script:
         return rates
 
     def save(self):
-        return Held.from_dict(unpack(pack(self.holders.read().to_dict())))
+        return SavedTrainState.from_dict(unpack(pack(self.holders.read().to_dict())))
 
     def resume(self, held, *arguments):
         self.revision.write(held, *arguments)

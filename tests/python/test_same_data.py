@@ -14,9 +14,9 @@ import nexus.torch
 from nexus.torch.core.data import fingerprint
 from nexus.torch.core.state import generators
 from nexus.torch.core.data.checksums import describe
-from nexus.torch.core.data.fingerprint import Fingerprint, Kind, take_fingerprint
+from nexus.torch.core.data.fingerprint import Fingerprint, DifferenceKind, take_fingerprint
 from nexus.torch.core.data.share import Division, check_again
-from nexus.torch.elastic.batches import Batches
+from nexus.torch.elastic.batches import LeasedBatches
 
 SOURCE = torch.Generator().manual_seed(0)
 X, Y = torch.randn(2000, 8, generator=SOURCE), torch.randint(10, (2000,), generator=SOURCE)
@@ -76,27 +76,30 @@ def change(tensor, places):
 def test_one_changed_target_in_an_array_is_found(build):
     newest = take(build(Y))
     assert take(build(Y)).compare(newest) is None
-    assert take(build(change(Y, 1234))).compare(newest) == (Kind.COPY, "the arrays of the datasets differ")
+    assert take(build(change(Y, 1234))).compare(newest) == (DifferenceKind.COPY, "the arrays of the datasets differ")
 
 
 def test_equal_inputs_with_other_labels_are_no_division():
-    assert compare(TensorDataset(X, Y), TensorDataset(X, (Y + 1) % 10)) is Kind.COPY
-    assert compare(TensorDataset(torch.arange(2000), X), TensorDataset(torch.arange(2000), -X)) is Kind.OTHER
+    assert compare(TensorDataset(X, Y), TensorDataset(X, (Y + 1) % 10)) is DifferenceKind.COPY
+    assert compare(TensorDataset(torch.arange(2000), X), TensorDataset(torch.arange(2000), -X)) is DifferenceKind.OTHER
 
 
 @pytest.mark.parametrize("count", [30, 300])
 def test_an_older_copy_of_files_is_found(count):
     older = change(X[:, 0], random.Random(1).sample(range(1024), count))
     found = take(Files(lambda i: (X[i], X[i, 0]))).compare(take(Files(lambda i: (X[i], older[i]))))
-    assert found.kind is Kind.COPY and older[int(found.detail.split()[-1])] != X[int(found.detail.split()[-1]), 0]
+    assert (
+        found.kind is DifferenceKind.COPY
+        and older[int(found.detail.split()[-1])] != X[int(found.detail.split()[-1]), 0]
+    )
 
 
 def test_parts_of_the_data_are_no_copies():
     rare, offset = (Y == 0).long(), torch.tensor([1e9, *[0] * 7])
     for whole in (TensorDataset(X, Y), TensorDataset(rare), TensorDataset(X + offset, rare), TensorDataset(X * 1e-9)):
-        assert compare(TensorDataset(*whole[:1000]), TensorDataset(*whole[1000:])) is Kind.OTHER
-    assert compare(Subset(DATA, range(128)), Subset(DATA, range(128, 256))) is Kind.OTHER
-    assert compare(X[:100], X[:101]) is Kind.OTHER
+        assert compare(TensorDataset(*whole[:1000]), TensorDataset(*whole[1000:])) is DifferenceKind.OTHER
+    assert compare(Subset(DATA, range(128)), Subset(DATA, range(128, 256))) is DifferenceKind.OTHER
+    assert compare(X[:100], X[:101]) is DifferenceKind.OTHER
 
 
 def test_other_processors_and_folders_give_the_same_data():
@@ -104,7 +107,8 @@ def test_other_processors_and_folders_give_the_same_data():
     images = torch.randint(3, 250, (64, 3, 32, 32), generator=SOURCE)
     decoded = images + torch.randint(-2, 3, images.shape, generator=SOURCE)
     assert (
-        compare(images.byte(), decoded.byte()) is None and compare(images.byte(), images.flip(0).byte()) is Kind.OTHER
+        compare(images.byte(), decoded.byte()) is None
+        and compare(images.byte(), images.flip(0).byte()) is DifferenceKind.OTHER
     )
     assert compare(Files(lambda i: (X[i], f"/a/{i}.png")), Files(lambda i: (X[i], f"/b/c/{i}.png"))) is None
 
@@ -133,7 +137,7 @@ def test_a_slow_rank_compares_what_it_has_read(monkeypatch):
     quick, before = take(Files(X.__getitem__)), generators.get()
     slow = take(Files(read))
     assert 16 < sum(map(bool, slow.samples)) <= 31 and slow.compare(quick) is None
-    assert slow.compare(take(Files(lambda index: X[index] + (index % 4 == 0)))).kind is Kind.COPY
+    assert slow.compare(take(Files(lambda index: X[index] + (index % 4 == 0)))).kind is DifferenceKind.COPY
     assert torch.equal(before["torch"], torch.get_rng_state())
 
 
@@ -145,12 +149,12 @@ def test_splits_are_compared():
     assert (
         compare(split(0), split(1))
         is compare(split(0, split(1), (180, 20)), split(0, split(2), (180, 20)))
-        is Kind.SPLIT
+        is DifferenceKind.SPLIT
     )
-    assert compare(split(0, sizes=(256, 0)), split(1, sizes=(256, 0))) is Kind.ORDER
-    assert compare(split(0, X[:256]), split(1, X[256:512])) is Kind.OTHER  # each rank splits its own data
+    assert compare(split(0, sizes=(256, 0)), split(1, sizes=(256, 0))) is DifferenceKind.ORDER
+    assert compare(split(0, X[:256]), split(1, X[256:512])) is DifferenceKind.OTHER  # each rank splits its own data
     one, other = (take(DATA, sampler=SubsetRandomSampler(split(seed).indices)) for seed in (0, 1))
-    assert one.compare(other).kind is Kind.SPLIT
+    assert one.compare(other).kind is DifferenceKind.SPLIT
 
 
 def test_a_restarted_rank_is_compared_with_the_start(caplog):
@@ -182,7 +186,7 @@ def test_the_numbers_of_the_last_release_stay():
         DataLoader(data, batch_sampler=[[1, 2, 3]] * 1100),
     ]
     for loader, identity in zip(loaders, [887624237, 1346176780, 2438093481, 805125402, 1625667777]):
-        batches = Batches(loader, 2)
+        batches = LeasedBatches(loader, 2)
         assert batches.identity == identity and not batches.compare(identity, []) and batches.compare(identity + 1, [])
 
 

@@ -14,8 +14,17 @@ import torch
 
 import nexus.torch
 from nexus.torch import release_0_4
-from nexus.torch.core.exchange import Fragments, Situation, Wishes, advice, first_model, fragments, momentum, policy
-from nexus.torch.core.exchange.unsent import Common, Unsent
+from nexus.torch.core.exchange import (
+    Fragments,
+    Measurements,
+    Overrides,
+    advice,
+    first_model,
+    fragments,
+    momentum,
+    policy,
+)
+from nexus.torch.core.exchange.unsent import CommonValues, UnsentUpdate
 from nexus.torch.elastic.first_offer import FirstOffer
 from nexus.torch.elastic.merger import Merger
 from nexus.torch.fixed.exchange import Clock
@@ -24,14 +33,14 @@ from nexus.torch.fixed.exchange import Clock
 def judge(rates, round_seconds=()):
     """Returns the codec and the steps of an exchange that an elastic rank finds for each rate."""
     group, parts, found = Mock(), Fragments({"weights": torch.ones(40_000)}, {}), []
-    merger = Merger(group, Mock(), parts, Mock(thawed=[]), Wishes(), Mock(), FirstOffer(parts))
+    merger = Merger(group, Mock(), parts, Mock(thawed=[]), Overrides(), Mock(), FirstOffer(parts))
     merger._seconds.extend(round_seconds)
     for _ in range(9):
         merger.count_step()
     for rate in rates:
         group.link_rate = rate
-        situation = merger.add_costs(Situation(4, 0, is_elastic=True, step_seconds=1))
-        found.append((merger.choose(situation).codec, round(policy.estimate_cost(Wishes(), situation), 1)))
+        situation = merger.add_costs(Measurements(4, 0, is_elastic=True, step_seconds=1))
+        found.append((merger.choose(situation).codec, round(policy.estimate_cost(Overrides(), situation), 1)))
     return found
 
 
@@ -48,11 +57,11 @@ def test_a_link_stays_slow_while_it_is_not_full():
 
 
 def describe_training(cost, steps):
-    lines, done, dice, choices = [], 1, random.Random(1), advice.ChoiceLog(Wishes())
+    lines, done, dice, choices = [], 1, random.Random(1), advice.ChoiceLog(Overrides())
     while done < steps:
         seconds = 0.1 * cost * dice.uniform(0.6, 1.4)
-        situation = Situation(4, 10**6, steps=done, step_seconds=0.1, exchange_seconds=seconds)
-        choice = policy.choose(Wishes(), situation)
+        situation = Measurements(4, 10**6, steps=done, step_seconds=0.1, exchange_seconds=seconds)
+        choice = policy.choose(Overrides(), situation)
         lines, done = [*lines, *filter(None, [choices.describe(choice, situation)])], done + choice.every
     return lines
 
@@ -64,8 +73,8 @@ def test_the_log_has_few_lines_although_times_vary(cost):
 
 
 def test_a_line_says_what_was_measured_and_chosen():
-    situation = Situation(4, 10**6, steps=1, step_seconds=1, exchange_seconds=0.01)
-    assert advice.ChoiceLog(Wishes()).describe(policy.choose(Wishes(), situation), situation) == (
+    situation = Measurements(4, 10**6, steps=1, step_seconds=1, exchange_seconds=0.01)
+    assert advice.ChoiceLog(Overrides()).describe(policy.choose(Overrides(), situation), situation) == (
         "a step takes 1.0 s and an exchange 10 ms; from step 1 the ranks exchange after each step (1.0% of the time), "
         "with codec int4, outer rate 1 and momentum 0"
     )
@@ -87,10 +96,10 @@ def test_a_line_says_what_was_measured_and_chosen():
     ],
 )
 def test_a_link_is_too_slow_if_the_ranks_would_wait_as_long_as_they_train(cost, total, wishes, remedy):
-    situation = Situation(4, 10**8, 16, steps=1, total=total, step_seconds=1, exchange_seconds=cost)
-    line = advice.explain_slow_link(Wishes(**wishes), situation)
+    situation = Measurements(4, 10**8, 16, steps=1, total=total, step_seconds=1, exchange_seconds=cost)
+    line = advice.explain_slow_link(Overrides(**wishes), situation)
     assert remedy in line and f"as long as {cost:,} steps" in line if remedy else line is None
-    assert advice.explain_slow_link(Wishes(**wishes), replace(situation, ranks=1)) is None
+    assert advice.explain_slow_link(Overrides(**wishes), replace(situation, ranks=1)) is None
 
 
 @pytest.mark.parametrize(
@@ -106,7 +115,7 @@ def test_a_link_is_too_slow_if_the_ranks_would_wait_as_long_as_they_train(cost, 
     ],
 )
 def test_the_cycles_of_release_0_4_stay(cost, steps, is_slow, cycle):
-    situation = Situation(4, 0, 16, steps=steps, step_seconds=1, exchange_seconds=cost)
+    situation = Measurements(4, 0, 16, steps=steps, step_seconds=1, exchange_seconds=cost)
     assert release_0_4.choose_cycle(None, situation, is_slow) == cycle
 
 
@@ -197,7 +206,7 @@ def test_a_rank_gets_its_steps_back_after_a_test(tmp_path, monkeypatch):
     parts = Fragments({"weights": weights}, {})
     parts.base += 0.001  # too small for the model
     weights += 0.5
-    unsent = Unsent([Common(parts, one, one.base) for one in parts])
+    unsent = UnsentUpdate([CommonValues(parts, one, one.base) for one in parts])
     assert weights.tolist() == pytest.approx([0, 1, 2, 3], abs=0.002)
     weights[3] = 1  # the script clips a weight
     unsent.give_back()

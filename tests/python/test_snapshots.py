@@ -4,11 +4,11 @@ from dataclasses import fields
 
 import pytest
 
-from nexus.torch.core.state import AtStep, SavedScript, SavedVariables, Snapshot, SynchronousSnapshot
+from nexus.torch.core.state import SavedStep, SavedScript, SavedVariables, Snapshot, SynchronousSnapshot
 from nexus.torch.elastic import checkpoints as elastic_checkpoints
-from nexus.torch.elastic import notes
-from nexus.torch.fixed import checkpoints, store
-from nexus.torch.fixed.notes import Notes
+from nexus.torch.elastic import epoch_record
+from nexus.torch.fixed import checkpoints, journal
+from nexus.torch.fixed.sync_header import SyncHeaders
 
 HELD = "optimizers, schedulers, kinds, also, named, model rest, unsaved, thawed, libraries, settings, averages"
 DATA = "division, fingerprints, by batch, deals, trained"
@@ -19,20 +19,20 @@ KEYS = {
     "schedule",
     SavedVariables: "numbers, changed, in place, first, roles, opened, devices, modules, copies, rates",
     SavedScript: "variables, idle, history, spare",
-    AtStep: "variables, generators",
-    store.Result: "base, buffers, notes, named notes, seconds, momentum",
-    store.Mark: "number, notes, named notes",
-    checkpoints.Checkpoint: "state, result, end, named end, at exit, momentum, model, batches, is changed",
-    elastic_checkpoints.Checkpoint: "model, shapes, position, base, buffers, late, momentum, time, state, own, "
+    SavedStep: "variables, generators",
+    journal.CycleResult: "base, buffers, notes, named notes, seconds, momentum",
+    journal.Mark: "number, notes, named notes",
+    checkpoints.FixedCheckpoint: "state, result, end, named end, at exit, momentum, model, batches, is changed",
+    elastic_checkpoints.ElasticCheckpoint: "model, shapes, position, base, buffers, late, momentum, time, state, own, "
     "is changed",
-    notes.Note: "number, progress, steps, rates, variables, data, order, given, ended, rank, refusal, named, has_more, unsaved, "
+    epoch_record.EpochRecord: "number, progress, steps, rates, variables, data, order, given, ended, rank, refusal, named, has_more, unsaved, "
     "fingerprint, thawed, claims, settings",
 }
 
 
 @pytest.mark.parametrize("kind", KEYS, ids=lambda kind: f"{kind.__module__.split('.')[2]}.{kind.__name__}")
 def test_the_keys_are_those_of_the_releases(kind):
-    values = {one.name: Notes({}) if "Notes" in one.type else 1 for one in fields(kind)}
+    values = {one.name: SyncHeaders({}) if "SyncHeaders" in one.type else 1 for one in fields(kind)}
     assert set(kind(**values).to_dict()) == set(KEYS[kind].split(", "))
 
 

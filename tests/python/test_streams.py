@@ -12,7 +12,7 @@ from torch.utils.data import DataLoader, IterableDataset, get_worker_info
 from nexus.torch.core.data import streams
 from nexus.torch.core.rank.replica import replica
 from nexus.torch.core.data.share import Division, divide
-from nexus.torch.core.data import Data
+from nexus.torch.core.data import DividedData
 from nexus.torch.core.state import SavedData
 from nexus.torch.elastic.batches import StreamBatches
 
@@ -50,12 +50,12 @@ def test_a_rank_gets_the_steps_of_one_machine(monkeypatch):
 
 def test_a_training_of_an_earlier_release_keeps_single_samples():
     stored = SavedData.from_dict({"division": (7, False, 0)})
-    former = Data(SimpleNamespace(rank=0, world_size=2), 0, stored).agree(None)
+    former = DividedData(SimpleNamespace(rank=0, world_size=2), 0, stored).agree(None)
     assert [share(11, rank, 2, division=former, batch_size=3) for rank in range(2)] == [
         [[0, 2, 4], [6, 8, 10]],
         [[1, 3, 5], [7, 9]],
     ]
-    assert not Data(None, 0, stored).save().by_batch and Data(None, 7).save().by_batch
+    assert not DividedData(None, 0, stored).save().by_batch and DividedData(None, 7).save().by_batch
 
 
 class Shuffled(IterableDataset):

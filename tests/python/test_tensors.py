@@ -5,8 +5,8 @@ import torch
 from torch import nn
 
 import nexus
-from nexus.torch.core.state import Held, loading
-from nexus.torch.core.state.holders import Holders
+from nexus.torch.core.state import SavedTrainState, loading
+from nexus.torch.core.state.train_state import TrainState
 from nexus.torch.core.state.state_file import write_state
 from nexus.torch.core.model.tensors import Tensors, read_gradients
 from nexus.torch.core.state.loading import write_gradients
@@ -68,10 +68,10 @@ def test_moments_and_gradients_return_with_the_strides_of_their_parameter(tmp_pa
     optimizer.step()
     before = [model.weight.grad.clone(), optimizer.state[model.weight]["exp_avg"].clone()]
     saved = through_a_file(
-        tmp_path, {**Holders([optimizer]).read().to_dict(), "gradients": read_gradients([optimizer])}
+        tmp_path, {**TrainState([optimizer]).read().to_dict(), "gradients": read_gradients([optimizer])}
     )
     optimizer = kind(model.parameters())
-    Holders([optimizer]).write(Held.from_dict(saved))
+    TrainState([optimizer]).write(SavedTrainState.from_dict(saved))
     write_gradients([optimizer], saved["gradients"])
     for found, expected in zip([model.weight.grad, optimizer.state[model.weight]["exp_avg"]], before):
         assert torch.equal(found, expected) and found.stride() == model.weight.stride()
@@ -88,9 +88,9 @@ def test_a_sparse_embedding_continues_with_its_momentum_and_its_gradient(tmp_pat
                 optimizer.zero_grad(set_to_none=True)
             elif restarts:
                 saved = through_a_file(
-                    tmp_path, {**Holders([optimizer]).read().to_dict(), "gradients": read_gradients([optimizer])}
+                    tmp_path, {**TrainState([optimizer]).read().to_dict(), "gradients": read_gradients([optimizer])}
                 )
-                Holders([optimizer]).write(Held.from_dict(saved))
+                TrainState([optimizer]).write(SavedTrainState.from_dict(saved))
                 write_gradients([optimizer], saved["gradients"])
         return model.weight
 

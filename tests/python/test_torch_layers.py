@@ -10,8 +10,8 @@ PACKAGE = Path(__file__).parents[2] / "bindings/python/nexus/torch"
 SOURCES = {str(file.relative_to(PACKAGE)): file.read_text() for file in sorted(PACKAGE.rglob("*.py"))}
 #: What the files with each beginning may import, beside each other.
 USES = {
-    "legacy/notes.py": "",
-    "release_0_4.py": "legacy.notes",
+    "legacy/sync_header.py": "",
+    "release_0_4.py": "legacy.sync_header",
     "core/rank/": "",
     "core/model/": "core.rank",
     "core/state/": "core.rank core.model",
@@ -21,8 +21,8 @@ USES = {
     "fixed/": "core legacy",
     "legacy/": "core",
     "elastic/": "core",
-    "explicit.py": "core fixed.driver fixed.loop elastic.driver elastic.loop elastic.passes",
-    "auto/": "core explicit trainers fixed.driver elastic.driver elastic.notes elastic.passes elastic.rates",
+    "explicit.py": "core fixed.driver fixed.loop elastic.driver elastic.loop elastic.epochs",
+    "auto/": "core explicit trainers fixed.driver elastic.driver elastic.epoch_record elastic.epochs elastic.rates",
     "trainers/": "explicit",
     "ddp/module.py": "core ddp auto",
     "ddp/": "core",

@@ -21,7 +21,7 @@ OBSERVER = """
 import functools, hashlib, json, logging, os, runpy, sys
 import torch
 from nexus.torch import DiLoCo
-from nexus.torch.fixed.store import Store
+from nexus.torch.fixed.journal import Store
 
 logging.basicConfig()
 Store.has_time_for_snapshot = True  # otherwise a training this short is repeated from its first step

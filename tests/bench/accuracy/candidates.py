@@ -175,8 +175,8 @@ def count_cost(link: Link, rule: Rule, codec: str, ranks: int) -> float:
     return OVERHEAD_STEPS + link.ratio * share
 
 
-def choose(situation: policy.Situation, rule: Rule) -> policy.Choice:
-    choice = policy.choose(policy.Wishes(), situation)
+def choose(situation: policy.Measurements, rule: Rule) -> policy.Choice:
+    choice = policy.choose(policy.Overrides(), situation)
     if not rule.fades:
         endless = replace(situation, steps=situation.steps * max(1, 1500 / situation.total), total=1e9, period=1)
         risen = min(1, situation.steps / choice.every / 12)
@@ -217,7 +217,7 @@ class Exchange:
 def train_together(stack: Stack, workload: Workload, link: Link, rule: Rule) -> tuple[Tensor, float]:
     """Returns the common models, and the steps for which a rank has waited."""
     link_rate = 4 * ELEMENTS / (link.ratio * STEP_SECONDS) if link.ratio else 0
-    situation = policy.Situation(
+    situation = policy.Measurements(
         workload.ranks,
         ELEMENTS,
         link.fragments,
@@ -239,7 +239,7 @@ def train_together(stack: Stack, workload: Workload, link: Link, rule: Rule) -> 
         if not is_due or workload.steps - step < choice.last_steps:
             continue
         outer = policy.fit_to_cycle(
-            policy.Wishes(),
+            policy.Overrides(),
             choice.outer_lr,
             choice.outer_momentum,
             step - began,

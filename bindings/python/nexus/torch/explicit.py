@@ -13,15 +13,15 @@ import torch
 
 from nexus.group import Group, in_job
 from nexus.torch.core.data import Share, Stream, find_length
-from nexus.torch.core.driver import Driver, Epochs, JobDriver, Loop
+from nexus.torch.core.driver import Driver, EpochLoop, JobDriver, Loop
 from nexus.torch.core.model import sample
 from nexus.torch.core.rank import DifferentWeights, Refusal, log, refusing, replica
 from nexus.torch.core.run import Run
 from nexus.torch.core.start import Options, as_list, join_once
-from nexus.torch.core.state import REMEDY, Holders
+from nexus.torch.core.state import REMEDY, TrainState
 from nexus.torch.elastic import driver as elastic_driver
 from nexus.torch.elastic import loop as elastic_loop
-from nexus.torch.elastic.passes import Epoch
+from nexus.torch.elastic.epochs import Epoch
 from nexus.torch.fixed import driver as fixed_driver
 from nexus.torch.fixed import loop as fixed_loop
 
@@ -43,21 +43,21 @@ MakeLoop = Callable[["DiLoCo", Any], Any]
 class Frontend:
     """The objects whose state a run saves, and the loop that its driver calls back in each kind of job."""
 
-    holders: Holders
+    holders: TrainState
     alone: MakeLoop = lambda _, driver: Loop(driver)
-    fixed: MakeLoop = lambda _, driver: fixed_loop.Framework(driver)
-    elastic: MakeLoop = lambda _, driver: elastic_driver.Loop(driver)
+    fixed: MakeLoop = lambda _, driver: fixed_loop.FrameworkLoop(driver)
+    elastic: MakeLoop = lambda _, driver: elastic_driver.ElasticLoop(driver)
 
 
-def _make_frontend(holders: Holders, has_model: bool) -> Frontend:
+def _make_frontend(holders: TrainState, has_model: bool) -> Frontend:
     """Returns the frontend of an explicit loop. A run without a model belongs to a framework."""
     if not has_model:
         return Frontend(holders)
     return Frontend(
         holders,
-        alone=lambda _, driver: Epochs(driver),
-        fixed=lambda _, driver: fixed_loop.Epochs(driver),
-        elastic=lambda _, driver: elastic_loop.Epochs(driver),
+        alone=lambda _, driver: EpochLoop(driver),
+        fixed=lambda _, driver: fixed_loop.FixedEpochLoop(driver),
+        elastic=lambda _, driver: elastic_loop.ElasticEpochLoop(driver),
     )
 
 
@@ -119,10 +119,10 @@ class DiLoCo(Run):
         # _frontend is for diloco, which finds the state and the loop of a script by itself.
         models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
         options = Options(every, overlap, outer_lr, outer_momentum, codec, buffers)
-        frontend = _frontend or _make_frontend(Holders((), (), state), has_model=bool(models or optimizers))
+        frontend = _frontend or _make_frontend(TrainState((), (), state), has_model=bool(models or optimizers))
         self._take(self._make_driver(options, frontend))
         self.is_elastic = self._driver.is_elastic
-        self._epochs = self._driver.loop if isinstance(self._driver.loop, Epochs) else None
+        self._epochs = self._driver.loop if isinstance(self._driver.loop, EpochLoop) else None
         self._last: tuple[Any, Batches] | None = None  # the data of the last call of ``batches``, and its result
         self._epoch: int | None = None  # that ``epochs`` has given
         self._epoch_count = 0  # its argument
@@ -139,8 +139,8 @@ class DiLoCo(Run):
             return Driver(frontend.holders, partial(frontend.alone, self))
         group = join_once()
         if group.min_ranks:
-            return elastic_driver.Driver(group, options, frontend.holders, partial(frontend.elastic, self))
-        return fixed_driver.Driver(group, options, frontend.holders, partial(frontend.fixed, self))
+            return elastic_driver.ElasticDriver(group, options, frontend.holders, partial(frontend.elastic, self))
+        return fixed_driver.FixedDriver(group, options, frontend.holders, partial(frontend.fixed, self))
 
     @property
     def group(self) -> Group:
@@ -148,7 +148,7 @@ class DiLoCo(Run):
         return cast(JobDriver, self._driver).group
 
     @property
-    def _loop(self) -> Epochs:
+    def _loop(self) -> EpochLoop:
         if not self._epochs:
             raise Refusal("run.epochs and run.batches need a run that has got its model: call DiLoCo(model, optimizer)")
         return self._epochs
@@ -371,7 +371,7 @@ class DiLoCo(Run):
         per_step: the batches of a step. limit: of the batches of all ranks in the epoch; a stream needs it.
         """
         self._require_framework("lease")
-        if not isinstance(self._driver, elastic_driver.Driver):
+        if not isinstance(self._driver, elastic_driver.ElasticDriver):
             raise Refusal("only the ranks of an elastic job lease their batches: call run.divide unless run.is_elastic")
         self.start()
         return self._driver.lease(loader, epoch, per_step, limit)

@@ -1,7 +1,7 @@
 """What living ranks of release 0.4.0 expect. The release after 0.5.0 deletes this file, and the branches that call it.
 
 These ranks send no ``Hello``, and their arrays cannot grow. They look for some facts in signs, fractions and spare
-bits. Stored notes have that form too, so their reader is in ``legacy/notes.py``, and stays.
+bits. Stored notes have that form too, so their reader is in ``legacy/sync_header.py``, and stays.
 
 Each array here has another name than its successor. So a rank of 0.4.0 that joins later never meets the newer form.
 """
@@ -15,7 +15,7 @@ from typing import Any
 import torch
 
 from nexus.group import Group
-from nexus.torch.legacy import notes
+from nexus.torch.legacy import sync_header
 
 #: A rank adds this to each byte of a durable gather. Without it, release 0.4.0 takes the rank for an earlier one.
 GATHER_MARK = 0.375
@@ -65,27 +65,29 @@ def choose_cycle(overlap: int | None, situation: Any, is_slow: bool) -> tuple[in
 
 def encode_note(note: Any) -> bytes:
     """Returns the row for a ``Note``."""
-    row = notes.Row(**{name: getattr(note, name) for name in notes.Row._fields})
-    row = row._replace(seed=note.seed | note.level << notes.SEED_BITS | notes.GROWS * note.grows)
-    if note.kind == notes.TRAINING:
+    row = sync_header.Row(**{name: getattr(note, name) for name in sync_header.Row._fields})
+    row = row._replace(seed=note.seed | note.level << sync_header.SEED_BITS | sync_header.GROWS * note.grows)
+    if note.kind == sync_header.TRAINING:
         row = row._replace(has_state=note.has_time_for_snapshot, total=-float(note.total))
         if note.is_slow:
             row = row._replace(step_seconds=-note.step_seconds)
         if note.grows:
             row = row._replace(generation=note.generation & ~1 | note.is_lean)
-    elif note.kind == notes.FINISHED:
-        row = row._replace(batches=note.frozen, **dict(zip(notes.SKETCH_FIELDS, notes.SKETCH.unpack(note.sketch))))
-    elif note.kind == notes.LOST:
+    elif note.kind == sync_header.FINISHED:
+        row = row._replace(
+            batches=note.frozen, **dict(zip(sync_header.SKETCH_FIELDS, sync_header.SKETCH.unpack(note.sketch)))
+        )
+    elif note.kind == sync_header.LOST:
         row = row._replace(is_set=True)
     else:
         row = row._replace(is_set=note.is_lean, outer_momentum=float(note.has_momentum))
-    return notes.ROW.pack(*row)
+    return sync_header.ROW.pack(*row)
 
 
 def encode_notes(said: Mapping[int, Any]) -> bytes:
     """Returns the rows for the notes of these ranks. A rank of 0.4.0 may read them in a checkpoint."""
     ranks = range(max(said, default=-1) + 1)
-    return b"".join(encode_note(said[rank]) if rank in said else bytes(notes.ROW.size) for rank in ranks)
+    return b"".join(encode_note(said[rank]) if rank in said else bytes(sync_header.ROW.size) for rank in ranks)
 
 
 # ---- DistributedDataParallel ----

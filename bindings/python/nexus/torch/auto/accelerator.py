@@ -7,7 +7,7 @@ import gc
 import sys
 from typing import Any
 
-from nexus.torch.core.state import Holders
+from nexus.torch.core.state import TrainState
 from nexus.torch.explicit import Run
 from nexus.torch.trainers.common import Meter
 
@@ -46,7 +46,7 @@ def _find(optimizers: list[Any]) -> Any:
     )
 
 
-def connect(run: Run, holders: Holders) -> None:
+def connect(run: Run, holders: TrainState) -> None:
     """Does nothing if the script uses no accelerator."""
     accelerator = _find(holders.optimizers)
     if accelerator is None:

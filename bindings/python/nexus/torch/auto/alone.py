@@ -13,7 +13,7 @@ from nexus.torch.core.driver import Driver, Loop
 from nexus.torch.explicit import DiLoCo
 
 
-class OwnLoop(Loop):
+class StandaloneLoop(Loop):
     """The batches of an iteration count once it makes a step: the script may also test with its loader."""
 
     is_guessed = True
@@ -45,7 +45,7 @@ class OwnLoop(Loop):
         self._batches, self._pending = self._batches + self._pending * (self._run.steps > steps), 0
 
 
-class TrainerLoop(Loop):
+class StandaloneTrainerLoop(Loop):
     is_guessed = True
 
     def __init__(self, trainer: Any, run: DiLoCo, driver: Driver):

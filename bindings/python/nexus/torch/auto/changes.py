@@ -25,7 +25,7 @@ from nexus.torch.auto import frames
 from nexus.torch.auto.variables import Values, count_writes, find_copies, is_number, shorten
 from nexus.torch.core.model import differ, sample
 from nexus.torch.core.rank import activity
-from nexus.torch.core.state import Budget, Holders, is_stateful
+from nexus.torch.core.state import TimeBudget, TrainState, is_stateful
 
 _SHARE, _FREE_SECONDS = 0.002, 3.0  # of the time
 _ITEMS_MAX, _SAMPLES_MAX = 2000, 4  # of one variable
@@ -134,8 +134,8 @@ class Changes:
     batch: a checksum of the tensors that the second step of this process has made anew; 0: there are none.
     """
 
-    def __init__(self, holders: Holders):
-        self._holders, self._time = holders, Budget(_SHARE, _FREE_SECONDS)
+    def __init__(self, holders: TrainState):
+        self._holders, self._time = holders, TimeBudget(_SHARE, _FREE_SECONDS)
         self._first: dict[str, Look] = {}
         self._fleeting: set[str] = set()  # made anew by each step
         self._found: set[str] = set()

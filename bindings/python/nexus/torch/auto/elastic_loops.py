@@ -15,7 +15,7 @@ import torch
 
 from nexus.torch.auto import frames
 from nexus.torch.auto.counts import WHILE, Counts
-from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
+from nexus.torch.auto.discovered_state import DiscoveredState, warn_of_schedulers
 from nexus.torch.auto.replay import Replay
 from nexus.torch.auto.steps import (
     CAPTURED,
@@ -30,9 +30,9 @@ from nexus.torch.core.data import division, loaders
 from nexus.torch.core.model import drop_gradients, shards
 from nexus.torch.core.rank import Refusal, activity, log, replica, task_path
 from nexus.torch.core.state import SavedVariables
-from nexus.torch.elastic.driver import Driver, Loop
-from nexus.torch.elastic.notes import Note
-from nexus.torch.elastic.passes import Pass
+from nexus.torch.elastic.driver import ElasticDriver, ElasticLoop
+from nexus.torch.elastic.epoch_record import EpochRecord
+from nexus.torch.elastic.epochs import GroupEpoch
 from nexus.torch.elastic.rates import Rates
 from nexus.torch.explicit import DiLoCo
 
@@ -51,7 +51,7 @@ def intercept_steps(rates: Rates, kind: Any) -> None:
     kind.step = step
 
 
-class ReplayLoop(Loop):
+class ReplayLoop(ElasticLoop):
     """Keeps a script that comes late from doing harm on its way to where the group is. A trainer has this loop."""
 
     def join(self) -> None:
@@ -63,7 +63,7 @@ class ReplayLoop(Loop):
         is_spared = self._driver.returning and self._replay.files.is_spared(path)
         return not (replica.lead("run.save", lambda: is_spared) if shards.is_in_use() else is_spared)
 
-    def arrive(self, note: Note | None) -> None:
+    def arrive(self, note: EpochRecord | None) -> None:
         self._replay.end()
         if note:
             holders = self._driver.holders
@@ -82,9 +82,9 @@ class _OwnLoop(ReplayLoop):
     is_framework = False
     is_guessed = True
 
-    def __init__(self, run: DiLoCo, driver: Driver):
+    def __init__(self, run: DiLoCo, driver: ElasticDriver):
         super().__init__(driver)
-        self._run, self._holders = run, cast(FoundHolders, driver.holders)
+        self._run, self._holders = run, cast(DiscoveredState, driver.holders)
 
     def start(self) -> None:
         for optimizer in self._holders.optimizers:
@@ -108,7 +108,7 @@ class _OwnLoop(ReplayLoop):
         self._before_step(None)
         self._after_step(True)
 
-    def _repeat_pass(self, note: Note) -> None:
+    def _repeat_pass(self, note: EpochRecord) -> None:
         self._replay.repeat_pass(note.variables, note.number)
 
     def _open_step(self) -> None:
@@ -141,26 +141,26 @@ class _OwnLoop(ReplayLoop):
                 self._holders.changes.step()
 
 
-class LoaderLoop(_OwnLoop):
+class ElasticLoaderLoop(_OwnLoop):
     """A loop over a loader with a sampler.
 
     A script may also test with that loader, or look at a batch. So an iteration gives all batches, until the loop makes
     a step: only then it becomes a pass of the group. A line of the script that has trained before begins its pass at once.
     """
 
-    def __init__(self, loader: Any, run: DiLoCo, driver: Driver):
+    def __init__(self, loader: Any, run: DiLoCo, driver: ElasticDriver):
         super().__init__(run, driver)
         before, batches = len(loader), driver.prepare(loader)
         assert batches is not None
         warn_of_schedulers(driver.holders.optimizers, before, len(loader))
         self._batches, self._has_warned = batches, False
         self._lines: set[Any] = set()  # that have trained
-        self._pass: Pass | None = None
+        self._pass: GroupEpoch | None = None
         self._on_step: Callable[[], None] | None = None  # of an iteration that is no pass yet
         self._counts: Counts | None = None
         replace_iteration(loader, lambda _: self._iterate())
 
-    def arrive(self, note: Note | None) -> None:
+    def arrive(self, note: EpochRecord | None) -> None:
         if note and note.variables:
             looks = len(self._holders.optimizers) + 2
             self._counts = Counts(self._replay.variables.read(), note.variables, [note.steps], looks, WHILE)
@@ -180,7 +180,7 @@ class LoaderLoop(_OwnLoop):
         modes = torch.is_grad_enabled(), *(model.training for model in self._holders.models)
         return frame and (frame.f_code, frame.f_lineno, modes)
 
-    def _begin_pass(self, variables: SavedVariables) -> tuple[Pass, bool]:
+    def _begin_pass(self, variables: SavedVariables) -> tuple[GroupEpoch, bool]:
         if self._pass:
             self._pass.end()  # the script has kept its iterator
         self._driver.stop_signal.install()
@@ -189,7 +189,7 @@ class LoaderLoop(_OwnLoop):
         self._pass = self._driver.make_pass(self._batches, number, variables, self._repeat_pass)
         return self._pass, self._pass.open() or changed
 
-    def _find_first_pass(self, note: Note | None, newest: int) -> int:
+    def _find_first_pass(self, note: EpochRecord | None, newest: int) -> int:
         """A restarted script may have loaded a checkpoint of its own, and skip the epochs before it."""
         skipped = self._replay.variables.count_skipped(note.variables, note.number) if note and note.variables else 0
         if newest < skipped:
@@ -225,7 +225,7 @@ class LoaderLoop(_OwnLoop):
         self._replay.begin_pass()
         variables, given = self._replay.read(), 0
         counts = self._replay.variables.read_counts(), driver.tally.batches, driver.steps, driver.progress
-        own: Pass | None = None
+        own: GroupEpoch | None = None
         is_finalizing = sys.is_finalizing  # a script may keep its iterator until the modules are gone
 
         def on_step() -> None:
@@ -268,10 +268,10 @@ class LoaderLoop(_OwnLoop):
                 self._batches.end_pass()
 
 
-class FreeLoop(_OwnLoop):
-    """A loop over a stream, or without a loader: see elastic/free.py."""
+class UnleasedLoop(_OwnLoop):
+    """A loop over a stream, or without a loader: see elastic/unleased.py."""
 
-    def __init__(self, loader: Any, run: DiLoCo, driver: Driver):
+    def __init__(self, loader: Any, run: DiLoCo, driver: ElasticDriver):
         super().__init__(run, driver)
         self._has_loader = loader is not None
         self._watches_counts = loader is None  # until the script has got its position, by asking or by its first step
@@ -300,7 +300,7 @@ class FreeLoop(_OwnLoop):
             self._watches_counts = not self._joined_at
         return self._driver.steps
 
-    def arrive(self, note: Note | None) -> None:
+    def arrive(self, note: EpochRecord | None) -> None:
         before = self._replay.variables.read() if self._watches_counts else {}
         super().arrive(note)
         self._joined_at = note.steps if note else self._joined_at

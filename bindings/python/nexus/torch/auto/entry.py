@@ -13,8 +13,8 @@ from nexus.errors import Invalid
 from nexus.group import in_job
 from nexus.torch import trainers
 from nexus.torch.auto import accelerator, elastic_loops, fixed_loops
-from nexus.torch.auto.holders import FoundHolders
-from nexus.torch.auto.alone import OwnLoop, TrainerLoop
+from nexus.torch.auto.alone import StandaloneLoop, StandaloneTrainerLoop
+from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.core.data import can_divide
 from nexus.torch.core.rank import refusing
 from nexus.torch.core.start import as_list
@@ -79,7 +79,7 @@ def diloco(
         as_list("optimizer", optimizer, "step"),
     )
     as_list("loader", loader, "dataset")
-    holders = FoundHolders((), also, state)  # they also find the state of a trainer's callbacks
+    holders = DiscoveredState((), also, state)  # they also find the state of a trainer's callbacks
     make_run = partial(
         DiLoCo,
         every=every,
@@ -92,16 +92,20 @@ def diloco(
     if connect:
         run = make_run(
             _frontend=Frontend(
-                holders, alone=partial(TrainerLoop, model), elastic=lambda _, driver: elastic_loops.ReplayLoop(driver)
+                holders,
+                alone=partial(StandaloneTrainerLoop, model),
+                elastic=lambda _, driver: elastic_loops.ReplayLoop(driver),
             )
         )
         if in_job():
             connect(run, model)
         return run
-    fixed: Any = fixed_loops.StepLoop if loader is None else partial(fixed_loops.LoaderLoop, loader)
-    elastic = elastic_loops.LoaderLoop if loader is not None and can_divide(loader) else elastic_loops.FreeLoop
+    fixed: Any = fixed_loops.StepLoop if loader is None else partial(fixed_loops.FixedLoaderLoop, loader)
+    elastic = (
+        elastic_loops.ElasticLoaderLoop if loader is not None and can_divide(loader) else elastic_loops.UnleasedLoop
+    )
     holders.take((), optimizers)
-    script = make_run(_frontend=Frontend(holders, partial(OwnLoop, loader), fixed, partial(elastic, loader)))
+    script = make_run(_frontend=Frontend(holders, partial(StandaloneLoop, loader), fixed, partial(elastic, loader)))
     script.attach(models, optimizers)
     if in_job():
         accelerator.connect(script, holders)

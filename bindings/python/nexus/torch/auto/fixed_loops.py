@@ -14,21 +14,21 @@ import torch
 from nexus.errors import Invalid
 from nexus.torch.auto.changes import Look
 from nexus.torch.auto.counts import RANGE, Counts
+from nexus.torch.auto.discovered_state import DiscoveredState, warn_of_schedulers
 from nexus.torch.auto.engines import Engines
-from nexus.torch.auto.holders import FoundHolders, warn_of_schedulers
+from nexus.torch.auto.epochs import ScriptEpochs
 from nexus.torch.auto.last_batch import LastBatch
-from nexus.torch.auto.last_pass import LastPass
-from nexus.torch.auto.passes import ScriptPasses
-from nexus.torch.auto.script import Script
+from nexus.torch.auto.last_epoch import LastEpoch
+from nexus.torch.auto.script import ScriptState
 from nexus.torch.auto.steps import call_after_skipped_step, call_after_step
 from nexus.torch.auto.variables import Variables
 from nexus.torch.core import start
 from nexus.torch.core.data import Position, can_divide
 from nexus.torch.core.model import ByName, read_gradients
 from nexus.torch.core.rank import RESUMED, ending, log, uncompiled
-from nexus.torch.core.state import AtStep, SavedScript, Snapshot, State, generators, has_only_schedulers
+from nexus.torch.core.state import SavedScript, SavedStep, Snapshot, State, generators, has_only_schedulers
 from nexus.torch.explicit import DiLoCo
-from nexus.torch.fixed.driver import Driver, Loop
+from nexus.torch.fixed.driver import FixedDriver, FixedLoop
 
 
 def _explain_short_pass() -> None:
@@ -40,13 +40,13 @@ def _explain_short_pass() -> None:
         )
 
 
-class LoaderLoop(Loop):
+class FixedLoaderLoop(FixedLoop):
     """A loop over a loader. Its batches decide about exchanges. It is the :class:`Owner` of their passes."""
 
     is_framework = False
     is_guessed = True
 
-    def __init__(self, loader: Any, run: DiLoCo, driver: Driver):
+    def __init__(self, loader: Any, run: DiLoCo, driver: FixedDriver):
         super().__init__(driver)
         self._loader, self._run, self._has_begun = loader, run, False
         self._is_counted = False  # the present batch, by the exchange that ends its pass
@@ -54,18 +54,18 @@ class LoaderLoop(Loop):
         self.leave_pass = partial(driver.leave_pass, self.merge)
 
     def start(self) -> None:
-        run, holders, saved = self._run, cast(FoundHolders, self._driver.holders), self._driver.saved
+        run, holders, saved = self._run, cast(DiscoveredState, self._driver.holders), self._driver.saved
         loader, self._loader = self._loader, None  # a reference would keep its workers alive
         start.seed_rank(run.rank)
         before = len(loader) if can_divide(loader) else 0
         stream = run.deal(loader)
         share = None if stream else run.divide(loader)
         self._batches = len(loader) if share else 0  # of a pass
-        self._script = Script(self._driver.group, holders)
+        self._script = ScriptState(self._driver.group, holders)
         self._script.expect(saved and saved.script or SavedScript())
         # A process may test alone while the others of its rank wait for it, so it must not begin an exchange there.
         last_batch = LastBatch(holders.models, self._before_test) if run.world > 1 and run.processes == 1 else None
-        self._passes = ScriptPasses(
+        self._passes = ScriptEpochs(
             loader,
             share,
             self,
@@ -75,7 +75,7 @@ class LoaderLoop(Loop):
             self._driver.drop_saved,
             last_batch,
         )
-        self._last_pass = LastPass(holders, self._script.variables)
+        self._last_pass = LastEpoch(holders, self._script.variables)
         self._script.on_end_of_pass = lambda: self._last_pass.keep(self._passes.position)
         for optimizer in holders.optimizers:
             call_after_step(optimizer, self.count_step, self._before_step)
@@ -196,7 +196,7 @@ def _call_before_forward(function: Callable[[], None]) -> Callable[[], None]:
     return call_now
 
 
-class StepLoop(Loop):
+class StepLoop(FixedLoop):
     """A loop without a loader. The steps of its last optimizer decide about exchanges, also those that a scaler skips.
 
     Schedulers follow after a step, so the state is saved just before the next one. The loop begins at ``run.steps``,
@@ -210,9 +210,9 @@ class StepLoop(Loop):
     has_passes = False
     is_guessed = True
 
-    def __init__(self, run: DiLoCo, driver: Driver):
+    def __init__(self, run: DiLoCo, driver: FixedDriver):
         super().__init__(driver)
-        self._run, self._holders = run, cast(FoundHolders, driver.holders)
+        self._run, self._holders = run, cast(DiscoveredState, driver.holders)
         self._after_exchange: Snapshot | None = None  # what the next batch and forward pass change
         self._restore_now: Callable[[], None] = lambda: None
         self._counts: Counts | None = None
@@ -295,7 +295,7 @@ class StepLoop(Loop):
         if self._counts:
             self._counts.check(self._variables.read)
         if self._after_exchange:
-            self._after_exchange.at_step = AtStep(self._variables.describe(), generators.get())
+            self._after_exchange.at_step = SavedStep(self._variables.describe(), generators.get())
         self._run.begin_step()
         self._after_exchange = None
 

@@ -18,12 +18,12 @@ from nexus.torch.auto.variables import Variables, keep_changed
 from nexus.torch.core.model import ByName, optimized, shards
 from nexus.torch.core.rank import replica
 from nexus.torch.core.state import (
-    Budget,
-    Held,
-    Holders,
     JointState,
     Record,
+    SavedTrainState,
     SavedVariables,
+    TimeBudget,
+    TrainState,
     count_bytes,
     loading,
     select_own,
@@ -37,18 +37,18 @@ KEPT_MAX, SENT_MAX = 4 << 30, 256 << 20
 
 
 @dataclass
-class _AfterPass(Record):
+class _AfterEpoch(Record):
     """Stands beside the tensors of the models. Release 0.2.0 has kept only those."""
 
-    held: Held | None = None
+    held: SavedTrainState | None = None
     variables: SavedVariables = field(default_factory=SavedVariables)
 
 
 class History:
-    def __init__(self, holders: Holders, variables: Variables, folder: Path):
+    def __init__(self, holders: TrainState, variables: Variables, folder: Path):
         self._holders, self._variables, self._folder = holders, variables, folder
         self._size = 0 if replica.process else sum(path.stat().st_size for path in folder.glob("*"))
-        self._time, self._state = Budget(SHARE, FREE_SECONDS), JointState("history", self._read_state)
+        self._time, self._state = TimeBudget(SHARE, FREE_SECONDS), JointState("history", self._read_state)
 
     def _tensors(self) -> ByName:
         """The holders have the frozen parameters that change."""
@@ -87,7 +87,7 @@ class History:
     def _read_state(self) -> dict[str, Any]:
         return {
             **self._tensors(),
-            **_AfterPass(self._holders.read_objects(), keep_changed(self._variables.describe())).to_dict(),
+            **_AfterEpoch(self._holders.read_objects(), keep_changed(self._variables.describe())).to_dict(),
         }
 
     def write(self, number: int) -> None:
@@ -110,7 +110,7 @@ class History:
         for name, tensor in self._tensors().items():
             if name in saved and saved[name].shape == tensor.shape:
                 loading.copy(tensor, saved[name])
-        if (after := _AfterPass.from_dict(saved)).held:
+        if (after := _AfterEpoch.from_dict(saved)).held:
             self._holders.write(after.held)
             self._variables.write(after.variables)
         return True

@@ -7,19 +7,19 @@ from itertools import count, islice
 
 from nexus.group import Group
 from nexus.torch.auto.counts import WHILE, Counts
+from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.files import Files
 from nexus.torch.auto.history import History
-from nexus.torch.auto.holders import FoundHolders
 from nexus.torch.auto.variables import Values, Variables
 from nexus.torch.core.data import Position
 from nexus.torch.core.rank import RESUMED, activity, log, task_path
 from nexus.torch.core.state import SavedScript, SavedVariables
 
 
-class Script:
+class ScriptState:
     """The variables of a script, and the states that it has seen after its passes."""
 
-    def __init__(self, group: Group, holders: FoundHolders):
+    def __init__(self, group: Group, holders: DiscoveredState):
         self.variables, self.changes, self._untrained = Variables(holders.models), holders.changes, holders.untrained
         self.history = History(holders, self.variables, task_path(group, "history"))
         self._idle: list[int] = []  # passes that did not train

@@ -39,7 +39,7 @@ def _receive_body(communicator: Communicator, peer: int, head: array.array[int])
     return pickle.loads(body)
 
 
-class Table:
+class StoreTable:
     """The values of one store, with the rules of torch's ``TCPStore``. A method raises KeyError if it must wait."""
 
     def __init__(self) -> None:
@@ -80,7 +80,7 @@ class Table:
 class _Server:
     def __init__(self, communicator: Communicator):
         self._communicator = communicator
-        self._tables: dict[int, Table] = defaultdict(Table)
+        self._tables: dict[int, StoreTable] = defaultdict(StoreTable)
         self._waiting: list[tuple[int, int, Any]] = []  # peer, ticket, request
 
     def run(self) -> None:

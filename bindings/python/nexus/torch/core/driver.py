@@ -25,7 +25,7 @@ from nexus.torch.core.outcome import SavedModel, ScheduleWatch
 from nexus.torch.core.rank import RESUMED, activity, ending, log, own_folder, replica
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.rank.last_model import LastModel
-from nexus.torch.core.state import Holders, State
+from nexus.torch.core.state import State, TrainState
 from nexus.torch.core.state.revision import Revision
 
 
@@ -68,7 +68,7 @@ class Loop:
         return True
 
 
-class Epochs(Loop):
+class EpochLoop(Loop):
     """The loop behind ``run.epochs`` and ``run.batches``.
 
     epoch: the first one that has not ended. is_over: an earlier attempt of this rank has finished the training.
@@ -100,7 +100,7 @@ class Driver:
     is_elastic, epoch = False, 0
     rank, world, attempt = 0, 1, 0
 
-    def __init__(self, holders: Holders, make_loop: Callable[[Any], Loop]):
+    def __init__(self, holders: TrainState, make_loop: Callable[[Any], Loop]):
         self.holders, self.is_attached = holders, False
         self._steps = self._batches = 0
         self._expected = 0  # the argument of ``expect``
@@ -180,7 +180,7 @@ class Driver:
 class JobDriver(Driver):
     """The start and the end of a training in a job. ``_join`` of a subclass lets ``_end_script`` run at the exit."""
 
-    def __init__(self, group: Group, options: start.Options, holders: Holders, make_loop: Callable[[Any], Loop]):
+    def __init__(self, group: Group, options: start.Options, holders: TrainState, make_loop: Callable[[Any], Loop]):
         self.group, self._options = group, options
         self.rank, self.world, self.attempt = group.rank, group.world_size, group.attempt + bool(RESUMED)
         self._saved_model, self._schedule = SavedModel(own_folder() / "began"), ScheduleWatch(holders, not self.rank)

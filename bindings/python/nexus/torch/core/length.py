@@ -6,7 +6,7 @@ import time
 import weakref
 from typing import Any
 
-from nexus.torch.core.state import Holders, last_step
+from nexus.torch.core.state import TrainState, last_step
 
 _LOOK_S = 1.0  # between two looks for new schedulers
 
@@ -34,7 +34,7 @@ class _Schedule:
 class Length:
     """It never searches for schedulers, because that takes long. It keeps none alive."""
 
-    def __init__(self, holders: Holders):
+    def __init__(self, holders: TrainState):
         self._holders = holders
         self._schedules: dict[weakref.ref[Any], _Schedule] = {}
         self._next_look = 0.0

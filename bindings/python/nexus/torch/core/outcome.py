@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from nexus.torch.core.rank import RESUMED, log
-from nexus.torch.core.state import Holders, last_step
+from nexus.torch.core.state import TrainState, last_step
 
 _FILES_MAX = 20_000  # in the working directory
 _CLOCK_S = 0.02  # the times of files follow a coarse clock
@@ -91,7 +91,7 @@ class SavedModel:
 class ScheduleWatch:
     """warns: one rank does."""
 
-    def __init__(self, holders: Holders, warns: bool):
+    def __init__(self, holders: TrainState, warns: bool):
         self._holders, self._warns = holders, warns
         self._steps = self._last_moving = 0  # steps of this attempt; the last one with a rate above 0
 

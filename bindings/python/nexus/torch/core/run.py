@@ -14,7 +14,7 @@ from nexus.group import in_job
 from nexus.torch.core.driver import Driver, Loop
 from nexus.torch.core.model import shards
 from nexus.torch.core.rank import replica
-from nexus.torch.core.state import Holders
+from nexus.torch.core.state import TrainState
 
 
 class Run:
@@ -29,7 +29,7 @@ class Run:
     process, processes = replica.process, replica.size
 
     def __init__(self, models: list[torch.nn.Module]):
-        self._take(Driver(Holders(), Loop))
+        self._take(Driver(TrainState(), Loop))
         self._driver.attach(models, ())
 
     def _take(self, driver: Driver) -> None:

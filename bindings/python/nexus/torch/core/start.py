@@ -15,7 +15,7 @@ import torch.distributed
 from nexus import _tools
 from nexus.errors import Invalid
 from nexus.group import MERGE_CODECS, Group, choose, join
-from nexus.torch.core.exchange import STEADY_STEPS, Wishes
+from nexus.torch.core.exchange import STEADY_STEPS, Overrides
 from nexus.torch.core.model import same_model, shards
 from nexus.torch.core.model.tensors import name_tensors
 from nexus.torch.core.rank import RESUMED, activity, ending, log, replica, show_log, versions
@@ -51,8 +51,8 @@ class Options:
         choose("codec", MERGE_CODECS, self.codec)
         choose("buffers", ("mean", "local"), self.buffers)
 
-    def find_wishes(self, group: Group) -> Wishes:
-        return Wishes(self.every, self.overlap, self.outer_lr, self.outer_momentum, self.codec, group.codec)
+    def find_wishes(self, group: Group) -> Overrides:
+        return Overrides(self.every, self.overlap, self.outer_lr, self.outer_momentum, self.codec, group.codec)
 
 
 def as_list(name: str, things: Any, attribute: str) -> list[Any]:

@@ -7,12 +7,12 @@ import torch
 from nexus.group import Group
 from nexus.torch.core.model import ByName, sum_bytes, tensors_of
 from nexus.torch.core.rank import Refusal, gather_durable
-from nexus.torch.core.state import Untrained
+from nexus.torch.core.state import UntrainedState
 
 _BYTES_MIN = 16 << 20
 
 
-class Frozen:
+class OmittedParameters:
     """sums: of the parameters that are left out, by name. 0: not added yet."""
 
     def __init__(self, model: torch.nn.Module):
@@ -32,7 +32,7 @@ class Frozen:
         if self._made is not None and len({row[0] for row in gather_durable(group, "frozen", [self._made])}) == 1:
             self.sums = dict.fromkeys(self._find(), 0)
 
-    def leave_out(self, tensors: ByName, untrained: Untrained) -> ByName:
+    def leave_out(self, tensors: ByName, untrained: UntrainedState) -> ByName:
         """Returns the other tensors. One that the training has changed is never left out again."""
         frozen = self._find()
         changed = (

@@ -28,9 +28,9 @@ from nexus.torch.core.rank import Hello, activity, disagree, task_path
 from nexus.torch.core.state import REMEDY
 from nexus.torch.ddp import buckets
 from nexus.torch.ddp.header import Header, choose_codec
-from nexus.torch.ddp.loans import Loans
 from nexus.torch.ddp.rounds import Rounds
 from nexus.torch.ddp.spikes import Spikes
+from nexus.torch.ddp.zero_copy import ZeroCopyResults
 
 #: After so many equal checksums in a row, the ranks train on the same data.
 EQUAL_MAX = 5
@@ -67,7 +67,7 @@ class Gradients:
         some_unused: bool,
         rounds: Rounds | None,
         codec: str,
-        loans: Loans,
+        loans: ZeroCopyResults,
         in_place: bool,
         common: Hello,
     ):

@@ -19,14 +19,14 @@ from torch.utils.data import DataLoader
 
 from nexus.errors import Deadline, Invalid
 from nexus.group import CODECS, Group, choose, in_job, join
-from nexus.torch.auto.holders import FoundHolders
-from nexus.torch.auto.passes import SynchronousScript
+from nexus.torch.auto.discovered_state import DiscoveredState
+from nexus.torch.auto.epochs import SynchronousScript
 from nexus.torch.core import start
 from nexus.torch.core.model import Loads, optimized, same_model
 from nexus.torch.core.rank import Hello, activity, ending, meet, replica, uncompiled
 from nexus.torch.core.state import NamedState, SynchronousSnapshot
 from nexus.torch.core.state.revision import tell_of_early_end
-from nexus.torch.ddp import loans
+from nexus.torch.ddp import zero_copy
 from nexus.torch.ddp.buckets import Buckets, part_floats
 from nexus.torch.ddp.gradients import Gradients
 from nexus.torch.ddp.progress import Progress
@@ -109,7 +109,7 @@ def _make_rounds(
     loader: DataLoader[Any] | None,
     also: Sequence[Any],
     state: dict[str, Any],
-    lent: loans.Loans,
+    lent: zero_copy.ZeroCopyResults,
 ) -> Rounds | None:
     """Returns what a rank needs to restart, or None if that is not possible."""
     if optimizer is None or loader is None:
@@ -133,7 +133,7 @@ def _make_rounds(
                 f"{name} is not in the model, so its gradient is not averaged: make it a parameter of the model"
             )
     folder = Path(os.environ["NEXUS_TASK_FILE"]).parent
-    holders = FoundHolders((), also, state)
+    holders = DiscoveredState((), also, state)
     holders.take([model], optimizers)
     return Rounds(group, Progress(group, holders, SynchronousScript(group, holders), loader, folder), lent)
 
@@ -226,7 +226,9 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         start.greet(group.rank)
         activity.start(group, 1)
         group.announce_model(sum(parameter.numel() for parameter in trained), merges=False)
-        self._loans = loans.Loans(group, 4 * sum(parameter.numel() for parameter in trained) >= loans.BYTES_MIN)
+        self._loans = zero_copy.ZeroCopyResults(
+            group, 4 * sum(parameter.numel() for parameter in trained) >= zero_copy.BYTES_MIN
+        )
         rounds = _make_rounds(group, module, optimizer, loader, also, state, self._loans)
         common = meet(group)
         equalize = partial(same_model.equalize, group, module, self._loans.lend_model, common)

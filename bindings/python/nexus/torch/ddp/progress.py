@@ -16,7 +16,7 @@ from torch.utils.data import DataLoader
 from nexus.group import Group
 from nexus.torch import release_0_4
 from nexus.torch.core import start
-from nexus.torch.core.data import Data, Owner, Passes, Position, Share, Stream, resize_data
+from nexus.torch.core.data import DividedData, EpochIterator, EpochListener, Position, Share, Stream, resize_data
 from nexus.torch.core.exchange import outliers
 from nexus.torch.core.length import Length
 from nexus.torch.core.model import ByName, Tensors, read_gradients, tensors_of
@@ -24,12 +24,12 @@ from nexus.torch.core.model.last_step import LastStep
 from nexus.torch.core.rank import RESUMED, Feature, Hello, Refusal, activity, has_past, log
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import (
-    Held,
-    Holders,
     ModelIndex,
     SavedScript,
+    SavedTrainState,
     State,
     SynchronousSnapshot,
+    TrainState,
     generators,
     is_stateful,
     loading,
@@ -41,12 +41,12 @@ from nexus.torch.core.state import (
     write_gradients,
 )
 from nexus.torch.core.state.revision import Revision
-from nexus.torch.core.state.snapshots import Schedule
-from nexus.torch.ddp.diary import Diary
-from nexus.torch.ddp.frozen import Frozen
+from nexus.torch.core.state.snapshots import SavedSchedule
+from nexus.torch.ddp.frozen import OmittedParameters
+from nexus.torch.ddp.rng_history import RngHistory
 
 
-class Script(Protocol):
+class ScriptObserver(Protocol):
     """What only the interpreter knows."""
 
     def read_variables(self) -> State: ...
@@ -68,9 +68,9 @@ class Script(Protocol):
         optimizers: list[Any],
         share: Share | None,
         stream: Stream | None,
-        owner: Owner,
+        owner: EpochListener,
         target: Position | None,
-    ) -> Passes:
+    ) -> EpochIterator:
         """From now on the owner is told about the passes over the loader."""
 
 
@@ -82,14 +82,16 @@ class Progress:
     steps: how many exchanges of gradients the state includes. returning: a restarted script is not yet where it was.
     """
 
-    _passes: Passes  # these two from ``begin`` on
+    _passes: EpochIterator  # these two from ``begin`` on
     _on_restored: Callable[[], None]
 
-    def __init__(self, group: Group, holders: Holders, script: Script, loader: DataLoader[Any], folder: Path):
+    def __init__(
+        self, group: Group, holders: TrainState, script: ScriptObserver, loader: DataLoader[Any], folder: Path
+    ):
         self._group, self.holders, self._script, self._loader = group, holders, script, loader
-        self._model, self._frozen = holders.models[0], Frozen(holders.models[0])
-        self._diary, self._starts = Diary(folder / "generators"), Diary(folder / "passes")
-        self._data = Data(group, start.draw_order_seed())
+        self._model, self._frozen = holders.models[0], OmittedParameters(holders.models[0])
+        self._diary, self._starts = RngHistory(folder / "generators"), RngHistory(folder / "passes")
+        self._data = DividedData(group, start.draw_order_seed())
         self._stream: Stream | None = None  # that the ranks have compared in this attempt
         self._batches: int | None = None  # of a pass, if that is known
         self._variables: State = {}  # of the script, after the batch of the last exchange
@@ -99,10 +101,10 @@ class Progress:
         self._gradients: ByName = {}  # averaged in that exchange, and not used by a step yet
         self._buffers: ByName = {}  # after that exchange, before the next forward
         self._exchanged = False  # in the present batch
-        self._end_of_pass: Held | None = None  # until the next pass has made a step
+        self._end_of_pass: SavedTrainState | None = None  # until the next pass has made a step
         self._started = -1  # the last pass in its diary
         self._finished = 0  # batches of this pass, with all that the loop does with them
-        self._former: Schedule | None = None  # of a job of another size, until the first pass begins
+        self._former: SavedSchedule | None = None  # of a job of another size, until the first pass begins
         self._given = 0, 0  # the batches of the open pass, in that job and in this one
         self._counts: list[int] | None = None  # then: the steps of the schedulers in this job
         self._revision = Revision(holders, not RESUMED or group.oldest_release >= RELEASE_0_5)
@@ -111,7 +113,7 @@ class Progress:
         self._made: ByName = {}  # in a resumed job, until the first pass: the model as the script has made it
         self._saved = SynchronousSnapshot()  # of the others, if this rank has restarted
         self._length = Length(holders)
-        self.last_step, self._finite = LastStep(self._trained), outliers.Finite(self._trained, group.rank)
+        self.last_step, self._finite = LastStep(self._trained), outliers.FiniteCheck(self._trained, group.rank)
         self.last_step.watch(holders.optimizers)
         self.steps, self.can_save, self.returning = 0, True, False
 
@@ -134,7 +136,7 @@ class Progress:
         else:
             seed, is_restarted = release_0_4.broadcast_start(group, self._data.seed, has_past(group))
             compares_streams = group.world_size <= release_0_4.RANKS_WITH_CHECKSUMS_MAX
-        self._data = Data(group, seed)
+        self._data = DividedData(group, seed)
         if compares_streams and (stream := self._data.deal(self._loader)):
             self._stream = stream
             stream.settle()
@@ -158,7 +160,7 @@ class Progress:
                 )
                 self._former = saved.schedule
             if not self._former or resize_data(saved):  # otherwise the ranks have just compared their data
-                self._data = Data(self._group, saved.seed, data)
+                self._data = DividedData(self._group, saved.seed, data)
             self._saved = saved
             self._epochs, self._frozen.sums = saved.epochs, dict(saved.frozen)
             self.returning = (
@@ -307,13 +309,13 @@ class Progress:
         if RESUMED:
             read_model(path, self._tensors)
 
-    def _read_holders(self) -> Held:
+    def _read_holders(self) -> SavedTrainState:
         held = self.holders.read()
         held.named = held.named if self._named is None else self._named
         held.untrained = {
             name: one for name, one in held.untrained.items() if not isinstance(one, torch.Tensor)
         }  # model has these
-        return Held.from_dict(plain(held.to_dict()))
+        return SavedTrainState.from_dict(plain(held.to_dict()))
 
     def keep_values(self) -> None:
         """The next batch may change a named tensor before its exchange. Objects change theirs after a step."""

@@ -32,8 +32,8 @@ from nexus.group import Group
 from nexus.torch.core.rank import Hello, Refusal, job_ends, log
 from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.state import GroupCheckpoint, State, SynchronousSnapshot, loading, pack, unpack
-from nexus.torch.ddp.loans import Loans
 from nexus.torch.ddp.progress import Progress
+from nexus.torch.ddp.zero_copy import ZeroCopyResults
 
 _LOST = "lost ranks"
 #: The ranks wait so many times as long as usual while rank 0 writes or fetches a checkpoint.
@@ -44,7 +44,7 @@ class Rounds:
     """The rounds of a job's ranks. progress: what the others need to know of this rank. loans: they end
     with each vote."""
 
-    def __init__(self, group: Group, progress: Progress, loans: Loans):
+    def __init__(self, group: Group, progress: Progress, loans: ZeroCopyResults):
         self._group, self.progress, self._loans = group, progress, loans
         self._checkpoint = GroupCheckpoint(group, progress.index_model)
         self._last_model, self._is_in_exchange = None if group.rank else LastModel(self._save_last), False

@@ -21,8 +21,8 @@ from nexus.elastic import Coordinator, Lease
 from nexus.errors import Invalid
 from nexus.torch.core.data import (
     Difference,
+    DifferenceKind,
     Fingerprint,
-    Kind,
     Order,
     checksum,
     describe,
@@ -52,7 +52,7 @@ class _Sampler:
         return self.batches()
 
 
-class Batches:
+class LeasedBatches:
     """The data of a loader, in units of ``size`` batches: a trainer leases all batches of a step together.
 
     limit: a pass has at most so many batches. fingerprint: of the data. identity: what a checkpoint of
@@ -95,7 +95,7 @@ class Batches:
             self.identity = checksum(
                 [len(self), describe(loaders.base_loader(self._loader), self._world, math.inf).number]
             )
-        return Difference(Kind.OTHER) if fingerprint or identity != self.identity else None
+        return Difference(DifferenceKind.OTHER) if fingerprint or identity != self.identity else None
 
     def order(self, number: int) -> list[Any]:
         """Returns the first items in the order of a pass."""
@@ -183,7 +183,7 @@ class StreamBatches:
         return math.ceil(self._batches / self._size)
 
     def compare(self, identity: int, fingerprint: list[int]) -> Difference | None:
-        return Difference(Kind.OTHER) if identity != self.identity else None
+        return Difference(DifferenceKind.OTHER) if identity != self.identity else None
 
     def order(self, number: int) -> list[Any]:
         """Returns a checksum of the first batch, if that tells something."""
@@ -196,7 +196,7 @@ class StreamBatches:
     def _open(self, number: int) -> Iterator[Any]:
         self._stream, self._number, self._next, self._seconds = self._read(number), number, 0, 0.0
         if not isinstance(self._loader, repeat):
-            self._apart = generators.Apart(self.seed + number)
+            self._apart = generators.IsolatedGenerators(self.seed + number)
         return self._stream
 
     def _read(self, first: int) -> Iterator[Any]:

@@ -11,8 +11,8 @@ from nexus.group import Group
 from nexus.torch.core.exchange import Fragments, final_weights, momentum
 from nexus.torch.core.model import ByName, Tensors
 from nexus.torch.core.rank import job_ends
-from nexus.torch.core.state import GroupCheckpoint, Held, ModelIndex, Parts, Record, State
-from nexus.torch.elastic.late import Late, SavedLots
+from nexus.torch.core.state import GroupCheckpoint, ModelIndex, Parts, Record, SavedTrainState, State
+from nexus.torch.elastic.late_parameters import LateParameters, SavedLots
 
 #: So many ranks write the final checkpoint, beside the leader: the script of any one may still test the model.
 _FINAL_WRITERS = 3
@@ -21,7 +21,7 @@ _FINAL_S = 30.0
 
 
 @dataclass
-class Checkpoint(Record):
+class ElasticCheckpoint(Record):
     model: int = 0  # these two as in Timeline
     shapes: int | None = None
     position: bytes | None = None  # of the coordinator
@@ -29,7 +29,7 @@ class Checkpoint(Record):
     buffers: Any = None
     late: SavedLots = field(default_factory=SavedLots)
     time: float = 0.0
-    state: Held | None = None
+    state: SavedTrainState | None = None
     own: ByName = field(default_factory=dict)  # buffers that are not exchanged
     momentum: Any = None  # of the outer optimizer, if the job ends
     is_changed: bool | None = None  # it has weights that the script has set, so the aggregators lack them
@@ -48,7 +48,7 @@ class StateSource(Protocol):
         """Whether the model differs from the base only by what the script has set."""
 
 
-class Saver:
+class CheckpointWriter:
     """model and shapes: as in Timeline. saved: the progress of the last checkpoint."""
 
     def __init__(
@@ -56,7 +56,7 @@ class Saver:
         group: Group,
         coordinator: Coordinator,
         fragments: Fragments,
-        late: Late,
+        late: LateParameters,
         model: int,
         shapes: int,
         tensors: Tensors,
@@ -126,7 +126,7 @@ class Saver:
                 progress += 1  # it counts before the files of other ranks
             self.checkpoint.write_final(progress, final.to_dict(), _FINAL_S if rank else 0)
 
-    def _take_changes(self, final: Checkpoint) -> bool:
+    def _take_changes(self, final: ElasticCheckpoint) -> bool:
         """Gives it the weights that the script has set. Returns whether there are any."""
         lots = self._late.lots
         if changed := final_weights.read_changed([self._fragments, *lots.values()]):
@@ -135,8 +135,8 @@ class Saver:
             final.is_changed = True
         return bool(changed)
 
-    def _describe(self, position: bytes, kept: Any = None) -> Checkpoint:
-        return Checkpoint(
+    def _describe(self, position: bytes, kept: Any = None) -> ElasticCheckpoint:
+        return ElasticCheckpoint(
             self._model,
             self._shapes,
             position,
@@ -144,13 +144,13 @@ class Saver:
             self._fragments.buffers.base,
             self._late.describe(),
             time.time(),
-            Held.from_dict(self._source.read_joint_state()),
+            SavedTrainState.from_dict(self._source.read_joint_state()),
             dict(self._tensors.own),
             kept,
         )
 
     def _index(self, stored: State) -> ModelIndex:
-        found, status = Checkpoint.from_dict(stored), self._coordinator.status()
+        found, status = ElasticCheckpoint.from_dict(stored), self._coordinator.status()
         lean = replace(found, momentum=None, state=found.state and replace(found.state, optimizers=None))
         index = ModelIndex(
             self._tensors,

@@ -11,14 +11,14 @@ import time
 from collections.abc import Callable
 
 from nexus.torch.core.rank import replica
+from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.member import Member
-from nexus.torch.elastic.notes import Note
 
 #: A claim has the batches of so many seconds, and at most so many.
 _SECONDS, _BATCHES_MAX = 1.0, 32
 
 
-class Claims:
+class StreamClaims:
     """Those of one pass. write: offers a note with these batches and claims, and waits for the next note."""
 
     def __init__(self, member: Member, number: int, write: Callable[[int, dict[int, int]], None]):
@@ -32,9 +32,9 @@ class Claims:
         self._until = 0  # the end of this rank's claim
 
     @property
-    def _note(self) -> Note:
-        note = self._learner.note or Note()
-        return note if note.number >= self._number else Note(self._number, claims={})
+    def _note(self) -> EpochRecord:
+        note = self._learner.note or EpochRecord()
+        return note if note.number >= self._number else EpochRecord(self._number, claims={})
 
     @property
     def _is_over(self) -> bool:

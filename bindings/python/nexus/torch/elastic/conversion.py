@@ -5,15 +5,15 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from nexus.torch.core.data import Position
-from nexus.torch.core.state import Holders, Record, SavedVariables, Snapshot
+from nexus.torch.core.state import Record, SavedVariables, Snapshot, TrainState
 from nexus.torch.core.state.revision import Revision
 from nexus.torch.core.state.schedules import Resizing
-from nexus.torch.elastic.batches import NO_ORDER, Batches, StreamBatches
-from nexus.torch.elastic.notes import Note
+from nexus.torch.elastic.batches import NO_ORDER, LeasedBatches, StreamBatches
+from nexus.torch.elastic.epoch_record import EpochRecord
 
 
 @dataclass
-class FixedCheckpoint(Record):
+class CheckpointToConvert(Record):
     state: Snapshot
     result: object = None  # only such a one has it
     momentum: object = None
@@ -39,8 +39,12 @@ def find_first_pass(saved: Snapshot, total: float) -> int:
 
 
 def convert(
-    saved: Snapshot, holders: Holders, batches: Batches | StreamBatches | None, total: float, revision: Revision
-) -> tuple[Note, int]:
+    saved: Snapshot,
+    holders: TrainState,
+    batches: LeasedBatches | StreamBatches | None,
+    total: float,
+    revision: Revision,
+) -> tuple[EpochRecord, int]:
     """Returns the note of the open pass, and how many of its units are done. batches: None if the loop has no leases."""
     assert saved.schedule
     width, count = saved.schedule.width, (saved.batches or 0) + saved.since
@@ -75,7 +79,7 @@ def convert(
     counts = resizing.move_counts(done / max(count, 1))
     if counts and holders.schedulers:  # otherwise each rank revises the rates when it takes them
         rates, settings = revision.revise(settings, rates, counts), holders.settings
-    note = Note(
+    note = EpochRecord(
         number,
         progress - done,
         saved.steps,

@@ -14,19 +14,19 @@ from nexus.group import Group
 from nexus.torch.core import driver, start
 from nexus.torch.core.data import division, loaders, make_whole
 from nexus.torch.core.rank import RESUMED, Refusal, activity, ending, job_ends, log, replica
-from nexus.torch.core.state import Holders, SavedVariables, Snapshot
+from nexus.torch.core.state import SavedVariables, Snapshot, TrainState
 from nexus.torch.core.state.revision import tell_of_early_end
 from nexus.torch.elastic import conversion
-from nexus.torch.elastic.batches import Batches, StreamBatches, Unit, divide_units
+from nexus.torch.elastic.batches import LeasedBatches, StreamBatches, Unit, divide_units
+from nexus.torch.elastic.epoch_record import EpochRecord
+from nexus.torch.elastic.epochs import Epoch, GroupEpoch
 from nexus.torch.elastic.first_step import FirstStep
-from nexus.torch.elastic.free import FreePasses
-from nexus.torch.elastic.learner import Learner
+from nexus.torch.elastic.learner import ElasticLearner
 from nexus.torch.elastic.member import Member
-from nexus.torch.elastic.notes import Note
-from nexus.torch.elastic.passes import Epoch, Pass
 from nexus.torch.elastic.rates import Rates
+from nexus.torch.elastic.step_counter import StepCounter
 from nexus.torch.elastic.stop import StopSignal
-from nexus.torch.elastic.tally import Tally
+from nexus.torch.elastic.unleased import UnleasedEpochs
 
 _UNSEEN_STEPS = (
     "the weights have changed, but Nexus has seen no step with a batch, so each rank has trained alone "
@@ -35,10 +35,10 @@ _UNSEEN_STEPS = (
 )
 
 
-class Loop(driver.Loop):
+class ElasticLoop(driver.Loop):
     """The loop of a framework. A rank that comes late begins in the newest pass."""
 
-    _driver: Driver
+    _driver: ElasticDriver
 
     def start(self) -> None:
         """A handler of SIGTERM that the framework has set since calls that of the driver, and must not delay it."""
@@ -56,30 +56,36 @@ class Loop(driver.Loop):
     def note_merge(self) -> None:
         """The script wants the common model, and may not train on."""
 
-    def arrive(self, note: Note | None) -> None:
+    def arrive(self, note: EpochRecord | None) -> None:
         """The script is where the group is. note: whose state it gets."""
 
 
-class Driver(driver.JobDriver):
+class ElasticDriver(driver.JobDriver):
     """seed: of the order of the data, if this rank founds the timeline."""
 
     is_elastic = True
-    loop: Loop
-    _learner: Learner  # these two from ``attach`` on
+    loop: ElasticLoop
+    _learner: ElasticLearner  # these two from ``attach`` on
     _member: Member
 
-    def __init__(self, group: Group, options: start.Options, holders: Holders, make_loop: Callable[[Driver], Loop]):
+    def __init__(
+        self,
+        group: Group,
+        options: start.Options,
+        holders: TrainState,
+        make_loop: Callable[[ElasticDriver], ElasticLoop],
+    ):
         if options.buffers != "mean":
             raise Refusal(
                 'with gang.elastic a rank can be replaced at any time, so it cannot keep buffers="local": '
                 "remove one of the two"
             )
         self._script_seed, self.seed = torch.initial_seed(), replica.lead("the seed", start.draw_order_seed)
-        self.tally = Tally()
-        self._leased: tuple[Any, Batches | StreamBatches] | None = (
+        self.tally = StepCounter()
+        self._leased: tuple[Any, LeasedBatches | StreamBatches] | None = (
             None  # the arguments of the last ``lease``, and their data
         )
-        self._batches_of_pass: Batches | StreamBatches | None = None  # the last result of ``prepare``
+        self._batches_of_pass: LeasedBatches | StreamBatches | None = None  # the last result of ``prepare``
         self._epoch: Epoch | None = None  # its result
         self._step = ExitStack()  # ends the present step of a framework
         super().__init__(group, options, holders, make_loop)
@@ -88,7 +94,7 @@ class Driver(driver.JobDriver):
         replica.is_stopping = lambda: self.stop_signal.has_come or group.stopping
 
     def _join(self) -> None:
-        self._learner = Learner(self.group, self._options, self.holders, self)
+        self._learner = ElasticLearner(self.group, self._options, self.holders, self)
         self._member = Member(
             self._learner,
             self.tally,
@@ -135,7 +141,7 @@ class Driver(driver.JobDriver):
                 ", with a new optimizer that warms up" * (not RESUMED or self.group.attempt > 0),
             )
 
-    def _arrive(self, note: Note | None) -> None:
+    def _arrive(self, note: EpochRecord | None) -> None:
         self.loop.arrive(note)
         if self.returning:
             self._saved_model.note_change()
@@ -197,7 +203,7 @@ class Driver(driver.JobDriver):
         self.revision.note_loader(loader)
         make_whole(loader)
 
-    def prepare(self, loader: Any, size: int = 1, limit: int | None = None) -> Batches | StreamBatches | None:
+    def prepare(self, loader: Any, size: int = 1, limit: int | None = None) -> LeasedBatches | StreamBatches | None:
         """Returns the data of a loader, or of a number of batches, in units of a size. None: a stream has no known end."""
         if isinstance(loader, int):
             self._batches_of_pass = StreamBatches(repeat(None), size, loader)
@@ -206,7 +212,7 @@ class Driver(driver.JobDriver):
         division.require_whole(loader, self.rank, self.world)
         length = limit or loaders.find_length(loader)
         self._batches_of_pass = (
-            Batches(loader, self.world, size, length)
+            LeasedBatches(loader, self.world, size, length)
             if loaders.can_divide(loader)
             else StreamBatches(loader, size, length)
             if length
@@ -214,7 +220,7 @@ class Driver(driver.JobDriver):
         )
         return self._batches_of_pass
 
-    def convert(self, saved: Snapshot) -> tuple[Note, int, int]:
+    def convert(self, saved: Snapshot) -> tuple[EpochRecord, int, int]:
         note, done = conversion.convert(saved, self.holders, self._batches_of_pass, self._total, self.revision)
         return note, len(self._batches_of_pass or ()), done
 
@@ -232,24 +238,26 @@ class Driver(driver.JobDriver):
         self.epoch, self._epoch = number, Epoch(self._member, self._leased[1], number, size, self._step)
         return self._epoch
 
-    def make_pass(self, batches: Batches | StreamBatches, number: int, *for_replay: Any) -> Pass:
-        return Pass(self._member, batches, number, *for_replay)
+    def make_pass(self, batches: LeasedBatches | StreamBatches, number: int, *for_replay: Any) -> GroupEpoch:
+        return GroupEpoch(self._member, batches, number, *for_replay)
 
     def make_first_step(self) -> FirstStep:
         return FirstStep(self.group, self.holders, lambda: self._learner.timeline)
 
     def make_free_passes(
-        self, read_variables: Callable[[], SavedVariables], on_repeated: Callable[[Note], None]
-    ) -> FreePasses:
-        return FreePasses(self._member, self.make_first_step(), read_variables, on_repeated)
+        self, read_variables: Callable[[], SavedVariables], on_repeated: Callable[[EpochRecord], None]
+    ) -> UnleasedEpochs:
+        return UnleasedEpochs(self._member, self.make_first_step(), read_variables, on_repeated)
 
-    def preview(self, batches: Batches | StreamBatches, number: int) -> Generator[tuple[Unit, list[Any]], None, None]:
+    def preview(
+        self, batches: LeasedBatches | StreamBatches, number: int
+    ) -> Generator[tuple[Unit, list[Any]], None, None]:
         """Yields the units of a whole pass, without leases."""
         status = self._learner.status
         batches.seed = status.seed if status.timeline else self.seed
         return batches.load(divide_units(number, len(batches)))
 
-    def enter(self) -> tuple[bool, Note | None, int]:
+    def enter(self) -> tuple[bool, EpochRecord | None, int]:
         """Gives the model the parameters of the group. Returns whether it has changed, the newest note, and the newest pass."""
         changed, status = self._learner.enter(), self._learner.update()
         return changed, self._learner.note, max(status.passes, status.note_pass, 0)

@@ -17,7 +17,7 @@ from nexus.errors import Error
 from nexus.group import Group
 from nexus.torch.core.model import as_real, sample
 from nexus.torch.core.rank import log, replica
-from nexus.torch.core.state import Holders
+from nexus.torch.core.state import TrainState
 
 _NAME = "first step"
 
@@ -49,7 +49,7 @@ def _find_generators(saved: Any) -> Iterator[tuple[Any, int]]:
 class FirstStep:
     """A loop that knows its batch calls ``compare``. Any other calls ``before_batch`` and ``after_step``."""
 
-    def __init__(self, group: Group, holders: Holders, timeline: Callable[[], int]):
+    def __init__(self, group: Group, holders: TrainState, timeline: Callable[[], int]):
         self._group, self._holders, self._timeline, self._is_done = group, holders, timeline, False
         self._weights = 0
         self._generators: list[tuple[Any, int]] = []

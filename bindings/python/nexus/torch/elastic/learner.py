@@ -15,7 +15,7 @@ import torch
 from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, Error, Invalid, NoAggregators, NotFound, Unavailable
 from nexus.group import Group
-from nexus.torch.core.exchange import Layout, LinkWatch, Wishes, advice, copies, count_elements
+from nexus.torch.core.exchange import BufferLayout, LinkWatch, Overrides, advice, copies, count_elements
 from nexus.torch.core.model import (
     UNDONE,
     Loads,
@@ -32,17 +32,17 @@ from nexus.torch.core.rank import RESUMED, Refusal, activity, job_ends, log, rep
 from nexus.torch.core.rank.ending import has_failed
 from nexus.torch.core.rank.last_model import SAVE_ERRORS
 from nexus.torch.core.start import Options
-from nexus.torch.core.state import Held, Holders, JointState, Snapshot, has_only_schedulers, loading
+from nexus.torch.core.state import JointState, SavedTrainState, Snapshot, TrainState, has_only_schedulers, loading
 from nexus.torch.core.state.revision import load_model
-from nexus.torch.elastic.checkpoints import Checkpoint
-from nexus.torch.elastic.conversion import FixedCheckpoint
+from nexus.torch.elastic.checkpoints import ElasticCheckpoint
+from nexus.torch.elastic.conversion import CheckpointToConvert
+from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.first_offer import FirstOffer
-from nexus.torch.elastic.late import Late, agree_on_checksum
+from nexus.torch.elastic.interval import IntervalProposer
+from nexus.torch.elastic.late_parameters import LateParameters, agree_on_checksum
 from nexus.torch.elastic.merger import ATTRIBUTES, Merger
-from nexus.torch.elastic.notes import Note
-from nexus.torch.elastic.pace import Pace
+from nexus.torch.elastic.step_counter import StepCounter
 from nexus.torch.elastic.stop import StopSignal
-from nexus.torch.elastic.tally import Tally
 from nexus.torch.elastic.timeline import Timeline, Waiting, is_fixed
 
 _AGE_MAX = 2  # cycles
@@ -54,10 +54,10 @@ def _hash(facts: list[int]) -> int:
     return int.from_bytes(hashlib.sha256(repr(facts).encode()).digest()[:8], "little")
 
 
-class Owner(Protocol):
+class ElasticLearnerOwner(Protocol):
     """What a learner needs of its driver."""
 
-    tally: Tally
+    tally: StepCounter
     stop_signal: StopSignal
     seed: int  # of the order of the data, if this rank founds the timeline
 
@@ -65,17 +65,17 @@ class Owner(Protocol):
     def total(self) -> int | None:
         """The batches of the whole training, if they are known."""
 
-    def convert(self, saved: Snapshot) -> tuple[Note, int, int]:
+    def convert(self, saved: Snapshot) -> tuple[EpochRecord, int, int]:
         """As that of a :class:`Source`."""
 
     def note_entry(self) -> None:
         """The model has got the parameters of the group."""
 
 
-class Learner:
+class ElasticLearner:
     """The constructor meets the coordinator. The model stays as it is until ``enter``, so the script may still load weights."""
 
-    def __init__(self, group: Group, options: Options, holders: Holders, owner: Owner):
+    def __init__(self, group: Group, options: Options, holders: TrainState, owner: ElasticLearnerOwner):
         self._group, self._wishes, self._holders = group, options.find_wishes(group), holders
         self._owner, self._tally, self._stop_signal = owner, owner.tally, owner.stop_signal
         tensors = self._tensors = Tensors.find(holders.models, 2, True, holders.optimizers)
@@ -90,10 +90,12 @@ class Learner:
         self._merger = replica.mirror("merger", lambda: parts()[1], ATTRIBUTES, ("find",))
         self._timeline = replica.mirror("timeline", lambda: parts()[2])
         self.status = self.coordinator.status()  # as last seen
-        self.note: Note | None = None  # the newest one in it
+        self.note: EpochRecord | None = None  # the newest one in it
         self._note_of = (0, -1)  # timeline and pass
         self._entered = 0  # the cycle in which this rank has last done that
-        self._pace = Pace(self._wishes, self.coordinator, self._merger, self._tally, holders, lambda: owner.total)
+        self._pace = IntervalProposer(
+            self._wishes, self.coordinator, self._merger, self._tally, holders, lambda: owner.total
+        )
         self._common: torch.Tensor | None = None  # a sample of the weights, as the last pass has left them
         self._made = sample(tensors.trained.values())  # the same before the training
         self._trained = 0  # batches since this rank started
@@ -105,7 +107,7 @@ class Learner:
         self.is_finished = False  # the script may do with its model what it wants
 
     def _meet(self) -> tuple[Coordinator, Merger, Timeline]:
-        layout = Layout(self._tensors)
+        layout = BufferLayout(self._tensors)
         self._group.announce_model(len(layout.fragments.base), merges=True)
         facts = [*map(same_model.checksum, self._holders.models), len(layout.fragments.base)]
         frozen, sums = self._tensors.describe_frozen()
@@ -125,9 +127,9 @@ class Learner:
                 f"{error}. Compare the sizes and types of the tensors on the ranks. If parameters are frozen, "
                 "call torch.manual_seed before the model is made"
             ) from None
-        late = Late(self._group, coordinator, self._tensors, sums, layout.fragments)
+        late = LateParameters(self._group, coordinator, self._tensors, sums, layout.fragments)
         # With ``every`` the ranks do not wait, and exchange as often as the link permits.
-        watch = LinkWatch(Wishes(), lambda: self._pace.situation if self.status.is_leader else None)
+        watch = LinkWatch(Overrides(), lambda: self._pace.situation if self.status.is_leader else None)
         offer = FirstOffer(layout.fragments)
         merger = Merger(self._group, coordinator, layout.fragments, late, self._wishes, watch, offer)
         timeline = Timeline(self._group, coordinator, layout, late, model, _hash(facts), self._tensors, self, offer)
@@ -188,7 +190,7 @@ class Learner:
         if self._note_of != (status.timeline, status.note_pass):
             self._note_of, self.note = (
                 (status.timeline, status.note_pass),
-                Note.decode(status.note) if status.note else None,
+                EpochRecord.decode(status.note) if status.note else None,
             )
         return status
 
@@ -229,16 +231,16 @@ class Learner:
             while time.monotonic() < deadline:
                 if self.update().note_pass >= number:  # at first, or the note of another rank has come first
                     number = self.status.note_pass + 1
-                    self.coordinator.begin_pass(number, 0, Note(refusal=reason).encode())
+                    self.coordinator.begin_pass(number, 0, EpochRecord(refusal=reason).encode())
                 self.coordinator.wait(0.1)
         raise Refusal(reason)
 
     # ---- the state ----
 
-    def read_state(self) -> Held:
+    def read_state(self) -> SavedTrainState:
         """Returns what checkpoints have beside the model. Schedulers travel in notes, because each rank takes them at each pass."""
         named, self._tensors.joined = self._holders.named, self._merger.joined
-        return Held(
+        return SavedTrainState(
             named={name: saved for name, saved in named.read().items() if not has_only_schedulers(named.values[name])},
             untrained=self._holders.untrained.read(),
             settings=self._holders.settings,
@@ -254,7 +256,7 @@ class Learner:
     def has_final_weights(self) -> bool:
         return not self.is_unmerged or self.has_loaded
 
-    def fetch_state(self, note: Note) -> Held | None:
+    def fetch_state(self, note: EpochRecord) -> SavedTrainState | None:
         """Returns that of the newest checkpoint, if the note may lack a part of it."""
         # The note of the first pass cannot know yet whether the training changes frozen parameters.
         may_have_more = note.has_more or not note.number and (self._tensors.frozen or self._holders.untrained.others)
@@ -262,9 +264,9 @@ class Learner:
             return None
         stored = loading.mark(self._timeline.read_newest())
         if not is_fixed(stored):
-            return Checkpoint.from_dict(stored).state
-        saved = FixedCheckpoint.from_dict(stored).state
-        return Held(
+            return ElasticCheckpoint.from_dict(stored).state
+        saved = CheckpointToConvert.from_dict(stored).state
+        return SavedTrainState(
             saved.holders[: len(self._holders.optimizers)],
             named=saved.named,
             untrained=saved.untrained,
@@ -534,7 +536,7 @@ class Learner:
         """Ends the training of this rank. Raises the refusal of another one."""
         self.is_finished, self.status = True, self.coordinator.status()
         if self.status.note:
-            Note.decode(self.status.note)
+            EpochRecord.decode(self.status.note)
         return self.status
 
     def leave(self, status: Status) -> bool:

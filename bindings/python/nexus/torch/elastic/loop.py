@@ -7,21 +7,21 @@ from contextlib import closing
 from typing import Any
 
 from nexus.torch.core.data import division, loaders
-from nexus.torch.core.driver import Epochs as EpochsAlone
+from nexus.torch.core.driver import EpochLoop
 from nexus.torch.core.rank import Refusal
-from nexus.torch.elastic.batches import Batches, StreamBatches
-from nexus.torch.elastic.driver import Loop
+from nexus.torch.elastic.batches import LeasedBatches, StreamBatches
+from nexus.torch.elastic.driver import ElasticLoop
+from nexus.torch.elastic.epochs import GroupEpoch
 from nexus.torch.elastic.first_step import FirstStep
-from nexus.torch.elastic.passes import Pass
 
 
-class Epochs(Loop, EpochsAlone):
+class ElasticEpochLoop(ElasticLoop, EpochLoop):
     """A restarted rank finds out only in the last pass that the training is over."""
 
-    _pass: Pass | None = None
+    _pass: GroupEpoch | None = None
     _first: FirstStep | None = None  # if the loop draws its batches itself
 
-    def open(self, data: Any) -> tuple[Batches | StreamBatches, int]:
+    def open(self, data: Any) -> tuple[LeasedBatches | StreamBatches, int]:
         if isinstance(data, int):
             self._first = self._first or self._driver.make_first_step()
         data = loaders.as_loader(data)
@@ -42,7 +42,7 @@ class Epochs(Loop, EpochsAlone):
             self._pass.end()
         super().end_epoch(number)
 
-    def give(self, batches: Batches | StreamBatches, length: int | None) -> Generator[Any, None, None]:
+    def give(self, batches: LeasedBatches | StreamBatches, length: int | None) -> Generator[Any, None, None]:
         driver = self._driver
         driver.rates.search()
         self._pass = driver.make_pass(batches, self.epoch)

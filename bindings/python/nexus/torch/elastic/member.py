@@ -8,12 +8,12 @@ from typing import Any
 
 from nexus.torch.core.model import shards
 from nexus.torch.core.rank import log
-from nexus.torch.core.state import Held, Holders, count_bytes, flatten, tell_restored
+from nexus.torch.core.state import SavedTrainState, TrainState, count_bytes, flatten, tell_restored
 from nexus.torch.core.state.revision import Revision
-from nexus.torch.elastic.learner import Learner
-from nexus.torch.elastic.notes import Note
+from nexus.torch.elastic.epoch_record import EpochRecord
+from nexus.torch.elastic.learner import ElasticLearner
 from nexus.torch.elastic.rates import Rates
-from nexus.torch.elastic.tally import Tally
+from nexus.torch.elastic.step_counter import StepCounter
 
 _NOTED_BYTES_MAX = 16 << 10  # of a named value
 
@@ -27,28 +27,28 @@ class Member:
 
     def __init__(
         self,
-        learner: Learner,
-        tally: Tally,
+        learner: ElasticLearner,
+        tally: StepCounter,
         rates: Rates,
-        holders: Holders,
+        holders: TrainState,
         rank: int,
         is_restarted: bool,
-        on_arrival: Callable[[Note | None], None],
+        on_arrival: Callable[[EpochRecord | None], None],
         revision: Revision,
     ):
         self.learner, self.tally, self.rates, self.holders, self.rank = learner, tally, rates, holders, rank
         self.returning, self.replayed = is_restarted or learner.status.note_pass > 0, 0
         self._on_arrival, self._revision = on_arrival, revision
-        self._fetched: list[Held | None] = []  # the state in the checkpoint, once it is asked for
+        self._fetched: list[SavedTrainState | None] = []  # the state in the checkpoint, once it is asked for
 
-    def make_note(self, number: int, progress: int, **fields: Any) -> Note:
+    def make_note(self, number: int, progress: int, **fields: Any) -> EpochRecord:
         held = self.learner.read_state()
         small = {
             name: saved
             for name, saved in held.named.items()
             if count_bytes(saved) <= _NOTED_BYTES_MAX and not any(map(shards.is_distributed, flatten(saved)))
         }
-        return Note(
+        return EpochRecord(
             number,
             progress,
             self.tally.steps,
@@ -61,14 +61,14 @@ class Member:
             **fields,
         )
 
-    def take_rates(self, note: Note) -> None:
+    def take_rates(self, note: EpochRecord) -> None:
         """Those in the note of a former job get the changes of the script."""
         self.rates.write(self._revision.revise(note.settings, note.rates))
 
-    def load(self, note: Note) -> Held:
+    def load(self, note: EpochRecord) -> SavedTrainState:
         """Gives the script the named state, and what its model has beside the trained weights."""
         self._fetched = self._fetched or [self.learner.fetch_state(note)]
-        large = self._fetched[0] or Held()
+        large = self._fetched[0] or SavedTrainState()
         held = replace(large, named={**large.named, **note.named})
         self.tally.set_steps(note.steps)
         self.holders.named.write(held.named)
@@ -91,7 +91,7 @@ class Member:
         self.replayed = progress
         self.rates.follow(self.learner.status.progress)
 
-    def arrive(self, note: Note | None) -> None:
+    def arrive(self, note: EpochRecord | None) -> None:
         """The script is where the group is. note: whose state it gets; the pass then gives it the rates."""
         self._on_arrival(note)
         self.returning = False

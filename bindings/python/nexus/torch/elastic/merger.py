@@ -14,10 +14,22 @@ import torch
 from nexus.elastic import Coordinator, Round
 from nexus.errors import Error
 from nexus.group import Group
-from nexus.torch.core.exchange import Choice, Common, Fragment, Fragments, LinkWatch, Push, Rule, Situation, Unsent
-from nexus.torch.core.exchange import Wishes, outliers, policy
+from nexus.torch.core.exchange import (
+    Choice,
+    CommonValues,
+    Fragment,
+    Fragments,
+    LinkWatch,
+    Measurements,
+    MergeRule,
+    Overrides,
+    Push,
+    UnsentUpdate,
+    outliers,
+    policy,
+)
 from nexus.torch.elastic.first_offer import FirstOffer
-from nexus.torch.elastic.late import Late
+from nexus.torch.elastic.late_parameters import LateParameters
 
 BUFFERS = 2  # fragments that travel at the same time
 _AHEAD = 2  # steps that a rank makes before it waits for a result; each step of delay costs some quality
@@ -33,7 +45,7 @@ class _Flight:
     """A round on its way. pushes: of its fragment, and perhaps of buffers and thawed parameters. steps: since it began."""
 
     round: Round
-    rule: Rule
+    rule: MergeRule
     pushes: list[Push]
     steps: int = 0
 
@@ -53,8 +65,8 @@ class Merger:
         group: Group,
         coordinator: Coordinator,
         fragments: Fragments,
-        late: Late,
-        wishes: Wishes,
+        late: LateParameters,
+        wishes: Overrides,
         watch: LinkWatch,
         offer: FirstOffer,
     ):
@@ -62,7 +74,7 @@ class Merger:
         self._group, self._coordinator, self._fragments = group, coordinator, fragments
         self._flights: list[_Flight] = []
         self._offer = offer
-        self._unsent: Unsent | None = None
+        self._unsent: UnsentUpdate | None = None
         self._seconds: deque[float] = deque(maxlen=5)
         self._wishes, self._watch, self._steps = wishes, watch, 0
         self._sent_at = [deque([0], maxlen=policy.RECENT_CYCLES + 1) for _ in fragments.trained]  # steps, for each
@@ -102,7 +114,7 @@ class Merger:
         """How many rounds this rank has ended."""
         return sum(self.sends) - len(self._flights)
 
-    def add_costs(self, situation: Situation) -> Situation:
+    def add_costs(self, situation: Measurements) -> Measurements:
         """Adds what this rank has measured. The quickest recent round has waited least for other ranks, and the first
         round opens connections."""
         self._rate = self._group.link_rate or self._rate
@@ -115,7 +127,7 @@ class Merger:
             exchange_seconds=min(self._seconds) * len(self.sends) if len(self._seconds) > 1 else 0.0,
         )
 
-    def choose(self, situation: Situation) -> Choice:
+    def choose(self, situation: Measurements) -> Choice:
         """Asks the policy. The next rounds get its codec. 2 bits stay: at each change of the codec, the aggregators
         drop the changes that they keep for a rank that catches up."""
         wishes = replace(self._wishes, overlap=None, codec="int2" if self._codec == "int2" else self._wishes.codec)
@@ -158,7 +170,7 @@ class Merger:
                     expected=round.expected,
                 )
 
-    def _check(self, fragment: Fragment, sent: torch.Tensor) -> outliers.Jump | None:
+    def _check(self, fragment: Fragment, sent: torch.Tensor) -> outliers.Outlier | None:
         jump = outliers.check(self._fragments, fragment, sent, self._group.rank)
         if jump and jump.excess > _EXCESS_MAX:
             is_plausible = fragment is self._fragments.buffers or self._coordinator.status().cycle < _FIRST_CYCLES
@@ -166,12 +178,14 @@ class Merger:
                 raise jump.refusal()
         return jump
 
-    def _make_rule(self, round: Round) -> Rule:
+    def _make_rule(self, round: Round) -> MergeRule:
         """The first push of a round sets its rule. A cycle that is short for one rank is short for all."""
         sent_at = self._sent_at[round.fragment]
         *recent, steps = (later - earlier for earlier, later in pairwise([*sent_at, self._steps]))
         sent_at.append(self._steps)
-        return Rule(*policy.fit_to_cycle(self._wishes, round.learning_rate, round.momentum, steps, recent), self._codec)
+        return MergeRule(
+            *policy.fit_to_cycle(self._wishes, round.learning_rate, round.momentum, steps, recent), self._codec
+        )
 
     def collect(self) -> None:
         """Gives the model the results that have arrived."""
@@ -221,7 +235,7 @@ class Merger:
         No merge may be on its way."""
         lots = self._fragments, *self._late.thawed
         with suppress(OSError):
-            self._unsent = Unsent([Common(lot, one, one.base) for lot in lots for one in lot])
+            self._unsent = UnsentUpdate([CommonValues(lot, one, one.base) for lot in lots for one in lot])
         return self._unsent is not None
 
     def end_lag(self, gives_back: bool) -> None:

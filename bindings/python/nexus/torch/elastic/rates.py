@@ -11,9 +11,9 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from nexus.torch.core.rank import log, replica
-from nexus.torch.core.state import Holders, SavedRates, last_step
+from nexus.torch.core.state import SavedRates, TrainState, last_step
 from nexus.torch.core.state.schedules import count_steps, read_rates, write_rates
-from nexus.torch.elastic.tally import Tally
+from nexus.torch.elastic.step_counter import StepCounter
 
 #: The rate of a rank whose optimizer begins anew rises over so many steps, but at most over this share of the training.
 WARM_UP_STEPS, WARM_UP_SHARE = 30, 0.1
@@ -44,8 +44,8 @@ class Rates:
 
     def __init__(
         self,
-        holders: Holders,
-        tally: Tally,
+        holders: TrainState,
+        tally: StepCounter,
         progress: Callable[[], int],
         on_found: Callable[[Any], None] = lambda _: None,
     ):

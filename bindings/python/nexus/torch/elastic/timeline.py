@@ -15,16 +15,16 @@ from nexus._call import Call
 from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragments, Layout, advice, first_model, momentum
+from nexus.torch.core.exchange import BufferLayout, Fragments, advice, first_model, momentum
 from nexus.torch.core.model import ByName, Tensors
 from nexus.torch.core.rank import RESUMED, Refusal, log
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import SavedScript, Snapshot, State, read_model
-from nexus.torch.elastic.checkpoints import Checkpoint, Saver, StateSource
-from nexus.torch.elastic.conversion import FixedCheckpoint
+from nexus.torch.elastic.checkpoints import CheckpointWriter, ElasticCheckpoint, StateSource
+from nexus.torch.elastic.conversion import CheckpointToConvert
+from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.first_offer import FirstOffer
-from nexus.torch.elastic.late import Late, SavedLots
-from nexus.torch.elastic.notes import Note
+from nexus.torch.elastic.late_parameters import LateParameters, SavedLots
 
 _NOTICE_S = 15.0
 _CHECKSUMS = "checksums"
@@ -33,10 +33,10 @@ _FIRST_CYCLES = 8
 _NO_MODEL = "the lowest rank has not given the model to the aggregators yet"
 
 
-class Source(StateSource, Protocol):
+class TimelineSource(StateSource, Protocol):
     """What only the learner knows."""
 
-    def convert(self, saved: Snapshot) -> tuple[Note, int, int]:
+    def convert(self, saved: Snapshot) -> tuple[EpochRecord, int, int]:
         """Returns the note with which a fixed training continues, the units of its pass, and those that are done."""
 
 
@@ -71,18 +71,18 @@ class Timeline:
         self,
         group: Group,
         coordinator: Coordinator,
-        layout: Layout,
-        late: Late,
+        layout: BufferLayout,
+        late: LateParameters,
         model: int,
         shapes: int,
         tensors: Tensors,
-        source: Source,
+        source: TimelineSource,
         offer: FirstOffer,
     ):
         self._source, self._late, self._shapes, self._tensors = source, late, shapes, tensors
         self._group, self._coordinator, self._fragments, self._model = group, coordinator, layout.fragments, model
         self._layout, self._offer = layout, offer
-        self._saver = Saver(group, coordinator, layout.fragments, late, model, shapes, tensors, source)
+        self._saver = CheckpointWriter(group, coordinator, layout.fragments, late, model, shapes, tensors, source)
         self._checkpoint = self._saver.checkpoint
 
     def peek(self) -> Snapshot | None:
@@ -93,7 +93,7 @@ class Timeline:
         stored = self.read_newest() if status.is_founder else {}
         if not is_fixed(stored):
             return None
-        saved = FixedCheckpoint.from_dict(stored).state
+        saved = CheckpointToConvert.from_dict(stored).state
         return Snapshot(
             position=saved.position,
             script=saved.script and SavedScript(),
@@ -201,8 +201,8 @@ class Timeline:
         self._saver.saved, stored = self._checkpoint.newest() or (0, {})
         model = read_model(self._checkpoint.path, self._tensors) if stored and RESUMED else None
         if is_fixed(stored):
-            return self._continue_fixed(FixedCheckpoint.from_dict(stored), model)
-        found = Checkpoint.from_dict(stored)
+            return self._continue_fixed(CheckpointToConvert.from_dict(stored), model)
+        found = ElasticCheckpoint.from_dict(stored)
         if stored:
             if found.model != self._model and found.shapes != self._shapes:
                 raise Refusal("the checkpoint of this job is of another model: give the job another checkpoint.dir")
@@ -234,7 +234,7 @@ class Timeline:
         )
         return number
 
-    def _continue_fixed(self, found: FixedCheckpoint, model: ByName | None) -> int:
+    def _continue_fixed(self, found: CheckpointToConvert, model: ByName | None) -> int:
         saved = found.state
         if model is None or not saved.schedule:
             raise Refusal(

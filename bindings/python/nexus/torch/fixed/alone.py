@@ -8,23 +8,23 @@ from types import SimpleNamespace
 
 from nexus.group import Group
 from nexus.torch.core import start
-from nexus.torch.core.exchange import STEADY_STEPS, Wishes, copies, outliers
+from nexus.torch.core.exchange import STEADY_STEPS, Overrides, copies, outliers
 from nexus.torch.core.model import Tensors
 from nexus.torch.core.rank import job_ends, replica
 from nexus.torch.core.state import Snapshot, State, is_power_of_two
 from nexus.torch.fixed import checkpoints
-from nexus.torch.fixed.checkpoints import Checkpoint
-from nexus.torch.fixed.exchange import Check, Clock, Exchange, Signs
-from nexus.torch.fixed.store import Result, Store
+from nexus.torch.fixed.checkpoints import FixedCheckpoint
+from nexus.torch.fixed.exchange import Check, Clock, Digest, Exchange
+from nexus.torch.fixed.journal import CycleResult, Journal
 
 
-class Alone(Exchange):
-    def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes):
+class SingleRankExchange(Exchange):
+    def __init__(self, group: Group, store: Journal, tensors: Tensors, wishes: Overrides):
         self._store, self._checkpoint, self._tensors = store, checkpoints.open_checkpoint(group, tensors), tensors
         self._group = group
         self._pace, self._clock = SimpleNamespace(every=wishes.every or STEADY_STEPS, state=None), Clock()
         self.seed = start.draw_order_seed()
-        self._finite = outliers.Finite(tensors.learned, group.rank)
+        self._finite = outliers.FiniteCheck(tensors.learned, group.rank)
         self._saved_batches = 0  # in the last checkpoint
         self._has_final = False
 
@@ -52,7 +52,7 @@ class Alone(Exchange):
 
     def save(self, read: Callable[[], State], can_continue: bool) -> None:
         if can_continue and self._store.has_time_for_snapshot:
-            self._store.start_snapshot(self.version, read, Result())
+            self._store.start_snapshot(self.version, read, CycleResult())
         if can_continue and self.version and self._wants_checkpoint:
             self._checkpoint.start(self.version, self._read_checkpoint(read))
 
@@ -74,15 +74,17 @@ class Alone(Exchange):
         state = read()
         snapshot = Snapshot.from_dict(state)
         self._saved_batches = (snapshot.batches or 0) + snapshot.since
-        return Checkpoint(state, Result()).to_dict()
+        return FixedCheckpoint(state, CycleResult()).to_dict()
 
-    def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State], keeps_weights: bool) -> bool:
+    def meet(self, signs: Digest, changed: bool, check: Check, read: Callable[[], State], keeps_weights: bool) -> bool:
         self._finite.require(self._tensors.learned)
         self._has_final = True
         self._store.settle()
         at_exit = not threading.main_thread().is_alive()
         if self.version or at_exit:
             self._checkpoint.write_final(
-                self.version + at_exit, Checkpoint(read(), Result(), at_exit=at_exit or None).to_dict(), seconds=0
+                self.version + at_exit,
+                FixedCheckpoint(read(), CycleResult(), at_exit=at_exit or None).to_dict(),
+                seconds=0,
             )
         return True

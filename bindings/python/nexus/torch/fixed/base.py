@@ -11,10 +11,10 @@ import torch
 from nexus._call import Call
 from nexus.errors import Corrupt, NotFound
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragment, Layout, Push, Rule, advice, first_model, momentum
+from nexus.torch.core.exchange import BufferLayout, Fragment, MergeRule, Push, advice, first_model, momentum
 from nexus.torch.core.state import loading
-from nexus.torch.fixed.notes import Notes
-from nexus.torch.fixed.store import Result
+from nexus.torch.fixed.journal import CycleResult
+from nexus.torch.fixed.sync_header import SyncHeaders
 
 _PIECE = 1 << 18  # elements
 
@@ -25,14 +25,14 @@ def checksum(values: torch.Tensor) -> int:
     return sum(int((piece + 0.0).view(torch.int32).sum(dtype=torch.int64)) for piece in pieces) % 2**32
 
 
-class Base:
+class BaseParameters:
     """The base of the fragments, which libnexus keeps equal to the parameters on the aggregators.
 
     version: that the fragments have between two cycles.
     merged: those that had the result of the last cycle when this rank joined.
     """
 
-    def __init__(self, group: Group, layout: Layout):
+    def __init__(self, group: Group, layout: BufferLayout):
         self._group, self.layout, self.fragments = group, layout, layout.fragments
         self.generation = self.version = 0
         self.merged: set[Fragment] = set()
@@ -56,16 +56,16 @@ class Base:
 
     # ---- results ---------------------------------------------------------------------------------------
 
-    def as_result(self, notes: Notes, seconds: float) -> Result:
-        return Result(self.fragments.base, self.fragments.buffers.base, notes, seconds)
+    def as_result(self, notes: SyncHeaders, seconds: float) -> CycleResult:
+        return CycleResult(self.fragments.base, self.fragments.buffers.base, notes, seconds)
 
-    def select(self, result: Result, fragment: Fragment) -> torch.Tensor:
+    def select(self, result: CycleResult, fragment: Fragment) -> torch.Tensor:
         """Returns the values of a fragment in a result from the disk, and frees those that were read before."""
         whole: torch.Tensor = result.buffers if fragment is self.fragments.buffers else result.base
         loading.release(whole)
         return whole[fragment.start : fragment.start + len(fragment.base)]
 
-    def load(self, result: Result) -> None:
+    def load(self, result: CycleResult) -> None:
         """Takes a result from the disk. The aggregators do not get it."""
         self.release()
         self.layout.fit(result.buffers)
@@ -125,7 +125,7 @@ class Base:
         """Returns the generation that follows with this level."""
         return zlib.crc32(f"{self.generation} {level}".encode())
 
-    def read(self, notes: Notes) -> bool:
+    def read(self, notes: SyncHeaders) -> bool:
         """Reads the parameters, during or after the cycle of these notes. Returns False if the aggregators have lost
         some, or have saved some at another time."""
         before = notes.first.version
@@ -164,7 +164,7 @@ class Base:
         if self.owes_first_model:
             self._offers = self._start_reading(self.generation, True, first_model.know_all(self.travelling, True))
 
-    def send(self, push: Push, rule: Rule, weight: float, measures: bool = False) -> None:
+    def send(self, push: Push, rule: MergeRule, weight: float, measures: bool = False) -> None:
         self.settle()
         push.start(self._group, self._name(push.fragment), rule, weight, measures)
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from nexus.errors import IoError
 from nexus.group import Group
-from nexus.torch.core.exchange import STEADY_STEPS, Choice, Fragments, Wishes, count_elements
+from nexus.torch.core.exchange import STEADY_STEPS, Choice, Fragments, Overrides, count_elements
 from nexus.torch.core.model import ByName, Tensors, name_some
 from nexus.torch.core.rank import RESUMED, Refusal, log, replica
 from nexus.torch.core.state import (
@@ -23,19 +23,19 @@ from nexus.torch.core.state import (
     shorten,
 )
 from nexus.torch.core.state.joint_state import list_processes
-from nexus.torch.fixed.notes import Note, Notes, RecordWithNotes, repeat
-from nexus.torch.fixed.pace import continue_pace, skip_pace
-from nexus.torch.fixed.store import Mark, Result, Store, Trail
+from nexus.torch.fixed.interval import continue_pace, skip_pace
+from nexus.torch.fixed.journal import CycleResult, Journal, Mark, Trail
+from nexus.torch.fixed.sync_header import RecordWithHeaders, SyncHeader, SyncHeaders, repeat
 from nexus.torch.legacy import snapshots as first_release
 
 
 @dataclass
-class Checkpoint(RecordWithNotes):
+class FixedCheckpoint(RecordWithHeaders):
     NOTES = "end"
 
     state: State  # a stored snapshot
-    result: Result
-    end: Notes | None = None  # in the final one: the note with which its rank has said that it has finished
+    result: CycleResult
+    end: SyncHeaders | None = None  # in the final one: the note with which its rank has said that it has finished
     at_exit: bool | None = (
         None  # of a single rank. Its script may have given up within a batch, so a snapshot counts before it.
     )
@@ -50,13 +50,13 @@ class Checkpoint(RecordWithNotes):
         return [one for one in (self.result.base, self.result.buffers, self.momentum) if one is not None]
 
 
-def count_progress(notes: Notes | None, world: int, batches: int = 0) -> int:
+def count_progress(notes: SyncHeaders | None, world: int, batches: int = 0) -> int:
     """Returns ``run.progress`` after an exchange. batches: of a rank, if the notes do not tell them."""
     said = notes.training.values() if notes else ()
     return max((note.batches for note in said), default=batches) * world * replica.size
 
 
-def _shorten(found: Checkpoint, tensors: Tensors) -> State:
+def _shorten(found: FixedCheckpoint, tensors: Tensors) -> State:
     """What the rank has learned since its exchange is as large as the model."""
     state = shorten(found.state)
     if found.result.size:
@@ -65,10 +65,10 @@ def _shorten(found: Checkpoint, tensors: Tensors) -> State:
 
 
 def open_checkpoint(
-    group: Group, tensors: Tensors, find_parts: Callable[[Result], Parts] = lambda _: Parts()
+    group: Group, tensors: Tensors, find_parts: Callable[[CycleResult], Parts] = lambda _: Parts()
 ) -> GroupCheckpoint:
     def describe(stored: State) -> ModelIndex:
-        found = Checkpoint.from_dict(stored)
+        found = FixedCheckpoint.from_dict(stored)
         snapshot = Snapshot.from_dict(found.state)
         batches = found.batches or (snapshot.batches or 0) + snapshot.since
         progress = count_progress(found.result.notes, group.world_size, batches)
@@ -89,20 +89,22 @@ def open_checkpoint(
     return GroupCheckpoint(group, describe)
 
 
-def write_final(checkpoint: GroupCheckpoint, note: Note, state: State, result: Result, is_changed: bool) -> None:
+def write_final(
+    checkpoint: GroupCheckpoint, note: SyncHeader, state: State, result: CycleResult, is_changed: bool
+) -> None:
     """The cycle of the note is the progress, so this file counts before an ordinary one of the last exchange."""
-    final = Checkpoint(state, result, repeat(note, 1), is_changed=is_changed or None)
+    final = FixedCheckpoint(state, result, repeat(note, 1), is_changed=is_changed or None)
     checkpoint.write_final(note.cycle, final.to_dict())
 
 
-def _read_newest(checkpoint: GroupCheckpoint) -> tuple[int, Checkpoint | None]:
+def _read_newest(checkpoint: GroupCheckpoint) -> tuple[int, FixedCheckpoint | None]:
     """Returns it with its cycle."""
     progress, stored = checkpoint.newest() or (0, None)
-    found = Checkpoint.from_dict(loading.mark(stored)) if stored else None
+    found = FixedCheckpoint.from_dict(loading.mark(stored)) if stored else None
     return progress - bool(found and found.end), found
 
 
-def take_final(checkpoint: GroupCheckpoint, store: Store, last: Notes, rank: int, world: int) -> Trail | None:
+def take_final(checkpoint: GroupCheckpoint, store: Journal, last: SyncHeaders, rank: int, world: int) -> Trail | None:
     """Gives this rank the files of one that has finished, if the checkpoint has the final model. last: the last notes."""
     cycle, found = _read_newest(checkpoint)
     if not found or not found.end:
@@ -126,7 +128,7 @@ def tell_skipped(rank: int, batches: int) -> None:
         )
 
 
-def adopt(store: Store, cycle: int, state: State, result: Result, rank: int | None) -> Trail:
+def adopt(store: Journal, cycle: int, state: State, result: CycleResult, rank: int | None) -> Trail:
     """Replaces the files of this rank by a state from elsewhere. rank: this one, if the state is that of another."""
     if rank is not None:
         reseed(state, rank + cycle)
@@ -138,13 +140,13 @@ def adopt(store: Store, cycle: int, state: State, result: Result, rank: int | No
     return Trail(cycle, cycle, 0.0)
 
 
-def adopt_first_release(store: Store, group: Group, wishes: Wishes) -> None:
+def adopt_first_release(store: Journal, group: Group, wishes: Overrides) -> None:
     """Turns the snapshot of a training of release 0.1.0 into the files of this rank, unless the rank has files."""
     found = first_release.read(group) if group.attempt and not store.has_snapshot else None
     if not found:
         return
     snapshot = Snapshot.from_dict(found.state)
-    result = Result()
+    result = CycleResult()
     if group.world_size > 1:
         every, overlap = snapshot.pace or (wishes.every or STEADY_STEPS, wishes.overlap or 0)
         choice = Choice(
@@ -155,7 +157,7 @@ def adopt_first_release(store: Store, group: Group, wishes: Wishes) -> None:
         )
         snapshot.pace = continue_pace(choice, snapshot.steps if snapshot.batches is None else snapshot.batches)
         snapshot.division = snapshot.division or (found.seed, False, 0)
-        result = Result(found.base, found.buffers, momentum=found.momentum if found.cycle else None)
+        result = CycleResult(found.base, found.buffers, momentum=found.momentum if found.cycle else None)
     adopt(store, found.cycle, snapshot.to_dict(), result, None)
     log.info("rank %d has converted its state of release 0.1.0", group.rank)
 
@@ -175,7 +177,7 @@ def _drop_unmerged_of_all(state: State, tensors: Tensors) -> None:
 
 
 def write_last(
-    checkpoint: GroupCheckpoint, store: Store, tensors: Tensors, cycle: int = 0, result: Result | None = None
+    checkpoint: GroupCheckpoint, store: Journal, tensors: Tensors, cycle: int = 0, result: CycleResult | None = None
 ) -> None:
     """The rank ends. Writes the newest result, which is this one or that in the log, with the newest snapshot.
     That snapshot may be older."""
@@ -191,22 +193,22 @@ def write_last(
     if cycle > trail.first:
         _drop_unmerged_of_all(state, tensors)
     if result.size == count_elements(tensors.trained):  # otherwise parameters are joining
-        checkpoint.write(cycle, Checkpoint(state, result).to_dict())
+        checkpoint.write(cycle, FixedCheckpoint(state, result).to_dict())
 
 
-def write_own_model(checkpoint: GroupCheckpoint, store: Store, tensors: Tensors, cycle: int, batches: int) -> None:
+def write_own_model(checkpoint: GroupCheckpoint, store: Journal, tensors: Tensors, cycle: int, batches: int) -> None:
     """A single rank ends. Writes its model, which has so many batches, with the newest snapshot. That may be older."""
     store.settle()
     if not (trail := store.find_trail()):
         return
-    found = Checkpoint(dict(store.read_snapshot(trail.first)), Result(), at_exit=True)
+    found = FixedCheckpoint(dict(store.read_snapshot(trail.first)), CycleResult(), at_exit=True)
     snapshot = Snapshot.from_dict(found.state)
     if batches > (snapshot.batches or 0) + snapshot.since:
         found.model, found.batches = {name: tensor.detach() for name, tensor in tensors.own.items()}, batches
     checkpoint.write(max(cycle, 1), found.to_dict())
 
 
-def _convert(found: Checkpoint, model: ByName, tensors: Tensors, fragments: Fragments | None) -> None:
+def _convert(found: FixedCheckpoint, model: ByName, tensors: Tensors, fragments: Fragments | None) -> None:
     """One rank has its model in its snapshot, and several have it in the base. fragments: None for one rank."""
     for one in list_processes(found.state):
         snapshot = Snapshot.from_dict(one)
@@ -217,10 +219,10 @@ def _convert(found: Checkpoint, model: ByName, tensors: Tensors, fragments: Frag
         one.update(snapshot.to_dict())
     if fragments:
         fragments.fill(model)
-    found.result = Result(fragments.base, fragments.buffers.base) if fragments else Result()
+    found.result = CycleResult(fragments.base, fragments.buffers.base) if fragments else CycleResult()
 
 
-def _keep_frozen(found: Checkpoint, model: ByName, tensors: Tensors) -> None:
+def _keep_frozen(found: FixedCheckpoint, model: ByName, tensors: Tensors) -> None:
     """The trained weights belong to the frozen ones of the former job, which a script may draw at random."""
     former = Snapshot.from_dict(found.state)
     kept = [name for name in former.sums if name in model and name in tensors.frozen and name not in former.given]
@@ -241,7 +243,7 @@ def _keep_frozen(found: Checkpoint, model: ByName, tensors: Tensors) -> None:
 
 def prefer_newer(
     checkpoint: GroupCheckpoint,
-    store: Store,
+    store: Journal,
     trail: Trail | None,
     group: Group,
     tensors: Tensors,
@@ -259,7 +261,7 @@ def prefer_newer(
         snapshot.own = newer_model
         found.state.update(snapshot.to_dict())
     if RESUMED and (model := read_model(checkpoint.path, tensors)) is None:
-        if len((found.result.notes or Notes({})).ranks) != group.world_size * bool(fragments):
+        if len((found.result.notes or SyncHeaders({})).ranks) != group.world_size * bool(fragments):
             raise Refusal(
                 f"the checkpoint of {RESUMED} is of release 0.3.0 or an earlier one: resume it with the ranks that it had"
             )

@@ -10,14 +10,14 @@ from nexus.errors import Invalid
 from nexus.group import Group
 from nexus.torch.core.model import are_close, explain_drift, same_model
 from nexus.torch.core.rank import ending, gather_durable, log, task_path
-from nexus.torch.core.state import REMEDY, Holders
-from nexus.torch.fixed.exchange import Signs
-from nexus.torch.fixed.frozen import Frozen
+from nexus.torch.core.state import REMEDY, TrainState
+from nexus.torch.fixed.exchange import Digest
+from nexus.torch.fixed.frozen import FrozenParameters
 
 _COUNTS = f"If the loop depends on a count or an object that a restarted rank loses, use run.steps, or {REMEDY}"
 
 
-def compare_models(group: Group, models: Sequence[torch.nn.Module], frozen: Frozen) -> None:
+def compare_models(group: Group, models: Sequence[torch.nn.Module], frozen: FrozenParameters) -> None:
     """Raises :class:`Invalid` on all ranks if their models differ. Gives them the frozen parameters of rank 0."""
     rows = gather_durable(group, "models", [frozen.checksum, *map(same_model.checksum, models)])
     _, *layouts = zip(*rows)
@@ -27,10 +27,10 @@ def compare_models(group: Group, models: Sequence[torch.nn.Module], frozen: Froz
     frozen.equalize()
 
 
-class Checks:
+class ConsistencyChecks:
     """same_rates: the ranks had equal learning rates in the last exchange."""
 
-    def __init__(self, group: Group, holders: Holders):
+    def __init__(self, group: Group, holders: TrainState):
         self._group, self._holders = group, holders
         self.same_rates = self._expects_same = False  # the second: and this rank was restarted since then
         self._sent_rates = 0
@@ -38,11 +38,11 @@ class Checks:
     def restore(self, same_rates: bool) -> None:
         self.same_rates = self._expects_same = same_rates
 
-    def make_signs(self, finished: bool, weights: int) -> Signs:
+    def make_signs(self, finished: bool, weights: int) -> Digest:
         self._sent_rates = self._holders.checksum_of_rates % 64
-        return Signs(finished, self._sent_rates, weights)
+        return Digest(finished, self._sent_rates, weights)
 
-    def check_exchange(self, signs: dict[int, Signs]) -> None:
+    def check_exchange(self, signs: dict[int, Digest]) -> None:
         rank, ended = self._group.rank, [rank for rank, one in signs.items() if one.finished]
         if ended:
             if rank not in ended:
@@ -64,7 +64,7 @@ class Checks:
                 self._group, f"rank {rank} was restarted, and now has another learning rate than the others. {_COUNTS}"
             )
 
-    def require_ended(self, signs: dict[int, Signs], steps: int) -> None:
+    def require_ended(self, signs: dict[int, Digest], steps: int) -> None:
         """The script may have given up because of a passing fault. If it ends at the same step again, it has not."""
         for other in (rank for rank, one in signs.items() if not one.finished):
             text = (
@@ -78,7 +78,7 @@ class Checks:
             raise ending.Refusal(text) if is_repeated else Invalid(text)
 
     def check_end(
-        self, signs: list[Signs], is_same: bool, changed: list[str], changed_frozen: list[str], may_differ: bool
+        self, signs: list[Digest], is_same: bool, changed: list[str], changed_frozen: list[str], may_differ: bool
     ) -> None:
         """is_same: all ranks have the same parameters. changed, changed_frozen: those that the script of this one has changed."""
         rank, loaded = self._group.rank, {one.weights for one in signs}

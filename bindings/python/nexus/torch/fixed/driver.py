@@ -12,14 +12,14 @@ import torch
 from nexus.errors import Invalid, Unavailable
 from nexus.group import Group
 from nexus.torch.core import driver, start
-from nexus.torch.core.data import Data, Position, Share, Stream, resize_data
+from nexus.torch.core.data import DividedData, Position, Share, Stream, resize_data
 from nexus.torch.core.model import ByName, shards
 from nexus.torch.core.rank import RELEASE_0_4, RESUMED, activity, ending, log, replica, task_path
 from nexus.torch.core.state import (
-    Holders,
     SavedData,
     Snapshot,
     State,
+    TrainState,
     generators,
     schedules,
     tell_restored,
@@ -27,15 +27,15 @@ from nexus.torch.core.state import (
 )
 from nexus.torch.core.state.revision import tell_of_early_end
 from nexus.torch.core.state.schedules import Resizing
-from nexus.torch.core.state.snapshots import Schedule, Settings
-from nexus.torch.fixed.learner import Learner
-from nexus.torch.fixed.pace import resize_pace
+from nexus.torch.core.state.snapshots import SavedSchedule, Settings
+from nexus.torch.fixed.interval import resize_pace
+from nexus.torch.fixed.learner import FixedLearner
 
 
-class Loop(driver.Loop):
+class FixedLoop(driver.Loop):
     """A loop in a fixed job also knows its position in the data."""
 
-    _driver: Driver
+    _driver: FixedDriver
     has_passes = True  # it may test the model or make schedulers after each merge
 
     @property
@@ -58,20 +58,22 @@ class Loop(driver.Loop):
         """The script needs its restored state now, although its loop has not begun."""
 
 
-class Driver(driver.JobDriver):
+class FixedDriver(driver.JobDriver):
     """saved: the state to which a restarted rank returns; None once it is there."""
 
-    loop: Loop
-    _learner: Learner  # these two from ``attach`` on
-    _data: Data
+    loop: FixedLoop
+    _learner: FixedLearner  # these two from ``attach`` on
+    _data: DividedData
 
-    def __init__(self, group: Group, options: start.Options, holders: Holders, make_loop: Callable[[Driver], Loop]):
+    def __init__(
+        self, group: Group, options: start.Options, holders: TrainState, make_loop: Callable[[FixedDriver], FixedLoop]
+    ):
         ending.check_group(group)
         self.saved: Snapshot | None = None
         self._has_stepped = self._accumulates = False  # the present batch has a step; the last one had none
         self._has_paused = True  # since a merge, the script may have done other things than steps
         self._has_saved, self._width = False, group.world_size * replica.size
-        self._former: Schedule | None = None  # of a job of another size, until ``saved`` is converted
+        self._former: SavedSchedule | None = None  # of a job of another size, until ``saved`` is converted
         self._given = 0, 0  # the batches of the open pass, in that job and in this one
         self._counts: list[int] | None = None  # then: the steps of the schedulers in this job
         self._scale = 1.0  # and its steps for each former one
@@ -79,7 +81,7 @@ class Driver(driver.JobDriver):
         super().__init__(group, options, holders, make_loop)
 
     def _join(self) -> None:
-        learner = self._learner = Learner(self.group, self._options, self.holders, self)
+        learner = self._learner = FixedLearner(self.group, self._options, self.holders, self)
         saved = learner.join()
         data: SavedData | None = saved
         if saved and learner.exchange.version and self.revision.is_former(saved.settings):
@@ -94,7 +96,7 @@ class Driver(driver.JobDriver):
                     {},
                     (0, 0) if before.ended else (before.given, after.given),
                 )
-        self._data = Data(
+        self._data = DividedData(
             self.group,
             saved.division[0] if saved and saved.division else learner.exchange.seed,
             data,

@@ -14,7 +14,7 @@ from nexus.torch.core.state import State
 
 
 @dataclass
-class Signs:
+class Digest:
     """What the ranks compare in an exchange."""
 
     finished: bool  # the script has ended
@@ -28,7 +28,7 @@ class Signs:
 class Cycle:
     """What a rank has done since the last exchange began."""
 
-    signs: Signs
+    signs: Digest
     batches: int
     is_set: bool  # the script has set the weights, so the result must be the plain mean
     is_closing: bool  # the rank waits for the result, and the script then needs the common model
@@ -80,7 +80,7 @@ class Clock:
 
 
 #: Gets the signs of the ranks that are not lost, by rank. It may raise an error.
-Check = Callable[[dict[int, Signs]], None]
+Check = Callable[[dict[int, Digest]], None]
 
 
 #: Those of an exchange. All processes of a rank know them, and only the leader has the exchange itself.
@@ -196,7 +196,7 @@ class Exchange:
         """Returns the names of the parameters that do not have the common values."""
         return []
 
-    def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State], keeps_weights: bool) -> bool:
+    def meet(self, signs: Digest, changed: bool, check: Check, read: Callable[[], State], keeps_weights: bool) -> bool:
         """Waits until the scripts of all ranks have ended. Returns whether they have the same parameters. changed:
         the model does not have the common ones. keeps_weights: the model's weights are the final ones."""
         raise NotImplementedError

@@ -10,10 +10,10 @@ from nexus.group import Group
 from nexus.torch.core.exchange import Fragments
 from nexus.torch.core.model import SEED, Tensors, name_some
 from nexus.torch.core.rank import gather_durable, log, replica
-from nexus.torch.core.state import Snapshot, Untrained
+from nexus.torch.core.state import Snapshot, UntrainedState
 
 
-class Frozen:
+class FrozenParameters:
     """checksum, sums: of all and of each, as the script has made them. level: of those that must be exchanged."""
 
     def __init__(self, group: Group, tensors: Tensors):
@@ -40,7 +40,7 @@ class Frozen:
         if not group.rank:
             log.info("all ranks have got the frozen %s of rank 0", name_some(self.given))
 
-    def keep(self, untrained: Untrained, saved: Snapshot | None) -> None:
+    def keep(self, untrained: UntrainedState, saved: Snapshot | None) -> None:
         """A restarted script may have made other values than those with which the rank has trained."""
         self.given = saved.given if saved else replica.lead("the given parameters", lambda: self.given)
         saved = saved or Snapshot()

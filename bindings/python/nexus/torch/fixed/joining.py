@@ -24,16 +24,16 @@ import torch
 from nexus.errors import Corrupt
 from nexus.group import Group
 from nexus.torch.core import start
-from nexus.torch.core.exchange import Fragment, Push, Rule, first_model
+from nexus.torch.core.exchange import Fragment, MergeRule, Push, first_model
 from nexus.torch.core.model import Tensors
 from nexus.torch.core.rank import Refusal, log, patience_s
 from nexus.torch.core.rank.hello import Feature
 from nexus.torch.core.state import GroupCheckpoint, loading
 from nexus.torch.fixed import checkpoints, handover
-from nexus.torch.fixed.base import Base
-from nexus.torch.fixed.notes import Board, Kind, Note, Notes
-from nexus.torch.fixed.store import Mark, Result, Store, Trail
-from nexus.torch.fixed.window import Timing, Window
+from nexus.torch.fixed.base import BaseParameters
+from nexus.torch.fixed.journal import CycleResult, Journal, Mark, Trail
+from nexus.torch.fixed.sync_header import HeaderTable, RankStatus, SyncHeader, SyncHeaders
+from nexus.torch.fixed.transfer import Timing, Transfer
 
 _RESTORES_MAX = 3
 #: If an uplink needs longer for a rank's share of the first model, the ranks train while it travels.
@@ -41,22 +41,22 @@ _SLOW_SHARE_S = 1.0
 
 
 @dataclass
-class Place:
+class StartingPoint:
     """trail: from which the rank continues; None: the training begins. notes: the last ones of the group."""
 
     trail: Trail | None
-    notes: Notes
+    notes: SyncHeaders
 
 
 class Joining:
     def __init__(
         self,
         group: Group,
-        board: Board,
-        base: Base,
-        store: Store,
+        board: HeaderTable,
+        base: BaseParameters,
+        store: Journal,
         checkpoint: GroupCheckpoint,
-        codec: Callable[[Notes], str],
+        codec: Callable[[SyncHeaders], str],
         tensors: Tensors,
     ):
         self._group, self._rank, self._codec, self._tensors = group, group.rank, codec, tensors
@@ -68,39 +68,39 @@ class Joining:
         self._momentum: torch.Tensor | None = None  # of the checkpoint that this rank offers
         self._is_cut_off = False  # an earlier attempt may have sent the note of a cycle, but not all fragments
 
-    def find_place(self, compare_models: Callable[[], None]) -> Place:
+    def find_place(self, compare_models: Callable[[], None]) -> StartingPoint:
         if place := self._find_end():
             return place
         notes = self._board.read()
         if notes.is_cycle:
             self._has_base = self._base.read(notes)
             if self._has_base and self._can_follow(notes):
-                return Place(self._trail, notes)
+                return StartingPoint(self._trail, notes)
             if notes.is_end:
                 return self._take_final(notes)
             self._is_cut_off = self._rank not in notes.training or len(self._base.merged) < len(self._base.travelling)
             if self._has_base:
                 self._sit_out(notes, self._base.merged)
         while True:
-            if notes.having(Kind.OFFER) and self._restore(notes, compare_models):
-                return Place(self._trail, notes)
+            if notes.having(RankStatus.OFFER) and self._restore(notes, compare_models):
+                return StartingPoint(self._trail, notes)
             notes = self._board.say(self._offer(notes) if notes.lost and not notes.is_cycle else self._lost())
             if notes.is_end or len(notes.ranks) < self._group.world_size and not notes.is_cycle:
                 return self._take_final(notes)
             if notes.is_cycle and self._get_state(notes):
-                return Place(self._trail, notes)
+                return StartingPoint(self._trail, notes)
 
     # ---- after the end -----------------------------------------------------------------------------------
 
-    def _find_end(self) -> Place | None:
+    def _find_end(self) -> StartingPoint | None:
         """Returns the place if the files of this rank reach the end. It then needs nobody else."""
         end = self._store.recall("end").notes
         if not self._trail or not end or self._trail.last + 1 != end.first.cycle:
             return None
         self._base.load(self._store.read_result(self._trail.last))
-        return Place(self._trail, end)
+        return StartingPoint(self._trail, end)
 
-    def _take_final(self, notes: Notes) -> Place:
+    def _take_final(self, notes: SyncHeaders) -> StartingPoint:
         self._trail = checkpoints.take_final(self._checkpoint, self._store, notes, self._rank, self._group.world_size)
         if place := self._find_end():
             return place
@@ -112,7 +112,7 @@ class Joining:
 
     # ---- following ---------------------------------------------------------------------------------------
 
-    def _can_follow(self, notes: Notes) -> bool:
+    def _can_follow(self, notes: SyncHeaders) -> bool:
         trail = self._trail
         if not trail or self._store.recall("generation").number != notes.first.generation:
             return False
@@ -130,25 +130,27 @@ class Joining:
             return False
         return True
 
-    def _fits(self, last: torch.Tensor, notes: Notes) -> bool:
+    def _fits(self, last: torch.Tensor, notes: SyncHeaders) -> bool:
         """Frozen parameters may have joined since the last result. In that cycle, reading also creates lost fragments."""
         base = self._base.fragments.base
         return torch.equal(last, base) if notes.first.grows else len(last) == len(base)
 
     # ---- lost among others -------------------------------------------------------------------------------
 
-    def _lost(self) -> Note:
-        return Note(Kind.LOST, has_state=bool(self._trail))
+    def _lost(self) -> SyncHeader:
+        return SyncHeader(RankStatus.LOST, has_state=bool(self._trail))
 
-    def _sit_out(self, notes: Notes, merged: set[Fragment]) -> None:
+    def _sit_out(self, notes: SyncHeaders, merged: set[Fragment]) -> None:
         if notes.training:
-            window = Window(self._base, self._rank, Timing(), self._codec, notes, lambda _: None, merged, is_lost=True)
+            window = Transfer(
+                self._base, self._rank, Timing(), self._codec, notes, lambda _: None, merged, is_lost=True
+            )
             window.advance(0, True, False)
         self._base.version = notes.first.version + bool(notes.training)
         if notes.leader == self._rank:  # lost ranks wait for the state of its earlier attempt
             handover.send(None, self._rank, notes.lost, notes.first.cycle)
 
-    def _get_state(self, notes: Notes) -> bool:
+    def _get_state(self, notes: SyncHeaders) -> bool:
         if not self._has_base or notes.first.grows:
             self._has_base = self._base.read(notes)
             if not self._has_base:
@@ -176,14 +178,14 @@ class Joining:
 
     # ---- all are lost ------------------------------------------------------------------------------------
 
-    def _offer(self, lost: Notes) -> Note:
+    def _offer(self, lost: SyncHeaders) -> SyncHeader:
         if not self._rank or not any(note.has_state for note in lost.ranks.values()):
             self._trail, self._momentum = checkpoints.prefer_newer(
                 self._checkpoint, self._store, self._trail, self._group, self._tensors, self._base.fragments
             )
         is_first, layout = not self._group.attempt and not self._restores, self._base.layout
-        note = Note(
-            Kind.OFFER,
+        note = SyncHeader(
+            RankStatus.OFFER,
             generation=0 if is_first else int.from_bytes(os.urandom(4), "little"),
             seed=start.draw_order_seed(),
             checksum=layout.checksum,
@@ -201,7 +203,7 @@ class Joining:
             has_momentum=has_momentum,
         )
 
-    def _describe_first_model(self, offer: Note) -> Note:
+    def _describe_first_model(self, offer: SyncHeader) -> SyncHeader:
         if not self._offers_blocks or not first_model.is_worth_comparing(self._base.travelling):
             return offer
         size = 4 * len(self._base.fragments.base)
@@ -210,7 +212,7 @@ class Joining:
         is_slow = rate * _SLOW_SHARE_S < size / self._group.world_size
         return offer._replace(first_model=first_model.checksum(self._base.travelling), is_slow=is_slow)
 
-    def _find_momentum(self, result: Result | None) -> torch.Tensor | None:
+    def _find_momentum(self, result: CycleResult | None) -> torch.Tensor | None:
         """Returns the outer momentum that belongs to the last result of this rank."""
         return result.momentum if result and self._momentum is None else self._momentum
 
@@ -221,7 +223,7 @@ class Joining:
         self._has_base = False
         return self._base.checksum()
 
-    def _restore(self, notes: Notes, compare_models: Callable[[], None]) -> bool:
+    def _restore(self, notes: SyncHeaders, compare_models: Callable[[], None]) -> bool:
         """Gives the aggregators the newest offer. Returns whether this rank has that state."""
         self._restores += 1
         if (donor := notes.donor) is None:
@@ -252,7 +254,7 @@ class Joining:
             self._store.remember("generation", Mark(self._base.generation))
         return self._has_base and follows
 
-    def _begin(self, notes: Notes, compare_models: Callable[[], None]) -> None:
+    def _begin(self, notes: SyncHeaders, compare_models: Callable[[], None]) -> None:
         compare_models()
         self._base.release()
         self._base.set_level(0)
@@ -271,7 +273,7 @@ class Joining:
         self._store.clear()
         self._store.remember("generation", Mark(self._base.generation))
 
-    def _may_defer(self, offers: Notes) -> bool:
+    def _may_defer(self, offers: SyncHeaders) -> bool:
         """Returns whether all ranks have the same first model, and a link would need long for it."""
         models = {(note.first_model, note.checksum) for note in offers.ranks.values()}
         said = offers.ranks[self._rank].first_model
@@ -284,7 +286,7 @@ class Joining:
             )
         return True
 
-    def _add_to_zeros(self, generation: int, donor: int, result: Result | None) -> dict[Fragment, int]:
+    def _add_to_zeros(self, generation: int, donor: int, result: CycleResult | None) -> dict[Fragment, int]:
         """Beside ranks of 0.4.0, new parameters are those of rank 0. So another donor adds its result to zeros, which
         changes no bit. Returns the versions that the fragments had."""
         base, fragments = self._base, self._base.fragments
@@ -294,13 +296,13 @@ class Joining:
         versions = base.create(generation, None)
         for fragment in [one for one, version in versions.items() if version == 0] if donor else ():
             sent = fragments.lend(fragment).copy_(base.select(result, fragment) if result else fragment.base)
-            base.send(push := Push(fragments, fragment, lambda _: None, sent), Rule(), float(donor == self._rank))
+            base.send(push := Push(fragments, fragment, lambda _: None, sent), MergeRule(), float(donor == self._rank))
             push.wait()
             fragments.release(fragment, sent)
         base.version = 1 if donor else 0
         return versions
 
-    def _give_momentum(self, versions: dict[Fragment, int], donor: int, result: Result | None) -> None:
+    def _give_momentum(self, versions: dict[Fragment, int], donor: int, result: CycleResult | None) -> None:
         for fragment in [one for one, version in versions.items() if version <= self._base.version]:
             self._base.give_momentum(fragment, self._find_momentum(result), float(donor == self._rank))
         self._base.version += 1

@@ -9,25 +9,34 @@ from typing import Protocol
 
 from nexus.group import Group
 from nexus.torch.core.exchange import advice, copies, count_elements
-from nexus.torch.core.model import UNDONE, ByName, Tensors, Undoing, Watch, sketch
+from nexus.torch.core.model import UNDONE, ByName, Tensors, Undoing, WeightWatch, sketch
 from nexus.torch.core.model.last_step import LastStep
 from nexus.torch.core.rank import RELEASE_0_4, Refusal, job_ends, log, replica, task_path
 from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.start import Options
-from nexus.torch.core.state import Holders, JointState, Snapshot, State, is_power_of_two, last_step, loading, select_own
-from nexus.torch.fixed.alone import Alone
+from nexus.torch.core.state import (
+    JointState,
+    Snapshot,
+    State,
+    TrainState,
+    is_power_of_two,
+    last_step,
+    loading,
+    select_own,
+)
+from nexus.torch.fixed.alone import SingleRankExchange
 from nexus.torch.fixed.checkpoints import adopt_first_release
-from nexus.torch.fixed.checks import Checks, compare_models
-from nexus.torch.fixed.exchange import ATTRIBUTES, Cycle, Exchange, Signs
-from nexus.torch.fixed.frozen import Frozen
-from nexus.torch.fixed.store import Store
-from nexus.torch.fixed.streaming import Streaming
+from nexus.torch.fixed.checks import ConsistencyChecks, compare_models
+from nexus.torch.fixed.exchange import ATTRIBUTES, Cycle, Digest, Exchange
+from nexus.torch.fixed.frozen import FrozenParameters
+from nexus.torch.fixed.journal import Journal
+from nexus.torch.fixed.streaming import StreamingExchange
 
 #: When the job is stopped, the ranks train on for at most so long, to reach the next exchange.
 _LAST_EXCHANGE_S = 3.0
 
 
-class Owner(Protocol):
+class FixedLearnerOwner(Protocol):
     """What a learner needs of its driver."""
 
     @property
@@ -56,18 +65,18 @@ class Owner(Protocol):
 
 
 def _make_exchange(group: Group, tensors: Tensors, options: Options) -> Exchange:
-    store, wishes = Store(task_path(group, "state"), group.rank), options.find_wishes(group)
+    store, wishes = Journal(task_path(group, "state"), group.rank), options.find_wishes(group)
     adopt_first_release(store, group, wishes)
     if group.world_size == 1:
-        return Alone(group, store, tensors, wishes)
-    return Streaming(group, store, tensors, wishes)
+        return SingleRankExchange(group, store, tensors, wishes)
+    return StreamingExchange(group, store, tensors, wishes)
 
 
-class Learner:
+class FixedLearner:
     """The model of a rank, and its exchanges. Batches decide about these, because their number is equal on all ranks. That of
     the steps is not: a GradScaler skips some."""
 
-    def __init__(self, group: Group, options: Options, holders: Holders, owner: Owner):
+    def __init__(self, group: Group, options: Options, holders: TrainState, owner: FixedLearnerOwner):
         self._group, self._holders, self._owner = group, holders, owner
         self._tensors = Tensors.find(holders.models, group.world_size, options.buffers == "mean", holders.optimizers)
         copies.follow(self._tensors)
@@ -78,8 +87,8 @@ class Learner:
             ATTRIBUTES,
             ("resume", "find", "save_last"),
         )
-        self._frozen, self._checks = Frozen(group, self._tensors), Checks(group, holders)
-        self._watch, self._undoing = Watch(holders.models, self._tensors.trained), Undoing(self._tensors.trained)
+        self._frozen, self._checks = FrozenParameters(group, self._tensors), ConsistencyChecks(group, holders)
+        self._watch, self._undoing = WeightWatch(holders.models, self._tensors.trained), Undoing(self._tensors.trained)
         self._last_step = LastStep(self._tensors.learned) if group.world_size == replica.size == 1 else None
         self._release = RELEASE_0_4  # as in a Snapshot
         self.batches = self.since = 0  # before the last exchange, and since it began
@@ -356,9 +365,9 @@ class Learner:
     def meet(self, is_in_batch: bool, may_differ: bool) -> None:
         """Waits until the scripts of all ranks have ended, and compares the models. may_differ: a trainer may have
         given each rank weights of its own since the last exchange."""
-        said: list[Signs] = []
+        said: list[Digest] = []
 
-        def check(signs: dict[int, Signs]) -> None:
+        def check(signs: dict[int, Digest]) -> None:
             self._checks.require_ended(signs, self._owner.steps)
             said[:] = signs.values()
 

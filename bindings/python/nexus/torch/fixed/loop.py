@@ -8,12 +8,12 @@ from typing import Any
 
 from nexus.errors import Invalid
 from nexus.torch.core import start
-from nexus.torch.core.data import Passes, Position, division, loaders
-from nexus.torch.core.driver import Epochs as EpochsAlone
+from nexus.torch.core.data import EpochIterator, Position, division, loaders
+from nexus.torch.core.driver import EpochLoop
 from nexus.torch.core.model import read_gradients
 from nexus.torch.core.rank import replica
 from nexus.torch.core.state import Snapshot, State
-from nexus.torch.fixed.driver import Driver, Loop
+from nexus.torch.fixed.driver import FixedDriver, FixedLoop
 
 #: The keys of a position that are fields of a snapshot.
 _FIELDS = ("trainer", "callbacks", "loop", "objects")
@@ -21,7 +21,7 @@ _FIELDS = ("trainer", "callbacks", "loop", "objects")
 _ONCE = ("resumed", "reopened")
 
 
-class Framework(Loop):
+class FrameworkLoop(FixedLoop):
     """It returns to its position itself."""
 
     _read: Callable[[], State] | None = None
@@ -64,12 +64,12 @@ class Framework(Loop):
         self._has_ended = True
 
 
-class Epochs(Loop, EpochsAlone):
+class FixedEpochLoop(FixedLoop, EpochLoop):
     """The state is saved only where it can begin: before an epoch, and before a batch."""
 
-    def __init__(self, driver: Driver):
+    def __init__(self, driver: FixedDriver):
         super().__init__(driver)
-        self._passes = Passes()
+        self._passes = EpochIterator()
         self._passes.position.ended = True
         self._target: Position | None = None  # in the middle of a pass
         self._is_reopened = False  # that is the last one of a former job that has finished

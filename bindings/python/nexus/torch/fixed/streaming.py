@@ -17,13 +17,13 @@ import torch
 from nexus.errors import Corrupt, Deadline
 from nexus.group import BASE_BLOCK, Group
 from nexus.torch.core.exchange import (
-    Common,
+    BufferLayout,
+    CommonValues,
     Fragment,
-    Layout,
     LinkWatch,
-    Situation,
-    Unsent,
-    Wishes,
+    Measurements,
+    Overrides,
+    UnsentUpdate,
     advice,
     count_elements,
     final_weights,
@@ -34,13 +34,13 @@ from nexus.torch.core.rank import Refusal, job_ends, log, meet
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import Parts, Snapshot, State, loading, write_state
 from nexus.torch.fixed import checkpoints, handover
-from nexus.torch.fixed.base import Base, checksum
-from nexus.torch.fixed.exchange import Check, Clock, Cycle, Exchange, Signs
+from nexus.torch.fixed.base import BaseParameters, checksum
+from nexus.torch.fixed.exchange import Check, Clock, Cycle, Digest, Exchange
+from nexus.torch.fixed.interval import SyncInterval
 from nexus.torch.fixed.joining import Joining
-from nexus.torch.fixed.notes import Board, Kind, Note, Notes
-from nexus.torch.fixed.pace import Pace
-from nexus.torch.fixed.store import Mark, Result, Store
-from nexus.torch.fixed.window import Timing, Window
+from nexus.torch.fixed.journal import CycleResult, Journal, Mark
+from nexus.torch.fixed.sync_header import HeaderTable, RankStatus, SyncHeader, SyncHeaders
+from nexus.torch.fixed.transfer import Timing, Transfer
 
 #: The short cycles at the start of a training get no log. They follow measured times, so no bits are promised.
 _LOGGED_STEPS_MIN = 4
@@ -49,7 +49,7 @@ _TIMED_STEPS = 2
 _QUICK_COPY_S = 5.0  # GROUP_QUICK_MS of actors/chunks/worker/group_plan.h
 
 
-def _check(notes: Notes, check: Check) -> None:
+def _check(notes: SyncHeaders, check: Check) -> None:
     check(notes.signs)
     if len({(note.level, note.grows) for note in notes.training.values()}) > 1:
         raise Refusal(
@@ -57,32 +57,32 @@ def _check(notes: Notes, check: Check) -> None:
         )
 
 
-class Streaming(Exchange):
-    _pace: Pace
+class StreamingExchange(Exchange):
+    _pace: SyncInterval
 
-    def __init__(self, group: Group, store: Store, tensors: Tensors, wishes: Wishes):
+    def __init__(self, group: Group, store: Journal, tensors: Tensors, wishes: Overrides):
         self._group, self._store, self._wishes = group, store, wishes
         self._cores = len(os.sched_getaffinity(0))
         group.announce_model(count_elements(tensors.trained), merges=True)
         if wishes.every is not None and wishes.codec not in ("auto", "none"):
             group.pin_aggregators()  # a push to the rank's own worker is not encoded, so a move would change bits
-        self._board = Board(group, meet(group))
+        self._board = HeaderTable(group, meet(group))
         is_fine = wishes.leave_cycle_open and self._board.common.release >= RELEASE_0_5
         # With this grain, a fragment has as many chunks for each aggregator if each rank has one beside it.
-        self._base = Base(group, Layout(tensors, BASE_BLOCK * group.world_size if is_fine else 0))
+        self._base = BaseParameters(group, BufferLayout(tensors, BASE_BLOCK * group.world_size if is_fine else 0))
         self._fragments = self._base.fragments
         self._checkpoint, self._tensors = checkpoints.open_checkpoint(group, tensors, self._find_parts), tensors
-        self._pace, self._clock = Pace(wishes, self._describe_model, self._board.common.release), Clock()
-        self._situation: Situation | None = None  # of rank 0, when its last exchange began
+        self._pace, self._clock = SyncInterval(wishes, self._describe_model, self._board.common.release), Clock()
+        self._situation: Measurements | None = None  # of rank 0, when its last exchange began
         self._watch = LinkWatch(wishes, lambda: self._situation)
         self.seed = 0
         self._logged = 0  # the last cycle that was in the log when this rank joined
-        self._ahead: Notes | None = None  # of the cycle after it, if the group has begun that
-        self._replayed: Result | None = None  # the result of this version, while the base may have later ones
-        self._window: Window | None = None
-        self._unsent: Unsent | None = None
+        self._ahead: SyncHeaders | None = None  # of the cycle after it, if the group has begun that
+        self._replayed: CycleResult | None = None  # the result of this version, while the base may have later ones
+        self._window: Transfer | None = None
+        self._unsent: UnsentUpdate | None = None
         self._cycle: Cycle | None = None  # the last one that has begun
-        self._check_notes: Callable[[Notes], None] = lambda _: None  # of that cycle
+        self._check_notes: Callable[[SyncHeaders], None] = lambda _: None  # of that cycle
         self._delay = 0  # its window opens after so many batches
         self._has_spoken = True  # False: this rank sends its note after the delay
         self._notes = self._board.last  # of this version
@@ -137,8 +137,8 @@ class Streaming(Exchange):
 
     # ---- exchanges -------------------------------------------------------------------------------------
 
-    def _note(self, kind: Kind, signs: Signs, **fields: Any) -> Note:
-        return Note(
+    def _note(self, kind: RankStatus, signs: Digest, **fields: Any) -> SyncHeader:
+        return SyncHeader(
             kind,
             rates=signs.rates,
             weights=signs.weights,
@@ -150,7 +150,7 @@ class Streaming(Exchange):
             **fields,
         )
 
-    def _find_repeated(self) -> tuple[Notes | None, Result | None]:
+    def _find_repeated(self) -> tuple[SyncHeaders | None, CycleResult | None]:
         """Returns the notes of the next cycle if this rank has taken part in it before, and its result if the log has
         that."""
         if self.version < self._logged:
@@ -170,7 +170,9 @@ class Streaming(Exchange):
             return False
         self._clock.keep()
         try:
-            self._unsent = Unsent([Common(self._fragments, one, self._find_base(one)) for one in self._base.travelling])
+            self._unsent = UnsentUpdate(
+                [CommonValues(self._fragments, one, self._find_base(one)) for one in self._base.travelling]
+            )
         except OSError as error:  # the other ranks make no exchange here
             log.warning(
                 "rank %d gives up its last %d batches, because it cannot keep them on its disk: %s",
@@ -188,12 +190,12 @@ class Streaming(Exchange):
             self._unsent.give_back()
         self._unsent = None
 
-    def _describe_model(self) -> Situation:
-        return Situation(
+    def _describe_model(self) -> Measurements:
+        return Measurements(
             self._group.world_size, len(self._fragments.base), len(self._fragments.trained), cores=self._cores
         )
 
-    def _count_delay(self, situation: Situation) -> int:
+    def _count_delay(self, situation: Measurements) -> int:
         """Returns the batches that this rank trains while the notes travel, and its share of the first model."""
         if not policy.choose(self._wishes, situation).overlap:
             return 0
@@ -210,7 +212,7 @@ class Streaming(Exchange):
         )
         return self._base.owes_first_model or not self.version and self._count_delay(situation) > 0
 
-    def _describe_cycle(self, cycle: Cycle, step_seconds: float, delay: int = 0) -> Note:
+    def _describe_cycle(self, cycle: Cycle, step_seconds: float, delay: int = 0) -> SyncHeader:
         """delay: the batches since the exchange has begun."""
         self._link_rate = self._group.link_rate or self._link_rate
         batches = self._pace.batches + cycle.batches
@@ -230,7 +232,7 @@ class Streaming(Exchange):
         else:
             rate, momentum = self._pace.choose_first_step(replace(situation, steps=0), cycle.batches + delay)
         return self._note(
-            Kind.TRAINING,
+            RankStatus.TRAINING,
             cycle.signs,
             has_time_for_snapshot=self._store.has_time_for_snapshot,
             is_set=cycle.is_set,
@@ -271,7 +273,7 @@ class Streaming(Exchange):
                 self._speak(self._describe_cycle(cycle, step_seconds / cycle.batches))
             self._window = None if self._delay else self._open_window(cycle, notes, result)
 
-    def _speak(self, note: Note) -> None:
+    def _speak(self, note: SyncHeader) -> None:
         """Sends the note. The first model leaves after the first notes, so that the notes do not wait behind it."""
         self._board.start(note)
         self._delay, self._has_spoken = note.delay, True
@@ -279,12 +281,14 @@ class Streaming(Exchange):
             self._delay = self._board.wait().delay
             self._base.give()
 
-    def _open_window(self, cycle: Cycle, notes: Notes | None = None, result: Result | None = None) -> Window:
+    def _open_window(
+        self, cycle: Cycle, notes: SyncHeaders | None = None, result: CycleResult | None = None
+    ) -> Transfer:
         """notes, result: of a cycle that is repeated."""
         timing = Timing() if cycle.is_closing else self._pace.timing
         if self._pace.awaits_notes and not cycle.is_closing:
             timing = self._pace.find_timing(notes or self._board.wait())
-        return Window(
+        return Transfer(
             self._base,
             self._group.rank,
             timing,
@@ -296,7 +300,7 @@ class Streaming(Exchange):
             watch=self._watch,
         )
 
-    def _grow(self, note: Note, level: int, check: Check) -> Notes:
+    def _grow(self, note: SyncHeader, level: int, check: Check) -> SyncHeaders:
         """Lets frozen parameters join. The new generation begins with the model of rank 0, and gets a plain mean."""
         notes = self._board.say(
             note._replace(
@@ -339,7 +343,7 @@ class Streaming(Exchange):
                 log.info("%s", line)
             return True
 
-    def _complete(self, notes: Notes, logged: Result | None) -> None:
+    def _complete(self, notes: SyncHeaders, logged: CycleResult | None) -> None:
         """Ends a cycle. logged: its result, if that is from the log."""
         self.version, self._notes, self._replayed = self.version + 1, notes, logged
         self._counted.update({rank: (note.batches, self._pace.batches) for rank, note in notes.training.items()})
@@ -358,10 +362,10 @@ class Streaming(Exchange):
         elif self._pace.is_fixed or self.every >= _LOGGED_STEPS_MIN:
             self._store.append(self.version, self._result(), 4 * sum(len(part.base) for part in self._fragments))
 
-    def _result(self) -> Result:
+    def _result(self) -> CycleResult:
         return self._base.as_result(self._notes, self._cycle_seconds)
 
-    def _find_parts(self, result: Result) -> Parts:
+    def _find_parts(self, result: CycleResult) -> Parts:
         """Returns nothing for a result of other fragments than the aggregators have now."""
         notes, fragments = result.notes, self._fragments
         if not (notes and notes.is_cycle and notes.first.generation == self._base.generation) or (
@@ -400,9 +404,11 @@ class Streaming(Exchange):
     def wants_state(self) -> bool:
         return self._wants_snapshot or self._wants_checkpoint or self.is_asked
 
-    def _describe(self, read: Callable[[], State]) -> checkpoints.Checkpoint:
+    def _describe(self, read: Callable[[], State]) -> checkpoints.FixedCheckpoint:
         keeps = self._has_momentum and self._notes.is_cycle and self._notes.first.outer_momentum and job_ends()
-        return checkpoints.Checkpoint(read(), self._result(), momentum=self._base.read_momentum() if keeps else None)
+        return checkpoints.FixedCheckpoint(
+            read(), self._result(), momentum=self._base.read_momentum() if keeps else None
+        )
 
     def save(self, read: Callable[[], State], can_continue: bool) -> None:
         with self._clock.paused():
@@ -457,7 +463,7 @@ class Streaming(Exchange):
     def _model_checksum(self) -> int:
         return sum(checksum(values) for _, values in self._fragments.read_each()) % 2**32
 
-    def _write_final(self, note: Note, read: Callable[[], State]) -> None:
+    def _write_final(self, note: SyncHeader, read: Callable[[], State]) -> None:
         if self.version and not self._has_final:
             # The models of earlier epochs would only delay the file, because a slow uplink does not carry them.
             rate = self._link_rate or math.inf
@@ -469,7 +475,7 @@ class Streaming(Exchange):
                 result = replace(result, base=changed[0].parameters, buffers=changed[0].buffers)
             checkpoints.write_final(self._checkpoint, note, state, result, bool(changed))
 
-    def _say_finished(self, note: Note, read: Callable[[], State]) -> Notes:
+    def _say_finished(self, note: SyncHeader, read: Callable[[], State]) -> SyncHeaders:
         """Ranks leave when all have said this. From then on only the checkpoint can help one that moves."""
         if self._group.rank == 0:
             self._write_final(note, read)
@@ -480,7 +486,7 @@ class Streaming(Exchange):
                 self._write_final(note, read)
             raise
 
-    def meet(self, signs: Signs, changed: bool, check: Check, read: Callable[[], State], keeps_weights: bool) -> bool:
+    def meet(self, signs: Digest, changed: bool, check: Check, read: Callable[[], State], keeps_weights: bool) -> bool:
         self._keeps_weights = keeps_weights
         own = self._model_checksum() if changed else checksum(self._fragments.base)
         while True:
@@ -488,7 +494,9 @@ class Streaming(Exchange):
             if not self._store.reaches(self.version) and not self._replayed and not self._notes.is_end:
                 self._store.write_snapshot(self.version, read, self._result())  # soon no other rank can help this one
             notes, result = self._find_repeated()
-            notes = notes or self._say_finished(self._note(Kind.FINISHED, signs, checksum=own).end_with(signs), read)
+            notes = notes or self._say_finished(
+                self._note(RankStatus.FINISHED, signs, checksum=own).end_with(signs), read
+            )
             check(notes.signs)
             self._base.give()  # a rank that restarts reads it
             self._base.settle()

@@ -87,7 +87,7 @@ def resize_data(saved: SavedData) -> SavedData | None:
     return None if saved.division and saved.division[1] or not saved.fingerprints else saved
 
 
-class Data:
+class DividedData:
     """The shares of a rank.
 
     seed: of the order. saved: a result of ``save``; None if the ranks have not compared their data yet.

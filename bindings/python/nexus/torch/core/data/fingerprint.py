@@ -30,7 +30,7 @@ _INDICES_MAX = 1 << 20  # of a split that count
 _OBJECTS_MAX = 256  # in a block of a list
 
 
-class Kind(Enum):
+class DifferenceKind(Enum):
     OTHER = (
         "{one} has other data than {other}{detail}: compare their files, and seed the generators before the data is "
         "made, shuffled or split"
@@ -51,7 +51,7 @@ class Kind(Enum):
 
 
 class Difference(NamedTuple):
-    kind: Kind
+    kind: DifferenceKind
     detail: str = ""
 
     def explain(self, one: str, other: str) -> str:
@@ -98,14 +98,14 @@ class Fingerprint:
 
     def compare(self, other: Fingerprint) -> Difference | None:
         if self.size != other.size:
-            return Difference(Kind.OTHER, f"{self.size} samples instead of {other.size}")
+            return Difference(DifferenceKind.OTHER, f"{self.size} samples instead of {other.size}")
         if found := self._compare_contents(other):
             return found
         if self.chosen != other.chosen:
-            return Difference(Kind.SPLIT if self.has_split and other.has_split else Kind.OTHER)
+            return Difference(DifferenceKind.SPLIT if self.has_split and other.has_split else DifferenceKind.OTHER)
         if self.part != other.part and self.described and other.described:  # a single rank has described nothing
-            return Difference(Kind.OTHER)
-        return Difference(Kind.ORDER) if self.ordered != other.ordered else None
+            return Difference(DifferenceKind.OTHER)
+        return Difference(DifferenceKind.ORDER) if self.ordered != other.ordered else None
 
     def _compare_contents(self, other: Fingerprint) -> Difference | None:
         theirs = other.samples if self.random_fields == other.random_fields else []
@@ -115,14 +115,20 @@ class Fingerprint:
         chance = 1 - len(unlike) / max(pairs, 1)  # that different samples agree, as labels do
         if not samples and not blocks:
             is_blind = chance > 0.5 and not self.random_fields | other.random_fields
-            return Difference(Kind.OTHER) if is_blind and 0 != self.described != other.described != 0 else None
+            return (
+                Difference(DifferenceKind.OTHER) if is_blind and 0 != self.described != other.described != 0 else None
+            )
         detail = "the arrays of the datasets differ"
         if samples:
             place = _choose_places(self.size)[samples[0]]
             detail = f"{len(samples)} of {count} compared samples differ, for example sample {place}"
         if self.inputs and self.inputs == other.inputs and 2 * len(samples) > count:
-            return Difference(Kind.COPY, "the inputs agree, and the other fields do not: sort the names of the classes")
-        return Difference(Kind.COPY if count and 1 - len(samples) / count - chance > 0.5 else Kind.OTHER, detail)
+            return Difference(
+                DifferenceKind.COPY, "the inputs agree, and the other fields do not: sort the names of the classes"
+            )
+        return Difference(
+            DifferenceKind.COPY if count and 1 - len(samples) / count - chance > 0.5 else DifferenceKind.OTHER, detail
+        )
 
 
 # ---- taking one ------------------------------------------------------------------------------------------------

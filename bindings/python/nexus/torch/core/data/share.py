@@ -15,7 +15,7 @@ from nexus._classes import derives_from
 from nexus.errors import Invalid
 from nexus.group import Group
 from nexus.torch.core.data.checksums import Description, describe
-from nexus.torch.core.data.fingerprint import Difference, Fingerprint, Kind, take_fingerprint
+from nexus.torch.core.data.fingerprint import Difference, DifferenceKind, Fingerprint, take_fingerprint
 from nexus.torch.core.data.loaders import base_loader, can_divide, find_items, find_length, sampler_name, samplers
 from nexus.torch.core.data.order import Order
 from nexus.torch.core.rank import Refusal, gather_durable, log, replica
@@ -242,18 +242,20 @@ def _compare(fingerprints: list[Fingerprint], rank: int, has_sampler: bool) -> b
     """Returns whether the ranks have the same data. Raises :class:`Refusal` if they should, and do not."""
     overlap = all(one.has_split for one in fingerprints)
     differences = [(found, other) for other, one in enumerate(fingerprints) if (found := one.compare(fingerprints[0]))]
-    for kind in (Kind.COPY, Kind.SPLIT, Kind.ORDER) if overlap else (Kind.COPY,):
+    for kind in (
+        (DifferenceKind.COPY, DifferenceKind.SPLIT, DifferenceKind.ORDER) if overlap else (DifferenceKind.COPY,)
+    ):
         for found, other in [pair for pair in differences if pair[0].kind is kind][:1]:
             text = found.explain(f"rank {other}", "rank 0")
             # A script that knows its rank may also have seeded its augmentation with it.
-            if kind is Kind.SPLIT or kind is Kind.COPY and not has_sampler:
+            if kind is DifferenceKind.SPLIT or kind is DifferenceKind.COPY and not has_sampler:
                 raise Refusal(text)
             if not rank:
                 log.warning("%s", text)
-    return all(found.kind is Kind.ORDER for found, _ in differences)
+    return all(found.kind is DifferenceKind.ORDER for found, _ in differences)
 
 
-def _check_attempt(found: Difference | None, rank: int, stops: Sequence[Kind]) -> None:
+def _check_attempt(found: Difference | None, rank: int, stops: Sequence[DifferenceKind]) -> None:
     if found:
         text = found.explain(f"the restarted rank {rank}", "the training had at its start")
         if found.kind in stops:
@@ -261,9 +263,9 @@ def _check_attempt(found: Difference | None, rank: int, stops: Sequence[Kind]) -
         log.warning("%s", text)
 
 
-def _list_stops(division: Division, world: int) -> list[Kind]:
+def _list_stops(division: Division, world: int) -> list[DifferenceKind]:
     """Data that no other rank shares may be random."""
-    return [Kind.COPY, Kind.SPLIT, *([] if division.own or world == 1 else [Kind.OTHER])]
+    return [DifferenceKind.COPY, DifferenceKind.SPLIT, *([] if division.own or world == 1 else [DifferenceKind.OTHER])]
 
 
 def check_again(loader: Any, rank: int, world: int, division: Division, is_first: bool = True) -> None:
@@ -274,7 +276,7 @@ def check_again(loader: Any, rank: int, world: int, division: Division, is_first
     if division.fingerprints and can_divide(loader):
         base, before = base_loader(loader), Fingerprint.decode(division.fingerprints[rank % len(division.fingerprints)])
         now = take_fingerprint(base, world, describe(base, world) if world > 1 else Description())
-        _check_attempt(now.compare(before), rank, _list_stops(division, world) if is_first else [Kind.COPY])
+        _check_attempt(now.compare(before), rank, _list_stops(division, world) if is_first else [DifferenceKind.COPY])
 
 
 def agree(group: Group, loader: Any, seed: int, together: int = 1) -> Division:

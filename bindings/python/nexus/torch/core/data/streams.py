@@ -42,7 +42,7 @@ class Turns:
         batches, round = samples // self.size if self.drop_last else -(-samples // self.size), self.world * self.block
         return (-(-batches // round) if self.pads else batches // round) * self.block * self.size
 
-    def deal(self, samples: Iterator[Any], apart: generators.Apart) -> Iterator[Any]:
+    def deal(self, samples: Iterator[Any], apart: generators.IsolatedGenerators) -> Iterator[Any]:
         """Batches from the beginning fill the last round."""
         batches = iter(lambda: list(islice(samples, self.size)), [])
         spare: list[list[Any]] = []
@@ -81,7 +81,9 @@ class Stream:
     number: torch.Tensor
     decide: Callable[[], bool] | None = None
     is_dealt: bool | None = None
-    _opened: list[tuple[Iterator[Any], generators.Apart]] = field(default_factory=list)  # it may be readable only once
+    _opened: list[tuple[Iterator[Any], generators.IsolatedGenerators]] = field(
+        default_factory=list
+    )  # it may be readable only once
 
     def __reduce__(self) -> Any:
         return Stream, (self.data, self.turns, self.seed, self.number, None, self.is_dealt)
@@ -102,11 +104,11 @@ class Stream:
         self.is_dealt = False
         self.number.fill_(-1)
 
-    def _open(self) -> tuple[Iterator[Any], generators.Apart]:
+    def _open(self) -> tuple[Iterator[Any], generators.IsolatedGenerators]:
         if self._opened:
             return self._opened.pop()
         worker = _find_worker()
-        apart = generators.Apart(hash((self.seed, int(self.number), worker.id if worker else 0)) % 2**63)
+        apart = generators.IsolatedGenerators(hash((self.seed, int(self.number), worker.id if worker else 0)) % 2**63)
         with apart:
             return iter(self.data), apart
 

@@ -2,26 +2,26 @@
 
 from nexus.torch.core.exchange.advice import ChoiceLog, LinkWatch
 from nexus.torch.core.exchange.fragments import Fragment, Fragments, count_elements
-from nexus.torch.core.exchange.layout import Layout
+from nexus.torch.core.exchange.layout import BufferLayout
 from nexus.torch.core.exchange.outliers import largest
-from nexus.torch.core.exchange.policy import STEADY_STEPS, Choice, Situation, Wishes
-from nexus.torch.core.exchange.push import Push, Rule
-from nexus.torch.core.exchange.unsent import Common, Unsent
+from nexus.torch.core.exchange.policy import STEADY_STEPS, Choice, Measurements, Overrides
+from nexus.torch.core.exchange.push import MergeRule, Push
+from nexus.torch.core.exchange.unsent import CommonValues, UnsentUpdate
 
 __all__ = [
+    "STEADY_STEPS",
+    "BufferLayout",
     "Choice",
     "ChoiceLog",
-    "Common",
+    "CommonValues",
     "Fragment",
     "Fragments",
-    "Layout",
     "LinkWatch",
+    "Measurements",
+    "MergeRule",
+    "Overrides",
     "Push",
-    "Rule",
-    "STEADY_STEPS",
-    "Situation",
-    "Unsent",
-    "Wishes",
+    "UnsentUpdate",
     "count_elements",
     "largest",
 ]

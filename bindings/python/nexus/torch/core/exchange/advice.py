@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import cache
 
 from nexus.group import Group
-from nexus.torch.core.exchange.policy import CODEC_SHARES, Choice, Situation, Wishes, choose, estimate_cost
+from nexus.torch.core.exchange.policy import CODEC_SHARES, Choice, Measurements, Overrides, choose, estimate_cost
 from nexus.torch.core.rank import log
 
 _TRAVELLING = 2  # fragments that share the link
@@ -33,7 +33,7 @@ def format_duration(seconds: float) -> str:
     return f"{seconds * 1000:.3g} ms" if seconds < 0.999 else f"{seconds:.1f} s"
 
 
-def _is_similar(choice: Choice, before: Choice, situation: Situation) -> bool:
+def _is_similar(choice: Choice, before: Choice, situation: Measurements) -> bool:
     full_momentum = 0.8 if situation.total else 0.7
     return (
         before.every / 4 < choice.every < before.every * 4
@@ -46,11 +46,11 @@ def _is_similar(choice: Choice, before: Choice, situation: Situation) -> bool:
 class ChoiceLog:
     """Makes a line for each choice that differs enough from the last one with a line."""
 
-    def __init__(self, wishes: Wishes):
+    def __init__(self, wishes: Overrides):
         self._wishes = wishes
         self._described: Choice | None = None
 
-    def describe(self, choice: Choice, situation: Situation) -> str | None:
+    def describe(self, choice: Choice, situation: Measurements) -> str | None:
         is_known = situation.step_seconds and (situation.exchange_seconds or situation.is_slow)
         if not is_known or self._described and _is_similar(choice, self._described, situation):
             return None
@@ -90,21 +90,21 @@ def tell_of_lagging_end() -> None:
     )
 
 
-def explain_slow_link(wishes: Wishes, situation: Situation) -> str | None:
+def explain_slow_link(wishes: Overrides, situation: Measurements) -> str | None:
     """Returns a warning if exchanges delay the training by as much as its steps take. One machine would then make
     twice the steps, and that is about what rare exchanges gain."""
     if situation.ranks < 2 or not situation.step_seconds or situation.exchange_seconds < _SLOW_SECONDS:
         return None
     cost = situation.exchange_seconds / situation.step_seconds
 
-    def count_delay(tried: Wishes) -> float:
+    def count_delay(tried: Overrides) -> float:
         """As a multiple of the time of the steps."""
         choice = choose(tried, replace(situation, steps=cost, total=0, epoch_end=0, link_rate=0))
         return max(cost - choice.overlap, 0) / choice.every + _EXCHANGES_MIN * cost / (situation.total or math.inf)
 
     if count_delay(wishes) < 1:
         return None
-    remedy = _REMEDIES if count_delay(Wishes()) >= 1 else "remove every and overlap from the call of diloco"
+    remedy = _REMEDIES if count_delay(Overrides()) >= 1 else "remove every and overlap from the call of diloco"
     length = f", and the training has {situation.total:,.0f}" if situation.total else ""
     return (
         "the link is too slow to gain from further machines: an exchange takes "
@@ -144,7 +144,7 @@ def giving_model(group: Group, elements: int) -> Iterator[None]:
 class LinkWatch:
     """situation: returns the present one; its ``exchange_seconds`` are not used. None: another rank warns."""
 
-    def __init__(self, wishes: Wishes, situation: Callable[[], Situation | None]):
+    def __init__(self, wishes: Overrides, situation: Callable[[], Measurements | None]):
         self._wishes, self._situation = wishes, situation
         self._seconds: deque[float] = deque(maxlen=_RECENT)
         self._has_warned = False

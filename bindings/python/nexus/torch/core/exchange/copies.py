@@ -17,7 +17,7 @@ import torch
 from nexus._system import find_c_function
 from nexus.torch.core.model import Tensors, as_real, differ, record_events, sample, shards
 from nexus.torch.core.rank import Place, Refusal, replica
-from nexus.torch.core.state import Background
+from nexus.torch.core.state import BackgroundThread
 
 _PIECE, _GPU_PIECE = 1 << 17, 1 << 22  # elements: they fit into a processor's cache; they are worth a kernel
 _pinned: dict[int, torch.Tensor] = {}  # by address. The driver knows them, so they must not be freed.
@@ -118,7 +118,7 @@ def _start(
 
 
 def start(
-    background: Background,
+    background: BackgroundThread,
     action: str,
     tensors: Mapping[str, torch.Tensor],
     spans: Sequence[Span],
@@ -161,7 +161,7 @@ def follow(tensors: Tensors) -> None:
         background.submit(lambda: replica.report(end()))
 
     if replica.process:
-        background = Background("copies")
+        background = BackgroundThread("copies")
         replica.serve("copy", copy)
         replica.serve("sample", lambda: _sample_replicated(tensors.synchronized))
         replica.serve("frozen", tensors.sum_frozen)

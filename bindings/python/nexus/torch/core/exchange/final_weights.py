@@ -11,7 +11,7 @@ from nexus.torch.core.exchange.fragments import Fragment, Fragments
 from nexus.torch.core.rank import log
 
 
-class Weights(NamedTuple):
+class FinalWeights(NamedTuple):
     """In the order of the base."""
 
     parameters: torch.Tensor
@@ -37,12 +37,12 @@ def _read(owner: Fragments, fragments: list[Fragment]) -> torch.Tensor:
     return whole
 
 
-def read_changed(lots: list[Fragments]) -> list[Weights] | None:
+def read_changed(lots: list[Fragments]) -> list[FinalWeights] | None:
     """Returns the model's weights for each lot. None: they are the common ones, or cannot become the final model."""
     try:
         if not any(_differs(lot, fragment) for lot in lots for fragment in lot):
             return None
-        found = [Weights(_read(lot, lot.trained), _read(lot, [lot.buffers])) for lot in lots]
+        found = [FinalWeights(_read(lot, lot.trained), _read(lot, [lot.buffers])) for lot in lots]
         if any(one.parameters.isnan().any() for one in found):
             raise ValueError("they contain NaN")
     except (OSError, RuntimeError, ValueError) as error:  # the script may also have freed or reshaped a tensor

@@ -24,7 +24,7 @@ from nexus.torch.core.exchange import copies
 from nexus.torch.core.exchange.copies import Span
 from nexus.torch.core.model import ByName, as_real, count_floats
 from nexus.torch.core.rank import replica
-from nexus.torch.core.state import SMALL_BYTES, Background, finished, is_power_of_two
+from nexus.torch.core.state import SMALL_BYTES, BackgroundThread, finished, is_power_of_two
 
 #: A model has one fragment for so many parameters (16 MiB), and at most so many fragments.
 FRAGMENT_ELEMENTS, FRAGMENTS_MAX = 4 << 20, 16
@@ -114,8 +114,8 @@ class Fragments:
         is_small = 4 * count_elements(parameters) < SMALL_BYTES and all(
             one.device.type == "cpu" for one in parameters.values()
         )
-        self.background: Background = (
-            beside.background if beside else Background("fragments", is_small and replica.size == 1)
+        self.background: BackgroundThread = (
+            beside.background if beside else BackgroundThread("fragments", is_small and replica.size == 1)
         )
         self._name, self._grain, self._takes = name, grain, 0
         self.set_buffers(buffers)

@@ -22,7 +22,7 @@ T = TypeVar("T")
 _SAMPLE = "the sample of the extra entries"
 
 
-class Layout:
+class BufferLayout:
     """Makes the fragments of a model, at first in the lean layout.
 
     entries: the names of those that only the former layout has. Without any, there is only that one.

@@ -14,7 +14,7 @@ import torch
 from nexus.errors import Error
 from nexus.group import Group
 from nexus.torch.core.exchange.fragments import Fragment, Fragments
-from nexus.torch.core.exchange.push import Push, Rule
+from nexus.torch.core.exchange.push import MergeRule, Push
 from nexus.torch.core.rank import log, own_folder
 
 _SUFFIX = " (outer momentum)"  # as in actors/aggregator/shard/momentum.h
@@ -62,6 +62,6 @@ def give(
     if whole is not None:
         sent.sub_(whole[fragment.start : fragment.start + len(sent)])
     push = Push(fragments, fragment, lambda _: None, sent)
-    push.start(group, name, Rule(rate=0), weight, measures=False, **round)
+    push.start(group, name, MergeRule(rate=0), weight, measures=False, **round)
     push.wait()
     fragments.release(fragment, sent)

@@ -41,7 +41,7 @@ def _scale(values: torch.Tensor) -> float:
 
 
 @dataclass(frozen=True)
-class Jump:
+class Outlier:
     """A tensor with a value far beyond its common ones.
 
     base: those values; a merge changes them. size: of the value. excess: how many times the bound it is.
@@ -77,7 +77,7 @@ def _explain_broken(rank: int, name: str) -> str:
     return f"rank {rank}: {name} contains NaN or infinity. {_ADVICE}"
 
 
-class Finite:
+class FiniteCheck:
     """Checks weights that are not sent. It spares those that the script has made with infinite values."""
 
     def __init__(self, tensors: ByName, rank: int):
@@ -92,7 +92,7 @@ class Finite:
 
 def check(
     fragments: Fragments, fragment: Fragment, sent: torch.Tensor, rank: int, has_base: bool = True
-) -> Jump | None:
+) -> Outlier | None:
     """Returns the largest jump in ``sent``, a copy of the model's values. Raises :class:`Invalid` if they are not
     finite, or too large for any weight. has_base: the base is the one from which the model has started."""
     jumps, growth = [], BUFFER_GROWTH if fragment is fragments.buffers else PARAMETER_GROWTH
@@ -101,7 +101,7 @@ def check(
         if not math.isfinite(size):
             raise Invalid(_explain_broken(rank, name))
         if has_base and size > growth and (excess := size / growth / _scale(base)) > 1:
-            jumps.append(Jump(rank, name, base, size, excess, growth))
+            jumps.append(Outlier(rank, name, base, size, excess, growth))
     jump = max(jumps, key=lambda one: one.size, default=None)
     if jump and jump.size > SIZE_MAX:
         raise jump.refusal()

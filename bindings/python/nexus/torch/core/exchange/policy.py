@@ -48,7 +48,7 @@ RECENT_CYCLES = 3
 
 
 @dataclass(frozen=True)
-class Wishes:
+class Overrides:
     """The arguments of ``diloco``. None or "auto": not given."""
 
     every: int | None = None
@@ -64,7 +64,7 @@ class Wishes:
 
 
 @dataclass(frozen=True)
-class Situation:
+class Measurements:
     """What the ranks know when a cycle begins. Steps are the batches of one rank. 0 means: not known."""
 
     ranks: int
@@ -115,7 +115,7 @@ class Choice:
     lag_steps: int = 0  # see ``may_lag``
 
 
-def _choose_codec(wishes: Wishes, situation: Situation) -> str:
+def _choose_codec(wishes: Overrides, situation: Measurements) -> str:
     """A byte costs less to encode than to encrypt. 2 bits pay only where they buy more exchanges."""
     for named in (wishes.codec, wishes.job_codec):
         if named != "auto":
@@ -130,7 +130,7 @@ def estimate_step(seconds: float, steps: int) -> float:
     return min(seconds / 2, 0.5) if steps <= WARM_UP_STEPS else seconds
 
 
-def estimate_cost(wishes: Wishes, situation: Situation) -> float:
+def estimate_cost(wishes: Overrides, situation: Measurements) -> float:
     """Returns the steps that an exchange takes. A measured time may include a break of the network, the opening of
     connections or a late rank, so a calculated time limits it."""
     if not situation.step_seconds:
@@ -145,13 +145,13 @@ def estimate_cost(wishes: Wishes, situation: Situation) -> float:
     return min(situation.exchange_seconds / situation.step_seconds, limit)
 
 
-def _may_skip_last(wishes: Wishes, situation: Situation, cost: float) -> bool:
+def _may_skip_last(wishes: Overrides, situation: Measurements, cost: float) -> bool:
     """Whether the last exchange takes long. With a single fragment, too many steps would be lost without it."""
     is_costly = situation.is_slow and cost >= WAITING_SHARE * situation.total > 0
     return is_costly and wishes.leave_cycle_open and situation.fragments > 1
 
 
-def _count_lag_steps(wishes: Wishes, situation: Situation, cost: float) -> int:
+def _count_lag_steps(wishes: Overrides, situation: Measurements, cost: float) -> int:
     """Returns the longest epoch for which the wait for an exchange is too costly."""
     return int(cost / WAITING_SHARE) if situation.is_slow and wishes.leave_cycle_open and situation.total else 0
 
@@ -164,7 +164,7 @@ def may_lag(lag_steps: int, unseen: float, rest: float) -> bool:
     return unseen <= min(lag_steps, 2 * rest)
 
 
-def _align(wishes: Wishes, situation: Situation, every: int, cost: float) -> int:
+def _align(wishes: Overrides, situation: Measurements, every: int, cost: float) -> int:
     """Lets a cycle end with the epoch, so that no exchange is on its way there. If the last exchange may be left out,
     the one before arrives with the last step."""
     last = situation.total - cost if _may_skip_last(wishes, situation, cost) else situation.total
@@ -176,7 +176,7 @@ def _align(wishes: Wishes, situation: Situation, every: int, cost: float) -> int
     return round(rest / cycles) if cycles > 0 else every
 
 
-def _choose_cycle(wishes: Wishes, situation: Situation, cost: float) -> tuple[int, int]:
+def _choose_cycle(wishes: Overrides, situation: Measurements, cost: float) -> tuple[int, int]:
     """Returns the steps of the next cycle, and its overlap."""
     if wishes.every is not None:
         return wishes.every, wishes.overlap or 0
@@ -206,7 +206,7 @@ def _clamp(share: float) -> float:
     return max(0.0, min(1.0, share))
 
 
-def choose_outer_step(wishes: Wishes, situation: Situation, every: int) -> tuple[float, float]:
+def choose_outer_step(wishes: Overrides, situation: Measurements, every: int) -> tuple[float, float]:
     """Returns the outer rate and momentum. The mean of the ranks' changes is less noisy than each, and allows longer
     steps. Momentum makes them."""
     if wishes.outer_lr is not None or wishes.outer_momentum is not None:
@@ -236,7 +236,7 @@ def choose_outer_step(wishes: Wishes, situation: Situation, every: int) -> tuple
     return rate + head_start, momentum + head_start
 
 
-def choose(wishes: Wishes, situation: Situation) -> Choice:
+def choose(wishes: Overrides, situation: Measurements) -> Choice:
     """Returns the next cycle. With ``wishes.every`` and a codec, no time counts."""
     cost = estimate_cost(wishes, situation)
     every, overlap = _choose_cycle(wishes, situation, cost)
@@ -256,7 +256,7 @@ def choose(wishes: Wishes, situation: Situation) -> Choice:
 
 
 def fit_to_cycle(
-    wishes: Wishes, rate: float, momentum: float, steps: int, recent: Sequence[int]
+    wishes: Overrides, rate: float, momentum: float, steps: int, recent: Sequence[int]
 ) -> tuple[float, float]:
     """Returns the outer rate and momentum for a cycle that has had so many steps. recent: those of the cycles before.
 

@@ -12,10 +12,10 @@ import torch
 from nexus._call import Call
 from nexus.group import Group
 from nexus.torch.core.exchange.fragments import Fragment, Fragments
-from nexus.torch.core.exchange.outliers import JUMP_WEIGHT, Jump
+from nexus.torch.core.exchange.outliers import JUMP_WEIGHT, Outlier
 
 
-class Rule(NamedTuple):
+class MergeRule(NamedTuple):
     """How the aggregators merge a fragment: the outer optimizer, and the encoding. The default is an exact, plain mean."""
 
     rate: float = 1.0
@@ -32,7 +32,7 @@ class Push:
         self,
         fragments: Fragments,
         fragment: Fragment,
-        check: Callable[[torch.Tensor], Jump | None],
+        check: Callable[[torch.Tensor], Outlier | None],
         sent: torch.Tensor | None = None,
     ):
         self.fragments, self.fragment, self._background = fragments, fragment, fragments.background
@@ -42,7 +42,7 @@ class Push:
         self.span, self._began = (0.0, 0.0), 0.0
 
     @property
-    def jump(self) -> Jump | None:
+    def jump(self) -> Outlier | None:
         """Waits for the check."""
         return self._jump.result()
 
@@ -55,10 +55,12 @@ class Push:
         """How long the merge has taken. If it was not measured: until now."""
         return (self.span[1] or time.monotonic()) - self._began
 
-    def _fit(self, rule: Rule) -> Rule:
-        return Rule() if self.fragment is self.fragments.buffers else rule
+    def _fit(self, rule: MergeRule) -> MergeRule:
+        return MergeRule() if self.fragment is self.fragments.buffers else rule
 
-    def start(self, group: Group, name: str, rule: Rule, weight: float, measures: bool = True, **round: Any) -> None:
+    def start(
+        self, group: Group, name: str, rule: MergeRule, weight: float, measures: bool = True, **round: Any
+    ) -> None:
         """round: the further arguments of ``group.merge`` in an elastic job."""
 
         def start() -> Call[Any]:
@@ -84,7 +86,7 @@ class Push:
         self.span = self._began if measures else 0.0, 0.0
         self._call = self._background.submit(start)
 
-    def check_result(self, rule: Rule) -> None:
+    def check_result(self, rule: MergeRule) -> None:
         """Raises :class:`Invalid` if only this rank has jumped. The merge has ended."""
         if self.jump:
             self.jump.check_result(self._fit(rule).rate)

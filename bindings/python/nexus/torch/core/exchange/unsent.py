@@ -11,7 +11,7 @@ from nexus.torch.core.exchange import momentum
 from nexus.torch.core.exchange.fragments import Fragment, Fragments
 
 
-class Common(NamedTuple):
+class CommonValues(NamedTuple):
     """The common values of a fragment. They must not change while the own ones are set aside."""
 
     owner: Fragments
@@ -19,13 +19,13 @@ class Common(NamedTuple):
     values: torch.Tensor
 
 
-class Unsent:
+class UnsentUpdate:
     """The constructor gives the model the common values. The rank's own values are then in a file.
 
     It raises ``OSError`` if the disk has no room for them. The model is unchanged in that case.
     """
 
-    def __init__(self, parts: Sequence[Common]):
+    def __init__(self, parts: Sequence[CommonValues]):
         self._parts = [part for part in parts if len(part.values)]
         sizes = [len(part.values) for part in self._parts]
         self._own = torch.split(momentum.map_array(sum(sizes)), sizes) if sizes else ()

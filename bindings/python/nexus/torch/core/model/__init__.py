@@ -17,7 +17,7 @@ from nexus.torch.core.model.weights import (
     UNDONE,
     Loads,
     Undoing,
-    Watch,
+    WeightWatch,
     are_close,
     differ,
     record_events,
@@ -27,13 +27,13 @@ from nexus.torch.core.model.weights import (
 from nexus.torch.core.model.writes import Writes
 
 __all__ = [
+    "SEED",
+    "UNDONE",
     "ByName",
     "Loads",
-    "SEED",
     "Tensors",
-    "UNDONE",
     "Undoing",
-    "Watch",
+    "WeightWatch",
     "Writes",
     "are_close",
     "as_real",

@@ -124,7 +124,7 @@ class Loads:
         self._modules.clear()
 
 
-class Watch:
+class WeightWatch:
     """Knows whether the script has set the weights since the ranks last had a common model.
 
     It has if it called ``load_state_dict``, or if the weights changed before the first step. But if they also change

@@ -6,22 +6,22 @@ from nexus.torch.core.rank.ending import DifferentWeights, Refusal, disagree, re
 from nexus.torch.core.rank.hello import RELEASE_0_4, Feature, Hello, meet
 from nexus.torch.core.rank.messages import log, show_log
 from nexus.torch.core.rank.replica import HAS_PROCESSES, Place, replica
-from nexus.torch.core.rank.table import Table
+from nexus.torch.core.rank.table import SharedTable
 from nexus.torch.core.rank.task_files import OWN_FOLDER, RESUMED, has_past, job_ends, own_folder, patience_s, task_path
 from nexus.torch.core.rank.versions import TORCH_VERSION, uncompiled
 
 __all__ = [
-    "DifferentWeights",
-    "Feature",
     "HAS_PROCESSES",
-    "Hello",
     "OWN_FOLDER",
-    "Place",
     "RELEASE_0_4",
     "RESUMED",
-    "Refusal",
     "TORCH_VERSION",
-    "Table",
+    "DifferentWeights",
+    "Feature",
+    "Hello",
+    "Place",
+    "Refusal",
+    "SharedTable",
     "activity",
     "disagree",
     "gather_durable",

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from nexus.errors import NotFound, Unavailable
 from nexus.group import Group
 from nexus.torch.core.rank.messages import log
-from nexus.torch.core.rank.table import Table
+from nexus.torch.core.rank.table import SharedTable
 
 #: A release has the number of its minor version, as in actors/protocol/messages/release.h.
 RELEASE_0_4 = 4
@@ -59,7 +59,7 @@ def find_common(hellos: Sequence[Hello]) -> Hello:
 
 
 def _exchange(group: Group) -> Hello:
-    table = Table(group, f"hello of {group.world_size} ranks", _ROW_BYTES)  # a job may restart with another size
+    table = SharedTable(group, f"hello of {group.world_size} ranks", _ROW_BYTES)  # a job may restart with another size
     try:
         if not table.read():
             table.start_writing(OWN.encode()).wait()

@@ -28,7 +28,7 @@ def decode(mean: torch.Tensor, world: int) -> bytes:
     return bytes((rows * present).round().astype("uint8").tobytes())
 
 
-class Table:
+class SharedTable:
     """The copy that one rank has of a table."""
 
     def __init__(self, group: Group, name: str, row_bytes: int):

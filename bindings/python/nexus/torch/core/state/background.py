@@ -22,7 +22,7 @@ def finished(result: T) -> Future[T]:
     return future
 
 
-class Background:
+class BackgroundThread:
     """Does one piece of work after the other. After an error, all later ones fail with it.
 
     Unlike an executor, it works while Python shuts down, and does not keep a process alive that has failed.
@@ -81,7 +81,7 @@ def is_power_of_two(count: int) -> bool:
     return count.bit_count() == 1
 
 
-class Budget:
+class TimeBudget:
     """Allows some work to take ``share`` of the time, and ``free_seconds`` more."""
 
     def __init__(self, share: float, free_seconds: float = 0.0):

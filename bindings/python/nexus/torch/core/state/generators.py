@@ -88,7 +88,7 @@ def seeded(number: int) -> Iterator[None]:
         set(before)
 
 
-class Apart:
+class IsolatedGenerators:
     """Code in its ``with`` blocks has generators of the processor for itself. Each block continues the one before."""
 
     def __init__(self, number: int):

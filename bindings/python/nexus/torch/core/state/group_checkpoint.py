@@ -24,11 +24,11 @@ from nexus.errors import Cancelled, Corrupt
 from nexus.group import Group
 from nexus.torch.core.rank import OWN_FOLDER, has_past, log, own_folder, patience_s
 from nexus.torch.core.rank.hello import RELEASE_0_5
-from nexus.torch.core.state.background import SMALL_BYTES, Background
+from nexus.torch.core.state.background import SMALL_BYTES, BackgroundThread
 from nexus.torch.core.state.export import Export
 from nexus.torch.core.state.model_index import Describe, Parts
 from nexus.torch.core.state.regions import Regions
-from nexus.torch.core.state.state_file import Draft, Split, Stored, read_state
+from nexus.torch.core.state.state_file import Draft, RegionSplit, StoredState, read_state
 
 _NAME = re.compile(r"(\d+)-(\d+)\.state")  # progress, rank
 _NO_LIMIT = 2**63 - 1
@@ -81,7 +81,7 @@ class GroupCheckpoint:
         own, named = Path(os.environ["NEXUS_TASK_FILE"]).parent, checkpoint_folder()
         self._is_shared = named.parent.resolve() != own.resolve()
         self._folder = (named if self._is_shared else own) / OWN_FOLDER
-        self._began, self._background = time.monotonic(), Background("checkpoints")
+        self._began, self._background = time.monotonic(), BackgroundThread("checkpoints")
         self._due, self._writing_s, self._is_written = self._began + _FIRST_S, 0.0, False
         # The ranks of an elastic job can begin late, but never before rank 0.
         self._is_beginning = not has_past(group) and (group.rank == 0 or not getattr(group, "min_ranks", 0))
@@ -103,7 +103,11 @@ class GroupCheckpoint:
         return self._is_written
 
     def start(
-        self, progress: int, state: dict[str, Any], steady: Sequence[torch.Tensor] = (), user: Background | None = None
+        self,
+        progress: int,
+        state: dict[str, Any],
+        steady: Sequence[torch.Tensor] = (),
+        user: BackgroundThread | None = None,
     ) -> None:
         """The same, but a large file is finished in the background. steady: tensors that are copied there too. Only work
         of the user changes them, so that waits meanwhile."""
@@ -174,7 +178,7 @@ class GroupCheckpoint:
         additions = index.complete(self._export, has_regions)
         if has_regions:
             bases = [(array, list(counts.values())) for array, counts in index.parts.arrays]
-            split = Split(index.lean, bases, self._is_final or index.kind == "elastic", *additions)
+            split = RegionSplit(index.lean, bases, self._is_final or index.kind == "elastic", *additions)
         return Draft(
             path, state, steady, lambda offsets, regions: index.encode(offsets, regions, self._is_final), split
         )
@@ -264,7 +268,7 @@ class GroupCheckpoint:
         self.has_newer_base = regions.has_newer_base
         return found
 
-    def _find_newest(self, asks: bool, limit: int) -> tuple[int, Stored] | None:
+    def _find_newest(self, asks: bool, limit: int) -> tuple[int, StoredState] | None:
         """Considers only a progress below the limit."""
         damaged: dict[Path, int] = {}
         found, below = self._read_newest(damaged, 0, limit), limit
@@ -292,7 +296,7 @@ class GroupCheckpoint:
             if path not in spare:
                 path.unlink(missing_ok=True)
 
-    def _read_newest(self, damaged: dict[Path, int], lowest: int, limit: int) -> tuple[int, Stored] | None:
+    def _read_newest(self, damaged: dict[Path, int], lowest: int, limit: int) -> tuple[int, StoredState] | None:
         """Deletes damaged files, and notes their progress."""
         for progress, path in self._list():
             if progress < lowest:

@@ -16,7 +16,7 @@ from nexus.errors import Invalid
 from nexus.torch.core.model import sample, shards
 from nexus.torch.core.rank import RESUMED, replica
 from nexus.torch.core.state.snapshots import State, reseed
-from nexus.torch.core.state.state_file import Keys, Scattered, convert, plain, write_parts
+from nexus.torch.core.state.state_file import Keys, ScatteredTensor, convert, plain, write_parts
 
 _SENT_BYTES_MAX = 1 << 16
 
@@ -83,13 +83,13 @@ class JointState:
             shard = shards.locate(tensor)
             own[path] = shard.values
             if shards.is_sharded(tensor):
-                own[path] = Scattered(tensor.dtype, tuple(tensor.shape), shard if shard.is_owner else None)
+                own[path] = ScatteredTensor(tensor.dtype, tuple(tensor.shape), shard if shard.is_owner else None)
             return own[path]
 
         def place(process: int, path: Keys, held: Any) -> Any:
             found = own.get(path)
             if held.summary is None:
-                if not isinstance(found, Scattered):
+                if not isinstance(found, ScatteredTensor):
                     raise self._explain(path)
                 seen[path] = seen.get(path, 0) + 1
             elif (
@@ -99,7 +99,7 @@ class JointState:
             ):
                 return found
             else:
-                found = Scattered(held.dtype, held.shape, None)
+                found = ScatteredTensor(held.dtype, held.shape, None)
             if held.first is not None:
                 found.parts.append((process, held.number, held.first))
             return found
@@ -112,7 +112,7 @@ class JointState:
             for process, one in enumerate(replica.read_answers(self._name), 1)
         ]
         for path in (
-            path for path, one in own.items() if isinstance(one, Scattered) and seen.get(path) != len(followers)
+            path for path, one in own.items() if isinstance(one, ScatteredTensor) and seen.get(path) != len(followers)
         ):
             raise self._explain(path)
         return {**state, "followers": followers} if self._has_followers else state

@@ -20,7 +20,7 @@ class _Large(Record):
 
 
 def _empty_optimizer(saved: Any) -> Any:
-    """The settings stay, because they have the learning rate. None tells holders.py that the moments begin anew."""
+    """The settings stay, because they have the learning rate. None tells train_state.py that the moments begin anew."""
     is_optimizer = isinstance(saved, dict) and isinstance(saved.get("state"), dict) and "param_groups" in saved
     return {**saved, "state": None} if is_optimizer else saved
 

@@ -12,7 +12,7 @@ from typing import Any
 import torch
 
 from nexus.torch.core.model import ByName, optimized, shards
-from nexus.torch.core.state.state_file import Keys, Stored, complete, convert, drop_pages, is_mapped, read_state
+from nexus.torch.core.state.state_file import Keys, StoredState, complete, convert, drop_pages, is_mapped, read_state
 
 _SMALL_BYTES = 1 << 16
 _PIECE = 1 << 18  # elements
@@ -31,7 +31,7 @@ def mark(state: dict[str, Any]) -> dict[str, Any]:
 
 
 def read(path: Path) -> dict[str, Any]:
-    return Stored(mark(read_state(path)), path, read)
+    return StoredState(mark(read_state(path)), path, read)
 
 
 def release(state: Any) -> None:

@@ -20,10 +20,10 @@ import torch
 from nexus.torch.core.model import Tensors, sample
 from nexus.torch.core.rank import RESUMED, Refusal, log
 from nexus.torch.core.state import differences, loading
-from nexus.torch.core.state.holders import Holders
 from nexus.torch.core.state.model_index import read_model
 from nexus.torch.core.state.schedules import count_steps, read_groups, read_rates, replay, write_rates
-from nexus.torch.core.state.snapshots import Held, SavedRates, Settings, State
+from nexus.torch.core.state.snapshots import SavedRates, SavedTrainState, Settings, State
+from nexus.torch.core.state.train_state import TrainState
 
 _TOLD_MAX = 20
 _STATISTICS = "running_mean", "running_var"
@@ -75,7 +75,7 @@ class Revision:
     begins at another step in a resumed job. So the settings are those at its beginning.
     """
 
-    def __init__(self, holders: Holders, applies: bool = True, is_resumed: bool = bool(RESUMED)):
+    def __init__(self, holders: TrainState, applies: bool = True, is_resumed: bool = bool(RESUMED)):
         self._holders, self._applies, self._is_resumed = holders, applies, is_resumed
         self._own = holders.settings = Settings(os.environ.get("NEXUS_JOB_ID", ""))
         self._fresh = SavedRates()  # as in ``_own``, but with tensors and tables
@@ -175,7 +175,9 @@ class Revision:
         """Returns how many times the former epochs this script has; 0: not known."""
         return self._own.epochs / former.epochs if former and former.epochs else 0
 
-    def write(self, held: Held, rates: SavedRates | None = None, counts: Sequence[int] | None = None) -> None:
+    def write(
+        self, held: SavedTrainState, rates: SavedRates | None = None, counts: Sequence[int] | None = None
+    ) -> None:
         """Gives the holders a saved state. rates: they count before those in the state of a former job.
         counts: as for ``revise``."""
         holders, former = self._holders, held.settings
@@ -193,7 +195,7 @@ class Revision:
         if differences.has_other_schedulers(held.settings, holders.settings):
             self._forget_base()
 
-    def write_optimizers(self, held: Held, has_thawed: bool) -> bool:
+    def write_optimizers(self, held: SavedTrainState, has_thawed: bool) -> bool:
         """Gives the optimizers the saved moments and settings, and returns whether these fit. Their rates stay."""
         holders, former = self._holders, held.settings
         is_former = self.is_former(former) and self._applies

@@ -15,9 +15,9 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core.state.holders import Holders, last_step
-from nexus.torch.core.state.snapshots import SavedRates, SavedVariables, Schedule
+from nexus.torch.core.state.snapshots import SavedRates, SavedSchedule, SavedVariables
 from nexus.torch.core.state.state_file import plain
+from nexus.torch.core.state.train_state import TrainState, last_step
 
 _FRAMEWORK_SLACK = 0.1
 
@@ -27,17 +27,17 @@ def count_steps(state: dict[str, Any]) -> int:
     return int(state.get("last_epoch", max(map(count_steps, state.get("_schedulers", ())), default=0)))
 
 
-def _list_groups(holders: Holders) -> list[dict[str, Any]]:
+def _list_groups(holders: TrainState) -> list[dict[str, Any]]:
     return [group for optimizer in holders.optimizers for group in optimizer.param_groups]
 
 
-def read_groups(holders: Holders) -> list[dict[str, Any]]:
+def read_groups(holders: TrainState) -> list[dict[str, Any]]:
     """Returns the settings that schedulers change."""
     names = ("lr", "momentum", "betas")
     return [plain({name: deepcopy(group[name]) for name in names if name in group}) for group in _list_groups(holders)]
 
 
-def read_rates(holders: Holders) -> SavedRates:
+def read_rates(holders: TrainState) -> SavedRates:
     schedulers = holders.schedulers
     return SavedRates(
         read_groups(holders),
@@ -46,7 +46,7 @@ def read_rates(holders: Holders) -> SavedRates:
     )
 
 
-def write_rates(holders: Holders, rates: SavedRates) -> None:
+def write_rates(holders: TrainState, rates: SavedRates) -> None:
     for scheduler, state in zip(holders.schedulers, rates.states):
         scheduler.load_state_dict(deepcopy(state))
     for group, saved in zip(_list_groups(holders), rates.groups):
@@ -57,7 +57,7 @@ def write_rates(holders: Holders, rates: SavedRates) -> None:
                 group[name] = value
 
 
-def replay(holders: Holders, first: SavedRates, counts: Sequence[int]) -> SavedRates | None:
+def replay(holders: TrainState, first: SavedRates, counts: Sequence[int]) -> SavedRates | None:
     """Returns the rates after so many steps of each scheduler, from these first ones. The holders stay as they are.
     None: a scheduler needs arguments."""
     schedulers, groups = holders.schedulers, _list_groups(holders)
@@ -106,8 +106,10 @@ def _find_end(scheduler: Any) -> int:
     return max(value for value in [0, *values] if type(value) is int)
 
 
-def describe(holders: Holders, width: int, total: float = 0) -> Schedule:
-    return Schedule(width, total, read_rates(holders), list(map(_find_end, holders.schedulers)), holders.read_loss())
+def describe(holders: TrainState, width: int, total: float = 0) -> SavedSchedule:
+    return SavedSchedule(
+        width, total, read_rates(holders), list(map(_find_end, holders.schedulers)), holders.read_loss()
+    )
 
 
 class Resizing:
@@ -119,8 +121,8 @@ class Resizing:
 
     def __init__(
         self,
-        holders: Holders,
-        saved: Schedule,
+        holders: TrainState,
+        saved: SavedSchedule,
         passes: int,
         default: float,
         total: float = 0,

@@ -66,7 +66,7 @@ class Record:
 
 
 @dataclass
-class Thawed(Record):
+class SavedUnfrozen(Record):
     names: list[str]  # of the parameters
     groups: list[list[list[str]]]  # the names in each group of each optimizer: a script may add them there
 
@@ -94,7 +94,7 @@ class Settings(Record):
 
 
 @dataclass
-class Held(Record):
+class SavedTrainState(Record):
     """The state of the :class:`Holders`. Each kind of training saves all of it, or a part."""
 
     KEYS = {"untrained": "model rest", "found": "schedulers"}
@@ -106,7 +106,7 @@ class Held(Record):
     named: State = field(default_factory=dict)
     untrained: State = field(default_factory=dict)
     unsaved: list[str] | None = None  # what the training changes, and no holder has
-    thawed: Thawed | None = None
+    thawed: SavedUnfrozen | None = None
     libraries: State | None = None
     settings: Settings | None = None
     averages: list[tuple[str, State]] | None = None  # those without state_dict: the class, and the attributes
@@ -148,7 +148,7 @@ class SavedScript(Record):
 
 
 @dataclass
-class AtStep(Record):
+class SavedStep(Record):
     """A loop without a loader, just before the step that follows its snapshot."""
 
     variables: SavedVariables
@@ -156,7 +156,7 @@ class AtStep(Record):
 
 
 @dataclass
-class Schedule(Record):
+class SavedSchedule(Record):
     """What a job of another size needs to continue: see schedules.py."""
 
     width: int  # the processes of all ranks
@@ -167,10 +167,10 @@ class Schedule(Record):
 
 
 @dataclass
-class Snapshot(Held, SavedData):
+class Snapshot(SavedTrainState, SavedData):
     """A rank of a fixed job, after an exchange."""
 
-    KEYS = {**Held.KEYS, "has_unsent": "rest", "is_over": "over"}
+    KEYS = {**SavedTrainState.KEYS, "has_unsent": "rest", "is_over": "over"}
 
     # The learner adds these.
     holders: list[Any] = field(default_factory=list)  # optimizers, found and also, which are None
@@ -187,14 +187,14 @@ class Snapshot(Held, SavedData):
     given: list[str] = field(default_factory=list)
     # The driver and a loop over a loader add these.
     steps: int = 0
-    schedule: Schedule | None = None
+    schedule: SavedSchedule | None = None
     position: Any = ()  # the fields of a Position
     gradients: ByName | None = None  # that are accumulated
     is_over: bool | None = None  # the explicit loop has finished
     script: SavedScript | None = None
     # A loop without a loader adds these.
     early: State | None = None  # named values that change on the way to a step, as they were before
-    at_step: AtStep | None = None
+    at_step: SavedStep | None = None
     # A framework adds these. Release 0.2.0 has the last four keys of its trainers beside the others.
     ended: bool | None = None
     framework: State | None = None
@@ -203,7 +203,7 @@ class Snapshot(Held, SavedData):
     loop: Any = None
     objects: Any = None
 
-    def find_held(self, optimizers: int, also: int) -> Held:
+    def find_held(self, optimizers: int, also: int) -> SavedTrainState:
         """Takes ``holders`` apart, for a script that has so many. After its end a trainer may not make its schedulers again."""
         last = max(len(self.holders) - also, optimizers)
         return replace(
@@ -216,10 +216,10 @@ class Snapshot(Held, SavedData):
 
 
 @dataclass
-class SynchronousSnapshot(Held, SavedData):
+class SynchronousSnapshot(SavedTrainState, SavedData):
     """A rank of ``DistributedDataParallel``, after a step."""
 
-    KEYS = {**Held.KEYS, "has_old_rank": "old", "is_checkpoint": "checkpoint"}
+    KEYS = {**SavedTrainState.KEYS, "has_old_rank": "old", "is_checkpoint": "checkpoint"}
 
     model: ByName = field(default_factory=dict)
     frozen: dict[str, int] = field(default_factory=dict)  # a checksum of each parameter that the model lacks
@@ -233,7 +233,7 @@ class SynchronousSnapshot(Held, SavedData):
     epochs: dict[str, int] = field(default_factory=dict)  # some variables, as the first pass began
     has_old_rank: bool = False  # only release 0.4.0 reads it, and takes its absence for True
     is_checkpoint: bool | None = None
-    schedule: Schedule | None = None
+    schedule: SavedSchedule | None = None
 
 
 def reseed(stored: State, offset: int) -> None:

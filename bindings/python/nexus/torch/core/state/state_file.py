@@ -21,8 +21,8 @@ from typing import IO, Any
 
 import torch
 
-from nexus._classes import is_class
 from nexus import _durable_file
+from nexus._classes import is_class
 from nexus._system import find_c_function
 from nexus.errors import Corrupt, Invalid
 from nexus.torch.core.model import cut, shards
@@ -45,7 +45,7 @@ _warned: set[str] = set()  # of these kinds of values
 
 
 @dataclass
-class Scattered:
+class ScatteredTensor:
     """A tensor of which followers hold parts. own: the part of the leader. parts: each with its process, its number
     there, and its first element."""
 
@@ -60,7 +60,7 @@ class Scattered:
 
 
 @dataclass
-class Split:
+class RegionSplit:
     """How a checkpoint is divided into the regions of regions.py.
 
     lean: the state without what is optional. bases: arrays of float32 in it, each with the elements of its parts.
@@ -75,7 +75,7 @@ class Split:
     others: Sequence[torch.Tensor] = ()
 
 
-class Stored(dict[str, Any]):
+class StoredState(dict[str, Any]):
     """A state from a file. A follower that gets it reads that file itself."""
 
     regions: Regions | None = None
@@ -105,7 +105,7 @@ def plain(value: Any) -> Any:
         return plain if any(item is plain for item in items) else tuple(items) if isinstance(value, tuple) else items
     if type(value).__module__ == "numpy" and not callable(value) and hasattr(value, "item"):
         return value if is_class(type(value), "numpy.ndarray") else value.item()
-    if isinstance(value, (torch.Tensor, Scattered)) or type(value) in (
+    if isinstance(value, (torch.Tensor, ScatteredTensor)) or type(value) in (
         bool,
         int,
         float,
@@ -183,10 +183,10 @@ class _Describer(pickle.Pickler):
     parts: of the base, as in Regions. Here all offsets count from the first tensor.
     """
 
-    def __init__(self, split: Split | None = None):
+    def __init__(self, split: RegionSplit | None = None):
         self._out = io.BytesIO()
         super().__init__(self._out, protocol=4)
-        self.tensors: list[tuple[torch.Tensor | Scattered, int]] = []
+        self.tensors: list[tuple[torch.Tensor | ScatteredTensor, int]] = []
         self.size = 0
         self.offsets: dict[int, int] = {}
         self.parts: list[tuple[int, int]] = []
@@ -227,7 +227,7 @@ class _Describer(pickle.Pickler):
         if is_class(type(thing), "numpy.ndarray"):
             shareable = thing.flags.writeable and all(stride >= 0 for stride in thing.strides)
             return "array", torch.from_numpy(thing if shareable else thing.copy())
-        if isinstance(thing, Scattered):
+        if isinstance(thing, ScatteredTensor):
             return self._place(thing, thing, id(thing), thing.nbytes)
         if not isinstance(thing, torch.Tensor):
             return None
@@ -241,7 +241,7 @@ class _Describer(pickle.Pickler):
         key = _locate(values) if is_repeatable else id(values)
         return self._place(thing, values, key, values.numel() * values.element_size())
 
-    def _place(self, thing: Any, tensor: torch.Tensor | Scattered, key: Any, size: int) -> Any:
+    def _place(self, thing: Any, tensor: torch.Tensor | ScatteredTensor, key: Any, size: int) -> Any:
         if id(thing) not in self.offsets and key not in self._offsets:
             self._offsets[key] = self.size
             self.tensors.append((tensor, self.size))
@@ -252,7 +252,7 @@ class _Describer(pickle.Pickler):
         return "tensor", str(tensor.dtype).split(".")[1], tuple(tensor.shape), self.offsets[id(thing)]
 
 
-def _describe(state: dict[str, Any], split: Split | None) -> tuple[_Describer, bytes, Regions | None]:
+def _describe(state: dict[str, Any], split: RegionSplit | None) -> tuple[_Describer, bytes, Regions | None]:
     """Returns the places of the tensors, the pickles, and the regions if they are of any use."""
     if split:
         describer = _Describer(split)
@@ -334,7 +334,7 @@ class Draft:
         state: dict[str, Any],
         steady: Sequence[torch.Tensor] = (),
         make_end: Callable[[dict[int, int], Regions | None], bytes] = lambda *_: b"",
-        split: Split | None = None,
+        split: RegionSplit | None = None,
     ):
         self._path, self._partial = path, path.with_name(path.name + ".partial")
         describer, pickles, regions = _describe(state, split)
@@ -355,8 +355,8 @@ class Draft:
         self._steady: list[tuple[int, int, int, int]] = []
         parts: list[tuple[int, int, int, int]] = []
         for tensor, offset in describer.tensors:
-            own = tensor.own if isinstance(tensor, Scattered) else shards.Shard(tensor, 0, True)
-            parts += [(*part, start + offset) for part in tensor.parts] if isinstance(tensor, Scattered) else []
+            own = tensor.own if isinstance(tensor, ScatteredTensor) else shards.Shard(tensor, 0, True)
+            parts += [(*part, start + offset) for part in tensor.parts] if isinstance(tensor, ScatteredTensor) else []
             if own:
                 is_steady = type(own.values) is torch.Tensor and own.values.data_ptr() in addresses
                 is_steady = are_bases_steady if offset < describer.base_size else is_steady
@@ -497,7 +497,7 @@ def map_tensors(path: Path) -> mmap.mmap:
         return _map_closed(file, path, Regions.read(file, _HEADER.size + described, size))
 
 
-def read_state(path: Path) -> Stored:
+def read_state(path: Path) -> StoredState:
     """Reads a state. Its tensors are a private mapping of the file: the program may change them, and the file may be
     deleted. Copy what stays in use, because the file takes space on the disk as long as one of them exists.
 
@@ -512,6 +512,6 @@ def read_state(path: Path) -> Stored:
         raise Corrupt(f"{path} is damaged: {error}") from error
     if not isinstance(state, dict):
         raise Corrupt(f"{path} is damaged: it contains no state")
-    stored = Stored(state, path, read_state)
+    stored = StoredState(state, path, read_state)
     stored.regions = regions
     return stored

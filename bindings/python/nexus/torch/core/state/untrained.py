@@ -16,7 +16,7 @@ from nexus.torch.core.state.state_file import complete, plain
 _EXTRA = "extra"  # the key of a result of get_extra_state
 
 
-class Untrained:
+class UntrainedState:
     """others: modules that no optimizer trains, such as a reference model, by name."""
 
     def __init__(self, models: Sequence[torch.nn.Module]):

@@ -15,14 +15,14 @@ from nexus.torch.core.model import ByName, Tensors, name_some
 from nexus.torch.core.model.tensors import name_tensors
 from nexus.torch.core.rank import log
 from nexus.torch.core.state.export.average import read_average, select_averages
-from nexus.torch.core.state.export.folder import Folder, Layout, find_folder
-from nexus.torch.core.state.export.named_base import Base, find_bases, find_equal, list_embeddings
+from nexus.torch.core.state.export.folder import FolderLayout, PretrainedFolder, find_folder
+from nexus.torch.core.state.export.named_base import PretrainedBase, find_bases, find_equal, list_embeddings
 
 #: They travel once, but on the uplink of one rank. Embeddings that differ from those of the base do not count.
 FROZEN_BYTES_MAX = 512 << 20
 
 
-class Source(Protocol):
+class ExportSource(Protocol):
     """What a script has."""
 
     processors: list[Any]
@@ -33,10 +33,10 @@ class Source(Protocol):
     def list_objects(self) -> list[tuple[str, Any]]: ...
 
 
-_followed: list[Source] = []
+_followed: list[ExportSource] = []
 
 
-def follow(source: Source) -> None:
+def follow(source: ExportSource) -> None:
     """Takes the holders of the training of this process."""
     _followed[:] = [source]
 
@@ -46,7 +46,7 @@ class Additions:
     """frozen, average: by the names in ``Tensors``. The texts are for the user."""
 
     frozen: ByName = field(default_factory=dict)
-    layout: Layout = field(default_factory=Layout)
+    layout: FolderLayout = field(default_factory=FolderLayout)
     left_out: str = ""
     average: ByName = field(default_factory=dict)
     average_name: str = ""
@@ -70,7 +70,9 @@ def choose_kept(frozen: ByName, equal: Collection[str], embeddings: Collection[s
     return others if fits else others & set(embeddings)
 
 
-def _explain(tensors: Tensors, present: Collection[str], equal: Collection[str], bases: Sequence[Base]) -> str:
+def _explain(
+    tensors: Tensors, present: Collection[str], equal: Collection[str], bases: Sequence[PretrainedBase]
+) -> str:
     base = " and ".join(dict.fromkeys(one.name for one in bases))
     public = {owner: name for name, owner in reversed(tensors.public.items())}
     missing = [name for name in tensors.frozen if name not in present]
@@ -94,14 +96,14 @@ class Export:
     def __init__(self, rank: int):
         self._rank = rank
         self._is_prepared = self._has_warned = False
-        self._bases: list[Base] = []
+        self._bases: list[PretrainedBase] = []
         self._equal: set[str] = set()
         self._kept: set[str] = set()
-        self._folder: Folder | None = None
+        self._folder: PretrainedFolder | None = None
         self._why_no_folder: list[str] = []
         self._averages: list[tuple[str, Any]] = []  # at its exit, a script has no variables any more
 
-    def _prepare(self, source: Source, tensors: Tensors) -> None:
+    def _prepare(self, source: ExportSource, tensors: Tensors) -> None:
         self._is_prepared, self._bases, frozen = True, find_bases(source.models), tensors.frozen
         rows: set[int] = set()
         for base in (one for one in self._bases if frozen and one.list_files()):
@@ -119,7 +121,7 @@ class Export:
         embeddings = {name for name, one in frozen.items() if id(one) in rows}
         self._kept = choose_kept(frozen, self._equal, embeddings, wants_all)
 
-    def _add_average(self, source: Source, saved: Collection[str], additions: Additions) -> None:
+    def _add_average(self, source: ExportSource, saved: Collection[str], additions: Additions) -> None:
         names = []
         for name, thing in self._averages:
             found = read_average(thing, source.models)
@@ -128,7 +130,7 @@ class Export:
                 names.append(name)
         additions.average_name = f"{', '.join(names)} of rank {self._rank}" if names else ""
 
-    def _find(self, source: Source, tensors: Tensors, saved: Collection[str]) -> Additions:
+    def _find(self, source: ExportSource, tensors: Tensors, saved: Collection[str]) -> Additions:
         self._averages = select_averages(source.list_objects()) or self._averages  # it also finds the processors
         if not self._is_prepared:
             self._prepare(source, tensors)
@@ -140,7 +142,7 @@ class Export:
             if name in self._kept and name not in saved and name in live and _can_keep(live[name])
         }
         present = {*saved, *frozen}
-        layout = self._folder.arrange(present) if self._folder else Layout(notes=self._why_no_folder)
+        layout = self._folder.arrange(present) if self._folder else FolderLayout(notes=self._why_no_folder)
         additions = Additions(frozen, layout, _explain(tensors, present, self._equal, self._bases))
         self._add_average(source, saved, additions)
         return additions
@@ -158,4 +160,4 @@ class Export:
                 log.warning("the model of this job gets no frozen parameters, files or moving average: %r", error)
         missing = [name for name in tensors.frozen if name not in saved]
         left_out = f"warning: the model lacks the frozen {name_some(missing)}, because {reason}" if missing else ""
-        return Additions(layout=Layout(notes=[f"it has only the tensors, because {reason}"]), left_out=left_out)
+        return Additions(layout=FolderLayout(notes=[f"it has only the tensors, because {reason}"]), left_out=left_out)

@@ -16,7 +16,7 @@ import torch
 from nexus._classes import derives_from
 from nexus.torch.core.model import ByName, Tensors, name_some
 from nexus.torch.core.model.tensors import find_prefix
-from nexus.torch.core.state.export.named_base import Base
+from nexus.torch.core.state.export.named_base import PretrainedBase
 
 #: As model_file_name_is_safe in actors/protocol/messages/model_download.h, without the files of tensors.
 _SAFE_NAME = re.compile(r"(?!.*\.safetensors)\w[\w.-]{0,89}\.(json|txt|jinja|model|spm|tiktoken|codes)", re.ASCII)
@@ -40,7 +40,7 @@ def is_processor(kind: type) -> bool:
 
 
 @dataclass
-class Layout:
+class FolderLayout:
     """whole, adapter: by the model's name of each tensor in these two files, its name there.
     files: the content of the small ones. notes: what the folder lacks."""
 
@@ -79,7 +79,7 @@ def _save_processors(processors: Sequence[Any], model: Any, folder: Path) -> Non
             max(same, key=judge).save_pretrained(str(folder))
 
 
-def _list_processor_files(base: Base | None, model: Any) -> list[Path]:
+def _list_processor_files(base: PretrainedBase | None, model: Any) -> list[Path]:
     """Returns those of the base, unless the script has added tokens."""
     if not base or not base.folder or not (base.folder / _CONFIG).exists():
         return []
@@ -104,10 +104,12 @@ def _name_adapter(module: Any, adapter: str, names: Collection[str]) -> dict[str
     return found
 
 
-class Folder:
+class PretrainedFolder:
     """module: a ``PreTrainedModel`` or a ``PeftModel``. prefix: of its tensors' names in ``tensors``."""
 
-    def __init__(self, module: Any, prefix: str, tensors: Tensors, base: Base | None, processors: Sequence[Any]):
+    def __init__(
+        self, module: Any, prefix: str, tensors: Tensors, base: PretrainedBase | None, processors: Sequence[Any]
+    ):
         is_wrapper = derives_from(type(module), "peft.PeftModel")
         model = module.get_base_model() if is_wrapper else module
         adapters = getattr(module, "peft_config", {})
@@ -177,16 +179,16 @@ class Folder:
         """Returns whether the folder loads only with all tensors. equal: those that the named base has."""
         return not self._adapter or bool(self._list_changed(self._parameters - set(equal)))
 
-    def arrange(self, present: Collection[str]) -> Layout:
+    def arrange(self, present: Collection[str]) -> FolderLayout:
         """present: the tensors that a checkpoint has."""
         if all(self._owners[name] in present for name in self._whole):
-            return Layout(self._whole, self._adapter, self._files, self._notes)
+            return FolderLayout(self._whole, self._adapter, self._files, self._notes)
         if not self._adapter:
             note = (
                 "it has no configuration, because model.safetensors lacks frozen tensors. Load the base, and then "
                 "that file with load_state_dict(..., strict=False)"
             )
-            return Layout(notes=[note])
+            return FolderLayout(notes=[note])
         rest = {
             name: self._missing_prefix + name.removeprefix(self._prefix)
             for name in self._rest
@@ -199,12 +201,12 @@ class Folder:
                 "PEFT, as in AutoPeftModelForCausalLM.from_pretrained"
             )
         files = {name: one for name, one in self._files.items() if name != _CONFIG}
-        return Layout({}, {**rest, **self._adapter}, files, notes)
+        return FolderLayout({}, {**rest, **self._adapter}, files, notes)
 
 
 def find_folder(
-    models: Sequence[torch.nn.Module], tensors: Tensors, bases: Sequence[Base], processors: Sequence[Any]
-) -> Folder | None:
+    models: Sequence[torch.nn.Module], tensors: Tensors, bases: Sequence[PretrainedBase], processors: Sequence[Any]
+) -> PretrainedFolder | None:
     """Takes the outermost part that one of the two libraries can save, if it has all trained parameters."""
     learned = [name for name, owner in tensors.public.items() if owner in tensors.learned.keys() - tensors.outside]
     for index, model in enumerate(models):
@@ -215,5 +217,5 @@ def find_folder(
             if not all(name.startswith(prefix) for name in learned):
                 continue
             base = next((one for one in bases if any(one.module is inner for inner in module.modules())), None)
-            return Folder(module, prefix, tensors, base, processors)
+            return PretrainedFolder(module, prefix, tensors, base, processors)
     return None

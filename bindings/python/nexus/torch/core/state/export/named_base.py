@@ -23,7 +23,7 @@ _NAME_PLACES = ("", "name_or_path"), ("_internal_dict", "_name_or_path"), ("pret
 
 
 @dataclass
-class Base:
+class PretrainedBase:
     """module: the part of the model that names it. folder: of its files on this machine; None: not found."""
 
     name: str
@@ -49,23 +49,23 @@ def _find_name(module: torch.nn.Module) -> str:
     return ""
 
 
-def _locate(name: str, module: torch.nn.Module) -> Base:
+def _locate(name: str, module: torch.nn.Module) -> PretrainedBase:
     """Uses no network."""
     if Path(name).is_dir():
-        return Base(name, module, Path(name))
+        return PretrainedBase(name, module, Path(name))
     with suppress(ImportError, OSError, ValueError):
         from huggingface_hub import constants
 
         cache = Path(constants.HF_HUB_CACHE, "--".join(["models", *name.split("/")]))
         if (cache / "refs/main").exists():
-            return Base(name, module, cache / "snapshots" / (cache / "refs/main").read_text().strip())
+            return PretrainedBase(name, module, cache / "snapshots" / (cache / "refs/main").read_text().strip())
         newest = max((cache / "snapshots").iterdir(), key=lambda one: one.stat().st_mtime)
-        return Base(f"{name} (revision {newest.name})", module, newest)
-    return Base(name, module, None)
+        return PretrainedBase(f"{name} (revision {newest.name})", module, newest)
+    return PretrainedBase(name, module, None)
 
 
-def find_bases(models: Sequence[torch.nn.Module]) -> list[Base]:
-    found: list[Base] = []
+def find_bases(models: Sequence[torch.nn.Module]) -> list[PretrainedBase]:
+    found: list[PretrainedBase] = []
     known: set[tuple[str, int]] = set()
     for module in (module for model in models for module in model.modules()):
         if (name := _find_name(module)) and (name, id(module)) not in known:
@@ -74,7 +74,7 @@ def find_bases(models: Sequence[torch.nn.Module]) -> list[Base]:
     return found
 
 
-def list_embeddings(base: Base) -> set[int]:
+def list_embeddings(base: PretrainedBase) -> set[int]:
     """Returns the ``id`` of each parameter that has a row for each token."""
     layers: list[Any] = []
     for getter in ("get_input_embeddings", "get_output_embeddings"):
@@ -113,7 +113,7 @@ def _choose(name: str, stored: list[tuple[Path, str]]) -> list[tuple[Path, str]]
     return [one for one, score in zip(stored, scores) if score == best][:_CANDIDATES_MAX]
 
 
-def find_equal(base: Base, frozen: ByName) -> set[str]:
+def find_equal(base: PretrainedBase, frozen: ByName) -> set[str]:
     """Returns those of the frozen parameters that the files of the base have, bit for bit in the parameter's type."""
     by_shape: dict[tuple[int, ...], list[tuple[Path, str]]] = {}
     for path in base.list_files():

@@ -15,8 +15,17 @@ from typing import Any
 
 from nexus.errors import Corrupt
 from nexus.torch.core.rank import log
-from nexus.torch.core.state import SMALL_BYTES, Background, Budget, Draft, State, flush_files, loading, write_state
-from nexus.torch.fixed.notes import Notes, RecordWithNotes
+from nexus.torch.core.state import (
+    SMALL_BYTES,
+    BackgroundThread,
+    Draft,
+    State,
+    TimeBudget,
+    flush_files,
+    loading,
+    write_state,
+)
+from nexus.torch.fixed.sync_header import RecordWithHeaders, SyncHeaders
 
 #: The shares of the time for snapshots, and for waiting until results are written.
 SNAPSHOT_SHARE, LOG_SHARE, LOG_FREE_SECONDS = 0.02, 0.005, 5.0
@@ -25,12 +34,12 @@ LOG_RESULTS, LOG_BYTES, LOG_SPACE_SHARE = 4, 1 << 30, 0.25
 
 
 @dataclass
-class Result(RecordWithNotes):
+class CycleResult(RecordWithHeaders):
     """The common parameters and buffers after a cycle, and its notes. A job with one rank has only the seconds of its steps."""
 
     base: Any = None
     buffers: Any = None
-    notes: Notes | None = None
+    notes: SyncHeaders | None = None
     seconds: float = 0.0
     momentum: Any = None  # of the outer optimizer, in the result that comes from release 0.1.0
 
@@ -40,9 +49,9 @@ class Result(RecordWithNotes):
 
 
 @dataclass
-class Mark(RecordWithNotes):
+class Mark(RecordWithHeaders):
     number: int | None = None  # in the file "generation": that of the fragments
-    notes: Notes | None = None  # in the file "end": the last ones
+    notes: SyncHeaders | None = None  # in the file "end": the last ones
 
 
 @dataclass(frozen=True)
@@ -54,13 +63,13 @@ class Trail:
     seconds: float  # that the script has needed for these
 
 
-class Store:
+class Journal:
     """The files of a rank. It warns of errors: without its files a rank continues as one that has moved."""
 
     def __init__(self, folder: Path, rank: int):
         self.folder, self._rank = folder, rank
-        self._writer, self._flusher = Background("results"), Background("snapshots")
-        self._snapshot_time, self._log_time = Budget(SNAPSHOT_SHARE), Budget(LOG_SHARE, LOG_FREE_SECONDS)
+        self._writer, self._flusher = BackgroundThread("results"), BackgroundThread("snapshots")
+        self._snapshot_time, self._log_time = TimeBudget(SNAPSHOT_SHARE), TimeBudget(LOG_SHARE, LOG_FREE_SECONDS)
         self._room = self._logged = self._result_size = 0  # bytes: for results; of those since the snapshot; of one
         self._written = -1  # the cycle of the last result
         self._warned: set[str] = set()
@@ -112,9 +121,9 @@ class Store:
             log.warning("rank %d skips a file of its state: %s", self._rank, error)
             return None
 
-    def _find_result(self, cycle: int) -> Result | None:
+    def _find_result(self, cycle: int) -> CycleResult | None:
         stored = self._find(f"result-{cycle}")
-        return None if stored is None else Result.from_dict(stored)
+        return None if stored is None else CycleResult.from_dict(stored)
 
     @property
     def has_snapshot(self) -> bool:
@@ -139,8 +148,8 @@ class Store:
     def read_snapshot(self, cycle: int) -> State:
         return loading.read(self.folder / f"snapshot-{cycle}")
 
-    def read_result(self, cycle: int) -> Result:
-        return Result.from_dict(loading.read(self.folder / f"result-{cycle}"))
+    def read_result(self, cycle: int) -> CycleResult:
+        return CycleResult.from_dict(loading.read(self.folder / f"result-{cycle}"))
 
     def recall(self, name: str) -> Mark:
         """Returns what ``remember`` has written, or an empty one."""
@@ -156,14 +165,14 @@ class Store:
         self.wait()
         return self._written == cycle
 
-    def _start_result(self, cycle: int, result: Result) -> None:
+    def _start_result(self, cycle: int, result: CycleResult) -> None:
         def write() -> None:
             if self._write(f"result-{cycle}", result.to_dict()):
                 self._written = cycle
 
         self._writer.submit(write)
 
-    def append(self, cycle: int, result: Result, size: int) -> None:
+    def append(self, cycle: int, result: CycleResult, size: int) -> None:
         """Begins to write a result of so many bytes. Its tensors must not change before ``wait``. If the log takes
         too much time or space, it ends until the next snapshot."""
         if not self.reaches(cycle - 1):
@@ -198,7 +207,7 @@ class Store:
             self._snapshot_time.has_room or self._logged + self._result_size >= self._log_bytes
         ) and self._flusher.is_idle
 
-    def start_snapshot(self, cycle: int, read: Callable[[], State], result: Result) -> None:
+    def start_snapshot(self, cycle: int, read: Callable[[], State], result: CycleResult) -> None:
         """Writes the state after a cycle, and its result if the log lacks that. Older files go when these are flushed.
         The state may change at once, the result after ``wait``. The background finishes a large file."""
 
@@ -236,7 +245,7 @@ class Store:
         self._measure_room()
         self._flusher.submit(flush)
 
-    def write_snapshot(self, cycle: int, read: Callable[[], State], result: Result) -> bool:
+    def write_snapshot(self, cycle: int, read: Callable[[], State], result: CycleResult) -> bool:
         """The same, but waits. Returns whether both are written."""
         self.start_snapshot(cycle, read, result)
         self.settle()

@@ -10,7 +10,7 @@ from nexus.elastic import Lease
 from nexus.torch.core.rank import replica
 
 
-class Tally:
+class StepCounter:
     """The step of a *void* batch does not count, and the model does not keep it."""
 
     def __init__(self) -> None:

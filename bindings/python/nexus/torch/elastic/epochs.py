@@ -11,18 +11,18 @@ from collections.abc import Callable, Generator
 from contextlib import ExitStack, closing
 from typing import Any
 
-from nexus.torch.core.data import GIVE_ALL, Kind
+from nexus.torch.core.data import GIVE_ALL, DifferenceKind
 from nexus.torch.core.model import drop_gradients
 from nexus.torch.core.rank import activity, log, replica
 from nexus.torch.core.state import SavedVariables
-from nexus.torch.elastic.batches import NO_ORDER, Batches, Leases, StreamBatches, Unit
+from nexus.torch.elastic.batches import NO_ORDER, LeasedBatches, Leases, StreamBatches, Unit
+from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.member import Member
-from nexus.torch.elastic.notes import Note
 
 _VOID_STEPS_MAX = 3
 
 
-class Pass:
+class GroupEpoch:
     """variables: of the script, as the pass begins. origin: the progress at that time.
     on_repeated: is called if the script has ended it on its way to where the group is.
     """
@@ -30,10 +30,10 @@ class Pass:
     def __init__(
         self,
         member: Member,
-        batches: Batches | StreamBatches,
+        batches: LeasedBatches | StreamBatches,
         number: int,
         variables: SavedVariables | None = None,
-        on_repeated: Callable[[Note], None] = lambda _: None,
+        on_repeated: Callable[[EpochRecord], None] = lambda _: None,
     ):
         self._member, self._learner, self._tally, self._rates = member, member.learner, member.tally, member.rates
         self._batches, self.number, self._variables, self._on_repeated = batches, number, variables, on_repeated
@@ -41,7 +41,7 @@ class Pass:
         self._timeline = 0  # in which it was opened
         self._done: set[int] = set()  # units that the loop has trained before it had their leases
         self._steps = self.origin = 0
-        self._own: Note | None = None
+        self._own: EpochRecord | None = None
         self._is_settled = self.is_closed = False
 
     @property
@@ -114,19 +114,19 @@ class Pass:
                 lambda status: status.note_pass >= self.number, "the coordinator has not begun the epoch"
             )
 
-    def _compare_data(self, note: Note) -> None:
+    def _compare_data(self, note: EpochRecord) -> None:
         learner, found = self._learner, self._batches.compare(note.data, note.fingerprint)
         if not found:
             return
         text = found.explain(f"rank {self._member.rank}", "the ranks before it")
-        if found.kind is Kind.OTHER:
+        if found.kind is DifferenceKind.OTHER:
             learner.refuse(f"{text}. With gang.elastic any rank must be able to train any batch: {GIVE_ALL}")
-        elif found.kind is not Kind.ORDER:
+        elif found.kind is not DifferenceKind.ORDER:
             learner.refuse(text)
         elif self.number < 2 or self._member.returning:
             log.warning("%s", text)
 
-    def _follow(self, note: Note) -> None:
+    def _follow(self, note: EpochRecord) -> None:
         self.origin = note.progress
         self._compare_data(note)
         self._member.arrive(note if self._member.returning else None)
@@ -136,7 +136,7 @@ class Pass:
             log.warning(
                 "the %s gives rank %d another order than other ranks, so an epoch repeats some samples and "
                 "misses others: let it draw from the generators of torch, numpy or random, and not keep what it has shuffled",
-                "sampler" if isinstance(self._batches, Batches) else "stream",
+                "sampler" if isinstance(self._batches, LeasedBatches) else "stream",
                 self._member.rank,
             )
 
@@ -241,7 +241,7 @@ class Pass:
             self._on_repeated(learner.note)
 
 
-class Epoch(Pass):
+class Epoch(GroupEpoch):
     """The steps of one rank in an epoch of the group. ``len`` counts those of all ranks.
     A lease counts steps here, so the progress is the step of the framework.
 
@@ -249,7 +249,7 @@ class Epoch(Pass):
     is_over: the group has ended the epoch. is_closed: this rank has followed it there, so that ``progress`` is final.
     """
 
-    def __init__(self, member: Member, batches: Batches | StreamBatches, number: int, size: int, step: ExitStack):
+    def __init__(self, member: Member, batches: LeasedBatches | StreamBatches, number: int, size: int, step: ExitStack):
         super().__init__(member, batches, number)
         self._size, self._length, self._step, self._has_left = size, len(batches), step, False
         is_new = member.returning or not member.tally.batches

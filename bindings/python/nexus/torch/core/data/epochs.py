@@ -33,7 +33,7 @@ class Position:
         return [getattr(self, one.name) for one in fields(self)]
 
 
-class Owner(Protocol):
+class EpochListener(Protocol):
     """What a loop with the two lines tells a training about its passes over a loader."""
 
     @property
@@ -52,7 +52,7 @@ class Owner(Protocol):
     def leave_pass(self) -> None: ...
 
 
-class Passes:
+class EpochIterator:
     """Gives a loop its batches, and counts them.
 
     share, stream: one of them if Nexus divides the data. steps: since the loop got its last batch.

@@ -15,12 +15,12 @@ from nexus._call import Call
 from nexus.errors import Deadline
 from nexus.group import Group
 from nexus.torch import release_0_4
-from nexus.torch.core.rank import Feature, Hello, Table, log
+from nexus.torch.core.rank import Feature, Hello, SharedTable, log
 from nexus.torch.core.state import Record, State
-from nexus.torch.fixed.exchange import Signs
-from nexus.torch.legacy import notes as legacy_notes
+from nexus.torch.fixed.exchange import Digest
+from nexus.torch.legacy import sync_header as legacy_notes
 
-R = TypeVar("R", bound="RecordWithNotes")
+R = TypeVar("R", bound="RecordWithHeaders")
 
 #: A rank that waits for a transfer or a replay of others waits so many times as long as for other calls.
 _PATIENCE = 12
@@ -34,14 +34,14 @@ Real = Annotated[float, "f"]
 Sketch = Annotated[bytes, f"{_SKETCH.size}s"]
 
 
-class Kind(IntEnum):
+class RankStatus(IntEnum):
     TRAINING = 1
     FINISHED = 2  # the script has ended
     LOST = 3  # the rank cannot continue with the parameters on the aggregators
     OFFER = 4  # all ranks were lost, and this is the newest state that this one has
 
 
-class Note(NamedTuple):
+class SyncHeader(NamedTuple):
     """What one rank says. A new field goes to the end, and is 0 in the notes of ranks and files that lack it."""
 
     kind: Byte
@@ -84,47 +84,49 @@ class Note(NamedTuple):
     cores: Word = 0
     fragments: Byte = 0
 
-    def end_with(self, signs: Signs) -> Note:
+    def end_with(self, signs: Digest) -> SyncHeader:
         return self._replace(frozen=signs.frozen, sketch=_SKETCH.pack(*signs.sketch))
 
     @property
-    def signs(self) -> Signs:
-        return Signs(self.kind == Kind.FINISHED, self.rates, self.weights, self.frozen, _SKETCH.unpack(self.sketch))
+    def signs(self) -> Digest:
+        return Digest(
+            self.kind == RankStatus.FINISHED, self.rates, self.weights, self.frozen, _SKETCH.unpack(self.sketch)
+        )
 
 
 #: A row keeps this size. The bytes after the fields are room for later ones.
 ROW_BYTES = 120
-_FORMAT = "<" + "".join(hint.__metadata__[0] for hint in get_type_hints(Note, include_extras=True).values())
+_FORMAT = "<" + "".join(hint.__metadata__[0] for hint in get_type_hints(SyncHeader, include_extras=True).values())
 _ROW = struct.Struct(f"{_FORMAT}{ROW_BYTES - struct.calcsize(_FORMAT)}x")
 
 
-def _encode_note(note: Note) -> bytes:
+def _encode_note(note: SyncHeader) -> bytes:
     return _ROW.pack(*note)
 
 
 @dataclass
-class Notes:
+class SyncHeaders:
     """What all ranks have said. Ranks whose process has ended are missing."""
 
-    ranks: dict[int, Note]
+    ranks: dict[int, SyncHeader]
 
     def __post_init__(self) -> None:
-        self.training, self.lost = self.having(Kind.TRAINING), self.having(Kind.LOST)
-        self.with_state = self.having(Kind.TRAINING) or self.having(Kind.FINISHED)
+        self.training, self.lost = self.having(RankStatus.TRAINING), self.having(RankStatus.LOST)
+        self.with_state = self.having(RankStatus.TRAINING) or self.having(RankStatus.FINISHED)
 
     def encode(self) -> bytes:
         ranks = range(max(self.ranks, default=-1) + 1)
-        return b"".join(_encode_note(self.ranks.get(rank, Note(0))) for rank in ranks)
+        return b"".join(_encode_note(self.ranks.get(rank, SyncHeader(0))) for rank in ranks)
 
     @staticmethod
-    def decode(rows: bytes) -> Notes:
-        return Notes({rank: Note(*row) for rank, row in enumerate(_ROW.iter_unpack(rows)) if row[0]})
+    def decode(rows: bytes) -> SyncHeaders:
+        return SyncHeaders({rank: SyncHeader(*row) for rank, row in enumerate(_ROW.iter_unpack(rows)) if row[0]})
 
     @staticmethod
-    def decode_legacy(rows: bytes) -> Notes:
-        return Notes({rank: Note(**fields) for rank, fields in legacy_notes.read(rows).items()})
+    def decode_legacy(rows: bytes) -> SyncHeaders:
+        return SyncHeaders({rank: SyncHeader(**fields) for rank, fields in legacy_notes.read(rows).items()})
 
-    def having(self, kind: Kind) -> dict[int, Note]:
+    def having(self, kind: RankStatus) -> dict[int, SyncHeader]:
         return {rank: note for rank, note in self.ranks.items() if note.kind == kind}
 
     @property
@@ -151,7 +153,7 @@ class Notes:
         return min(self.with_state)
 
     @property
-    def first(self) -> Note:
+    def first(self) -> SyncHeader:
         return self.ranks[self.leader]
 
     @property
@@ -173,16 +175,20 @@ class Notes:
         return any(note.is_set for note in self.training.values())
 
     @property
-    def signs(self) -> dict[int, Signs]:
-        return {rank: note.signs for rank, note in self.ranks.items() if note.kind in (Kind.TRAINING, Kind.FINISHED)}
+    def signs(self) -> dict[int, Digest]:
+        return {
+            rank: note.signs
+            for rank, note in self.ranks.items()
+            if note.kind in (RankStatus.TRAINING, RankStatus.FINISHED)
+        }
 
 
-def repeat(note: Note, world: int) -> Notes:
+def repeat(note: SyncHeader, world: int) -> SyncHeaders:
     """Returns the notes in which all ranks say the same."""
-    return Notes(dict.fromkeys(range(world), note))
+    return SyncHeaders(dict.fromkeys(range(world), note))
 
 
-class RecordWithNotes(Record):
+class RecordWithHeaders(Record):
     """A record with one field of the type ``Notes | None``. Releases up to 0.4.0 have stored it under another key."""
 
     NOTES: ClassVar[str] = "notes"
@@ -197,44 +203,44 @@ class RecordWithNotes(Record):
     @classmethod
     def from_dict(cls: type[R], stored: State) -> R:
         if (rows := stored.get(f"named {cls.NOTES}")) is not None:
-            stored = {**stored, cls.NOTES: Notes.decode(rows)}
+            stored = {**stored, cls.NOTES: SyncHeaders.decode(rows)}
         elif (rows := stored.get(cls.NOTES)) is not None:
-            stored = {**stored, cls.NOTES: Notes.decode_legacy(rows)}
+            stored = {**stored, cls.NOTES: SyncHeaders.decode_legacy(rows)}
         return super().from_dict(stored)
 
 
-class Board:
+class HeaderTable:
     """The notes on the aggregators. common: what all ranks know."""
 
     def __init__(self, group: Group, common: Hello):
         self._group, self.common = group, common
         if Feature.NAMED_FIELDS in common.features:
-            self._table = Table(group, "named notes", ROW_BYTES)
-            self._encode, self._decode = _encode_note, Notes.decode
+            self._table = SharedTable(group, "named notes", ROW_BYTES)
+            self._encode, self._decode = _encode_note, SyncHeaders.decode
         else:
-            self._table = Table(group, release_0_4.NOTES_NAME, legacy_notes.ROW.size)
-            self._encode, self._decode = release_0_4.encode_note, Notes.decode_legacy
+            self._table = SharedTable(group, release_0_4.NOTES_NAME, legacy_notes.ROW.size)
+            self._encode, self._decode = release_0_4.encode_note, SyncHeaders.decode_legacy
         self._version = 0
-        self._said = Note(0)
+        self._said = SyncHeader(0)
         self._call: Call[Any] | None = None
-        self.last = Notes({})
+        self.last = SyncHeaders({})
 
-    def read(self) -> Notes:
+    def read(self) -> SyncHeaders:
         """Returns the last notes. At the beginning of a job they are empty."""
         self._version = self._table.read()
         self.last = self._decode(self._table.rows)
         return self.last
 
-    def start(self, note: Note) -> None:
+    def start(self, note: SyncHeader) -> None:
         self._said = note
         self._call = self._table.start_writing(self._encode(note))
 
     def done(self) -> bool:
         return not self._call or self._call.done()
 
-    def wait(self) -> Notes:
+    def wait(self) -> SyncHeaders:
         """Returns the notes of all ranks. If an earlier attempt has taken part in them, they have its note."""
-        is_returning = self._said.kind >= Kind.LOST and self._group.attempt
+        is_returning = self._said.kind >= RankStatus.LOST and self._group.attempt
         expects_delay = is_returning or self.last.is_cycle and self.last.lost
         tries = _PATIENCE if expects_delay else 1
         while self._call:
@@ -250,6 +256,6 @@ class Board:
                 self.start(self._said)
         return self.last
 
-    def say(self, note: Note) -> Notes:
+    def say(self, note: SyncHeader) -> SyncHeaders:
         self.start(note)
         return self.wait()

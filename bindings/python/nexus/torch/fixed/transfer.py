@@ -12,11 +12,11 @@ from collections.abc import Callable, Collection
 from concurrent.futures import Future
 from typing import NamedTuple
 
-from nexus.torch.core.exchange import Fragment, LinkWatch, Push, Rule, outliers
+from nexus.torch.core.exchange import Fragment, LinkWatch, MergeRule, Push, outliers
 from nexus.torch.core.state import finished
-from nexus.torch.fixed.base import Base
-from nexus.torch.fixed.notes import Board, Notes
-from nexus.torch.fixed.store import Result
+from nexus.torch.fixed.base import BaseParameters
+from nexus.torch.fixed.journal import CycleResult
+from nexus.torch.fixed.sync_header import HeaderTable, SyncHeaders
 
 #: If the first result is due within so many batches, a rank waits for the notes, and does not lose a batch of these.
 _SHORT = 4
@@ -55,7 +55,7 @@ def busy_seconds(spans: list[tuple[float, float]]) -> float:
     return total
 
 
-class Window:
+class Transfer:
     """An exchange on its way.
 
     codec: returns that of an exchange with these notes.
@@ -66,14 +66,14 @@ class Window:
 
     def __init__(
         self,
-        base: Base,
+        base: BaseParameters,
         rank: int,
         timing: Timing,
-        codec: Callable[[Notes], str],
-        notes: Board | Notes,
-        check: Callable[[Notes], None],
+        codec: Callable[[SyncHeaders], str],
+        notes: HeaderTable | SyncHeaders,
+        check: Callable[[SyncHeaders], None],
         merged: Collection[Fragment] = (),
-        result: Result | None = None,
+        result: CycleResult | None = None,
         is_lost: bool = False,
         watch: LinkWatch | None = None,
     ):
@@ -94,7 +94,7 @@ class Window:
         self._events = deque(
             (timing.delay + batch, leaves, fragment) for batch, leaves, fragment in events if len(fragment.base)
         )
-        self._notes: Notes | None = None
+        self._notes: SyncHeaders | None = None
         self._pushes: dict[Fragment, Push] = {}
         self._began = time.perf_counter()
         self._spans: list[tuple[float, float]] = []
@@ -106,17 +106,17 @@ class Window:
         return all(one.result() for one in self._equal)
 
     @property
-    def notes(self) -> Notes:
+    def notes(self) -> SyncHeaders:
         """Waits for them."""
         if not self._notes:
-            self._notes = self._source if isinstance(self._source, Notes) else self._source.wait()
+            self._notes = self._source if isinstance(self._source, SyncHeaders) else self._source.wait()
             self._check(self._notes)
         return self._notes
 
     @property
     def seconds(self) -> float:
         """How long the exchange has taken, without the pauses between its fragments. 0 if it was repeated."""
-        if isinstance(self._source, Notes):
+        if isinstance(self._source, SyncHeaders):
             return 0.0
         return busy_seconds(self._spans) if self._spans else time.perf_counter() - self._began
 
@@ -157,19 +157,19 @@ class Window:
         return Push(fragments, fragment, lambda sent: outliers.check(fragments, fragment, sent, self._rank, has_base))
 
     @property
-    def _rule(self) -> Rule:
+    def _rule(self) -> MergeRule:
         notes = self.notes
         is_exact = any(note.weights for note in notes.training.values())
         codec = "none" if is_exact else self._codec(notes)
         if codec == "top_k" and notes.first.is_closing:
             codec = "int8"
         if notes.is_set:
-            return Rule(codec=codec)
-        return Rule(notes.first.outer_lr, notes.first.outer_momentum, codec)
+            return MergeRule(codec=codec)
+        return MergeRule(notes.first.outer_lr, notes.first.outer_momentum, codec)
 
     def _send(self, wait: bool) -> None:
         """Sends the fragments that have left, as soon as the notes say how they are merged."""
-        has_notes = isinstance(self._source, Notes) or self._source.done()
+        has_notes = isinstance(self._source, SyncHeaders) or self._source.done()
         if not wait and (not has_notes or self._base.is_giving):
             return
         _ = self.notes

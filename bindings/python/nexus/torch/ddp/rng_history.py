@@ -25,7 +25,7 @@ def _read(path: Path) -> Entries:
         return []
 
 
-class Diary:
+class RngHistory:
     """Has the generators after the last two steps that have changed them, because the last one may not count, and after
     the steps of the last checkpoints."""
 

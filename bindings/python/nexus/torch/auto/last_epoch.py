@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from nexus.torch.auto.variables import Values, Variables
 from nexus.torch.core.data import Position
-from nexus.torch.core.state import Holders, SavedRates, Snapshot, State, plain
+from nexus.torch.core.state import SavedRates, Snapshot, State, TrainState, plain
 from nexus.torch.core.state.schedules import read_groups
 
 
@@ -25,10 +25,10 @@ class _Kept(NamedTuple):
     schedulers: list[tuple[weakref.ref[Any], State]]
 
 
-class LastPass:
+class LastEpoch:
     """It searches for schedulers only once, because that takes long. It keeps none alive."""
 
-    def __init__(self, holders: Holders, variables: Variables):
+    def __init__(self, holders: TrainState, variables: Variables):
         self._holders, self._variables = holders, variables
         self._schedulers: list[weakref.ref[Any]] | None = None
         self._kept: _Kept | None = None

@@ -8,32 +8,32 @@ from dataclasses import replace
 
 from nexus import elastic
 from nexus.elastic import Coordinator, Status
-from nexus.torch.core.exchange import STEADY_STEPS, ChoiceLog, Situation, Wishes, advice, policy
+from nexus.torch.core.exchange import STEADY_STEPS, ChoiceLog, Measurements, Overrides, advice, policy
 from nexus.torch.core.rank import log, replica
-from nexus.torch.core.state import Holders
+from nexus.torch.core.state import TrainState
 from nexus.torch.elastic.merger import Merger
-from nexus.torch.elastic.tally import Tally
+from nexus.torch.elastic.step_counter import StepCounter
 
 _FIRST_RESULTS = 1  # until a rank has more results, it corrects its proposal after each batch
 _UNKNOWN_STEP_S = 0.2
 
 
-class Pace:
+class IntervalProposer:
     """The proposals of this rank. total: returns the batches of the whole training, if they are known."""
 
     def __init__(
         self,
-        wishes: Wishes,
+        wishes: Overrides,
         coordinator: Coordinator,
         merger: Merger,
-        tally: Tally,
-        holders: Holders,
+        tally: StepCounter,
+        holders: TrainState,
         total: Callable[[], int | None],
     ):
         self._wishes, self._coordinator, self._merger = wishes, coordinator, merger
         self._tally, self._holders, self._total = tally, holders, total
         self._log = ChoiceLog(wishes)
-        self.situation: Situation | None = None  # of the last proposal
+        self.situation: Measurements | None = None  # of the last proposal
         self._cycle = -1  # of the last proposal
         self._last_batches = 0  # of the group: rounds so near to the end are empty
         self._has_skipped = False
@@ -58,11 +58,11 @@ class Pace:
         """The script has got a common model."""
         self._seen = status.progress, list(self._merger.sends)
 
-    def _describe(self, status: Status) -> Situation:
+    def _describe(self, status: Status) -> Measurements:
         ranks = max(status.ranks, 1)
         processes = ranks * replica.size
         return self._merger.add_costs(
-            Situation(
+            Measurements(
                 ranks,
                 0,
                 len(self._merger.sends),

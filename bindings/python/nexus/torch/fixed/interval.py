@@ -8,17 +8,17 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from nexus.torch import release_0_4
-from nexus.torch.core.exchange import Choice, ChoiceLog, Situation, Wishes, policy
+from nexus.torch.core.exchange import Choice, ChoiceLog, Measurements, Overrides, policy
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import Record
-from nexus.torch.fixed.notes import Notes
-from nexus.torch.fixed.window import Timing
+from nexus.torch.fixed.sync_header import SyncHeaders
+from nexus.torch.fixed.transfer import Timing
 
 _SMOOTHED = 5  # cycles
 
 
 @dataclass
-class _SavedPace(Record):
+class _SavedInterval(Record):
     choice: tuple[Any, ...]
     batches: int
     times: list[tuple[float, float]]
@@ -35,27 +35,27 @@ def _encode(choice: Choice) -> tuple[Any, ...]:
 
 def continue_pace(choice: Choice, batches: int) -> dict[str, Any]:
     """Returns the state with which a training goes on after so many batches. It measures its times anew."""
-    return _SavedPace(_encode(choice), batches, []).to_dict()
+    return _SavedInterval(_encode(choice), batches, []).to_dict()
 
 
 def skip_pace(state: dict[str, Any] | None, batches: int) -> dict[str, Any] | None:
     """Returns the state after so many batches that no exchange will get."""
     if not state:
         return state
-    saved = _SavedPace.from_dict(state)
+    saved = _SavedInterval.from_dict(state)
     return replace(saved, batches=saved.batches + batches).to_dict()
 
 
 def resize_pace(state: dict[str, Any] | None, batches: int) -> dict[str, Any]:
     """Returns the state with which a job of another size begins."""
-    return continue_pace(Choice(*_SavedPace.from_dict(state).choice) if state else Choice(1, 0, 1, 0), batches)
+    return continue_pace(Choice(*_SavedInterval.from_dict(state).choice) if state else Choice(1, 0, 1, 0), batches)
 
 
-class Pace:
+class SyncInterval:
     """The present choice. Its steps follow from the notes alone, so all ranks have the same. Its outer optimizer counts
     on the leader. model: returns what is known without notes."""
 
-    def __init__(self, wishes: Wishes, model: Callable[[], Situation], oldest_release: int):
+    def __init__(self, wishes: Overrides, model: Callable[[], Measurements], oldest_release: int):
         self._wishes, self._model, self._log = wishes, model, ChoiceLog(wishes)
         self._has_older_rank = oldest_release < RELEASE_0_5
         self.choice = self._choose(model(), None)
@@ -79,7 +79,7 @@ class Pace:
 
     @property
     def state(self) -> dict[str, Any]:
-        return _SavedPace(
+        return _SavedInterval(
             _encode(self.choice),
             self.batches,
             self._times,
@@ -91,7 +91,7 @@ class Pace:
 
     @state.setter
     def state(self, state: dict[str, Any]) -> None:
-        saved = _SavedPace.from_dict(state)
+        saved = _SavedInterval.from_dict(state)
         self.choice, self.batches, self._times = Choice(*saved.choice), saved.batches, saved.times
         self._recent, self._skipped, self._is_slow = saved.recent or [], saved.skipped, saved.is_slow
         self._lag_steps, self._total, self._seen = saved.lag
@@ -111,7 +111,7 @@ class Pace:
         recent = [min(one, self.every) for one in self._recent]
         return policy.fit_to_cycle(self._wishes, self.choice.outer_lr, self.choice.outer_momentum, batches, recent)
 
-    def choose_first_step(self, situation: Situation, batches: int) -> tuple[float, float]:
+    def choose_first_step(self, situation: Measurements, batches: int) -> tuple[float, float]:
         """Returns the rate and momentum that make Nesterov's first step, and replace the momentum on the aggregators.
         batches: that the exchange carries."""
         rate, momentum = self.choice.outer_lr, self.choice.outer_momentum
@@ -135,7 +135,7 @@ class Pace:
         """The timing of an exchange that does not wait for its notes."""
         return Timing(self.choice.overlap, is_eager=self._wishes.leave_cycle_open and not self._has_older_rank)
 
-    def tell_seconds(self, situation: Situation) -> float:
+    def tell_seconds(self, situation: Measurements) -> float:
         """Returns the seconds of an exchange for this rank's note. Older ranks expect an estimate for a slow link."""
         if self._has_older_rank and situation.is_slow and self._wishes.leave_cycle_open:
             return policy.estimate_cost(self._wishes, situation) * situation.step_seconds
@@ -143,7 +143,7 @@ class Pace:
 
     # ---- with the notes ----
 
-    def _add_times(self, notes: Notes) -> list[tuple[float, float]]:
+    def _add_times(self, notes: SyncHeaders) -> list[tuple[float, float]]:
         said = notes.training.values()
         exchange = min(note.exchange_seconds for note in said)  # the last rank to arrive does not wait
         if notes.is_slow and not notes.first.release:
@@ -152,7 +152,7 @@ class Pace:
             return self._times
         return [*self._times, (max(note.step_seconds for note in said), exchange)][-_SMOOTHED:]
 
-    def _describe(self, notes: Notes) -> Situation:
+    def _describe(self, notes: SyncHeaders) -> Measurements:
         first, said, times = notes.first, notes.training.values(), self._add_times(notes)
         step, exchange = max(note.step_seconds for note in said), 0.0
         if times:
@@ -173,7 +173,7 @@ class Pace:
             rate_share=max(note.rate_share for note in said) if first.release else 1,
         )
 
-    def _choose(self, situation: Situation, notes: Notes | None) -> Choice:
+    def _choose(self, situation: Measurements, notes: SyncHeaders | None) -> Choice:
         """Notes in the form of 0.4.0 get the cycles of that release, also if they come from the log."""
         wishes = self._wishes
         is_older = not notes.first.release if notes else self._has_older_rank
@@ -186,19 +186,19 @@ class Pace:
         codec = "int2" if is_slow and wishes.codec == "auto" else wishes.codec
         return replace(policy.choose(wishes, situation), codec=codec)
 
-    def find_codec(self, notes: Notes) -> str:
+    def find_codec(self, notes: SyncHeaders) -> str:
         """A rank that has lost its state finds the same, so no earlier time counts."""
         step_seconds = max(note.step_seconds for note in notes.training.values())
         return self._choose(replace(self._describe(notes), step_seconds=step_seconds), notes).codec
 
-    def find_timing(self, notes: Notes) -> Timing:
+    def find_timing(self, notes: SyncHeaders) -> Timing:
         """Returns that of the exchange with these notes. Call it only if ``awaits_notes``."""
         if not (notes.first.release or notes.is_slow):
             return Timing(self.choice.overlap)
         overlap = self._choose(self._describe(notes), notes).overlap
         return Timing(overlap, notes.delay, is_eager=notes.first.release > 0)
 
-    def choose(self, notes: Notes, inner: tuple[int, float], timing: Timing) -> str | None:
+    def choose(self, notes: SyncHeaders, inner: tuple[int, float], timing: Timing) -> str | None:
         """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one.
 
         timing: of the exchange with these notes. An eager rank may have ended that exchange early. It must not begin

@@ -6,14 +6,14 @@ import zlib
 from dataclasses import dataclass, field, replace
 
 from nexus.torch.core.rank import Refusal
-from nexus.torch.core.state import Record, SavedRates, SavedVariables, State, Thawed, pack, unpack
+from nexus.torch.core.state import Record, SavedRates, SavedUnfrozen, SavedVariables, State, pack, unpack
 from nexus.torch.core.state.snapshots import Settings
 
 _BYTES_MAX = 64 << 10
 
 
 @dataclass
-class Note(Record):
+class EpochRecord(Record):
     KEYS = {"has_more": "has_more"}
 
     number: int = 0  # of the pass
@@ -31,7 +31,7 @@ class Note(Record):
     has_more: bool = False  # the checkpoints have more state, which is too large for a note
     unsaved: list[str] = field(default_factory=list)  # what the training changes, and no rank can get
     fingerprint: list[int] = field(default_factory=list)  # of the data; a rank that finds none compares ``data``
-    thawed: Thawed | None = None
+    thawed: SavedUnfrozen | None = None
     claims: dict[int, int] | None = None  # if the ranks share a stream: the first batch that each has taken last
     settings: Settings | None = None  # with which the script of the rates has begun
 
@@ -51,9 +51,9 @@ class Note(Record):
         )
 
     @staticmethod
-    def decode(data: bytes) -> Note:
+    def decode(data: bytes) -> EpochRecord:
         """Raises :class:`Refusal` if the note is a refusal."""
-        note = Note.from_dict(unpack(zlib.decompress(data)))
+        note = EpochRecord.from_dict(unpack(zlib.decompress(data)))
         if note.refusal:
             raise Refusal(note.refusal)
         return note

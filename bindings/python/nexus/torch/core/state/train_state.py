@@ -18,9 +18,9 @@ from nexus.torch.core.rank import log
 from nexus.torch.core.state import differences, export, loading
 from nexus.torch.core.state.averages import read_averages, write_averages
 from nexus.torch.core.state.named_state import NamedState, flatten, holds_objects, is_stateful
-from nexus.torch.core.state.snapshots import Held, Settings, Thawed
+from nexus.torch.core.state.snapshots import SavedTrainState, SavedUnfrozen, Settings
 from nexus.torch.core.state.state_file import complete, convert, plain
-from nexus.torch.core.state.untrained import Untrained
+from nexus.torch.core.state.untrained import UntrainedState
 
 #: What schedulers call their length. LinearLR and ConstantLR have total_iters, but mostly only warm up.
 _ENDS = ("total_steps", "T_max", "num_training_steps")
@@ -84,7 +84,7 @@ def _write_optimizer(optimizer: Any, state: dict[str, Any]) -> None:
         _copy_settings(local, optimizer)
 
 
-class Holders:
+class TrainState:
     """The objects that have the state.
 
     also: objects without a name. libraries: those of libraries that the script uses, by the name of the library.
@@ -100,7 +100,7 @@ class Holders:
                     f"{type(thing).__name__}; for other values, {REMEDY}"
                 )
         self.optimizers, self.also = list(optimizers), list(also)
-        self.named, self.untrained = NamedState({} if state is None else state), Untrained([])
+        self.named, self.untrained = NamedState({} if state is None else state), UntrainedState([])
         self.libraries: dict[str, Any] = {}
         self.processors: list[Any] = []  # tokenizers and the like, for the model's folder
         self.settings: Settings | None = None
@@ -197,11 +197,11 @@ class Holders:
 
     # ---- saving and restoring ----
 
-    def read_thawed(self) -> Thawed | None:
+    def read_thawed(self) -> SavedUnfrozen | None:
         if not (thawed := self.untrained.list_thawed()):
             return None
         names = {id(tensor): name for name, tensor in self.untrained.name_parameters().items()}
-        return Thawed(
+        return SavedUnfrozen(
             thawed,
             [
                 [[names.get(id(tensor), "") for tensor in group["params"]] for group in one.param_groups]
@@ -209,7 +209,7 @@ class Holders:
             ],
         )
 
-    def write_thawed(self, thawed: Thawed | None) -> None:
+    def write_thawed(self, thawed: SavedUnfrozen | None) -> None:
         if not thawed:
             return
         self.untrained.thaw(thawed.names)
@@ -222,10 +222,10 @@ class Holders:
         parameters = [one for model in self.models for one in model.parameters()]
         return [*parameters, *self.optimizers, *self.found, *self.given]
 
-    def read_objects(self) -> Held:
+    def read_objects(self) -> SavedTrainState:
         """Returns what a script can see between two passes: not the optimizers."""
         averages = read_averages(self.averages, self._list_saved()) if self.averages else None
-        return Held(
+        return SavedTrainState(
             [],
             [plain(thing.state_dict()) for thing in self.found],
             self.kinds,
@@ -236,7 +236,7 @@ class Holders:
             averages=averages,
         )
 
-    def read(self) -> Held:
+    def read(self) -> SavedTrainState:
         """Returns plain values and the tensors themselves."""
         return replace(
             self.read_objects(),
@@ -259,7 +259,7 @@ class Holders:
         """Returns the objects for so many saved states of ``found``."""
         return []
 
-    def leave_out_replaced(self, held: Held) -> Held:
+    def leave_out_replaced(self, held: SavedTrainState) -> SavedTrainState:
         """The script of a resumed job may have other optimizers and schedulers than the one that has saved a state."""
         if held.optimizers and differences.has_other_optimizers(held.settings, self.settings):
             held = replace(held, optimizers=[{**_read_optimizer(one), "state": None} for one in self.optimizers])
@@ -285,7 +285,7 @@ class Holders:
             also=also if len(also) == len(held.also or ()) else held.also,
         )
 
-    def write(self, held: Held) -> None:
+    def write(self, held: SavedTrainState) -> None:
         """Takes a result of ``read``, also one of an earlier release."""
         held = self.leave_out_replaced(held)
         found, also = held.found or [], held.also or []
@@ -304,7 +304,7 @@ class Holders:
         self.untrained.write(held.untrained)
 
 
-def tell_restored(rank: int, held: Held, has_generators: bool) -> None:
+def tell_restored(rank: int, held: SavedTrainState, has_generators: bool) -> None:
     """Logs what a restarted rank has got back, and what it has lost."""
     has_moments = not any(isinstance(one, dict) and one.get("state", {}) is None for one in held.optimizers or ())
     parts = {

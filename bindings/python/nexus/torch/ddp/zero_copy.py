@@ -18,7 +18,7 @@ from nexus.group import Group
 BYTES_MIN = 32 << 20
 
 
-class Loans:
+class ZeroCopyResults:
     """The tensors that are lent. While ``enabled`` is false, libnexus keeps copies."""
 
     def __init__(self, group: Group, enabled: bool):

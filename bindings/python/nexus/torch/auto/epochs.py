@@ -18,16 +18,16 @@ import torch
 from nexus.errors import Invalid
 from nexus.torch.auto import frames
 from nexus.torch.auto.last_batch import LastBatch
-from nexus.torch.auto.script import Script
+from nexus.torch.auto.script import ScriptState
 from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step, replace_iteration
 from nexus.torch.auto.variables import Values, find_present_epochs
-from nexus.torch.core.data import Owner, Passes, Position, Share, Stream
+from nexus.torch.core.data import EpochIterator, EpochListener, Position, Share, Stream
 
 #: So many steps may happen with a single batch.
 STEPS_OF_BATCH_MAX = 1000
 
 
-class ScriptPasses(Passes):
+class ScriptEpochs(EpochIterator):
     """Takes over the iteration of a loader, and tells its owner what happens between the batches.
 
     target: the position to which a restarted rank returns.
@@ -39,9 +39,9 @@ class ScriptPasses(Passes):
         self,
         loader: Any,
         share: Share | None,
-        owner: Owner,
+        owner: EpochListener,
         target: Position | None,
-        script: Script,
+        script: ScriptState,
         stream: Stream | None = None,
         on_resumed: Callable[[], None] | None = None,
         last_batch: LastBatch | None = None,
@@ -203,7 +203,7 @@ class ScriptPasses(Passes):
             self._script.warn_of_test()
 
 
-class SynchronousScript(Script):
+class SynchronousScript(ScriptState):
     """A :class:`nexus.torch.ddp.progress.Script`."""
 
     def read_variables(self) -> Values:
@@ -218,10 +218,10 @@ class SynchronousScript(Script):
         optimizers: list[Any],
         share: Share | None,
         stream: Stream | None,
-        owner: Owner,
+        owner: EpochListener,
         target: Position | None,
-    ) -> Passes:
-        passes = ScriptPasses(loader, share, owner, target, self, stream)
+    ) -> EpochIterator:
+        passes = ScriptEpochs(loader, share, owner, target, self, stream)
         for optimizer in optimizers:
             call_after_step(optimizer, lambda: passes.count_step(len(optimizers)))
         return passes

@@ -15,10 +15,10 @@ from nexus.elastic import Status
 from nexus.torch.core.data import identify
 from nexus.torch.core.rank import log, replica
 from nexus.torch.core.state import SavedVariables
-from nexus.torch.elastic.claims import Claims
+from nexus.torch.elastic.claims import StreamClaims
+from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.first_step import FirstStep
 from nexus.torch.elastic.member import Member
-from nexus.torch.elastic.notes import Note
 
 _NOTE_S = 1.0  # the furthest rank says so often where it is
 
@@ -27,7 +27,7 @@ def _has_note_after(number: int, status: Status) -> bool:
     return status.note_pass > number
 
 
-class FreePasses:
+class UnleasedEpochs:
     """read_variables: returns those of the script, for a note. on_repeated: as for a :class:`Pass`."""
 
     def __init__(
@@ -35,7 +35,7 @@ class FreePasses:
         member: Member,
         first: FirstStep,
         read_variables: Callable[[], SavedVariables],
-        on_repeated: Callable[[Note], None],
+        on_repeated: Callable[[EpochRecord], None],
     ):
         self._member, self._learner, self._tally, self._rates = member, member.learner, member.tally, member.rates
         self._first, self._read_variables, self._on_repeated = first, read_variables, on_repeated
@@ -46,8 +46,8 @@ class FreePasses:
         self.has_begun = self.is_in_pass = False  # the loop has made a step: ever, and in the present iteration
         self._follows = False  # the loop and its schedulers count the steps of all ranks
         self._due = 0.0  # the next note
-        self._start: Note | None = None  # from which the script has got its position
-        self._claims: Claims | None = None  # of this pass, if the ranks share the stream
+        self._start: EpochRecord | None = None  # from which the script has got its position
+        self._claims: StreamClaims | None = None  # of this pass, if the ranks share the stream
         self._read = self._unclaimed = 0  # batches of the stream; those that this rank has trained before it knew that
 
     @property
@@ -103,13 +103,13 @@ class FreePasses:
                 "that a lost rank has not merged are not trained again"
             )
         self._claims, self._follows, self._unclaimed = (
-            Claims(self._member, self.number, self._write_claims),
+            StreamClaims(self._member, self.number, self._write_claims),
             True,
             self._read - 1,
         )
         return True
 
-    def _continue_at(self, note: Note | None, is_first: bool) -> None:
+    def _continue_at(self, note: EpochRecord | None, is_first: bool) -> None:
         """Takes the position of the furthest rank."""
         arrives = is_first or self._member.returning
         self._rates.search()
@@ -224,4 +224,4 @@ class FreePasses:
             learner.show_common(request=True, may_lag=True)
         self._rates.release(learner.status.progress)
         self.number, self._due = self.number + 1, 0.0
-        self._claims = self._claims and Claims(self._member, self.number, self._write_claims)
+        self._claims = self._claims and StreamClaims(self._member, self.number, self._write_claims)

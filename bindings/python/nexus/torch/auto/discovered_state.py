@@ -19,7 +19,7 @@ from nexus.torch.auto.changes import Changes
 from nexus.torch.auto.variables import is_number
 from nexus.torch.core.model import shards
 from nexus.torch.core.rank import activity, log
-from nexus.torch.core.state import Holders, plain
+from nexus.torch.core.state import TrainState, plain
 from nexus.torch.core.state.differences import CHANGING
 from nexus.torch.core.state.export import is_processor
 
@@ -112,7 +112,7 @@ def warn_of_schedulers(optimizers: Sequence[Any], before: int, now: int) -> None
             )
 
 
-class FoundHolders(Holders):
+class DiscoveredState(TrainState):
     """Also has the objects that the script has not named."""
 
     _found: list[Any] | None = None

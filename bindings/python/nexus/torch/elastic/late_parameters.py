@@ -50,7 +50,7 @@ def agree_on_checksum(group: Group, checksum: int) -> int:
     return int.from_bytes(bytes(words.int().tolist()), "little")
 
 
-class Late:
+class LateParameters:
     """sums: of the values that the script has made. main: the fragments of the trained parameters."""
 
     def __init__(self, group: Group, coordinator: Coordinator, tensors: Tensors, sums: dict[str, int], main: Fragments):
