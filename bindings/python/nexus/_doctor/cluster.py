@@ -87,8 +87,8 @@ class Cluster:
             stderr=subprocess.STDOUT,
             text=True,
             start_new_session=True,
-            preexec_fn=lambda: prctl(_PR_SET_PDEATHSIG, signal.SIGTERM),
-        )  # noqa: PLW1509 - no threads
+            preexec_fn=lambda: prctl(_PR_SET_PDEATHSIG, signal.SIGTERM),  # noqa: PLW1509
+        )
         assert self._supervisor.stdout
         said = ""
         for line in self._supervisor.stdout:
