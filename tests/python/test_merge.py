@@ -157,8 +157,9 @@ def test_an_elastic_job_needs_no_vacant_rank(cluster: Cluster) -> None:
 
 
 def count_levels(values: numpy.ndarray) -> int:
-    """Returns the most different values that a block has."""
-    return max(len(set(block)) for block in values[: COUNT // 128 * 128].reshape(-1, 128).round(4))
+    """Returns the most different values that a block has. Values that differ only by float32's error are one."""
+    blocks = numpy.sort(values[: COUNT // 128 * 128].reshape(-1, 128))
+    return 1 + (numpy.diff(blocks) > 1e-5).sum(axis=1).max()
 
 
 def change_codecs() -> None:
@@ -190,7 +191,8 @@ def change_codecs() -> None:
         ).wait()
         assert merged == nexus.Merged(number, late=False, rejected=False)
         assert (before - base - (steps_of(0, number) + steps_of(1, number)) / 2).std() < 0.6
-        assert not levels or levels / 2 < count_levels(base - before) <= 2 * levels - 1, codecs
+        most = 2 * levels - 1 if "int4" in codecs else levels
+        assert not levels or levels / 2 < count_levels(base - before) <= most, number
 
 
 def test_ranks_of_an_elastic_job_name_any_codec_in_any_round(cluster: Cluster) -> None:
