@@ -1,5 +1,8 @@
-"""The two lines: finds out what a script would tell :class:`nexus.torch.DiLoCo`.
+"""Implements ``nexus.torch.diloco()``, "the two lines": finds out what a script would tell :class:`nexus.torch.DiLoCo`.
 
-It looks into frames, searches the heap, and changes the objects of others. The core does none of that. Only ``backend``,
-``ddp`` and ``trainers`` also reach into the libraries that they serve.
+This package looks into stack frames, searches the heap, and patches the objects of other libraries. The core does
+nothing of the kind. Only ``backend``, ``ddp`` and ``trainers`` also reach into the libraries that they serve.
+
+A recurring term is *catching up*: a rank that restarts or joins late runs its script from the beginning, with most
+batches skipped, until the script is at the position at which the training continues.
 """

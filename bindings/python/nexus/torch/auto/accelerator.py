@@ -1,4 +1,4 @@
-"""Accelerate leaves the loop to the script. This adds the state of its ``Accelerator``, and reports the loss."""
+"""Support for Accelerate, which leaves the loop to the script: saves its ``Accelerator``, and reports the loss."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from nexus.torch.explicit import Run
 from nexus.torch.trainers.common import Meter
 
 
-class _State:
-    """What an accelerator counts, and the objects of ``register_for_checkpointing``."""
+class _AcceleratorState:
+    """The state of an ``Accelerator``: its count of steps, and the objects of ``register_for_checkpointing``."""
 
     def __init__(self, accelerator: Any):
         self._accelerator = accelerator
@@ -21,48 +21,55 @@ class _State:
     def state_dict(self) -> dict[str, Any]:
         return {
             "step": self._accelerator.step,
-            "objects": [thing.state_dict() for thing in self._accelerator._custom_objects],
+            "objects": [registered.state_dict() for registered in self._accelerator._custom_objects],
         }
 
     def load_state_dict(self, state: dict[str, Any]) -> None:
         self._accelerator.step = state["step"]
-        for thing, saved in zip(self._accelerator._custom_objects, state["objects"]):
-            thing.load_state_dict(saved)
+        for registered, saved in zip(self._accelerator._custom_objects, state["objects"]):
+            registered.load_state_dict(saved)
 
 
-def _find(optimizers: list[Any]) -> Any:
-    """Returns the accelerator that has prepared one of the optimizers. Nothing leads from them to it."""
-    kind = getattr(sys.modules.get("accelerate"), "Accelerator", None)
-    if kind is None:
+def _find_accelerator(optimizers: list[Any]) -> Any:
+    """Returns the ``Accelerator`` that has prepared one of the optimizers, or None.
+
+    It searches the heap, because no reference leads from an optimizer to its accelerator.
+    """
+    accelerator_class = getattr(sys.modules.get("accelerate"), "Accelerator", None)
+    if accelerator_class is None:
         return None
-    ours = {id(getattr(optimizer, "optimizer", optimizer)) for optimizer in optimizers}
-    return next(
-        (
-            thing
-            for thing in gc.get_objects()
-            if issubclass(type(thing), kind) and any(id(optimizer.optimizer) in ours for optimizer in thing._optimizers)
-        ),
-        None,
-    )
+    optimizer_ids = {id(getattr(optimizer, "optimizer", optimizer)) for optimizer in optimizers}
+    for candidate in gc.get_objects():
+        if not issubclass(type(candidate), accelerator_class):
+            continue
+        if any(id(wrapper.optimizer) in optimizer_ids for wrapper in candidate._optimizers):
+            return candidate
+    return None
 
 
-def connect(run: Run, holders: TrainState) -> None:
-    """Does nothing if the script uses no accelerator."""
-    accelerator = _find(holders.optimizers)
+def connect(run: Run, train_state: TrainState) -> None:
+    """Adds the script's ``Accelerator`` to the train state, and reports its losses and logged values to the job.
+
+    Does nothing if the script uses no accelerator.
+    """
+    accelerator = _find_accelerator(train_state.optimizers)
     if accelerator is None:
         return
-    holders.libraries["accelerate"] = _State(accelerator)
-    meter, backward, log = Meter(run), accelerator.backward, accelerator.log
+    train_state.libraries["accelerate"] = _AcceleratorState(accelerator)
+    meter = Meter(run)
+    original_backward = accelerator.backward
+    original_log = accelerator.log
 
-    @functools.wraps(backward)
-    def measure(loss: Any, *arguments: Any, **options: Any) -> None:
-        backward(loss, *arguments, **options)
+    @functools.wraps(original_backward)
+    def backward_and_report(loss: Any, *arguments: Any, **options: Any) -> None:
+        original_backward(loss, *arguments, **options)
         meter.add(loss)
         meter.report_loss(now=accelerator.gradient_state.end_of_dataloader)
 
-    @functools.wraps(log)
-    def report(values: dict[str, Any], *arguments: Any, **options: Any) -> None:
-        log(values, *arguments, **options)
+    @functools.wraps(original_log)
+    def log_and_report(values: dict[str, Any], *arguments: Any, **options: Any) -> None:
+        original_log(values, *arguments, **options)
         meter.report({name: value for name, value in values.items() if name != "loss"})
 
-    accelerator.backward, accelerator.log = measure, report
+    accelerator.backward = backward_and_report
+    accelerator.log = log_and_report

@@ -1,6 +1,6 @@
-"""The loops of the two lines outside a job.
+"""The loops of ``nexus.torch.diloco()`` outside a job.
 
-They only count, so that a loop that ends at ``run.steps`` or ``run.progress`` ends there too.
+They only count, so that a script whose loop ends at ``run.steps`` or ``run.progress`` also ends outside a job.
 """
 
 from __future__ import annotations
@@ -14,38 +14,54 @@ from nexus.torch.explicit import DiLoCo
 
 
 class StandaloneLoop(Loop):
-    """The batches of an iteration count once it makes a step: the script may also test with its loader."""
+    """The loop of a script that runs outside a job. It counts the steps and the trained batches.
+
+    The batches of an iteration count only once the iteration makes a step: the script may also test with its loader.
+    """
 
     is_guessed = True
 
     def __init__(self, loader: Any, run: DiLoCo, driver: Driver):
         super().__init__(driver)
-        self._run, self._has_loader = run, loader is not None
-        self._batches = self._pending = 0
+        self._run = run
+        self._has_loader = loader is not None
+        self._trained_batches = 0
+        self._batches_since_step = 0
         if loader is not None:
-            iterate = type(loader).__iter__
-            replace_iteration(loader, lambda watched: self._count(iterate(watched)))
+            original_iter = type(loader).__iter__
+            replace_iteration(loader, lambda watched: self._count_batches(original_iter(watched)))
 
     def start(self) -> None:
-        for optimizer in self._driver.holders.optimizers[-1:]:
-            call_after_step(optimizer, self.count_step)
+        """Begins to count the steps of the last optimizer, if there is an optimizer."""
+        optimizers = self._driver.holders.optimizers
+        if optimizers:
+            call_after_step(optimizers[-1], self.count_step)
 
     def read_progress(self) -> int:
-        return self._batches if self._has_loader else self._run.steps
+        """Returns ``run.progress``: the trained batches, or the steps if there is no loader."""
+        return self._trained_batches if self._has_loader else self._run.steps
 
     def count_step(self) -> None:
+        """Counts a step of the optimizer, and counts the batches since the last step as trained."""
         self._driver.step()
-        self._batches, self._pending = self._batches + self._pending, 0
+        self._trained_batches += self._batches_since_step
+        self._batches_since_step = 0
 
-    def _count(self, batches: Iterator[Any]) -> Iterator[Any]:
-        steps, self._pending = self._run.steps, 0
+    def _count_batches(self, batches: Iterator[Any]) -> Iterator[Any]:
+        """Yields and counts the batches of an epoch. Those after the last step count only if the epoch has trained."""
+        steps_before_epoch = self._run.steps
+        self._batches_since_step = 0
         for batch in batches:
-            self._pending += 1
+            self._batches_since_step += 1
             yield batch
-        self._batches, self._pending = self._batches + self._pending * (self._run.steps > steps), 0
+        if self._run.steps > steps_before_epoch:
+            self._trained_batches += self._batches_since_step
+        self._batches_since_step = 0
 
 
 class StandaloneTrainerLoop(Loop):
+    """The loop of a trainer of Hugging Face or Lightning that runs outside a job. The trainer counts its own steps."""
+
     is_guessed = True
 
     def __init__(self, trainer: Any, run: DiLoCo, driver: Driver):
@@ -53,5 +69,7 @@ class StandaloneTrainerLoop(Loop):
         self._trainer = trainer
 
     def read_progress(self) -> int:
-        trainer = self._trainer
-        return int(trainer.global_step if hasattr(trainer, "global_step") else trainer.state.global_step)
+        """Returns the trainer's count of steps."""
+        if hasattr(self._trainer, "global_step"):  # Lightning
+            return int(self._trainer.global_step)
+        return int(self._trainer.state.global_step)  # Hugging Face

@@ -1,31 +1,49 @@
 """Notices a loop over steps that begins anew after a restart.
 
 A restarted script gets back the variable that has counted its steps. But a ``for`` loop gives its variable the next
-value, whatever that was set to.
+value of its range, whatever the variable was set to.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
-from nexus.torch.auto.variables import Values, shorten
+from nexus.torch.auto.variables import Values, format_names
 from nexus.torch.core.rank import Refusal, log
 from nexus.torch.core.state import SavedVariables
 
-_SLACK = 2  # steps by which a variable may differ from the count of Nexus
+#: A step variable may differ by so many steps from the count of Nexus.
+_TOLERANCE_STEPS = 2
+#: The advice for a loop with a loader.
 WHILE = (
     "write `{name} = 0` and `while {name} < total:`, with `{name} += 1` last in the loop. Keep that name. With a "
     "loader, a range from run.steps does not help"
 )
-RANGE = "begin its range at run.steps"
+#: The advice for a loop without a loader.
+RANGE_ADVICE = "begin its range at run.steps"
+
+
+class RestoredInteger(NamedTuple):
+    """An integer variable of the script, just before and after Nexus has restored it."""
+
+    before: int
+    restored: int
 
 
 class Counts:
-    """before: the variables as the restarted script had set them itself. saved: those that it has got.
+    """A check that the restored step variables of a script do not fall back in the first batches after a restart.
 
-    totals: the steps and the batches so far. looks: so many calls of ``check`` read the variables.
-    harmless: a variable that falls by at most so much gets only a warning. It may count the batches of one pass.
+    A step variable is an integer that has grown about as much as the number of steps or batches.
+
+    Args:
+        before: The variables as the restarted script had set them itself.
+        saved: The variables that the script has got back.
+        totals: The numbers of steps and of batches so far.
+        checks: So many calls of ``check`` read the variables. Later calls do nothing.
+        advice: What the message tells the user to do. ``{name}`` stands for the variable.
+        harmless: A variable that falls by at most so much causes only a warning. It may count the batches of an epoch.
     """
 
     def __init__(
@@ -33,34 +51,42 @@ class Counts:
         before: Values,
         saved: SavedVariables,
         totals: Sequence[int],
-        looks: int,
+        checks: int,
         advice: str,
         harmless: float = math.inf,
     ):
-        self._counts = {
-            name: (before[name], value)
-            for name, value in saved.numbers.items()
-            if type(value) is type(before.get(name)) is int
-            and any(abs(value - saved.first.get(name, 0) - total) <= _SLACK for total in totals)
-        }
-        self._looks, self._advice, self._harmless = looks, advice, harmless
+        self._step_variables: dict[str, RestoredInteger] = {}
+        for key, value in saved.numbers.items():
+            if type(value) is int and type(before.get(key)) is int:
+                growth = value - saved.first.get(key, 0)
+                if any(abs(growth - total) <= _TOLERANCE_STEPS for total in totals):
+                    self._step_variables[key] = RestoredInteger(before[key], value)
+        self._checks_left = checks
+        self._advice = advice
+        self._harmless_fall = harmless
 
-    def check(self, read: Callable[[], Values]) -> None:
-        """Follows a batch. Raises :class:`Refusal` if the training would repeat whole passes."""
-        if not (self._counts and self._looks):
+    def check(self, read_variables: Callable[[], Values]) -> None:
+        """Warns if a step variable has fallen below its restored value. Call it after each batch.
+
+        Raises:
+            Refusal: If the variable has fallen so far that the training would repeat whole epochs.
+        """
+        if not (self._step_variables and self._checks_left):
             return
-        self._looks -= 1
-        present, lost = read(), {}
-        for name, (before, saved) in list(self._counts.items()):
-            now = present.get(name, saved)
-            if type(now) is int and now < saved:
-                del self._counts[name]
-                if now > before:  # otherwise the script has reset it on purpose
-                    lost[name] = saved - now
-        if not lost:
+        self._checks_left -= 1
+        present = read_variables()
+        falls = {}
+        for key, (before, restored) in list(self._step_variables.items()):
+            value = present.get(key, restored)
+            if type(value) is int and value < restored:
+                del self._step_variables[key]
+                if value > before:  # Otherwise the script has reset the variable on purpose.
+                    falls[key] = restored - value
+        if not falls:
             return
-        name = shorten([max(lost, key=lost.__getitem__)])[0]
+        worst_key = max(falls, key=falls.__getitem__)
+        name = format_names([worst_key])[0]
         text = f"the loop over {name} has begun anew, and repeats its steps: {self._advice.format(name=name)}"
-        if max(lost.values()) > self._harmless:
+        if falls[worst_key] > self._harmless_fall:
             raise Refusal(f"{text}. Then continue with nexus job resume and --files")
         log.warning("%s", text)

@@ -15,7 +15,7 @@ import torch
 from nexus._classes import is_class
 from nexus.errors import Invalid
 from nexus.torch.auto import frames
-from nexus.torch.auto.changes import Changes
+from nexus.torch.auto.changes import ChangeDetector
 from nexus.torch.auto.variables import is_number
 from nexus.torch.core.model import shards
 from nexus.torch.core.rank import activity, log
@@ -23,135 +23,169 @@ from nexus.torch.core.state import TrainState, plain
 from nexus.torch.core.state.differences import CHANGING
 from nexus.torch.core.state.export import is_processor
 
-#: Names of classes that have a state, but no reference to the optimizer.
-_AVERAGES = re.compile(r"AveragedModel|ExponentialMovingAverage|EMA(Model)?$|Ema(V\d)?$")
-_OTHERS = re.compile(f"GradScaler|{_AVERAGES.pattern}")
+#: Moving averages and scalers have a state, but no reference to the optimizer. Their class names identify them.
+_AVERAGE_NAME = re.compile(r"AveragedModel|ExponentialMovingAverage|EMA(Model)?$|Ema(V\d)?$")
+_SCALER_OR_AVERAGE_NAME = re.compile(f"GradScaler|{_AVERAGE_NAME.pattern}")
 
 
-def _inner(optimizer: Any) -> Any:
-    """Returns the optimizer that Accelerate has wrapped."""
+def _unwrap_optimizer(optimizer: Any) -> Any:
+    """Returns the optimizer that Accelerate has wrapped, or the argument if it is no wrapper."""
     return getattr(optimizer, "optimizer", optimizer)
 
 
-def _has_state(kind: type) -> bool:
-    return all(any(name in vars(base) for base in kind.__mro__) for name in ("state_dict", "load_state_dict"))
+def _has_state_dict(cls: type) -> bool:
+    """Returns whether a class or its bases define both ``state_dict`` and ``load_state_dict``."""
+    return all(any(name in vars(base) for base in cls.__mro__) for name in ("state_dict", "load_state_dict"))
 
 
-def _is_average(kind: type) -> bool:
-    """A progress bar of tqdm smooths its speed with a class EMA."""
-    return bool(_AVERAGES.search(kind.__name__)) and not is_class(kind, "tqdm.EMA")
+def _is_average_class(cls: type) -> bool:
+    """Returns whether the name of a class suggests a moving average of a model."""
+    # A progress bar of tqdm smooths its speed with a class EMA.
+    return bool(_AVERAGE_NAME.search(cls.__name__)) and not is_class(cls, "tqdm.EMA")
+
+
+def _is_among(value: Any, objects: Iterable[Any]) -> bool:
+    """Works like ``value in objects``, but compares by identity."""
+    return any(value is other for other in objects)
 
 
 def _list_candidates() -> Iterable[Any]:
-    things = gc.get_objects()
-    kinds = {kind for kind in set(map(type, things)) if _has_state(kind) or _is_average(kind)}
-    return (thing for thing in things if type(thing) in kinds)
+    """Returns all objects on the heap that have a ``state_dict``, or whose class is named like a moving average."""
+    objects = gc.get_objects()
+    classes = {cls for cls in set(map(type, objects)) if _has_state_dict(cls) or _is_average_class(cls)}
+    return (candidate for candidate in objects if type(candidate) in classes)
 
 
 def _find_processors() -> list[Any]:
-    things = gc.get_objects() if "transformers" in sys.modules else []
-    kinds = set(filter(is_processor, set(map(type, things))))
-    return [thing for thing in things if type(thing) in kinds]
+    """Returns the tokenizers and other processors of Hugging Face on the heap. They are exported with the model."""
+    objects = gc.get_objects() if "transformers" in sys.modules else []
+    classes = set(filter(is_processor, set(map(type, objects))))
+    return [candidate for candidate in objects if type(candidate) in classes]
 
 
-def _order(thing: Any) -> str:
+def _make_sort_key(stateful: Any) -> str:
+    """Returns a key that is the same after a restart: the name of the class, and for a scheduler also its settings."""
     constants = {
         name: value
-        for name, value in getattr(thing, "__dict__", {}).items()
+        for name, value in getattr(stateful, "__dict__", {}).items()
         if name not in CHANGING and isinstance(value, (int, float, str, list, tuple))
     }
-    return f"{type(thing).__name__} {sorted(plain(constants).items()) if _is_scheduler(thing) else ''}"
+    settings = sorted(plain(constants).items()) if _is_scheduler(stateful) else ""
+    return f"{type(stateful).__name__} {settings}"
 
 
-def _is_scheduler(thing: Any) -> bool:
-    return "optimizer" in getattr(thing, "__dict__", ()) and not isinstance(
-        thing, (torch.optim.Optimizer, torch.nn.Module)
-    )
+def _is_scheduler(candidate: Any) -> bool:
+    """Returns whether an object looks like a scheduler: it refers to an optimizer, and is no optimizer or module."""
+    if "optimizer" not in getattr(candidate, "__dict__", ()):
+        return False
+    return not isinstance(candidate, (torch.optim.Optimizer, torch.nn.Module))
 
 
-def _find(optimizers: Sequence[Any], others: bool) -> list[Any]:
-    """Returns the objects in an order that is the same after a restart. Scripts often make them later, and
-    nothing leads from an optimizer to them."""
-    ours = {id(_inner(optimizer)) for optimizer in optimizers}
+def _search_heap(optimizers: Sequence[Any], with_scalers_and_averages: bool) -> list[Any]:
+    """Returns the schedulers of the optimizers, and on request also all gradient scalers and moving averages.
 
-    def is_wanted(thing: Any) -> bool:
-        if not _has_state(type(thing)):
-            return others and isinstance(getattr(thing, "__dict__", None), dict)
-        if _is_scheduler(thing):
-            return id(_inner(thing.optimizer)) in ours
-        return others and bool(_OTHERS.search(type(thing).__name__))
+    The order is the same after a restart. The search is needed because scripts often make these objects after they
+    have called Nexus, and no reference leads from an optimizer to them.
+    """
+    optimizer_ids = {id(_unwrap_optimizer(optimizer)) for optimizer in optimizers}
 
-    return sorted(filter(is_wanted, _list_candidates()), key=_order)
+    def is_wanted(candidate: Any) -> bool:
+        if not _has_state_dict(type(candidate)):  # It is a moving average, whose attributes are its state.
+            return with_scalers_and_averages and isinstance(getattr(candidate, "__dict__", None), dict)
+        if _is_scheduler(candidate):
+            return id(_unwrap_optimizer(candidate.optimizer)) in optimizer_ids
+        return with_scalers_and_averages and bool(_SCALER_OR_AVERAGE_NAME.search(type(candidate).__name__))
+
+    return sorted(filter(is_wanted, _list_candidates()), key=_make_sort_key)
 
 
 def find_schedulers(optimizers: Sequence[Any]) -> list[Any]:
     """Returns the learning rate schedulers of the optimizers, whatever their class."""
-    return _find(optimizers, False)
+    return _search_heap(optimizers, with_scalers_and_averages=False)
 
 
 def longest(scheduler: Any) -> int:
-    """Returns the largest integer that a scheduler was made with, also in its functions."""
+    """Guesses for how many steps a scheduler was made: the largest integer in its attributes and its lambdas."""
     values = list(vars(scheduler).values())
     for function in getattr(scheduler, "lr_lambdas", ()):
-        values += getattr(function, "keywords", {}).values()
+        values += getattr(function, "keywords", {}).values()  # The arguments of a functools.partial.
         values += [cell.cell_contents for cell in getattr(function, "__closure__", None) or ()]
     return max(value for value in [0, *values] if isinstance(value, int))
 
 
-def warn_of_schedulers(optimizers: Sequence[Any], before: int, now: int) -> None:
-    """Warns of schedulers that seem to count the batches that the loader had before."""
-    for scheduler in find_schedulers(optimizers) if before != now else ():
-        if (steps := longest(scheduler)) >= before:
+def warn_of_schedulers(optimizers: Sequence[Any], whole_length: int, divided_length: int) -> None:
+    """Warns of schedulers that seem to be made for ``len(loader)`` as it was before Nexus divided the loader."""
+    if whole_length == divided_length:
+        return
+    for scheduler in find_schedulers(optimizers):
+        steps = longest(scheduler)
+        if steps >= whole_length:
             log.warning(
                 "%s was made for %d steps. If it steps after each batch, make it after the call of diloco: then "
                 "len(loader) is %d instead of %d",
                 type(scheduler).__name__,
                 steps,
-                now,
-                before,
+                divided_length,
+                whole_length,
             )
 
 
 class DiscoveredState(TrainState):
-    """Also has the objects that the script has not named."""
+    """A train state that also includes the stateful objects that the script has not given to Nexus.
 
-    _found: list[Any] | None = None
-    _averages: list[Any]  # from the same search
+    It finds schedulers, gradient scalers and moving averages by a search of the heap, and caches the result.
+    """
+
+    _found: list[Any] | None = None  # None until the next search.
+    _averages: list[Any]  # From the same search.
 
     @functools.cached_property
-    def changes(self) -> Changes:
-        return Changes(self)
+    def changes(self) -> ChangeDetector:
+        """The detector of variables that the training changes, and that nothing restores."""
+        return ChangeDetector(self)
 
     @property
     def batch(self) -> int:
-        return self.changes.batch
+        """A checksum of an early batch, as far as the variables of the script show it, or 0 if it is not known."""
+        return self.changes.batch_checksum
 
     def read_loss(self) -> float | None:
-        """Otherwise its variable of that name has the loss of one batch."""
-        found = (value for _, variables in frames.find_scopes() if is_number(value := variables.get("loss")))
-        with suppress(RuntimeError):  # it is an output of a CUDA graph that has run again
-            if self._loss is None and (loss := next(found, None)) is not None:
-                return float(shards.local(loss) if isinstance(loss, torch.Tensor) else loss)
+        """Returns the last loss that the script has reported.
+
+        If the script has reported no loss, returns its variable ``loss``, which has the loss of one batch.
+        """
+        values = (variables.get("loss") for _, variables in frames.find_scopes())
+        with suppress(RuntimeError):  # The tensor is an output of a CUDA graph that has run again.
+            if self._loss is None:
+                loss = next(filter(is_number, values), None)
+                if loss is not None:
+                    return float(shards.local(loss) if isinstance(loss, torch.Tensor) else loss)
         return super().read_loss()
 
     @property
     def has_searched(self) -> bool:
+        """Whether the result of a search of the heap is cached."""
         return self._found is not None
 
     def forget(self) -> None:
-        self._found, self._averages = None, []
+        """Drops the cached result of the search, because the script may have made more stateful objects."""
+        self._found = None
+        self._averages = []
 
     @property
     def averages(self) -> list[Any]:
-        _ = self.found  # searches
+        """The moving averages that the script has not given to Nexus, and that have no ``state_dict``."""
+        _ = self.found  # Runs the search if necessary.
         return self._averages
 
     @property
     def found(self) -> list[Any]:
+        """The objects with a ``state_dict`` that the script has not given to Nexus. It may search the heap."""
         if self._found is None:
             self._found = self._search()
-            kinds = [type(thing).__name__ for thing in (*self._found, *self._averages)]
-            if len(set(kinds)) < len(kinds):  # one may be a replaced one that is not freed yet
+            class_names = [type(stateful).__name__ for stateful in (*self._found, *self._averages)]
+            if len(set(class_names)) < len(class_names):
+                # Of two objects of a class, one may be garbage: the script has replaced it, but it is not freed yet.
                 self.forget()
                 gc.collect()
                 self._found = self._search()
@@ -159,47 +193,73 @@ class DiscoveredState(TrainState):
 
     @activity.exchanging
     def _search(self) -> list[Any]:
+        """Searches the heap for stateful objects that the script has not given to Nexus.
+
+        Returns the objects with a ``state_dict``. Stores the other moving averages, and the tokenizers, in attributes.
+        """
         self.processors = self.processors or _find_processors()
-        things = [thing for thing in _find(self.optimizers, True) if not any(thing is one for one in self.given)]
-        self._averages = [thing for thing in things if not _has_state(type(thing))]
-        return [thing for thing in things if _has_state(type(thing))]
+        objects = [
+            candidate
+            for candidate in _search_heap(self.optimizers, with_scalers_and_averages=True)
+            if not _is_among(candidate, self.given)
+        ]
+        self._averages = [stateful for stateful in objects if not _has_state_dict(type(stateful))]
+        return [stateful for stateful in objects if _has_state_dict(type(stateful))]
 
     @property
     def schedulers(self) -> list[Any]:
-        """Named ones stand where release 0.2.0 has found them: stored states know them by their place."""
-        things = super().schedulers
-        last = [
-            thing
-            for thing in things
-            if any(thing is getattr(one, "scheduler", one) for one in self.also)
-            and not any(thing is one for one in self.found)
-        ]
-        return [*sorted((thing for thing in things if not any(thing is one for one in last)), key=_order), *last]
+        """All schedulers: first the found and the named schedulers, sorted together, and then those of ``also``.
+
+        Stored states identify a scheduler by its index, so a named scheduler must stand where release 0.2.0 found it.
+        """
+        schedulers = super().schedulers
+        only_in_also = []
+        for scheduler in schedulers:
+            is_in_also = any(scheduler is getattr(stateful, "scheduler", stateful) for stateful in self.also)
+            if is_in_also and not _is_among(scheduler, self.found):
+                only_in_also.append(scheduler)
+        others = [scheduler for scheduler in schedulers if not _is_among(scheduler, only_in_also)]
+        return [*sorted(others, key=_make_sort_key), *only_in_also]
 
     def list_objects(self) -> list[tuple[str, Any]]:
-        variables = [(str(name), value) for _, scope in frames.find_scopes() for name, value in scope.items()]
-        return [*super().list_objects(), *variables]
+        """Returns what may be a moving average of the model, with names: the stateful objects, and all variables."""
+        script_variables: list[tuple[str, Any]] = []
+        for _, variables in frames.find_scopes():
+            script_variables += [(str(name), value) for name, value in variables.items()]
+        return [*super().list_objects(), *script_variables]
 
     def find_unsaved(self) -> list[str]:
-        return self.changes.find()
+        """Returns the names of the script's variables that the training changes, and that no snapshot contains."""
+        return self.changes.find_unsaved()
 
     def match_found(self, count: int, kinds: list[str] | None) -> list[Any]:
-        """kinds: None if release 0.1.0 has saved the states."""
+        """Searches the heap again, and returns the object for each saved state of a found object.
+
+        Args:
+            count: The number of saved states.
+            kinds: The class name for each saved state. None if release 0.1.0 has saved the states.
+
+        Raises:
+            Invalid: If the restarted script has no object for a saved state.
+        """
         self.forget()
         if kinds is None:
-            schedulers = [thing for thing in self.found if _is_scheduler(thing)]
+            schedulers = [stateful for stateful in self.found if _is_scheduler(stateful)]
             if len(schedulers) == count:
                 return schedulers
             log.warning("the saved state is from Nexus 0.1.0, which did not save all schedulers: they begin anew")
             return []
-        left, things = [*self.found, *self.given], []  # release 0.2.0 has found what trainers name
-        for kind in kinds:
-            thing = next((thing for thing in left if type(thing).__name__ == kind), None)
-            if thing is None:
+
+        # Release 0.2.0 has saved the objects that trainers name as found objects.
+        unmatched = [*self.found, *self.given]
+        matches = []
+        for class_name in kinds:
+            match = next((stateful for stateful in unmatched if type(stateful).__name__ == class_name), None)
+            if match is None:
                 raise Invalid(
-                    f"the saved state has a {kind}, but the restarted script has not made it yet: make it "
+                    f"the saved state has a {class_name}, but the restarted script has not made it yet: make it "
                     "before the training loop"
                 )
-            left = [other for other in left if other is not thing]
-            things.append(thing)
-        return things
+            unmatched = [stateful for stateful in unmatched if stateful is not match]
+            matches.append(match)
+        return matches

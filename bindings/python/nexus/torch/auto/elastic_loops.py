@@ -1,4 +1,4 @@
-"""Watches the loop of a script in an elastic job. A rank that comes late repeats the finished epochs."""
+"""Watches the loop of a script in an elastic job. A rank that comes late replays the finished epochs."""
 
 from __future__ import annotations
 
@@ -8,24 +8,24 @@ import os
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
-from types import FrameType
-from typing import Any, cast
+from types import CodeType, FrameType
+from typing import Any, NamedTuple, cast
 
 import torch
 
 from nexus.torch.auto import frames
-from nexus.torch.auto.counts import WHILE, Counts
+from nexus.torch.auto.counts import WHILE, Counts, RestoredInteger
 from nexus.torch.auto.discovered_state import DiscoveredState, warn_of_schedulers
 from nexus.torch.auto.replay import Replay
 from nexus.torch.auto.steps import (
-    CAPTURED,
-    STEPS_OUTSIDE,
+    CAPTURED_STEP_MESSAGE,
     STEPS_OUTSIDE_MAX,
+    STEPS_OUTSIDE_MESSAGE,
     call_after_step,
     is_capturing,
     replace_iteration,
 )
-from nexus.torch.auto.variables import find_copies, shorten
+from nexus.torch.auto.variables import find_model_copies, format_names
 from nexus.torch.core.data import division, loaders
 from nexus.torch.core.model import drop_gradients, shards
 from nexus.torch.core.rank import Refusal, activity, log, replica, task_path
@@ -36,345 +36,482 @@ from nexus.torch.elastic.epochs import GroupEpoch
 from nexus.torch.elastic.rates import Rates
 from nexus.torch.explicit import DiLoCo
 
+#: In an epoch with so few steps, any variable may grow by their number by chance.
+_FEW_STEPS = 2
+#: A rank that trains less than this share of the group's batches counts noticeably fewer steps than the group.
+_NEARLY_ALL = 0.9
+
+
+class _LoopSite(NamedTuple):
+    """A line of the script that iterates over the loader, and the modes in which it does so."""
+
+    code: CodeType
+    line: int
+    modes: tuple[bool, ...]  # Whether gradients are enabled, and whether each model is in training mode.
+
+
+class _EpochStartCounts(NamedTuple):
+    """The counts of the script, of its rank and of the group at the beginning of an epoch."""
+
+    variables: dict[str, int]
+    rank_batches: int
+    rank_steps: int
+    group_progress: int
+
 
 @functools.cache
-def intercept_steps(rates: Rates, kind: Any) -> None:
-    """Replaces ``step`` in the class of a scheduler: a method of the object would be part of its state."""
-    written = kind.step
+def intercept_steps(rates: Rates, scheduler_class: Any) -> None:
+    """Patches ``step`` of a scheduler class, so that ``rates`` steps those schedulers that follow the group's progress.
 
-    @functools.wraps(written)
+    The class is patched, because a method of the instance would become part of the scheduler's ``state_dict``.
+    """
+    original_step = scheduler_class.step
+
+    @functools.wraps(original_step)
     def step(scheduler: Any, *arguments: Any, **options: Any) -> Any:
         if arguments or options or not rates.follows(scheduler):
-            return written(scheduler, *arguments, **options)
+            return original_step(scheduler, *arguments, **options)
         return rates.step(scheduler)
 
-    kind.step = step
+    scheduler_class.step = step
 
 
 class ReplayLoop(ElasticLoop):
-    """Keeps a script that comes late from doing harm on its way to where the group is. A trainer has this loop."""
+    """An elastic loop that keeps a late script from doing harm while it catches up. A trainer uses it directly."""
 
     def join(self) -> None:
+        """Prepares the replay. If the rank has to catch up, protects the files of its earlier attempts."""
         self._replay = Replay(self._driver.holders.models, task_path(self._driver.group, "trained"))
         if self._driver.returning:
             self._replay.files.spare()
 
     def may_save(self, path: str | os.PathLike[str]) -> bool:
-        is_spared = self._driver.returning and self._replay.files.is_spared(path)
-        return not (replica.lead("run.save", lambda: is_spared) if shards.is_in_use() else is_spared)
+        """Returns whether ``run.save`` may write a file. A rank that catches up replaces no earlier attempt's file."""
+        is_blocked = self._driver.returning and self._replay.files.blocks_save(path)
+        if shards.is_in_use():
+            # All processes take part in saving a sharded model, so process 0 decides for them.
+            return not replica.lead("run.save", lambda: is_blocked)
+        return not is_blocked
 
-    def arrive(self, note: EpochRecord | None) -> None:
+    def arrive(self, record: EpochRecord | None) -> None:
+        """Ends the replay when the script has caught up with the group.
+
+        With an epoch record, the script gets the group's variables, and its moving averages restart from the model.
+        """
         self._replay.end()
-        if note:
-            holders = self._driver.holders
-            copies = [
-                one
-                for average in holders.averages
-                for _, one in find_copies(holders.models, vars(average))
-                if not any(one is named for named in holders.given)
-            ]
-            self._replay.arrive(note.variables or SavedVariables(), [*holders.found, *holders.also, *copies])
+        if not record:
+            return
+        train_state = self._driver.holders
+        model_copies = []
+        for average in train_state.averages:
+            for _, module in find_model_copies(train_state.models, vars(average)):
+                if not any(module is given for given in train_state.given):
+                    model_copies.append(module)
+        variables = record.variables or SavedVariables()
+        self._replay.arrive(variables, [*train_state.found, *train_state.also, *model_copies])
 
 
-class _OwnLoop(ReplayLoop):
-    """A loop that the script has written itself. In a void batch, the optimizers get no gradients."""
+class _ElasticScriptLoop(ReplayLoop):
+    """The base of the loops that a script has written itself, in an elastic job. It hooks into ``optimizer.step``.
+
+    In a void batch, which does not count for the group, the optimizers get no gradients.
+    """
 
     is_framework = False
     is_guessed = True
 
     def __init__(self, run: DiLoCo, driver: ElasticDriver):
         super().__init__(driver)
-        self._run, self._holders = run, cast(DiscoveredState, driver.holders)
+        self._run = run
+        self._train_state = cast(DiscoveredState, driver.holders)
 
     def start(self) -> None:
-        for optimizer in self._holders.optimizers:
+        """Hooks into the steps of all optimizers."""
+        for optimizer in self._train_state.optimizers:
+            is_last = optimizer is self._train_state.optimizers[-1]
             call_after_step(
                 optimizer,
-                functools.partial(self._after_step, optimizer is self._holders.optimizers[-1]),
-                functools.partial(self._before_step, optimizer),
+                functools.partial(self._after_step, is_last),
+                before=functools.partial(self._before_step, optimizer),
             )
 
     def finish(self) -> None:
-        """The script cannot skip to the end of the training."""
+        """Does nothing: unlike a framework, a script cannot skip to the end of the training."""
 
     def note_scheduler(self, scheduler: Any) -> None:
+        """Takes over the steps of a scheduler, which follows the progress of the group from here on."""
         if hasattr(scheduler, "step"):
             intercept_steps(self._driver.rates, cast(Any, type(scheduler)))
 
     def read_progress(self) -> int:
+        """Returns ``run.progress``: the batches of the group, or while the script catches up, the replayed batches."""
         return self._driver.script_progress
 
     def count_step(self) -> None:
-        self._before_step(None)
-        self._after_step(True)
+        """Counts an update that the script has made without an optimizer object, and reports with ``run.step()``."""
+        self._before_step(optimizer=None)
+        self._after_step(is_last=True)
 
-    def _repeat_pass(self, note: EpochRecord) -> None:
-        self._replay.repeat_pass(note.variables, note.number)
+    def _end_replayed_epoch(self, record: EpochRecord) -> None:
+        """Adjusts the script's variables after a replayed epoch, according to the group's newest epoch record."""
+        self._replay.repeat_pass(record.variables, record.number)
 
-    def _open_step(self) -> None:
+    def _prepare_step(self) -> None:
+        """Runs before each step. A subclass joins the group's epoch here, because a step shows that the loop trains."""
         raise NotImplementedError
 
     def _before_step(self, optimizer: Any) -> None:
+        """Runs before each ``optimizer.step``, and announces the step to the run.
+
+        It drops the gradients of a void batch, and lowers the learning rate if the optimizer is warming up.
+
+        Raises:
+            Refusal: If the step is captured in a CUDA graph, or if the loop does not use the loader that Nexus has got.
+        """
         driver = self._driver
         if driver.is_finished:
             return
         if is_capturing():
-            raise Refusal(CAPTURED)
+            raise Refusal(CAPTURED_STEP_MESSAGE)
         driver.raise_postponed()
         driver.revision.complete()
-        self._open_step()
+        self._prepare_step()
         self._run.begin_step()
-        if driver.tally.steps_outside > STEPS_OUTSIDE_MAX * max(len(self._holders.optimizers), 1):
-            raise Refusal(STEPS_OUTSIDE)
+        if driver.tally.steps_outside > STEPS_OUTSIDE_MAX * max(len(self._train_state.optimizers), 1):
+            raise Refusal(STEPS_OUTSIDE_MESSAGE)
         if driver.tally.is_void:
-            if getattr(optimizer, "scaler", None):  # Accelerate's scaler steps later, and must have seen gradients
-                with suppress(RuntimeError):  # it has seen them
+            # Accelerate's scaler steps later, and must have seen gradients by then.
+            if getattr(optimizer, "scaler", None):
+                with suppress(RuntimeError):  # The scaler has already seen the gradients.
                     optimizer.scaler.unscale_(optimizer.optimizer)
-            drop_gradients(self._holders.optimizers)
+            drop_gradients(self._train_state.optimizers)
         driver.rates.lower(optimizer)
 
     def _after_step(self, is_last: bool) -> None:
-        if not self._driver.is_finished:
-            self._driver.rates.raise_again(has_stepped=True)
-            self._driver.step(is_last)
-            if is_last and not self._run.replaying:
-                self._holders.changes.step()
+        """Runs after each ``optimizer.step``: undoes the lowering of the learning rate, and counts the step.
+
+        Args:
+            is_last: Whether the last of the script's optimizers has stepped.
+        """
+        if self._driver.is_finished:
+            return
+        self._driver.rates.raise_again(has_stepped=True)
+        self._driver.step(is_last)
+        if is_last and not self._run.replaying:
+            self._train_state.changes.step()
 
 
-class ElasticLoaderLoop(_OwnLoop):
-    """A loop over a loader with a sampler.
+class ElasticLoaderLoop(_ElasticScriptLoop):
+    """A script's own loop over a loader with a sampler, in an elastic job. The rank trains the batches that it leases.
 
-    A script may also test with that loader, or look at a batch. So an iteration gives all batches, until the loop makes
-    a step: only then it becomes a pass of the group. A line of the script that has trained before begins its pass at once.
+    A script may also test with that loader, or look at a batch. So an iteration begins as a *preview*, which gives all
+    batches without leases. Only when the loop makes a step does the iteration become an epoch of the group. A line of
+    the script that has trained before begins its epoch at once.
     """
 
     def __init__(self, loader: Any, run: DiLoCo, driver: ElasticDriver):
         super().__init__(run, driver)
-        before, batches = len(loader), driver.prepare(loader)
+        whole_length = len(loader)
+        batches = driver.prepare(loader)
         assert batches is not None
-        warn_of_schedulers(driver.holders.optimizers, before, len(loader))
-        self._batches, self._has_warned = batches, False
-        self._lines: set[Any] = set()  # that have trained
-        self._pass: GroupEpoch | None = None
-        self._on_step: Callable[[], None] | None = None  # of an iteration that is no pass yet
-        self._counts: Counts | None = None
+        warn_of_schedulers(driver.holders.optimizers, whole_length, len(loader))
+        self._batches = batches
+        self._has_warned_of_step_variable = False
+        self._training_sites: set[_LoopSite | None] = set()  # The loops of the script that have trained.
+        self._latest_epoch: GroupEpoch | None = None
+        self._on_step: Callable[[], None] | None = None  # Turns the present preview into an epoch.
+        self._step_variable_check: Counts | None = None
         replace_iteration(loader, lambda _: self._iterate())
 
-    def arrive(self, note: EpochRecord | None) -> None:
-        if note and note.variables:
-            looks = len(self._holders.optimizers) + 2
-            self._counts = Counts(self._replay.variables.read(), note.variables, [note.steps], looks, WHILE)
-        super().arrive(note)
+    def arrive(self, record: EpochRecord | None) -> None:
+        """Ends the replay, and begins to check that the loop continues from its restored step variables."""
+        if record and record.variables:
+            self._step_variable_check = Counts(
+                self._replay.variables.read(),
+                record.variables,
+                totals=[record.steps],
+                checks=len(self._train_state.optimizers) + 2,  # Reaches into the next iteration of the loop.
+                advice=WHILE,
+            )
+        super().arrive(record)
 
-    def _open_step(self) -> None:
-        if self._counts:
-            self._counts.check(self._replay.variables.read)
-        on_step, self._on_step = self._on_step, None
+    def _prepare_step(self) -> None:
+        """Checks the restored step variables. If the loop has only previewed batches so far, begins its epoch."""
+        if self._step_variable_check:
+            self._step_variable_check.check(self._replay.variables.read)
+        on_step = self._on_step
+        self._on_step = None
         if on_step:
             on_step()
 
-    def _find_line(self) -> Any:
+    def _find_loop_site(self) -> _LoopSite | None:
+        """Returns the line of the script that iterates over the loader. The loader's generator must call this directly.
+
+        The result includes the training modes, because the same line may both train and test.
+        """
         frame: FrameType | None = sys._getframe(1)
         while frame and frame.f_code.co_flags & inspect.CO_GENERATOR:
             frame = frame.f_back
-        modes = torch.is_grad_enabled(), *(model.training for model in self._holders.models)
-        return frame and (frame.f_code, frame.f_lineno, modes)
+        modes = (torch.is_grad_enabled(), *(model.training for model in self._train_state.models))
+        return _LoopSite(frame.f_code, frame.f_lineno, modes) if frame else None
 
-    def _begin_pass(self, variables: SavedVariables) -> tuple[GroupEpoch, bool]:
-        if self._pass:
-            self._pass.end()  # the script has kept its iterator
+    def _begin_epoch(self, variables: SavedVariables) -> tuple[GroupEpoch, bool]:
+        """Enters the next epoch of the group.
+
+        Args:
+            variables: The script's variables at the beginning of the epoch, for its epoch record.
+
+        Returns:
+            The epoch, and whether entering it has changed the model or the order of the data.
+        """
+        if self._latest_epoch:
+            self._latest_epoch.end()  # The epoch is still open if the script has kept its iterator.
         self._driver.stop_signal.install()
-        changed, note, newest = self._driver.enter()
-        number = self._pass.number + 1 if self._pass else self._find_first_pass(note, newest)
-        self._pass = self._driver.make_pass(self._batches, number, variables, self._repeat_pass)
-        return self._pass, self._pass.open() or changed
+        has_model_changed, record, newest_epoch = self._driver.enter()
+        if self._latest_epoch:
+            number = self._latest_epoch.number + 1
+        else:
+            number = self._find_first_epoch(record, newest_epoch)
+        epoch = self._driver.make_pass(self._batches, number, variables, self._end_replayed_epoch)
+        self._latest_epoch = epoch
+        has_changed = epoch.open() or has_model_changed
+        return epoch, has_changed
 
-    def _find_first_pass(self, note: EpochRecord | None, newest: int) -> int:
-        """A restarted script may have loaded a checkpoint of its own, and skip the epochs before it."""
-        skipped = self._replay.variables.count_skipped(note.variables, note.number) if note and note.variables else 0
-        if newest < skipped:
+    def _find_first_epoch(self, record: EpochRecord | None, newest_epoch: int) -> int:
+        """Returns the number of the script's first epoch, which is at most the newest epoch of the group.
+
+        The number is 0, unless a restarted script has loaded a checkpoint of its own, and skips the epochs before it.
+        """
+        skipped = 0
+        if record and record.variables:
+            skipped = self._replay.variables.count_skipped(record.variables, record.number)
+        if newest_epoch < skipped:
             log.warning(
-                "the script of rank %d skips %d epochs, but the group has trained only %d, so the model lacks the others: "
-                "remove the code that resumes",
+                "the script of rank %d skips %d epochs, but the group has trained only %d, so the model lacks the "
+                "others: remove the code that resumes",
                 self._run.rank,
                 skipped,
-                newest,
+                newest_epoch,
             )
-        return min(skipped, newest)
+        return min(skipped, newest_epoch)
 
-    def _warn_of_counter(self, before: dict[str, int], batches: int, steps: int, progress: int) -> None:
-        """A pass has ended. The arguments are from its beginning."""
-        driver, now = self._driver, self._replay.variables.read_counts()
-        batches, steps, progress = driver.tally.batches - batches, driver.steps - steps, driver.progress - progress
-        names = shorten(name for name, first in before.items() if now.get(name, first) - first in (batches, steps))
-        if names and not self._has_warned and 2 < steps and batches * replica.size < 0.9 * progress:
-            self._has_warned = True
+    def _warn_of_step_variable(self, start: _EpochStartCounts) -> None:
+        """Warns once, after an epoch, if a variable of the script counts only this rank's part of the group's steps."""
+        driver = self._driver
+        present = self._replay.variables.read_step_counts()
+        batches = driver.tally.batches - start.rank_batches
+        steps = driver.steps - start.rank_steps
+        group_batches = driver.progress - start.group_progress
+        names = format_names(
+            key for key, before in start.variables.items() if present.get(key, before) - before in (batches, steps)
+        )
+        if not names or self._has_warned_of_step_variable:
+            return
+        if steps > _FEW_STEPS and batches * replica.size < _NEARLY_ALL * group_batches:
+            self._has_warned_of_step_variable = True
             log.warning(
-                "the script counts only the steps of rank %d in %s, but len(loader) counts those of all ranks. If a schedule or "
-                "a limit depends on that count, use run.progress",
+                "the script counts only the steps of rank %d in %s, but len(loader) counts those of all ranks. If a "
+                "schedule or a limit depends on that count, use run.progress",
                 driver.rank,
                 ", ".join(names),
             )
 
     def _iterate(self) -> Iterator[Any]:
-        driver, line = self._driver, self._find_line()
+        """Implements ``iter(loader)``: yields batches without leases until the loop makes a step, then leased batches.
+
+        An iteration without a step, such as a test, gets all the data, and is no epoch of the group. The calls that
+        look at stack frames must stay in this generator.
+        """
+        driver = self._driver
+        site = self._find_loop_site()
         driver.raise_postponed()
         driver.note_loop()
-        if not self._pass:
+        if not self._latest_epoch:
             self._replay.begin()
-        self._replay.begin_pass()
-        variables, given = self._replay.read(), 0
-        counts = self._replay.variables.read_counts(), driver.tally.batches, driver.steps, driver.progress
-        own: GroupEpoch | None = None
-        is_finalizing = sys.is_finalizing  # a script may keep its iterator until the modules are gone
+        self._replay.begin_epoch()
+        variables = self._replay.read_changed()
+        start_counts = _EpochStartCounts(
+            self._replay.variables.read_step_counts(), driver.tally.batches, driver.steps, driver.progress
+        )
+        previewed_batches = 0
+        epoch: GroupEpoch | None = None  # Set once this iteration is known to train.
+        is_finalizing = sys.is_finalizing  # A script may keep its iterator until the modules are gone.
 
-        def on_step() -> None:
-            nonlocal own
-            self._lines.add(line)
-            own, changed = self._begin_pass(variables)
-            own.keep(given, not changed)
+        def turn_preview_into_epoch() -> None:
+            """Begins the group's epoch at the loop's first step, and tries to let the previewed batches count."""
+            nonlocal epoch
+            self._training_sites.add(site)
+            epoch, has_changed = self._begin_epoch(variables)
+            epoch.keep(previewed_batches, not has_changed)
 
         try:
-            if line in self._lines and not driver.is_finished:
-                own, _ = self._begin_pass(variables)
+            if site in self._training_sites and not driver.is_finished:
+                epoch, _ = self._begin_epoch(variables)
             else:
-                with closing(driver.preview(self._batches, self._pass.number + 1 if self._pass else 0)) as units:
+                next_number = self._latest_epoch.number + 1 if self._latest_epoch else 0
+                with closing(driver.preview(self._batches, next_number)) as units:
                     for _, (batch,) in units:
-                        self._on_step, given = on_step, given + 1
+                        self._on_step = turn_preview_into_epoch
+                        previewed_batches += 1
                         yield batch
-                        if own:
+                        if epoch:
                             driver.end_batch()
                             break
-            if not own:
+            if not epoch:
                 return
-            with closing(own.give()) as leased:
+            with closing(epoch.give()) as leased:
                 for (batch,) in leased:
                     self._on_step = None
                     yield batch
-                    if own.is_closed:
+                    if epoch.is_closed:
                         raise Refusal(
                             "the script trains with two iterators of the loader at the same time, but with "
                             "gang.elastic each one is an epoch of the group: make a second loader for one of them"
                         )
-            self._warn_of_counter(*counts)
+            self._warn_of_step_variable(start_counts)
         except GeneratorExit:
-            if own and not is_finalizing() and frames.left_on_purpose():
-                driver.leave_pass(own.end)
+            if epoch and not is_finalizing() and frames.left_on_purpose():
+                driver.leave_pass(epoch.end)
             raise
         finally:
-            if self._on_step is on_step:
+            if self._on_step is turn_preview_into_epoch:
                 self._on_step = None
-            if not is_finalizing() and (not self._pass or self._pass.is_closed):
+            if not is_finalizing() and (not self._latest_epoch or self._latest_epoch.is_closed):
                 self._batches.end_pass()
 
 
-class UnleasedLoop(_OwnLoop):
-    """A loop over a stream, or without a loader: see elastic/unleased.py."""
+class UnleasedLoop(_ElasticScriptLoop):
+    """A script's own loop over a stream or without a loader, in an elastic job.
+
+    Its batches have no leases: see elastic/unleased.py.
+    """
 
     def __init__(self, loader: Any, run: DiLoCo, driver: ElasticDriver):
         super().__init__(run, driver)
         self._has_loader = loader is not None
-        self._watches_counts = loader is None  # until the script has got its position, by asking or by its first step
-        self._counts: dict[str, tuple[int, int]] = {}  # integers that joining has raised: before and after
-        self._joined_at = 0  # the step
+        # A loop without a loader may wrongly begin at step 0, unless it has got its position from ``run.steps``.
+        self._may_begin_anew = loader is None
+        self._raised_integers: dict[str, RestoredInteger] = {}  # The variables that joining the group has raised.
+        self._joined_at_step = 0
         if loader is not None:
             division.require_whole(loader, driver.rank, driver.world)
             replace_iteration(loader, functools.partial(self._iterate, type(loader).__iter__))
 
     def join(self) -> None:
+        """Prepares the replay, records the script's settings, and makes the object that follows the group's epochs."""
         super().join()
         self._driver.revision.look()
-        self._passes = self._driver.make_free_passes(self._replay.read, self._repeat_pass)
+        self._epochs = self._driver.make_free_passes(self._replay.read_changed, self._end_replayed_epoch)
 
     def read_progress(self) -> int:
-        self._passes.follow_progress()
-        self.read_steps()
+        """Returns ``run.progress``. If the script asks before its first step, its schedulers follow that count too."""
+        self._epochs.follow_progress()
+        self.read_steps()  # Enters the group if necessary.
         return super().read_progress()
 
     def read_steps(self) -> int:
-        """A loop without a loader begins there."""
-        if not (self._has_loader or self._driver.has_entered):
+        """Returns ``run.steps``. A loop without a loader begins at that step, so its first call enters the group."""
+        if not self._has_loader and not self._driver.has_entered:
             self._replay.begin()
-            self._watches_counts = False
-            self._passes.enter()
-            self._watches_counts = not self._joined_at
+            self._may_begin_anew = False
+            self._epochs.enter()
+            # If the group has no position yet, the rank gets its position only with its first step.
+            self._may_begin_anew = self._joined_at_step == 0
         return self._driver.steps
 
-    def arrive(self, note: EpochRecord | None) -> None:
-        before = self._replay.variables.read() if self._watches_counts else {}
-        super().arrive(note)
-        self._joined_at = note.steps if note else self._joined_at
-        if note and note.steps and self._watches_counts:
-            numbers = note.variables.numbers if note.variables else {}
-            self._counts = {
-                name: (before[name], value)
-                for name, value in numbers.items()
-                if type(value) is type(before.get(name)) is int and value > before[name]
+    def arrive(self, record: EpochRecord | None) -> None:
+        """Ends the replay. If the loop has not asked for its position, prepares the check whether it begins anew."""
+        before = self._replay.variables.read() if self._may_begin_anew else {}
+        super().arrive(record)
+        if not record:
+            return
+        self._joined_at_step = record.steps
+        if record.steps and self._may_begin_anew:
+            numbers = record.variables.numbers if record.variables else {}
+            self._raised_integers = {
+                key: RestoredInteger(before[key], value)
+                for key, value in numbers.items()
+                if type(value) is int and type(before.get(key)) is int and value > before[key]
             }
             if not numbers:
-                self._warn_of_beginning()
+                self._warn_of_loop_beginning_anew()
 
     def note_merge(self) -> None:
+        """Records the position of a loop without a loader when the script merges, because the loop may have ended."""
         if not self._has_loader:
-            self._passes.note_position()
+            self._epochs.note_position()
 
-    def _check_counts(self) -> None:
-        """A for loop gives its variable the next value, whatever that was set to. The loop has begun anew if it will
-        take about as long as the whole training so far to reach the saved value. An inner loop is there soon."""
-        steps, present = self._driver.steps - self._joined_at, self._replay.variables.read()
-        for name, (first, saved) in list(self._counts.items()):
-            now = present.get(name)
-            if now != saved or steps > self._joined_at:
-                del self._counts[name]
-                if (
-                    type(now) is int
-                    and first < now < saved
-                    and 2 * (steps + 1) * (saved - first) >= self._joined_at * (now - first)
-                ):
-                    return self._warn_of_beginning()
+    def _check_step_variables(self) -> None:
+        """Warns if the script's loop has begun anew, although the rank has joined the group at a later step.
 
-    def _warn_of_beginning(self) -> None:
-        self._counts = {}
+        A for loop gives its variable the next value of its range, whatever Nexus has set the variable to. The loop has
+        begun anew if it needs about as long as the whole training so far to reach the restored value. An inner loop
+        reaches that value soon.
+        """
+        steps_since_join = self._driver.steps - self._joined_at_step
+        present = self._replay.variables.read()
+        for key, (before, restored) in list(self._raised_integers.items()):
+            value = present.get(key)
+            if value != restored or steps_since_join > self._joined_at_step:
+                del self._raised_integers[key]
+                if type(value) is not int or not before < value < restored:
+                    continue
+                # At its present speed, the variable needs at least half of the group's steps to get there.
+                if 2 * (steps_since_join + 1) * (restored - before) >= self._joined_at_step * (value - before):
+                    self._warn_of_loop_beginning_anew()
+                    return
+
+    def _warn_of_loop_beginning_anew(self) -> None:
+        """Warns that the loop of a late rank does not begin at ``run.steps``, and ends the checks for that."""
+        self._raised_integers = {}
         log.warning(
-            "rank %d joins at step %d, but its loop begins anew: begin it at run.steps", self._run.rank, self._joined_at
+            "rank %d joins at step %d, but its loop begins anew: begin it at run.steps",
+            self._run.rank,
+            self._joined_at_step,
         )
 
-    def _open_step(self) -> None:
-        if not (self._has_loader or self._driver.has_entered):
+    def _prepare_step(self) -> None:
+        """Joins the group's epoch at the first step of an iteration. At later steps, checks the restored variables."""
+        if not self._has_loader and not self._driver.has_entered:
             self._replay.begin()
-        if not self._passes.is_in_pass:
+        if not self._epochs.is_in_pass:
             self._driver.stop_signal.install()
-        elif self._counts:
-            self._check_counts()
-        self._passes.before_step(self._has_loader)
+        elif self._raised_integers:
+            self._check_step_variables()
+        self._epochs.before_step(self._has_loader)
 
     def _after_step(self, is_last: bool) -> None:
+        """Counts a step. Without a loader, the step of the last optimizer also ends the batch."""
         super()._after_step(is_last)
         if is_last and not self._has_loader and not self._driver.is_finished:
             self._driver.end_batch()
 
-    def _iterate(self, iterate: Callable[[Any], Iterator[Any]], stream: Any) -> Iterator[Any]:
-        driver, passes = self._driver, self._passes
+    def _iterate(self, original_iter: Callable[[Any], Iterator[Any]], stream: Any) -> Iterator[Any]:
+        """Implements ``iter(loader)`` for a stream: yields its batches as an epoch of the group.
+
+        After the training, and for a test within an epoch, it yields the stream as it is.
+        """
+        driver = self._driver
+        epochs = self._epochs
         driver.raise_postponed()
         driver.note_loop()
-        if (
-            driver.is_finished or passes.is_in_pass and not torch.is_grad_enabled()
-        ):  # the second: a test within the pass
-            yield from iterate(stream)
+        if driver.is_finished or (epochs.is_in_pass and not torch.is_grad_enabled()):
+            yield from original_iter(stream)
             return
-        passes.end_pass()
-        if not passes.has_begun:
+        epochs.end_pass()
+        if not epochs.has_begun:
             self._replay.begin()
-        self._replay.begin_pass()
-        if hasattr(stream, "iteration"):  # Accelerate passes it on to data that shuffles itself
-            stream.set_epoch(hash((passes.number, driver.rank, driver.attempt)) % 2**31)
+        self._replay.begin_epoch()
+        if hasattr(stream, "iteration"):
+            # Accelerate passes this number on to data that shuffles itself. Each rank and attempt gets its own order.
+            stream.set_epoch(hash((epochs.number, driver.rank, driver.attempt)) % 2**31)
         activity.begin_steps()
-        is_finalizing = sys.is_finalizing  # as above
+        is_finalizing = sys.is_finalizing  # A script may keep its iterator until the modules are gone.
         try:
-            yield from passes.give(iterate(stream), loaders.find_length(stream))
+            yield from epochs.give(original_iter(stream), loaders.find_length(stream))
         except GeneratorExit:
             if not is_finalizing() and frames.left_on_purpose():
-                driver.leave_pass(passes.end_pass)
+                driver.leave_pass(epochs.end_pass)
             raise
         activity.end_steps()
-        passes.end_pass()
+        epochs.end_pass()

@@ -1,6 +1,6 @@
-"""A named object that runs the loop and knows its position, as Ignite's ``Engine`` does.
+"""Restores engines: objects in ``state=`` that run the loop and know their position, as Ignite's ``Engine`` does.
 
-Such an engine reads its state only when it starts. So it gets that state before its loop, and repeats no epoch.
+An engine reads its state only when it starts. So it gets that state before its loop, and repeats no epoch.
 """
 
 from __future__ import annotations
@@ -10,28 +10,56 @@ from typing import Any
 from nexus.torch.core.rank import Refusal, log
 from nexus.torch.core.state import NamedState, State
 
-_COUNT, _LENGTH = "iteration", "epoch_length"
+#: Keys in the ``state_dict`` of an engine.
+_BATCH_COUNT_KEY = "iteration"
+_EPOCH_LENGTH_KEY = "epoch_length"
 
 
-def _read_count(saved: Any) -> int | None:
-    """saved: a value of ``NamedState.read``."""
-    kind, state, *_ = saved if isinstance(saved, tuple) else (None, None)
-    return state.get(_COUNT) if kind == "object" and isinstance(state, dict) and _LENGTH in state else None
+def _read_batch_count(saved: Any) -> int | None:
+    """Returns how many batches an engine has run, or None if ``saved`` is not the state of an engine.
+
+    Args:
+        saved: A value in the result of ``NamedState.read``.
+    """
+    if not isinstance(saved, tuple):
+        return None
+    tag, state, *_ = saved
+    if tag == "object" and isinstance(state, dict) and _EPOCH_LENGTH_KEY in state:
+        return state.get(_BATCH_COUNT_KEY)
+    return None
 
 
 class Engines:
-    """Restores the named objects that have counted all batches of the training, and know the length of an epoch."""
+    """The engines, such as Ignite's, that run the training loop of a restarted script. The constructor restores them.
+
+    A named object is such an engine if it has counted all batches of the training, and knows the length of an epoch.
+
+    Args:
+        named: The objects of ``state=``.
+        saved: Their saved states.
+        batches: The number of batches that the training has run.
+
+    Attributes:
+        names: The names of the engines in ``state=``.
+    """
 
     def __init__(self, named: NamedState, saved: State, batches: int):
-        self._named, self._batches = named, batches
-        self.names = [name for name, value in saved.items() if name in named.values and _read_count(value) == batches]
+        self._named = named
+        self._batches = batches
+        self.names = [
+            name for name, value in saved.items() if name in named.values and _read_batch_count(value) == batches
+        ]
         named.write({name: saved[name] for name in self.names})
 
     def require_position(self) -> None:
-        """The loop begins. Raises :class:`Refusal` if an engine has started anew, as a finished one does."""
+        """Checks, as the loop begins, that each engine is still at its restored position.
+
+        Raises:
+            Refusal: If an engine has started anew, as a finished engine does.
+        """
         present = self._named.read()
         for name in self.names:
-            if _read_count(present[name]) != self._batches:
+            if _read_batch_count(present[name]) != self._batches:
                 raise Refusal(
                     f"state[{name!r}] had run {self._batches} batches, and has begun anew: an engine does "
                     "that when it has finished. To train on, resume the job with more epochs. Otherwise "

@@ -1,4 +1,4 @@
-"""``diloco``: checks its arguments, and connects a learner with the script's loop or trainer."""
+"""The function ``diloco``, which checks its arguments and connects a run with the script's loop or trainer."""
 
 from __future__ import annotations
 
@@ -45,41 +45,49 @@ def diloco(
 
         nexus.torch.diloco(trainer)
 
-    Each rank trains on its share of the loader's data. After some steps, and at the end of each pass, the
+    Each rank trains on its share of the loader's data. After some steps, and at the end of each epoch, the
     ranks exchange what they have learned: DiLoCo (Douillard et al. 2023). So slow networks suffice. A rank
     that fails is restarted, and continues where it was, without code for it. Outside a job nothing changes.
 
-    model, optimizer: one, or lists of them that train together, as in a GAN.
-    loader: its batches are divided among the ranks. Without one, the random generators of the ranks get
-        different seeds, and the script divides its data itself.
-    every: batches between two exchanges; without a loader or with a trainer, steps of the optimizer. None: from 1 to
-        500: few at first, then as the measured times require. Then runs differ; with a number and a codec they don't.
-    overlap: how many of these batches the ranks go on to train while an exchange runs in the background. 0: they
-        wait for it. None: 0 if ``every`` is given or exchanges are short; otherwise as long as an exchange takes.
-    outer_lr, outer_momentum: how far a merged model follows what the ranks have learned. None: a plain mean at first,
-        then with momentum. If one is given, both are constant, and the other one is 0.8 or 0.5. The paper uses 0.7 and
-        0.9, which let the model overshoot in less than a hundred exchanges.
-    codec: how parameters are encoded on the way to other workers: "none", "bfloat16", "float16", "int8", "int4", "int2" or
-        "top_k". What that loses is added to the next exchange. "auto": as the job file says; by default "int2" on a
-        slow link, "none" for a small model, and otherwise "int4".
-    buffers: "mean" averages floating-point buffers, such as those of BatchNorm, in each exchange. "local"
-        keeps those of each rank.
-    state: what a restarted rank needs, by name, as for :class:`DiLoCo`. Schedulers of the learning rate, a ``GradScaler``,
-        the usual moving averages and the numbers in the variables of the loop are found without it.
-    also: objects with ``state_dict`` and ``load_state_dict``, without names.
+    Args:
+        model: The model, or a list of models that train together, as in a GAN.
+        optimizer: The optimizer, or a list of optimizers.
+        loader: The loader whose batches are divided among the ranks. Without a loader, the random generators of the
+            ranks get different seeds, and the script divides its data itself.
+        every: The number of batches between two exchanges; without a loader or with a trainer, the number of
+            optimizer steps. With None, Nexus chooses from 1 to 500: few at first, then as the measured times require.
+            Then runs differ from each other; with a number and a codec they don't.
+        overlap: How many of these batches the ranks go on to train while an exchange runs in the background. With 0,
+            they wait for the exchange. None means 0 if ``every`` is given or exchanges are short, and otherwise as
+            long as an exchange takes.
+        outer_lr: How far a merged model follows what the ranks have learned. By default, the merge is a plain mean at
+            first, and later has momentum. If ``outer_lr`` or ``outer_momentum`` is given, both are constant, and the
+            missing value is 0.8 for the rate or 0.5 for the momentum.
+        outer_momentum: The momentum of the merges. The paper uses a rate of 0.7 and a momentum of 0.9, which let the
+            model overshoot in less than a hundred exchanges.
+        codec: How parameters are encoded on the way to other workers: "none", "bfloat16", "float16", "int8", "int4",
+            "int2" or "top_k". What the codec loses is added to the next exchange. "auto" follows the job file; by
+            default it means "int2" on a slow link, "none" for a small model, and otherwise "int4".
+        buffers: "mean" averages floating-point buffers, such as those of BatchNorm, in each exchange. "local" lets
+            each rank keep its buffers.
+        also: Objects with ``state_dict`` and ``load_state_dict`` that a restarted rank needs, without names.
+        state: What a restarted rank needs, by name, as for :class:`DiLoCo`. Schedulers of the learning rate, a
+            ``GradScaler``, the usual moving averages and the numbers in the variables of the loop are found without
+            this argument.
 
-    Raises :class:`Invalid` on all ranks if their models differ. At the end of the script the ranks compare their
-    models again, and fail if these differ.
+    Raises:
+        Invalid: On all ranks, if their models differ. At the end of the script the ranks compare their models again,
+            and fail if these differ.
     """
-    connect = trainers.find(model)
-    if connect and (optimizer or loader is not None):
+    connect_trainer = trainers.find(model)
+    if connect_trainer and (optimizer or loader is not None):
         raise Invalid("a trainer has its own optimizer and loader: call diloco(trainer)")
-    models, optimizers = (
-        [] if connect else as_list("model", model, "parameters"),
-        as_list("optimizer", optimizer, "step"),
-    )
-    as_list("loader", loader, "dataset")
-    holders = DiscoveredState((), also, state)  # they also find the state of a trainer's callbacks
+    models = [] if connect_trainer else as_list("model", model, "parameters")
+    optimizers = as_list("optimizer", optimizer, "step")
+    as_list("loader", loader, "dataset")  # Only checks the argument.
+
+    # A trainer gets a DiscoveredState too, which finds the state of the trainer's callbacks.
+    train_state = DiscoveredState((), also, state)
     make_run = partial(
         DiLoCo,
         every=every,
@@ -89,25 +97,30 @@ def diloco(
         codec=codec,
         buffers=buffers,
     )
-    if connect:
-        run = make_run(
-            _frontend=Frontend(
-                holders,
-                alone=partial(StandaloneTrainerLoop, model),
-                elastic=lambda _, driver: elastic_loops.ReplayLoop(driver),
-            )
+    if connect_trainer:
+        frontend = Frontend(
+            train_state,
+            alone=partial(StandaloneTrainerLoop, model),
+            elastic=lambda _, driver: elastic_loops.ReplayLoop(driver),
         )
+        run = make_run(_frontend=frontend)
         if in_job():
-            connect(run, model)
+            connect_trainer(run, model)
         return run
-    fixed: Any = fixed_loops.StepLoop if loader is None else partial(fixed_loops.FixedLoaderLoop, loader)
-    elastic = (
-        elastic_loops.ElasticLoaderLoop if loader is not None and can_divide(loader) else elastic_loops.UnleasedLoop
+
+    make_fixed_loop: Any = fixed_loops.FixedStepLoop if loader is None else partial(fixed_loops.FixedLoaderLoop, loader)
+    can_lease_batches = loader is not None and can_divide(loader)
+    elastic_loop_class = elastic_loops.ElasticLoaderLoop if can_lease_batches else elastic_loops.UnleasedLoop
+    train_state.take((), optimizers)
+    frontend = Frontend(
+        train_state,
+        alone=partial(StandaloneLoop, loader),
+        fixed=make_fixed_loop,
+        elastic=partial(elastic_loop_class, loader),
     )
-    holders.take((), optimizers)
-    script = make_run(_frontend=Frontend(holders, partial(StandaloneLoop, loader), fixed, partial(elastic, loader)))
-    script.attach(models, optimizers)
+    run = make_run(_frontend=frontend)
+    run.attach(models, optimizers)
     if in_job():
-        accelerator.connect(script, holders)
-    script.start()
-    return script
+        accelerator.connect(run, train_state)
+    run.start()
+    return run

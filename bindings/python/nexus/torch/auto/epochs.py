@@ -1,7 +1,7 @@
-"""Watches a loop over a loader, and knows its position in the data.
+"""Watches a script's loop over a loader, and knows its position in the data.
 
-A rank that restarts runs the script from its beginning. There each pass that was finished before gives a single
-batch, so that the script soon reaches the right pass, and ``restore`` then undoes what it did on its way.
+A rank that restarts runs the script from its beginning. While it catches up, each epoch that was finished before gives
+a single batch, so that the script soon reaches the right epoch. A restore then undoes what the script did on its way.
 """
 
 from __future__ import annotations
@@ -19,198 +19,273 @@ from nexus.errors import Invalid
 from nexus.torch.auto import frames
 from nexus.torch.auto.last_batch import LastBatch
 from nexus.torch.auto.script import ScriptState
-from nexus.torch.auto.steps import STEPS_OUTSIDE, STEPS_OUTSIDE_MAX, call_after_step, replace_iteration
-from nexus.torch.auto.variables import Values, find_present_epochs
+from nexus.torch.auto.steps import STEPS_OUTSIDE_MAX, STEPS_OUTSIDE_MESSAGE, call_after_step, replace_iteration
+from nexus.torch.auto.variables import Values, find_present_epoch_variables
 from nexus.torch.core.data import EpochIterator, EpochListener, Position, Share, Stream
 
 #: So many steps may happen with a single batch.
 STEPS_OF_BATCH_MAX = 1000
 
+#: The original ``__iter__`` of a loader, bound to that loader.
+MakeIterator = Callable[[], Iterator[Any]]
+
 
 class ScriptEpochs(EpochIterator):
-    """Takes over the iteration of a loader, and tells its owner what happens between the batches.
+    """The replacement for a loader's iteration. It tells a listener what happens between the batches.
 
-    target: the position to which a restarted rank returns.
-    on_resumed: is called if the script resumes by itself, in a pass after the target. None: the owner looks for that.
-    last_batch: is told about the steps near the end of a pass.
+    Args:
+        loader: The loader whose ``__iter__`` is replaced.
+        share: This rank's share of the data, if Nexus divides a loader with a sampler.
+        listener: Is told about the batches and the epochs.
+        target: The saved position to which a restarted rank catches up.
+        script: The variables and the history of the script.
+        stream: This rank's part of the data, if Nexus divides a stream.
+        on_self_resume: Is called if the script resumes from its own checkpoint, in an epoch after the target. With
+            None, the listener detects that case.
+        last_batch: Is told about the steps near the end of an epoch, to detect a test in the last batch.
     """
 
     def __init__(
         self,
         loader: Any,
         share: Share | None,
-        owner: EpochListener,
+        listener: EpochListener,
         target: Position | None,
         script: ScriptState,
         stream: Stream | None = None,
-        on_resumed: Callable[[], None] | None = None,
+        on_self_resume: Callable[[], None] | None = None,
         last_batch: LastBatch | None = None,
     ):
-        # Without a reference to the loader, it ends its workers as soon as the script drops it.
+        # This object keeps no reference to the loader, so the loader ends its workers as soon as the script drops it.
         super().__init__(share, stream)
-        self.owner, self.target, self._script, self._on_resumed = owner, target, script, on_resumed
-        self._open = False  # the loop has a batch
-        self._before_skip: Callable[[], None] | None = None
-        self._last_batch, self._most_steps = last_batch, 0  # with one batch
-        iterate = type(loader).__iter__
-        replace_iteration(loader, lambda watched: self._begin(watched, partial(iterate, watched)))
+        self.owner = listener
+        self.target = target
+        self._script = script
+        self._on_self_resume = on_self_resume
+        self._loop_has_batch = False
+        self._before_skip: Callable[[], None] | None = None  # Set if the script replays no epochs.
+        self._test_detector = last_batch
+        self._most_steps_per_batch = 0
+        original_iter = type(loader).__iter__
+        replace_iteration(loader, lambda watched: self._begin_epoch(watched, partial(original_iter, watched)))
 
     def count_step(self, optimizers: int = 1) -> None:
-        """An optimizer has made a step. Raises :class:`Invalid` if the loop does not use the loader."""
+        """Counts a step of an optimizer. Near the end of an epoch, also begins to watch for a test of the model.
+
+        Args:
+            optimizers: How many optimizers the script has.
+
+        Raises:
+            Invalid: If there are so many steps without a new batch that the loop evidently does not use the loader.
+        """
         self.steps += 1
         self.position.trains = True
-        if self.steps > optimizers * (STEPS_OF_BATCH_MAX if self._open else STEPS_OUTSIDE_MAX):
-            raise Invalid(STEPS_OUTSIDE)
-        if self._last_batch and self.share and self._open:
-            self._most_steps = max(self._most_steps, self.steps, optimizers)
-            left, is_returning = len(self.share) - self.position.given, self.owner.returning
-            if self.steps == self._most_steps and (left <= self.position.period or is_returning):
-                self._last_batch.watch(is_last=not left and not is_returning)
+        steps_max = STEPS_OF_BATCH_MAX if self._loop_has_batch else STEPS_OUTSIDE_MAX
+        if self.steps > optimizers * steps_max:
+            raise Invalid(STEPS_OUTSIDE_MESSAGE)
+        if self._test_detector and self.share and self._loop_has_batch:
+            self._most_steps_per_batch = max(self._most_steps_per_batch, self.steps, optimizers)
+            batches_left = len(self.share) - self.position.given
+            is_catching_up = self.owner.returning
+            is_last_step_of_batch = self.steps == self._most_steps_per_batch
+            if is_last_step_of_batch and (batches_left <= self.position.period or is_catching_up):
+                self._test_detector.watch(is_last=batches_left == 0 and not is_catching_up)
 
     @property
     def is_in_last_batch(self) -> bool:
-        """Whether the loop has the last batch of a pass that trains."""
-        return self._open and self.position.trains and self.share is not None and self.position.given == len(self.share)
+        """Whether the loop has the last batch of an epoch that trains."""
+        if not (self._loop_has_batch and self.position.trains):
+            return False
+        return self.share is not None and self.position.given == len(self.share)
 
     def skip_to_target(self, before: Callable[[], None]) -> None:
-        """The loop knows its position, so its first pass is that of the target. before: is called at its beginning."""
+        """Makes the next epoch that of the saved position, without a replay, for a loop that knows its own position.
+
+        Args:
+            before: Is called at the beginning of that epoch.
+        """
         self._before_skip = before
 
-    def _leave_batch(self) -> None:
-        if self._last_batch:
-            self._last_batch.stop()
+    def _stop_test_detector(self) -> None:
+        """Stops watching the forward passes for a test of the model, because the batch has ended."""
+        if self._test_detector:
+            self._test_detector.stop()
 
-    def _begin(self, loader: Any, start: Callable[[], Iterator[Any]]) -> Iterator[Any]:
-        self._leave_batch()
-        self.owner.merge()  # what a pass has left whose end was not seen
+    def _begin_epoch(self, loader: Any, make_iterator: MakeIterator) -> Iterator[Any]:
+        """Implements ``iter(loader)``: begins the next epoch, and returns the iterator over its batches.
+
+        While a restarted script catches up, a finished epoch gives one batch, and the epoch of the saved position
+        gives its remaining batches.
+        """
+        self._stop_test_detector()
+        self.owner.merge()  # The previous epoch may have left unmerged steps, if its end was not seen.
         self.owner.begin_pass()
-        number, target = self.position.number + 1, self.target if self.owner.returning else None
-        if not (target or self.position.given or self.position.trains):
-            self._script.note_spare(self.position.number)
-        self._script.begin_pass(number, self.position.trains)
+        number = self.position.number + 1
+        target = self.target if self.owner.returning else None
+        if not target and not self.position.given and not self.position.trains:
+            self._script.record_empty_epoch(self.position.number)
+        self._script.begin_epoch(number, self.position.trains)
+
         if self._before_skip and target:
             self._before_skip()
-            return self._skip(loader, start, target)
-        if self._on_resumed and target:
-            number = self._script.find_first_pass(number, target.number)
+            return self._continue_at_target(loader, make_iterator, target)
+        if self._on_self_resume and target:
+            # The script may have loaded a checkpoint of its own, and skip epochs.
+            number = self._script.find_first_epoch(number, target.number)
             self.position.number = number - 1
             if number > target.number:
-                self._on_resumed()
+                self._on_self_resume()
                 self._script.files.release()
                 target = None
+
         self.begin(trains=False)
-        if target and number < target.number and self._script.is_spare(number):
-            return self._give_next(loader, start)
         if target:
-            if hasattr(loader, "iteration"):  # Accelerate counts only passes that reach their end
+            if number < target.number and self._script.is_spare(number):
+                return self._replay_empty_epoch(loader, make_iterator)
+            if hasattr(loader, "iteration"):  # Accelerate counts only the epochs that reach their end.
                 loader.set_epoch(number)
-            if number < target.number or self._is_complete(target, loader):
+            if number < target.number or self._is_at_epoch_end(target, loader):
                 self.position.trains = self._script.has_trained(number)
-                return self._give_one(start, target.number)
-        return self._give(*self.open(start, target))
+                return self._replay_finished_epoch(make_iterator, target.number)
+        return self._yield_batches(*self.open(make_iterator, target))
 
-    def _is_complete(self, position: Position, loader: Any) -> bool:
-        return position.ended or bool(self.share) and position.given >= len(loader)
+    def _is_at_epoch_end(self, position: Position, loader: Any) -> bool:
+        """Returns whether the loop had left the epoch of a position, or had got all batches of that epoch."""
+        return position.ended or (bool(self.share) and position.given >= len(loader))
 
-    def _skip(self, loader: Any, start: Callable[[], Iterator[Any]], target: Position) -> Iterator[Any]:
-        if self._is_complete(target, loader):
+    def _continue_at_target(self, loader: Any, make_iterator: MakeIterator, target: Position) -> Iterator[Any]:
+        """Returns the batches after the saved position, without a replay: the rest of its epoch, or the next epoch."""
+        if self._is_at_epoch_end(target, loader):
             self._restore()
-            return self._begin(loader, start)
-        return self._give(*self.open(start, target))
+            return self._begin_epoch(loader, make_iterator)
+        return self._yield_batches(*self.open(make_iterator, target))
 
-    def _give_next(self, loader: Any, start: Callable[[], Iterator[Any]]) -> Iterator[Any]:
-        """The training took no batch of this pass. Keras opens such a pass only after a whole epoch, so a restarted
-        script may not open it. If the script takes a batch, it is in the next pass."""
-        yield from self._begin(loader, start)
+    def _replay_empty_epoch(self, loader: Any, make_iterator: MakeIterator) -> Iterator[Any]:
+        """Replays an epoch of which the training took no batch. If the script does take a batch, the next epoch begins.
 
-    def _give_one(self, start: Callable[[], Iterator[Any]], target: int) -> Iterator[Any]:
-        """A pass that was finished before gives one batch: scripts use the loop's variables after it."""
-        if divider := self.share or self.stream:
-            divider.begin(self.position.number)
+        Keras opens such an empty epoch only after a whole epoch, so a restarted script may not open it. This method is
+        a generator, so nothing happens until the script asks for a batch.
+        """
+        yield from self._begin_epoch(loader, make_iterator)
+
+    def _replay_finished_epoch(self, make_iterator: MakeIterator, target_epoch: int) -> Iterator[Any]:
+        """Yields one batch of an epoch that was finished before the restart, and then loads the state after that epoch.
+
+        The batch is needed because scripts use the variables of their loop after the loop.
+        """
+        if divided_data := self.share or self.stream:
+            divided_data.begin(self.position.number)
         position = self.position
         try:
-            for batch in islice(start(), 1):
-                self.steps, self._open = 0, True
+            for batch in islice(make_iterator(), 1):
+                self.steps = 0
+                self._loop_has_batch = True
                 yield batch
         finally:
-            self._open = False
-            self._leave_batch()
-            if self.owner.returning and position.number >= target:
+            self._loop_has_batch = False
+            self._stop_test_detector()
+            if self.owner.returning and position.number >= target_epoch:
                 self._restore()
-                self._end_pass()
+                self._end_epoch()
             elif self.owner.returning and position.trains:
-                self._script.repeat_pass(position.number, target, self.owner.restore_model)
+                self._script.end_replayed_epoch(position.number, target_epoch, self.owner.restore_model)
 
     def _restore(self) -> None:
+        """Ends the catching up, if the rank is catching up: restores the script's variables, then the train state."""
         if self.owner.returning:
             self._script.restore()
         self.owner.restore()
 
-    def _end_pass(self) -> None:
+    def _end_epoch(self) -> None:
+        """Adds the state after the present epoch to the script's history, if the epoch has trained."""
         if self.position.trains:
-            self._script.end_pass(self.position.number)
+            self._script.end_epoch(self.position.number)
 
-    def _repeat(self, batch: Any, target: Position) -> Generator[Any, None, int]:
-        """A loop that accumulates gradients may count its batches from 0 again. Gives it a batch until it is as far
-        from its next step as it was before the restart. Returns how often."""
-        pending, given = -math.inf, 0  # until a step is seen
-        while pending != target.pending and given < min(target.given, 2 * target.period + target.pending):
-            self.steps, given = 0, given + 1
+    def _align_accumulation(self, batch: Any, target: Position) -> Generator[Any, None, int]:
+        """Yields the same batch until the loop is as far from its next step as it was before the restart.
+
+        This is needed because a loop that accumulates gradients may count its batches from 0 again.
+
+        Returns:
+            How often the batch was yielded.
+        """
+        batches_since_step = -math.inf  # Not known until a step is seen.
+        repeats = 0
+        while batches_since_step != target.pending and repeats < min(target.given, 2 * target.period + target.pending):
+            self.steps = 0
+            repeats += 1
             yield batch
-            self._leave_batch()
-            pending = 0 if self.steps else pending + 1
-        return given
+            self._stop_test_detector()
+            batches_since_step = 0 if self.steps else batches_since_step + 1
+        return repeats
 
-    def _give(self, batches: Iterator[Any], skipped: list[Any]) -> Iterator[Any]:
-        position, self._open = self.position, True
-        is_finalizing = sys.is_finalizing  # a script may keep its iterator until the modules are gone
+    def _yield_batches(self, batches: Iterator[Any], last_skipped: list[Any]) -> Iterator[Any]:
+        """Yields the batches of an epoch, tells the listener about each trained batch, and merges at the end.
+
+        A restarted rank gets its saved state before the first new batch. The functions of ``frames`` count stack
+        frames, so their calls must stay in this generator.
+
+        Args:
+            batches: The batches that remain in this epoch.
+            last_skipped: A list with the batch before these, if skipping has had to load that batch. Otherwise empty.
+        """
+        position = self.position
+        self._loop_has_batch = True
+        is_finalizing = sys.is_finalizing  # A script may keep its iterator until the modules are gone.
         try:
-            missing = position.given if self.owner.returning and not self._before_skip else 0
-            if missing and (position.period > 1 or position.pending):
-                first = [] if skipped else list(islice(batches, 1))
-                missing -= yield from self._repeat((skipped or first)[0], position)
-                batches = chain(first, batches)
-            if missing:
-                frames.advance_enumerate(missing)
+            # A restarted loop has not seen the batches before the saved position, but its own counts may need them.
+            unseen = position.given if self.owner.returning and not self._before_skip else 0
+            if unseen and (position.period > 1 or position.pending):  # The script accumulates gradients.
+                peeked = [] if last_skipped else list(islice(batches, 1))
+                unseen -= yield from self._align_accumulation((last_skipped or peeked)[0], position)
+                batches = chain(peeked, batches)
+            if unseen:
+                frames.advance_enumerate(unseen)
             self._restore()
+
             position = self.position
             for batch in batches:
                 self.begin_batch(position)
                 yield batch
-                self._leave_batch()
-                self._script.check_counts()  # before a snapshot can get a wrong count
-                if position.trains or torch.is_grad_enabled():  # otherwise the script tests the model
+                self._stop_test_detector()
+                self._script.check_step_variables()  # Before a snapshot can get a wrong count.
+                if position.trains or torch.is_grad_enabled():  # Otherwise the script tests the model.
                     self.end_batch(position)
                     self._script.changes.step()
                     self.owner.after_batch()
         except GeneratorExit:
+            # The loop has dropped its iterator. That ends the epoch, unless the cause may be an exception.
             if is_finalizing():
                 raise
-            complete = self.share is not None and position.given == len(self.share) and self.steps
-            if position is self.position and not self.owner.returning and (complete or frames.left_by_break()):
+            has_trained_all = self.share is not None and position.given == len(self.share) and self.steps > 0
+            is_live_epoch = position is self.position and not self.owner.returning
+            if is_live_epoch and (has_trained_all or frames.left_by_break()):
                 position.ended = True
                 self.owner.leave_pass()
-                self._end_pass()
+                self._end_epoch()
             raise
         finally:
             position.ended = True
-            if position is self.position:
-                self._open, self.steps = False, 0
-                self._leave_batch()
+            if position is self.position:  # Otherwise the script has already begun another epoch.
+                self._loop_has_batch = False
+                self.steps = 0
+                self._stop_test_detector()
         self.owner.merge()
-        self._end_pass()
+        self._end_epoch()
         if self.share and not position.trains:
             self._script.warn_of_test()
 
 
 class SynchronousScript(ScriptState):
-    """A :class:`nexus.torch.ddp.progress.Script`."""
+    """The state of a script that uses ``DistributedDataParallel``. It implements ``ddp.progress.ScriptObserver``."""
 
     def read_variables(self) -> Values:
+        """Returns the script's variables that hold a number or a module."""
         return self.variables.read()
 
     def find_epochs(self) -> dict[str, int]:
-        return find_present_epochs(self.variables.read())
+        """Returns the script's variables that may count epochs. They show whether the script resumes by itself."""
+        return find_present_epoch_variables(self.variables.read())
 
     def follow(
         self,
@@ -221,7 +296,12 @@ class SynchronousScript(ScriptState):
         owner: EpochListener,
         target: Position | None,
     ) -> EpochIterator:
-        passes = ScriptEpochs(loader, share, owner, target, self, stream)
+        """Hooks into the loader and the optimizers, so that the listener is told about each batch and epoch.
+
+        Returns:
+            The object that knows the position of the loop in the data.
+        """
+        epochs = ScriptEpochs(loader, share, owner, target, self, stream)
         for optimizer in optimizers:
-            call_after_step(optimizer, lambda: passes.count_step(len(optimizers)))
-        return passes
+            call_after_step(optimizer, lambda: epochs.count_step(len(optimizers)))
+        return epochs

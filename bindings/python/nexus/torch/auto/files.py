@@ -1,4 +1,4 @@
-"""The files that a script writes while it runs finished passes again."""
+"""Guards the files of a script while the script replays finished epochs."""
 
 from __future__ import annotations
 
@@ -13,49 +13,69 @@ from nexus.torch.core.rank import RESUMED, log
 
 
 class Files:
-    """has_spared: the script has tried to replace a file of an earlier attempt."""
+    """A guard that keeps a script from replacing the files of an earlier attempt while the script catches up.
+
+    The earlier attempt had the right model and optimizer when it wrote these files.
+
+    Attributes:
+        has_blocked_save: Whether the script has tried to replace a file of an earlier attempt.
+    """
 
     def __init__(self) -> None:
-        self.has_spared = False
-        self._written: set[str] = set()
-        self._told: set[str] = set()
-        self._before: set[File] | None = None
-        self._save: Any = None  # while it is replaced
-        self._spare: Any = None
+        self.has_blocked_save = False
+        self._written_paths: set[str] = set()
+        self._warned_paths: set[str] = set()
+        self._files_before: set[File] | None = None
+        self._original_save: Any = None  # Set while the guard is active.
+        self._guarded_save: Any = None
 
     def spare(self) -> None:
-        """Lets ``torch.save`` replace no file of an earlier attempt, which had the right model and optimizer."""
-        if self._save:
+        """Patches ``torch.save``, so that it skips each file that an earlier attempt of the script has written."""
+        if self._original_save:
             return
-        save = self._save = torch.save
+        original_save = torch.save
+        self._original_save = original_save
 
-        @functools.wraps(save)
-        def spare(obj: Any, f: Any, *arguments: Any, **options: Any) -> None:
-            if not (self._save and isinstance(f, (str, os.PathLike)) and self.is_spared(f)):
-                save(obj, f, *arguments, **options)
+        @functools.wraps(original_save)
+        def guarded_save(obj: Any, f: Any, *arguments: Any, **options: Any) -> None:
+            """Calls ``torch.save``, unless the guard is active and ``f`` is a file of an earlier attempt."""
+            if self._original_save and isinstance(f, (str, os.PathLike)) and self.blocks_save(f):
+                return
+            original_save(obj, f, *arguments, **options)
 
-        torch.save = self._spare = spare
+        torch.save = guarded_save
+        self._guarded_save = guarded_save
 
-    def is_spared(self, path: str | os.PathLike[str]) -> bool:
-        if os.path.isfile(path) and os.path.abspath(path) not in self._written:
-            if RESUMED and (name := os.path.relpath(path)) not in self._told:  # the file may have come with the job
-                self._told.add(name)
+    def blocks_save(self, path: str | os.PathLike[str]) -> bool:
+        """Returns whether a save must be skipped, because it would replace a file of an earlier attempt.
+
+        Otherwise it records the path as written by this attempt, which may then replace the file again.
+        """
+        is_from_earlier_attempt = os.path.isfile(path) and os.path.abspath(path) not in self._written_paths
+        if not is_from_earlier_attempt:
+            self._written_paths.add(os.path.abspath(path))
+            return False
+        if RESUMED:  # The file may have come with the job.
+            name = os.path.relpath(path)
+            if name not in self._warned_paths:
+                self._warned_paths.add(name)
                 log.warning("the script is on its way to the place of the checkpoint, so it does not replace %r", name)
-            self.has_spared = True
-            return True
-        self._written.add(os.path.abspath(path))
-        return False
+        self.has_blocked_save = True
+        return True
 
-    def watch(self) -> None:
-        """From the first call on, all files of the working directory count, however the script writes them."""
-        if self._before is None:
-            self._before = list_files()
+    def track_writes(self) -> None:
+        """Lists the working directory at the first call, to find the files that the script then writes in any way."""
+        if self._files_before is None:
+            self._files_before = list_files()
 
     def release(self) -> list[str]:
-        """The script may save again. Returns the files that it has written meanwhile."""
-        if self._spare is torch.save:
-            torch.save = self._save
-        if self._before is not None:
-            self._written.update(file.path for file in list_files() - self._before)
-        written, self._written, self._save, self._before = self._written, set(), None, None
+        """Lets the script replace files again. Returns the files that it has written while the guard was active."""
+        if self._guarded_save is torch.save:  # Otherwise somebody else has patched it since.
+            torch.save = self._original_save
+        if self._files_before is not None:
+            self._written_paths.update(file.path for file in list_files() - self._files_before)
+        written = self._written_paths
+        self._written_paths = set()
+        self._original_save = None
+        self._files_before = None
         return sorted(map(os.path.relpath, written))

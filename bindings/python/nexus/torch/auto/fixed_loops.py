@@ -12,8 +12,8 @@ from typing import Any, cast
 import torch
 
 from nexus.errors import Invalid
-from nexus.torch.auto.changes import Look
-from nexus.torch.auto.counts import RANGE, Counts
+from nexus.torch.auto.changes import ValueProbe
+from nexus.torch.auto.counts import RANGE_ADVICE, Counts
 from nexus.torch.auto.discovered_state import DiscoveredState, warn_of_schedulers
 from nexus.torch.auto.engines import Engines
 from nexus.torch.auto.epochs import ScriptEpochs
@@ -31,7 +31,8 @@ from nexus.torch.explicit import DiLoCo
 from nexus.torch.fixed.driver import FixedDriver, FixedLoop
 
 
-def _explain_short_pass() -> None:
+def _explain_short_epoch() -> None:
+    """Logs a hint at exit if a restarted script has died of ``StopIteration``, as it does if it expects full epochs."""
     error = getattr(sys, "last_value", None)
     if isinstance(error, StopIteration) or isinstance(getattr(error, "__cause__", None), StopIteration):
         log.error(
@@ -40,171 +41,234 @@ def _explain_short_pass() -> None:
         )
 
 
+def _count_saved_batches(saved: Snapshot) -> int:
+    """Returns the batches that a rank had trained at a snapshot: up to its last exchange, and since that exchange."""
+    return (saved.batches or 0) + saved.since
+
+
 class FixedLoaderLoop(FixedLoop):
-    """A loop over a loader. Its batches decide about exchanges. It is the :class:`Owner` of their passes."""
+    """A script's own loop over a loader, in a fixed job. The count of its batches decides when the ranks exchange.
+
+    It is the :class:`EpochListener` of the loader's epochs, and passes their events on to the driver.
+    """
 
     is_framework = False
     is_guessed = True
 
     def __init__(self, loader: Any, run: DiLoCo, driver: FixedDriver):
         super().__init__(driver)
-        self._loader, self._run, self._has_begun = loader, run, False
-        self._is_counted = False  # the present batch, by the exchange that ends its pass
+        self._loader = loader
+        self._run = run
+        self._has_saved_first_state = False
+        self._is_batch_counted = False  # The exchange at the end of the epoch has already counted the present batch.
         self.restore_model = driver.load_model
         self.leave_pass = partial(driver.leave_pass, self.merge)
 
     def start(self) -> None:
-        run, holders, saved = self._run, cast(DiscoveredState, self._driver.holders), self._driver.saved
-        loader, self._loader = self._loader, None  # a reference would keep its workers alive
+        """Divides the loader among the ranks, and hooks into its iteration and into the steps of the optimizers."""
+        run = self._run
+        train_state = cast(DiscoveredState, self._driver.holders)
+        saved = self._driver.saved
+        loader = self._loader
+        self._loader = None  # A reference would keep the loader's workers alive.
+
         start.seed_rank(run.rank)
-        before = len(loader) if can_divide(loader) else 0
+        whole_length = len(loader) if can_divide(loader) else 0
         stream = run.deal(loader)
         share = None if stream else run.divide(loader)
-        self._batches = len(loader) if share else 0  # of a pass
-        self._script = ScriptState(self._driver.group, holders)
-        self._script.expect(saved and saved.script or SavedScript())
+        self._batches_per_epoch = len(loader) if share else 0
+
+        self._script = ScriptState(self._driver.group, train_state)
+        self._script.expect(saved.script if saved and saved.script else SavedScript())
         # A process may test alone while the others of its rank wait for it, so it must not begin an exchange there.
-        last_batch = LastBatch(holders.models, self._before_test) if run.world > 1 and run.processes == 1 else None
-        self._passes = ScriptEpochs(
+        merges_before_test = run.world > 1 and run.processes == 1
+        last_batch = LastBatch(train_state.models, self._merge_before_test) if merges_before_test else None
+        self._epochs = ScriptEpochs(
             loader,
             share,
-            self,
-            Position(*saved.position) if saved else None,
-            self._script,
-            stream,
-            self._driver.drop_saved,
-            last_batch,
+            listener=self,
+            target=Position(*saved.position) if saved else None,
+            script=self._script,
+            stream=stream,
+            on_self_resume=self._driver.drop_saved,
+            last_batch=last_batch,
         )
-        self._last_pass = LastEpoch(holders, self._script.variables)
-        self._script.on_end_of_pass = lambda: self._last_pass.keep(self._passes.position)
-        for optimizer in holders.optimizers:
+        self._last_epoch = LastEpoch(train_state, self._script.variables)
+        self._script.on_epoch_end = lambda: self._last_epoch.capture(self._epochs.position)
+        for optimizer in train_state.optimizers:
             call_after_step(optimizer, self.count_step, self._before_step)
-        if RESUMED and saved and saved.script and not saved.script.variables.numbers and not run.rank:
+
+        self._engine_names: list[str] = []
+        if saved:
+            self._prepare_catching_up(saved)
+        elif share and not run.rank:
+            warn_of_schedulers(train_state.optimizers, whole_length, len(loader))
+
+    def _prepare_catching_up(self, saved: Snapshot) -> None:
+        """Prepares a restarted or resumed script to run again up to its saved position, and tells the user so."""
+        lacks_variables = saved.script and not saved.script.variables.numbers
+        if RESUMED and lacks_variables and not self._run.rank:
             log.warning(
                 "the checkpoint has no variables of the script, as after sys.exit within an epoch. A "
                 "variable that counts steps will be too low: use run.steps instead"
             )
-        self._engines: list[str] = []
-        if saved and not self._driver.former_width:
-            engines = Engines(holders.named, saved.named, (saved.batches or 0) + saved.since)
-            self._engines = engines.names
+        if not self._driver.former_width:
+            # An engine, such as Ignite's, continues at its own saved position, and repeats no epoch.
+            engines = Engines(self._driver.holders.named, saved.named, _count_saved_batches(saved))
+            self._engine_names = engines.names
             if engines.names:
-                self._passes.skip_to_target(engines.require_position)
-        if saved:
-            ending.call_at_any_exit(_explain_short_pass)
-            self._script.files.spare()  # also before the first pass: a script may save its first model as the best one
-            log.info(
-                "rank %d %s. It runs the script again, but skips most batches before step %d: ignore the losses that it "
-                "prints again",
-                run.rank,
-                "continues the training" if RESUMED else "was restarted",
-                saved.steps,
-            )
-        elif share and not run.rank:
-            warn_of_schedulers(holders.optimizers, before, len(loader))
+                self._epochs.skip_to_target(engines.require_position)
+        ending.call_at_any_exit(_explain_short_epoch)
+        # Files need protection even before the first epoch: a script may save its first model as the best model.
+        self._script.files.spare()
+        log.info(
+            "rank %d %s. It runs the script again, but skips most batches before step %d: ignore the losses that it "
+            "prints again",
+            self._run.rank,
+            "continues the training" if RESUMED else "was restarted",
+            saved.steps,
+        )
 
     @property
     def returning(self) -> bool:
+        """Whether the restarted script is still catching up to its saved position."""
         return self._run.replaying
 
     @property
     def until_epoch_end(self) -> int:
-        return self._passes.until_end
+        """The number of batches until the next end of an epoch, or 0 if that is not known."""
+        return self._epochs.until_end
 
     @property
     def can_rewind(self) -> bool:
-        return self._last_pass.is_kept
+        """Whether a snapshot would get the state from the end of the last epoch, because no training has followed."""
+        return self._last_epoch.is_captured
 
     def begin_pass(self) -> None:
-        self._is_counted = False
+        """Tells the driver that the script begins to iterate over its loader."""
+        self._is_batch_counted = False
         self._driver.begin_pass()
 
-    def _begin(self) -> None:
-        """Saves the first state. All processes take part in that, so it must not follow a look of one at a batch."""
-        if not self._has_begun and not self.returning:
-            self._has_begun = True
+    def _save_first_state(self) -> None:
+        """Saves the state at the beginning of the training, once.
+
+        All processes of a rank take part in saving. So do not call this when a single process may only look at a batch.
+        """
+        if not self._has_saved_first_state and not self.returning:
+            self._has_saved_first_state = True
             self._driver.save_state()
 
     def _before_step(self) -> None:
-        self._begin()
+        """Runs before each ``optimizer.step``, and announces the step to the run."""
+        self._save_first_state()
         self._run.begin_step()
 
     def merge(self) -> None:
-        """A loop whose steps Nexus cannot see, as that of Keras, has trained its last batch too."""
+        """Merges the models of the ranks at the end of an epoch."""
+        # A loop whose steps Nexus cannot see, such as that of Keras, has trained its last batch too.
         shows_steps = self._driver.holders.optimizers or self._driver.steps
-        if self._passes.is_in_last_batch and not (shows_steps or self._is_counted):
-            self._is_counted = True
+        if self._epochs.is_in_last_batch and not shows_steps and not self._is_batch_counted:
+            self._is_batch_counted = True
             self._driver.end_batch()
         self._run.merge(may_lag=True)
 
-    def _before_test(self) -> None:
-        self._is_counted = True
+    def _merge_before_test(self) -> None:
+        """Merges when the script begins to test within the last batch of an epoch. The merge counts that batch."""
+        self._is_batch_counted = True
         self.merge()
 
     def count_step(self) -> None:
-        self._is_counted = False
-        self._passes.count_step(max(len(self._driver.holders.optimizers), 1))
+        """Runs after each ``optimizer.step``, and counts the step in the epoch and in the driver."""
+        self._is_batch_counted = False
+        self._epochs.count_step(max(len(self._driver.holders.optimizers), 1))
         self._driver.step()
-        self._last_pass.forget()
+        self._last_epoch.discard()
 
     def after_batch(self) -> None:
-        self._last_pass.forget()
-        self._begin()
-        if not self._is_counted:
+        """Counts a trained batch, which may begin an exchange, and saves a snapshot if that is due."""
+        self._last_epoch.discard()
+        self._save_first_state()
+        if not self._is_batch_counted:
             self._driver.end_batch()
-        self._is_counted = False
+        self._is_batch_counted = False
         self._driver.save_state()
 
     def offer_saving(self, own: ByName) -> None:
-        if self._passes.position.ended:  # in the body of its loop a restarted script could not continue
+        """Saves a snapshot after an exchange if the epoch has ended. Otherwise the end of the batch saves it."""
+        # A restarted script could not continue in the middle of the body of its loop.
+        if self._epochs.position.ended:
             self._driver.save_state()
 
     def describe(self, snapshot: Snapshot, for_others: bool) -> None:
-        position, values = self._last_pass.rewind(snapshot) or (self._passes.position, None)
-        snapshot.position, snapshot.script = position.encode(), self._script.describe(values, for_others)
+        """Adds the position in the data, the script's variables and any accumulated gradients to a snapshot.
+
+        Args:
+            snapshot: The snapshot that is being made.
+            for_others: Whether a rank on another worker may get the snapshot.
+        """
+        if epoch_end := self._last_epoch.rewind(snapshot):
+            position, values = epoch_end
+        else:
+            position = self._epochs.position
+            values = None
+        snapshot.position = position.encode()
+        snapshot.script = self._script.describe(values, for_others)
         snapshot.gradients = read_gradients(self._driver.holders.optimizers) if position.pending else {}
 
     def restore(self) -> None:
-        """The loop gets its first new batch: undoes what the script did on its way there. At the first start,
-        saves the state instead."""
-        if not (saved := self._driver.saved):
+        """Restores the saved state just before the loop gets its first new batch.
+
+        That undoes what the script did while it was catching up. If there is nothing to restore, this method saves the
+        first state instead.
+        """
+        saved = self._driver.saved
+        if not saved:
             if self._run.processes == 1:
-                self._begin()
+                self._save_first_state()
             return
-        position = self._passes.position = Position(*saved.position)
-        self._script.watch_counts(position, saved.steps, (saved.batches or 0) + saved.since)
-        self._driver.restore(named={name: value for name, value in saved.named.items() if name not in self._engines})
-        if position.ended or self._passes.share and position.given >= self._batches:
+        position = Position(*saved.position)
+        self._epochs.position = position
+        self._script.watch_counts(position, saved.steps, _count_saved_batches(saved))
+        # The engines were restored before the loop.
+        named = {name: value for name, value in saved.named.items() if name not in self._engine_names}
+        self._driver.restore(named=named)
+        if position.ended or (self._epochs.share and position.given >= self._batches_per_epoch):
             position.ended = True
-            self.leave_pass()  # the state may be from before the last exchange of the pass
+            self.leave_pass()  # The state may be from before the last exchange of the epoch.
 
 
 def _call_before_forward(function: Callable[[], None]) -> Callable[[], None]:
-    """Calls a function once: before the next forward pass that computes gradients, or when the result is called."""
+    """Arranges one call of ``function``, before the next forward pass of any module that computes gradients.
 
-    def call(*_: Any) -> None:
-        if hooks and torch.is_grad_enabled():
-            hooks.pop().remove()
+    Returns:
+        A function that makes this call at once, unless the call has already happened.
+    """
+
+    def call_once(*_: Any) -> None:
+        if pending_hooks and torch.is_grad_enabled():
+            pending_hooks.pop().remove()
             function()
 
-    hooks = [torch.nn.modules.module.register_module_forward_pre_hook(uncompiled(call))]
+    pending_hooks = [torch.nn.modules.module.register_module_forward_pre_hook(uncompiled(call_once))]
 
     def call_now() -> None:
         with torch.enable_grad():
-            call()
+            call_once()
 
     return call_now
 
 
-class StepLoop(FixedLoop):
-    """A loop without a loader. The steps of its last optimizer decide about exchanges, also those that a scaler skips.
+class FixedStepLoop(FixedLoop):
+    """A script's own loop without a loader, in a fixed job.
 
-    Schedulers follow after a step, so the state is saved just before the next one. The loop begins at ``run.steps``,
-    but the script may load weights and make schedulers before it. So a restarted rank gets its state again with the
-    first forward pass, and its variables with the first step.
+    The steps of its last optimizer decide when the ranks exchange, including the steps that a scaler skips.
 
-    Named values that change on the way to a step, such as the generator of the batches, are *early*. A restarted loop
-    begins with them as they were after the last step.
+    Schedulers follow after a step, so the state is saved just before the next step. The loop begins at ``run.steps``,
+    but the script may load weights and make schedulers before the loop. So a restarted rank gets its state again with
+    the first forward pass, and its variables with the first step.
+
+    Values in ``state=`` that change on the way to a step, such as the generator of the batches, are *early*. A
+    restarted loop begins with the early values as they were after the last step.
     """
 
     has_passes = False
@@ -212,99 +276,140 @@ class StepLoop(FixedLoop):
 
     def __init__(self, run: DiLoCo, driver: FixedDriver):
         super().__init__(driver)
-        self._run, self._holders = run, cast(DiscoveredState, driver.holders)
-        self._after_exchange: Snapshot | None = None  # what the next batch and forward pass change
+        self._run = run
+        self._train_state = cast(DiscoveredState, driver.holders)
+        # From an exchange to the next step: a copy of what the next batch and forward pass change.
+        self._after_exchange: Snapshot | None = None
         self._restore_now: Callable[[], None] = lambda: None
-        self._counts: Counts | None = None
+        self._step_variable_check: Counts | None = None
 
     def start(self) -> None:
-        holders, saved = self._holders, self._driver.saved
-        self._variables, self._saved = Variables(holders.models), saved
-        self._early = list(saved and saved.early or ())
-        self._looks = {} if saved else {name: Look(value, set()) for name, value in self._run.state.items()}
-        self._has_begun = False
+        """Hooks into the steps of the optimizers. A restarted rank also gets what it needs to draw its next batch."""
+        train_state = self._train_state
+        saved = self._driver.saved
+        self._variables = Variables(train_state.models)
+        self._saved = saved
+        self._early_names = list(saved.early) if saved and saved.early else []
+        # The first step compares the named values with these probes, to find the early values.
+        self._initial_probes = {}
+        if not saved:
+            self._initial_probes = {name: ValueProbe(value, set()) for name, value in self._run.state.items()}
+        self._has_reached_first_step = False
         start.seed_rank(self._run.rank)
-        for optimizer in holders.optimizers:
-            is_last = optimizer is holders.optimizers[-1]
+
+        for optimizer in train_state.optimizers:
+            is_last = optimizer is train_state.optimizers[-1]
             call_after_step(optimizer, partial(self.count_step, is_last), self._before_step)
             if is_last:
-                call_after_skipped_step(optimizer, self._skip_step)
+                call_after_skipped_step(optimizer, self._count_skipped_step)
         self._driver.revision.look()
-        if any(map(has_only_schedulers, self._run.state.values())):  # they are restored now
+        if any(map(has_only_schedulers, self._run.state.values())):
+            # Named schedulers are restored below, so the script's settings must be recorded before that.
             self._driver.revision.close()
+
         if not saved:
-            return self._driver.resume()
+            self._driver.resume()
+            return
         self._driver.load_model()
         self._driver.set_steps(saved.steps)
-        for name, value in {**holders.leave_out_replaced(saved).named, **(saved.early or {})}.items():
-            with suppress(Invalid):  # the script names that object later
-                holders.named.write({name: value})
+        named = {**train_state.leave_out_replaced(saved).named, **(saved.early or {})}
+        for name, value in named.items():
+            with suppress(Invalid):  # The script names that object later.
+                train_state.named.write({name: value})
         generators.set(saved.generators)
         self._restore_now = _call_before_forward(self._restore)
 
     def _restore(self) -> None:
-        """The loop has drawn a batch with the saved generators and early values."""
+        """Restores the saved state at the first forward pass, except for the random generators and the early values.
+
+        The loop has already drawn a batch with those, so they keep their present state.
+        """
         assert self._saved
-        self._driver.restore(generators=generators.get(), named={**self._saved.named, **self._read_early()})
+        self._driver.restore(generators=generators.get(), named={**self._saved.named, **self._read_early_values()})
 
     def arrive(self) -> None:
+        """Restores the saved state at once, if a restarted rank is still waiting for its first forward pass."""
         self._restore_now()
 
-    def _read_early(self) -> State:
-        named = self._holders.named.read() if self._early else {}
-        return deepcopy({name: named[name] for name in self._early if name in named})
+    def _read_early_values(self) -> State:
+        """Returns a copy of the values in ``state=`` that change before a step, such as the generator of batches."""
+        named = self._train_state.named.read() if self._early_names else {}
+        return deepcopy({name: named[name] for name in self._early_names if name in named})
 
     def offer_saving(self, own: ByName) -> None:
-        if not self._holders.optimizers:
-            return self._driver.save_state()
+        """Prepares the snapshot of an exchange that has just ended.
+
+        The snapshot is written just before the next step, when the schedulers have stepped. So this method copies what
+        the next batch and forward pass will change. Without an optimizer, it saves the snapshot at once.
+
+        Args:
+            own: The tensors of this rank that differ from the common model.
+        """
+        if not self._train_state.optimizers:
+            self._driver.save_state()
+            return
+        # A forward pass may change buffers, but no parameters.
         own = {
             name: tensor.detach() if isinstance(tensor, torch.nn.Parameter) else tensor.clone()
             for name, tensor in own.items()
         }
-        self._after_exchange = Snapshot(generators=generators.get(), own=own, early=self._read_early())
+        self._after_exchange = Snapshot(generators=generators.get(), own=own, early=self._read_early_values())
 
     def describe(self, snapshot: Snapshot, for_others: bool) -> None:
-        if kept := self._after_exchange:
-            snapshot.generators, snapshot.own, snapshot.early, snapshot.at_step = (
-                kept.generators,
-                kept.own,
-                kept.early,
-                kept.at_step,
-            )
+        """Completes a snapshot with the values that were copied after the last exchange and before the next step."""
+        if copied := self._after_exchange:
+            snapshot.generators = copied.generators
+            snapshot.own = copied.own
+            snapshot.early = copied.early
+            snapshot.at_step = copied.at_step
 
-    def _begin(self) -> None:
-        """The loop has reached its first step."""
-        saved, state = self._saved, self._run.state
-        self._early += [name for name, first in self._looks.items() if first.differs(Look(state.get(name), set()))]
-        self._has_begun, self._saved, self._looks = True, None, {}
+    def _before_first_step(self) -> None:
+        """Finds the named values that have changed since the start, and gives a restarted script its variables."""
+        saved = self._saved
+        named_values = self._run.state
+        self._early_names += [
+            name
+            for name, initial in self._initial_probes.items()
+            if initial.differs(ValueProbe(named_values.get(name), set()))
+        ]
+        self._has_reached_first_step = True
+        self._saved = None
+        self._initial_probes = {}
         self._variables.begin()
         if saved and saved.at_step:
-            self._counts = Counts(
-                self._variables.first, saved.at_step.variables, [saved.steps], len(self._holders.optimizers) + 2, RANGE
+            self._step_variable_check = Counts(
+                self._variables.first,
+                saved.at_step.variables,
+                totals=[saved.steps],
+                checks=len(self._train_state.optimizers) + 2,  # Reaches into the next iteration of the loop.
+                advice=RANGE_ADVICE,
             )
             self._variables.write(saved.at_step.variables)
             self._variables.tell()
-            self._holders.named.write(saved.named)
-            self._holders.untrained.write(saved.untrained)
-            generators.set(saved.at_step.generators)  # the script may have seeded them again
+            self._train_state.named.write(saved.named)
+            self._train_state.untrained.write(saved.untrained)
+            generators.set(saved.at_step.generators)  # The script may have seeded them again.
 
     def _before_step(self) -> None:
+        """Runs before each ``optimizer.step``: completes a restore, and lets the run write a pending snapshot."""
         self.arrive()
-        if not self._has_begun:
-            self._begin()
-        if self._counts:
-            self._counts.check(self._variables.read)
+        if not self._has_reached_first_step:
+            self._before_first_step()
+        if self._step_variable_check:
+            self._step_variable_check.check(self._variables.read)
         if self._after_exchange:
             self._after_exchange.at_step = SavedStep(self._variables.describe(), generators.get())
         self._run.begin_step()
         self._after_exchange = None
 
     def count_step(self, is_last: bool = True) -> None:
+        """Runs after each ``optimizer.step``, and tells the driver. The step of the last optimizer ends the batch."""
         self.arrive()
         if is_last:
-            self._holders.changes.step()
+            self._train_state.changes.step()
         self._driver.step(is_last)
 
-    def _skip_step(self) -> None:
+    def _count_skipped_step(self) -> None:
+        """Counts a step that a ``GradScaler`` has skipped like any other, so that all ranks count the same steps."""
         self._before_step()
         self.count_step()

@@ -1,6 +1,7 @@
-"""What only the interpreter knows: the variables of the script, and the for loop that takes the batches of a generator.
+"""What only the interpreter knows: the variables of the script, and the for loop that takes a generator's batches.
 
-These functions depend on CPython. The generator calls those about its loop itself.
+These functions depend on CPython. The functions about a loop count stack frames, so the generator that feeds the loop
+must call them directly, not through a helper.
 """
 
 from __future__ import annotations
@@ -20,21 +21,26 @@ from typing import Any
 import nexus
 from nexus.torch.core.rank import log
 
-_OLDEST, _NEWEST = (3, 10), (3, 14)  # tests/python/test_interpreters.py
-_BREAKS = ("POP_TOP", "POP_ITER", "END_FOR")
+#: The versions of CPython that tests/python/test_interpreters.py covers.
+_OLDEST_TESTED = (3, 10)
+_NEWEST_TESTED = (3, 14)
+#: The instructions with which a for loop drops its iterator at ``break`` or ``return``.
+_BREAK_INSTRUCTIONS = ("POP_TOP", "POP_ITER", "END_FOR")
 
 
 @functools.cache
 def check_interpreter() -> None:
-    """Warns if this file was not tested on the interpreter."""
-    name = "free-threaded " * ("t" in sys.abiflags) + platform.python_implementation()
-    if name != "CPython" or not _OLDEST <= sys.version_info[:2] <= _NEWEST:
+    """Warns once if this file was not tested on the running interpreter."""
+    name = platform.python_implementation()
+    if "t" in sys.abiflags:
+        name = f"free-threaded {name}"
+    if name != "CPython" or not _OLDEST_TESTED <= sys.version_info[:2] <= _NEWEST_TESTED:
         log.warning(
             "Nexus looks into the script's loop and variables, and that is tested on CPython %d.%d to %d.%d, not on "
             "%s %d.%d. A restarted rank may continue wrongly: use the class nexus.torch.DiLoCo, which does not look "
             "into the script",
-            *_OLDEST,
-            *_NEWEST,
+            *_OLDEST_TESTED,
+            *_NEWEST_TESTED,
             name,
             *sys.version_info[:2],
         )
@@ -42,62 +48,89 @@ def check_interpreter() -> None:
 
 @functools.cache
 def is_script(path: str) -> bool:
-    libraries = os.path.dirname(os.__file__) + "/", os.path.dirname(nexus.__file__) + "/", "<frozen"
-    return not path.startswith(libraries) and "/site-packages/" not in path and "/dist-packages/" not in path
+    """Returns whether a source file belongs to the user's script, not to Python, Nexus or an installed package."""
+    library_prefixes = (os.path.dirname(os.__file__) + "/", os.path.dirname(nexus.__file__) + "/", "<frozen")
+    return not path.startswith(library_prefixes) and "/site-packages/" not in path and "/dist-packages/" not in path
 
 
 def find_scopes(write: bool = False) -> Iterator[tuple[str, Any]]:
-    """Yields the name and the variables of each scope of the script that has led here."""
+    """Yields the name and the variables of each scope of the user's script on the call stack, innermost frame first.
+
+    The scopes of a frame are its module's globals, its function's locals, and the attributes of its ``self``.
+
+    Args:
+        write: Whether the caller assigns to the variables. Before Python 3.13, the locals must then be copied back.
+    """
     frame: Any = sys._getframe(1)
     while frame := frame.f_back:
         if not is_script(frame.f_code.co_filename):
             continue
         module = frame.f_globals.get("__name__", "")
         yield module, frame.f_globals
-        if not frame.f_code.co_flags & inspect.CO_OPTIMIZED:
+        is_function = frame.f_code.co_flags & inspect.CO_OPTIMIZED
+        if not is_function:
             continue
-        scope, variables = f"{module}.{frame.f_code.co_name}", frame.f_locals
+        scope = f"{module}.{frame.f_code.co_name}"
+        variables = frame.f_locals
         yield scope, variables
         if isinstance(getattr(variables.get("self"), "__dict__", None), dict):
             yield f"{scope}.self", vars(variables["self"])
-        if sys.version_info < (3, 13):  # f_locals is a copy
+        if sys.version_info < (3, 13):  # There, f_locals is a copy that the frame keeps.
             if write:
                 ctypes.pythonapi.PyFrame_LocalsToFast(ctypes.py_object(frame), 0)
             if frame.f_trace is None:
-                variables.clear()  # it would keep the tensors of the last batch alive
+                variables.clear()  # The copy would keep the tensors of the last batch alive.
 
 
-def _callers() -> tuple[list[FrameType], FrameType | None]:
-    """Returns the frames of the generator and of those that wrap it, such as tqdm, and the frame of the loop."""
-    generators = []
+def _find_loop_frames() -> tuple[list[FrameType], FrameType | None]:
+    """Returns the frames of the generators that feed the script's for loop, and the frame of that loop.
+
+    The first generator is the caller's caller. The others wrap it, as tqdm does.
+    """
+    generator_frames = []
     frame: FrameType | None = sys._getframe(2)
     while frame and frame.f_code.co_flags & inspect.CO_GENERATOR:
-        generators.append(frame)
+        generator_frames.append(frame)
         frame = frame.f_back
-    return generators, frame
+    return generator_frames, frame
 
 
 def left_by_break() -> bool:
-    """Returns whether the loop drops its iterator now because of ``break`` or ``return``, and not because of an
-    exception. Only the instruction that the loop executes shows that."""
-    _, loop = _callers()
-    return loop is not None and dis.opname[loop.f_code.co_code[loop.f_lasti]] in _BREAKS
+    """Returns whether the for loop closes the calling generator because of ``break`` or ``return``, not an exception.
+
+    The generator gets a ``GeneratorExit`` in each case. Only the instruction that the loop executes shows the cause.
+    """
+    _, loop = _find_loop_frames()
+    if loop is None:
+        return False
+    instruction = dis.opname[loop.f_code.co_code[loop.f_lasti]]
+    return instruction in _BREAK_INSTRUCTIONS
 
 
 def left_on_purpose() -> bool:
-    """The same, but also if an iterator around the generator has ended, such as ``islice`` or ``zip``."""
-    _, loop = _callers()
-    return loop is not None and dis.opname[loop.f_code.co_code[loop.f_lasti]] in (*_BREAKS, "FOR_ITER")
+    """Returns whether the for loop closes the calling generator for another reason than an exception.
+
+    The reason is ``break``, ``return``, or the end of an iterator around the generator, such as ``islice`` or ``zip``.
+    """
+    _, loop = _find_loop_frames()
+    if loop is None:
+        return False
+    instruction = dis.opname[loop.f_code.co_code[loop.f_lasti]]
+    return instruction in (*_BREAK_INSTRUCTIONS, "FOR_ITER")
 
 
 def advance_enumerate(count: int) -> None:
-    """If the loop numbers its batches with ``enumerate``, lets that skip so many numbers. The other way, to give
-    the loop as many batches, could take hours."""
-    generators, _ = _callers()
-    counter: Any
-    for counter in (thing for thing in gc.get_objects() if type(thing) is enumerate):
-        source, number = counter.__reduce__()[1]
-        if inspect.isgenerator(source) and source.gi_frame in generators:
-            index = ctypes.c_ssize_t.from_address(id(counter) + object.__basicsize__)  # its first member
-            if index.value == number:
+    """Lets each ``enumerate`` around the calling generator skip ``count`` numbers, by writing into its memory.
+
+    So a loop that continues in the middle of an epoch sees the right batch numbers. The other way, to give the loop as
+    many batches, could take hours.
+    """
+    generator_frames, _ = _find_loop_frames()
+    enumerator: Any
+    for enumerator in (candidate for candidate in gc.get_objects() if type(candidate) is enumerate):
+        source, next_number = enumerator.__reduce__()[1]
+        if inspect.isgenerator(source) and source.gi_frame in generator_frames:
+            # The next number is the first member of the C struct, after the header that all objects have.
+            index = ctypes.c_ssize_t.from_address(id(enumerator) + object.__basicsize__)
+            if index.value == next_number:  # Otherwise the struct has another layout.
                 index.value += count

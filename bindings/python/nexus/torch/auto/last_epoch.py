@@ -1,7 +1,7 @@
-"""The state of a script as its last pass has ended.
+"""Keeps the state that a script had at the end of its last epoch.
 
 The final checkpoint is written later, when the script has stepped its schedulers once more, and its functions have
-returned. A job that trains on runs the code after that pass again, so it needs the state from before it.
+returned. A job that trains on runs the code after that epoch again, so it needs the state from before that code.
 """
 
 from __future__ import annotations
@@ -17,49 +17,71 @@ from nexus.torch.core.state import SavedRates, Snapshot, State, TrainState, plai
 from nexus.torch.core.state.schedules import read_groups
 
 
-class _Kept(NamedTuple):
+class _EpochEnd(NamedTuple):
+    """The state of a script at the end of an epoch."""
+
     position: Position
     variables: Values
     named: State
-    groups: list[State]
-    schedulers: list[tuple[weakref.ref[Any], State]]
+    param_groups: list[State]
+    scheduler_states: list[tuple[weakref.ref[Any], State]]
 
 
 class LastEpoch:
-    """It searches for schedulers only once, because that takes long. It keeps none alive."""
+    """The state of a script at the end of its latest epoch, kept for the final checkpoint until the training goes on.
 
-    def __init__(self, holders: TrainState, variables: Variables):
-        self._holders, self._variables = holders, variables
-        self._schedulers: list[weakref.ref[Any]] | None = None
-        self._kept: _Kept | None = None
+    It searches the heap for schedulers only once, because a search takes long. It keeps no scheduler alive.
+    """
 
-    def keep(self, position: Position) -> None:
-        """A pass that has trained ends."""
-        holders = self._holders
-        if self._schedulers is None or holders.has_searched:
-            self._schedulers = [weakref.ref(one) for one in holders.schedulers]
-        states = [(known, deepcopy(plain(one.state_dict()))) for known in self._schedulers if (one := known())]
-        self._kept = _Kept(
-            replace(position), self._variables.read(), holders.named.read(), read_groups(holders), states
+    def __init__(self, train_state: TrainState, variables: Variables):
+        self._train_state = train_state
+        self._variables = variables
+        self._scheduler_refs: list[weakref.ref[Any]] | None = None
+        self._captured: _EpochEnd | None = None
+
+    def capture(self, position: Position) -> None:
+        """Records the position, the variables, the named state and the learning rates as a training epoch ends."""
+        train_state = self._train_state
+        if self._scheduler_refs is None or train_state.has_searched:
+            self._scheduler_refs = [weakref.ref(scheduler) for scheduler in train_state.schedulers]
+        scheduler_states = []
+        for reference in self._scheduler_refs:
+            if scheduler := reference():
+                scheduler_states.append((reference, deepcopy(plain(scheduler.state_dict()))))
+        self._captured = _EpochEnd(
+            position=replace(position),
+            variables=self._variables.read(),
+            named=train_state.named.read(),
+            param_groups=read_groups(train_state),
+            scheduler_states=scheduler_states,
         )
 
     @property
-    def is_kept(self) -> bool:
-        return self._kept is not None
+    def is_captured(self) -> bool:
+        """Whether an epoch has ended, and the script has not trained since."""
+        return self._captured is not None
 
-    def forget(self) -> None:
-        """The training goes on."""
-        self._kept = None
+    def discard(self) -> None:
+        """Drops the captured state, because the training goes on."""
+        self._captured = None
 
     def rewind(self, snapshot: Snapshot) -> tuple[Position, Values] | None:
-        """Gives a snapshot the named state and the rates of that moment. Returns its position and its variables."""
-        if not (kept := self._kept) or not snapshot.schedule:
+        """Sets the named state, learning rates and schedulers of a snapshot back to the end of the last epoch.
+
+        Returns:
+            The position and the script's variables at that moment, or None if the snapshot stays as it is.
+        """
+        captured = self._captured
+        if not captured or not snapshot.schedule:
             return None
-        live, states = snapshot.schedule.rates, {id(known()): state for known, state in kept.schedulers}
-        snapshot.schedule.rates = SavedRates(
-            [*kept.groups, *live.groups[len(kept.groups) :]],
-            live.kinds,
-            [states.get(id(one), state) for one, state in zip(self._holders.schedulers, live.states)],
-        )
-        snapshot.named = kept.named
-        return kept.position, kept.variables
+        present = snapshot.schedule.rates
+        # Parameter groups and schedulers that the script has added since then keep their present state.
+        states_by_id = {id(reference()): state for reference, state in captured.scheduler_states}
+        groups = [*captured.param_groups, *present.groups[len(captured.param_groups) :]]
+        states = [
+            states_by_id.get(id(scheduler), present_state)
+            for scheduler, present_state in zip(self._train_state.schedulers, present.states)
+        ]
+        snapshot.schedule.rates = SavedRates(groups, present.kinds, states)
+        snapshot.named = captured.named
+        return captured.position, captured.variables

@@ -1,7 +1,7 @@
-"""A rank that comes late runs its script from the beginning. This keeps the script from doing harm on its way.
+"""Keeps a script from doing harm while it catches up with the group of an elastic job.
 
-The script tests the same, newest model after each finished pass. It must neither stop because that model does not
-improve, nor replace the file of a better one.
+A rank that comes late runs its script from the beginning. The script tests the same, newest model after each finished
+epoch. It must neither stop because that model does not improve, nor replace the file of a better model.
 """
 
 from __future__ import annotations
@@ -14,114 +14,151 @@ from typing import Any
 import torch
 
 from nexus.torch.auto.files import Files
-from nexus.torch.auto.variables import Values, Variables, keep_changed, shorten
+from nexus.torch.auto.variables import Values, Variables, format_names, keep_changed
 from nexus.torch.core.rank import RESUMED, activity, log, replica
 from nexus.torch.core.state import SavedVariables
 
+#: A warning lists at most so many files.
+_LISTED_FILES_MAX = 10
+
 
 class Replay:
-    """marker: a file that exists if an earlier attempt of this rank has trained on this worker."""
+    """The guard of a script's variables and files while a late rank of an elastic job replays the finished epochs.
+
+    Args:
+        models: The models that the group trains.
+        marker: A file that exists if an earlier attempt of this rank has trained on this worker.
+    """
 
     def __init__(self, models: Sequence[torch.nn.Module], marker: Path):
-        self._models, self._marker = models, marker
+        self._models = models
+        self._marker = marker
         self.variables = Variables(models)
-        self._first: Values = {}
-        self._before_pass: Values = {}
+        self._initial_numbers: Values = {}
+        self._integers_before_epoch: Values = {}
         self.files = Files()
-        self._has_trained = marker.exists()
+        self._has_trained_here = marker.exists()
 
-    def _has_files(self) -> bool:
-        """Returns whether the script has the files to which the best loss of the group belongs."""
-        return replica.lead("the files", lambda: self._has_trained or self.files.has_spared)
+    def _has_earlier_files(self) -> bool:
+        """Returns whether the script has the files of an earlier attempt, to which the group's best loss belongs."""
+        return replica.lead("the files", lambda: self._has_trained_here or self.files.has_blocked_save)
 
     def begin(self) -> None:
-        """The training has not changed any variable yet."""
+        """Records the script's variables before the training has changed any."""
         self.variables.begin()
-        self._first = self.variables.describe().numbers
+        self._initial_numbers = self.variables.describe().numbers
 
     @activity.exchanging
-    def begin_pass(self) -> None:
-        self._before_pass = {name: value for name, value in self.variables.read().items() if type(value) is int}
+    def begin_epoch(self) -> None:
+        """Records the script's integers, to tell later which of them the epoch itself has changed."""
+        self._integers_before_epoch = {key: value for key, value in self.variables.read().items() if type(value) is int}
 
     @activity.exchanging
-    def read(self) -> SavedVariables:
-        """Returns the numbers that the training has changed, and the names of such copies of the model."""
+    def read_changed(self) -> SavedVariables:
+        """Returns the variables for an epoch record: the changed numbers, and the names of changed model copies."""
         saved = keep_changed(self.variables.describe())
         return replace(saved, modules={}, copies=list(saved.modules))
 
-    def _write(self, saved: SavedVariables, numbers: Values) -> None:
+    def _assign_numbers(self, saved: SavedVariables, numbers: Values) -> None:
+        """Assigns ``numbers`` to the script's variables, in place of the numbers in ``saved``."""
         self.variables.write(replace(saved, numbers=numbers, changed=list(numbers)))
 
-    def repeat_pass(self, saved: SavedVariables | None, passes: int) -> None:
-        """The script has finished a pass again. saved: the variables of the group after so many passes.
+    def repeat_pass(self, saved: SavedVariables | None, epochs: int) -> None:
+        """Sets the script's variables after a replayed epoch, so that it neither stops early nor loses its best model.
 
-        Integers that grow by less than one in a pass begin anew: they count passes without improvement. With its old
-        files, the script gets the group's best loss. Without them it forgets the best loss, and saves the model."""
-        self.files.watch()
-        has_files = self._has_files()
+        Integers that grow by less than 1 per epoch are reset: they count the epochs without improvement. A script that
+        has its earlier files gets the group's best loss. Any other script forgets the best loss, and saves the model.
+
+        Args:
+            saved: The variables of the group, if it has recorded any.
+            epochs: How many epochs the group had trained by then.
+        """
+        self.files.track_writes()
+        has_files = self._has_earlier_files()
         if not saved:
             return
+        # An integer that the group has not changed gets its initial value.
         numbers = {
-            name: first for name, first in self._first.items() if type(first) is int and name not in saved.numbers
+            key: initial
+            for key, initial in self._initial_numbers.items()
+            if type(initial) is int and key not in saved.numbers
         }
-        for name, value in saved.numbers.items():
-            first = self._first.get(name)
+        for key, value in saved.numbers.items():
+            initial = self._initial_numbers.get(key)
             if not isinstance(value, int):
-                numbers[name] = value if has_files or first is None else first
-            elif isinstance(first, int) and 0 <= value - first < passes:
-                numbers[name] = first
-        present = self.variables.read()  # what the pass itself has counted stays: the script may divide by it
-        self._write(
-            saved,
-            {
-                name: value
-                for name, value in numbers.items()
-                if name not in self._before_pass or present.get(name) is self._before_pass[name]
-            },
-        )
+                numbers[key] = value if has_files or initial is None else initial
+            elif isinstance(initial, int) and 0 <= value - initial < epochs:
+                numbers[key] = initial
 
-    def arrive(self, saved: SavedVariables, others: Sequence[Any]) -> None:
-        """The script is where the group is. others: objects with a state, such as moving averages."""
-        has_files = self._has_files()
-        numbers = {name: value for name, value in saved.numbers.items() if isinstance(value, int) or has_files}
-        self._write(saved, numbers)
+        # What the epoch itself has counted stays, because the script may divide by that count.
+        present = self.variables.read()
+        before = self._integers_before_epoch
+        untouched_by_epoch = {
+            key: value for key, value in numbers.items() if key not in before or present.get(key) is before[key]
+        }
+        self._assign_numbers(saved, untouched_by_epoch)
+
+    def arrive(self, saved: SavedVariables, stateful_objects: Sequence[Any]) -> None:
+        """Gives a script that has caught up the group's variables, and restarts its moving averages from the model.
+
+        Args:
+            saved: The variables of the group.
+            stateful_objects: Objects of the script that may be moving averages of the model.
+        """
+        has_files = self._has_earlier_files()
+        # A float may be the best loss, which is valid only together with the file of the best model.
+        numbers = {key: value for key, value in saved.numbers.items() if isinstance(value, int) or has_files}
+        self._assign_numbers(saved, numbers)
         self.variables.tell()
-        if lost := saved.numbers.keys() - numbers:
+        if unrestored := saved.numbers.keys() - numbers:
             log.info(
                 "these variables are not restored, because they may belong to files on another worker: %s",
-                ", ".join(shorten(lost)),
+                ", ".join(format_names(unrestored)),
             )
+
         present = self.variables.read()
-        begun = set()
-        for thing in [*(present[name] for name in saved.copies or () if name in present), *others]:
-            is_module = isinstance(thing, torch.nn.Module)
-            if self._copy_model(list(thing.parameters() if is_module else getattr(thing, "shadow_params", ()))):
-                begun.add(type(thing).__name__)
-        if begun and RESUMED:
+        model_copies = [present[key] for key in saved.copies or () if key in present]
+        restarted_classes = set()
+        for candidate in [*model_copies, *stateful_objects]:
+            if isinstance(candidate, torch.nn.Module):
+                tensors = list(candidate.parameters())
+            else:
+                tensors = list(getattr(candidate, "shadow_params", ()))
+            if self._restart_average(tensors):
+                restarted_classes.add(type(candidate).__name__)
+        if restarted_classes and RESUMED:
             log.warning(
                 "in an elastic job, a copy or moving average of the model begins anew with the present model: "
                 '%s. To keep it, name it, as in state={"ema": ema}',
-                ", ".join(sorted(begun)),
+                ", ".join(sorted(restarted_classes)),
             )
 
-    def _copy_model(self, average: list[torch.Tensor]) -> bool:
-        """A moving average of the model begins again with the common model, not with the untrained one. Returns whether
-        it is one."""
+    def _restart_average(self, average: Sequence[torch.Tensor]) -> bool:
+        """Copies a model's parameters into the tensors of a moving average, which still has the untrained model.
+
+        Returns:
+            Whether the tensors are such an average: they have the shapes of all, or all trainable, parameters.
+        """
         for model in self._models:
-            for parameters in (list(model.parameters()), [one for one in model.parameters() if one.requires_grad]):
-                if [one.shape for one in average] == [one.shape for one in parameters]:
+            all_parameters = list(model.parameters())
+            trainable_parameters = [parameter for parameter in model.parameters() if parameter.requires_grad]
+            for parameters in (all_parameters, trainable_parameters):
+                if [tensor.shape for tensor in average] == [parameter.shape for parameter in parameters]:
                     for target, source in zip(average, parameters):
                         target.detach().copy_(source.detach())
                     return bool(average)
         return False
 
     def end(self) -> None:
-        """The script may save again."""
+        """Ends the replay: lets the script replace files again, and warns of the files that it wrote meanwhile."""
         if written := self.files.release():
+            listing = ", ".join(written[:_LISTED_FILES_MAX])
+            if len(written) > _LISTED_FILES_MAX:
+                listing += " and more"
             log.warning(
                 "on its way to where the group is, the script has written %s. What stands there for earlier epochs "
                 "comes from the newest model: guard that code with `if not run.replaying`, or use the class "
                 "nexus.torch.DiLoCo, which repeats no epoch",
-                ", ".join(written[:10]) + " and more" * (len(written) > 10),
+                listing,
             )
         self._marker.touch()

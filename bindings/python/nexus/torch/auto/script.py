@@ -9,7 +9,7 @@ from nexus.group import Group
 from nexus.torch.auto.counts import WHILE, Counts
 from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.files import Files
-from nexus.torch.auto.history import History
+from nexus.torch.auto.history import EpochHistory
 from nexus.torch.auto.variables import Values, Variables
 from nexus.torch.core.data import Position
 from nexus.torch.core.rank import RESUMED, activity, log, task_path
@@ -17,125 +17,196 @@ from nexus.torch.core.state import SavedScript, SavedVariables
 
 
 class ScriptState:
-    """The variables of a script, and the states that it has seen after its passes."""
+    """The variables of a training script, and the states that the script has seen after its epochs.
 
-    def __init__(self, group: Group, holders: DiscoveredState):
-        self.variables, self.changes, self._untrained = Variables(holders.models), holders.changes, holders.untrained
-        self.history = History(holders, self.variables, task_path(group, "history"))
-        self._idle: list[int] = []  # passes that did not train
-        self._spare: list[int] = []  # those of them of which the script took no batch
-        self._saved = SavedVariables()
+    A restarted rank catches up by running the script from its beginning, with one batch for each finished epoch. This
+    class lets the code between the epochs see what it saw the first time, and finally restores the variables.
+
+    An epoch is any iteration over the loader. It is *idle* if it did not train, for example because it was a test.
+
+    Attributes:
+        on_epoch_end: Is called at the end of each epoch that has trained.
+    """
+
+    def __init__(self, group: Group, train_state: DiscoveredState):
+        self.variables = Variables(train_state.models)
+        self.changes = train_state.changes
+        self._untrained = train_state.untrained
+        self.history = EpochHistory(train_state, self.variables, task_path(group, "history"))
+        self._idle_epochs: list[int] = []
+        self._empty_epochs: list[int] = []  # Idle epochs of which the script took no batch.
+        self._saved_variables = SavedVariables()  # What ``restore`` will write.
         self.files = Files()
-        self._trained = self._warned = False
-        self._warns_of_test = not group.rank and group.world_size > 1
-        self._before_pass: Values = {}
-        self._own: Values = {}  # the integers as the restarted script has set them itself
-        self._restored = SavedVariables()
-        self._counts: Counts | None = None
-        self.on_end_of_pass: Callable[[], None] = lambda: None
+        self._has_begun_training = False
+        self._has_warned_of_history = False
+        self._should_warn_of_test = not group.rank and group.world_size > 1
+        self._integers_before_epoch: Values = {}
+        self._integers_before_restore: Values = {}  # As the restarted script has set them itself.
+        self._restored_variables = SavedVariables()
+        self._step_variable_check: Counts | None = None
+        self.on_epoch_end: Callable[[], None] = lambda: None
 
     def describe(self, values: Values | None = None, for_others: bool = False) -> SavedScript:
-        """values: of the variables; None: the present ones."""
+        """Returns the part of a snapshot that describes the script.
+
+        Args:
+            values: The variables to save. None stands for their present values.
+            for_others: Whether a rank on another worker may get the snapshot. That rank also needs the history.
+        """
         return SavedScript(
-            self.variables.describe(values), self._idle, self.history.send() if for_others else {}, self._spare or None
+            self.variables.describe(values),
+            self._idle_epochs,
+            self.history.read_all() if for_others else {},
+            self._empty_epochs or None,
         )
 
     def expect(self, saved: SavedScript) -> None:
-        """Takes the state to which the script returns."""
-        self._saved, self._idle, self._spare = saved.variables, saved.idle, saved.spare or []
-        self.history.receive(saved.history)
+        """Sets the saved state to which the script catches up. The variables are written later, by ``restore``."""
+        self._saved_variables = saved.variables
+        self._idle_epochs = saved.idle
+        self._empty_epochs = saved.spare or []
+        self.history.add_missing(saved.history)
 
     @activity.exchanging
-    def begin_pass(self, number: int, last_trained: bool) -> None:
-        self._trained = self._trained or number > 0 and last_trained
-        if number > 0 and not last_trained and number - 1 not in self._idle:
-            self._idle.append(number - 1)
-        if not self._trained:
+    def begin_epoch(self, number: int, previous_has_trained: bool) -> None:
+        """Records whether the previous epoch was idle. Until an epoch has trained, also records the initial state."""
+        if number > 0:
+            if previous_has_trained:
+                self._has_begun_training = True
+            elif number - 1 not in self._idle_epochs:
+                self._idle_epochs.append(number - 1)
+        if not self._has_begun_training:
             self.variables.begin()
             self._untrained.begin()
-        if RESUMED and self._saved.first:
-            self._before_pass = self._read_integers()
+        if RESUMED and self._saved_variables.first:
+            self._integers_before_epoch = self._read_integers()
 
     def _read_integers(self) -> Values:
+        """Returns the script's variables of type int."""
         return {name: value for name, value in self.variables.read().items() if type(value) is int}
 
-    def find_first_pass(self, number: int, target: int) -> int:
-        """Returns the pass that the restarted script begins with: a later one if it skips epochs. target: that of the state."""
-        if self._trained or not self.has_trained(number):
+    def _count_trained_epochs(self, end: int) -> int:
+        """Returns how many of the epochs before ``end`` have trained."""
+        return sum(1 for number in range(end) if self.has_trained(number))
+
+    def find_first_epoch(self, number: int, target_epoch: int) -> int:
+        """Returns the number of the epoch that a restarted script really begins.
+
+        That is ``number``, unless the script has loaded a checkpoint of its own and skips the epochs before it.
+
+        Args:
+            number: The epoch that begins, as counted by the iterations over the loader.
+            target_epoch: The epoch of the saved state.
+        """
+        if self._has_begun_training or not self.has_trained(number):
             return number
-        skipped = self.variables.count_skipped(self._saved, sum(map(self.has_trained, range(target))))
-        return next(islice(filter(self.has_trained, count(number)), skipped, None))
+        skipped = self.variables.count_skipped(self._saved_variables, self._count_trained_epochs(target_epoch))
+        training_epochs = filter(self.has_trained, count(number))
+        return next(islice(training_epochs, skipped, None))
 
     @activity.exchanging
-    def end_pass(self, number: int) -> None:
-        self.changes.end()  # a restarted script repeats what follows
+    def end_epoch(self, number: int) -> None:
+        """Saves the state after an epoch that has trained, so that a restarted script can see that state again."""
+        # A restarted script repeats the code after the epoch, so the changes of that code are not lost.
+        self.changes.end()
         self.history.write(number)
-        self.on_end_of_pass()
+        self.on_epoch_end()
 
     def warn_of_test(self) -> None:
-        if self._warns_of_test:
-            self._warns_of_test = False
+        """Warns, once and only on rank 0, that the script tests with a loader whose data is divided among the ranks."""
+        if self._should_warn_of_test:
+            self._should_warn_of_test = False
             log.warning(
                 "the script has read its loader without training, and each rank has got only its share of the data: "
                 "to test on all of it, make a second loader"
             )
 
     def is_spare(self, number: int) -> bool:
-        return number in self._spare
+        """Returns whether the script has opened this epoch without taking a batch."""
+        return number in self._empty_epochs
 
-    def note_spare(self, number: int) -> None:
-        self._spare.append(number)
+    def record_empty_epoch(self, number: int) -> None:
+        """Records that the script has opened this epoch without taking a batch."""
+        self._empty_epochs.append(number)
 
     def has_trained(self, number: int) -> bool:
-        return number not in self._idle
+        """Returns False only for an epoch that is known to have made no step, such as a test."""
+        return number not in self._idle_epochs
 
-    def repeat_pass(self, number: int, target: int, restore_model: Callable[[], None]) -> None:
-        """The restarted script has finished a pass again, on its way to the target.
-        restore_model: gives it the newest model."""
+    def end_replayed_epoch(self, number: int, target_epoch: int, restore_model: Callable[[], None]) -> None:
+        """Prepares a script that catches up for the code after a replayed epoch, such as a test of the model.
+
+        The script gets the state that it had after this epoch. If the history lacks that state, the script gets the
+        newest model instead.
+
+        Args:
+            number: The epoch that the script has finished again.
+            target_epoch: The epoch of the saved state.
+            restore_model: Loads the newest model.
+        """
         self.files.spare()
-        self._own = self._read_integers()
+        self._integers_before_restore = self._read_integers()
         if self.history.load(number):
             return
         restore_model()
-        self.variables.write(self._saved, integers=False)  # the script keeps its best model; it counts the passes
-        self._reset_patience(sum(map(self.has_trained, range(target))))
-        if not self._warned:
-            self._warned = True
+        # With its best loss restored, the script keeps its best model. It counts the epochs itself.
+        self.variables.write(self._saved_variables, integers=False)
+        self._reset_patience(self._count_trained_epochs(target_epoch))
+        if not self._has_warned_of_history:
+            self._has_warned_of_history = True
             log.warning(
                 "the model after epoch %d was not kept, so the script sees a later one there. It may "
                 'stop early or save a wrong checkpoint: guard that code with "if not run.replaying"',
                 number + 1,
             )
 
-    def _reset_patience(self, passes: int) -> None:
-        """The script tests the same model after each pass, and must not stop because that does not improve. An integer
-        that has grown by less than one in a pass counts such passes. One that the pass itself has set stays."""
-        saved, present, first = self._saved, self.variables.read(), self.variables.first
-        numbers = {
-            name: first[name]
-            for name, before in self._before_pass.items()
-            if type(first.get(name)) is type(saved.numbers.get(name)) is int
-            and name in saved.first
-            and present.get(name) is before != first[name]
-            and 0 <= saved.numbers[name] - saved.first[name] < passes
-        }
-        if numbers:
-            self.variables.write(SavedVariables(numbers, list(numbers)))
+    def _reset_patience(self, trained_epochs: int) -> None:
+        """Resets the script's counters for early stopping to their initial values.
+
+        Without a history, the script tests the same model after each replayed epoch. It must not stop because that
+        model does not improve. An integer counts epochs without improvement if it has grown by less than 1 per epoch.
+        An integer that the epoch itself has set is left alone.
+        """
+        saved = self._saved_variables
+        present = self.variables.read()
+        initial = self.variables.first
+        resets = {}
+        for name, before_epoch in self._integers_before_epoch.items():
+            is_integer = type(initial.get(name)) is int and type(saved.numbers.get(name)) is int
+            if not is_integer or name not in saved.first:
+                continue
+            is_untouched_by_epoch = present.get(name) is before_epoch
+            growth = saved.numbers[name] - saved.first[name]
+            if is_untouched_by_epoch and before_epoch != initial[name] and 0 <= growth < trained_epochs:
+                resets[name] = initial[name]
+        if resets:
+            self.variables.write(SavedVariables(resets, changed=list(resets)))
 
     def watch_counts(self, position: Position, *totals: int) -> None:
-        """Follows ``restore``. totals: the steps and the batches so far."""
-        looks = 2 * position.period + 1  # a loop over steps may take several batches in each
-        self._counts = Counts(self._own, self._restored, totals, looks, WHILE, harmless=position.given)
-        self._own, self._restored = {}, SavedVariables()
+        """Begins to check that the script's loop continues from its restored step variables. Call it after ``restore``.
 
-    def check_counts(self) -> None:
-        """Follows each batch."""
-        if self._counts:
-            self._counts.check(self.variables.read)
+        Args:
+            position: Where the training continues.
+            totals: The numbers of steps and of batches so far. A variable near such a number counts steps.
+        """
+        checks = 2 * position.period + 1  # A loop over steps may take several batches in each step.
+        self._step_variable_check = Counts(
+            self._integers_before_restore, self._restored_variables, totals, checks, WHILE, harmless=position.given
+        )
+        self._integers_before_restore = {}
+        self._restored_variables = SavedVariables()
+
+    def check_step_variables(self) -> None:
+        """Checks that a restored step variable has not fallen back. Call it after each batch."""
+        if self._step_variable_check:
+            self._step_variable_check.check(self.variables.read)
 
     def restore(self) -> None:
+        """Ends the catching up: gives the script its saved variables, and lets it replace files again."""
         self.files.release()
-        self._own, self._restored = self._own or self._read_integers(), self._saved
-        self.variables.write(self._saved)
+        self._integers_before_restore = self._integers_before_restore or self._read_integers()
+        self._restored_variables = self._saved_variables
+        self.variables.write(self._saved_variables)
         self.variables.tell()
-        self._saved, self._trained = SavedVariables(), True
+        self._saved_variables = SavedVariables()
+        self._has_begun_training = True

@@ -14,12 +14,12 @@ from nexus.torch.core.rank import log, uncompiled
 
 #: So many steps may happen without a batch of the loader.
 STEPS_OUTSIDE_MAX = 20
-STEPS_OUTSIDE = (
+STEPS_OUTSIDE_MESSAGE = (
     "the optimizer makes steps without batches of the loader that Nexus has got, so the ranks cannot train "
     "together. Give Nexus the loader that the loop uses; with Accelerate, call it after accelerator.prepare. "
     "Instead of itertools.cycle or a list of batches, iterate over the loader again"
 )
-CAPTURED = (
+CAPTURED_STEP_MESSAGE = (
     "the script captures optimizer.step in a CUDA graph, but Nexus does not see the steps that a graph "
     "replays, so the ranks cannot train together. Leave the step out of the graph: use "
     'torch.cuda.make_graphed_callables, or torch.compile with mode="reduce-overhead"'
@@ -27,67 +27,77 @@ CAPTURED = (
 
 
 def is_capturing() -> bool:
+    """Returns whether the current CUDA stream is capturing a CUDA graph."""
     cuda: Any = torch.cuda
     return bool(cuda.is_initialized() and cuda.is_current_stream_capturing())
 
 
 @functools.cache
 def _warn_of_capture() -> None:
-    log.warning("%s", CAPTURED)
+    """Warns, once per process, that Nexus cannot see optimizer steps in a CUDA graph."""
+    log.warning("%s", CAPTURED_STEP_MESSAGE)
 
 
 def call_after_step(optimizer: Any, function: Callable[[], None], before: Callable[[], None] = lambda: None) -> None:
-    """Calls a function after each step of an optimizer, and another one before it. Schedulers may be made before and
-    after this call.
+    """Wraps ``optimizer.step``, so that it calls ``before`` first and ``function`` afterwards.
 
-    The method of the instance is replaced. The hooks of torch 2 run twice where a user's optimizer calls
-    the step of its parent, and torch 1 has none.
+    The method of the instance is replaced, because the hooks of torch 2 run twice if a user's optimizer calls the step
+    of its parent, and torch 1 has no hooks. The script may make its schedulers before or after this call.
     """
 
-    def begin() -> None:
+    def announce_step() -> None:
         before()
         if is_capturing() and in_job():
             _warn_of_capture()
 
-    old, function, begin_step = optimizer.step, uncompiled(function), uncompiled(begin)
-    accumulation = getattr(optimizer, "gradient_state", None)  # Accelerate's optimizer ignores some calls
+    original_step = optimizer.step
+    after_step = uncompiled(function)
+    before_step = uncompiled(announce_step)
+    accumulation = getattr(optimizer, "gradient_state", None)
 
-    @functools.wraps(old)  # copies the marks of schedulers too
+    @functools.wraps(original_step)  # Also copies the attributes with which schedulers mark the method.
     def step(_: Any, *args: Any, **options: Any) -> Any:
+        # Accelerate's optimizer ignores the call while it accumulates gradients.
         if accumulation is not None and not accumulation.sync_gradients:
-            return old(*args, **options)
-        begin_step()
-        result = old(*args, **options)
-        function()
+            return original_step(*args, **options)
+        before_step()
+        result = original_step(*args, **options)
+        after_step()
         return result
 
-    optimizer.step = types.MethodType(step, optimizer)  # schedulers ask for __self__ and __func__
+    optimizer.step = types.MethodType(step, optimizer)  # Schedulers ask for __self__ and __func__.
 
 
 def call_after_skipped_step(optimizer: Any, function: Callable[[], None]) -> None:
-    """Calls a function when a ``GradScaler`` has left out a step of an optimizer, because the gradients have overflowed."""
-    kind: Any = getattr(torch.amp, "GradScaler", torch.cuda.amp.grad_scaler.GradScaler)
-    old, function, steps = kind.step, uncompiled(function), set[bool]()
-    call_after_step(optimizer, lambda: steps.add(True))
+    """Calls a function whenever a ``GradScaler`` skips a step of an optimizer because the gradients have overflowed."""
+    scaler_class: Any = getattr(torch.amp, "GradScaler", torch.cuda.amp.grad_scaler.GradScaler)
+    original_step = scaler_class.step
+    after_skipped_step = uncompiled(function)
+    has_stepped = set[bool]()  # A flag that both closures share: it is empty until the optimizer steps.
+    call_after_step(optimizer, lambda: has_stepped.add(True))
 
-    @functools.wraps(old)
+    @functools.wraps(original_step)
     def step(*args: Any, **options: Any) -> Any:
-        steps.clear()
-        result = old(*args, **options)
-        if not steps and any(one is optimizer for one in (*args, *options.values())):
-            function()
+        """Runs ``GradScaler.step``, and reports if the scaler has got the optimizer but has not stepped it."""
+        has_stepped.clear()
+        result = original_step(*args, **options)
+        if not has_stepped and any(argument is optimizer for argument in (*args, *options.values())):
+            after_skipped_step()
         return result
 
-    kind.step = step  # the script may make its scaler later
+    scaler_class.step = step  # The class is patched, because the script may make its scaler later.
 
 
 def replace_iteration(loader: Any, iterate: Callable[[Any], Iterator[Any]]) -> None:
-    """Lets a loop over the loader call a function with it. Only a subclass can change what a for loop calls, and
-    Accelerate hides the attribute ``__class__``."""
+    """Makes ``iter(loader)`` return ``iterate(loader)``.
+
+    A for loop looks up ``__iter__`` in the class, so the loader becomes an instance of a new subclass.
+    """
 
     def method(self: Any) -> Iterator[Any]:
         return iterate(self)
 
-    kind = type(loader)
-    watched = type(kind.__name__, (kind,), {"__iter__": method, "__module__": kind.__module__})
-    vars(object)["__class__"].__set__(loader, watched)
+    loader_class = type(loader)
+    subclass = type(loader_class.__name__, (loader_class,), {"__iter__": method, "__module__": loader_class.__module__})
+    # This is ``loader.__class__ = subclass``, but Accelerate hides that attribute.
+    vars(object)["__class__"].__set__(loader, subclass)

@@ -1,7 +1,8 @@
 """The state that a script keeps in variables: its count of steps, its best loss, a moving average of its model.
 
 These are the variables of the functions that run the loop, of their modules, and the attributes of their ``self``.
-A restarted rank gets those that the training has changed, at the place in the script where they were read.
+A restarted rank gets the variables that the training has changed, at the place in the script where they were read.
+The key of a variable is "SCOPE:NAME", such as "__main__.train:best_loss".
 """
 
 from __future__ import annotations
@@ -19,216 +20,324 @@ from nexus.torch.core.model import sample, shards
 from nexus.torch.core.rank import RESUMED, log
 from nexus.torch.core.state import SavedVariables, loading
 
+#: Variables of the script, by their key.
 Values = dict[str, Any]
-_NUMBERS = (bool, int, float)
-#: A resumed script may have changed other variables with "epoch" in their names, such as ``num_epochs``.
-_PRESENT_EPOCH = re.compile(
+_NUMBER_TYPES = (bool, int, float)
+#: Names for the present epoch. A resumed script may have changed other "epoch" variables, such as ``num_epochs``.
+_PRESENT_EPOCH_NAME = re.compile(
     r"_?((start|first|begin|init|cur|resum|i_)\w*)?epoch(_(start|i\w*))?"
     r"|epochs_(run|done|trained)"
 )
-_RATE = re.compile(r"(?<![a-z])(lr|learning_rate)(?![a-z])", re.IGNORECASE)
+_LEARNING_RATE_NAME = re.compile(r"(?<![a-z])(lr|learning_rate)(?![a-z])", re.IGNORECASE)
+
+
+def _strip_scope(key: str) -> str:
+    """Returns the name in a variable's key "SCOPE:NAME"."""
+    return key.rpartition(":")[2]
 
 
 def is_number(value: Any) -> bool:
+    """Returns whether a value is a scalar of Python, NumPy or PyTorch. A trainable scalar tensor does not count."""
     if isinstance(value, torch.Tensor):
         return value.dim() == 0 and not (value.requires_grad and value.is_leaf)
-    return type(value) in _NUMBERS or type(value).__module__ == "numpy" and getattr(value, "shape", None) == ()
+    if type(value) in _NUMBER_TYPES:
+        return True
+    return type(value).__module__ == "numpy" and getattr(value, "shape", None) == ()
 
 
 def count_writes(value: Any) -> int:
-    return value._version if isinstance(value, torch.Tensor) and not value.is_inference() else 0
+    """Returns how often a tensor was changed in place. Other values and inference tensors have no such count: 0."""
+    if isinstance(value, torch.Tensor) and not value.is_inference():
+        return value._version
+    return 0
 
 
-def _same(one: Any, other: Any) -> bool:
-    if isinstance(one, torch.Tensor) or isinstance(other, torch.Tensor):
-        return one is other
-    return bool(one == other)
+def _is_same(left: Any, right: Any) -> bool:
+    """Compares tensors by identity, and other numbers by value."""
+    if isinstance(left, torch.Tensor) or isinstance(right, torch.Tensor):
+        return left is right
+    return bool(left == right)
 
 
-def find_copies(models: Sequence[torch.nn.Module], values: Values) -> Iterator[tuple[str, torch.nn.Module]]:
-    """Yields the modules that have parameters, and share none with the models."""
-    ours = {id(parameter) for model in models for parameter in model.parameters()}
-    for name, value in values.items():
+def find_model_copies(models: Sequence[torch.nn.Module], values: Values) -> Iterator[tuple[str, torch.nn.Module]]:
+    """Yields the key and the module of each variable that may be a copy of the model, such as a moving average.
+
+    Such a module has parameters, all of them have values, and it shares no parameter with the models.
+    """
+    model_parameter_ids = set[int]()
+    for model in models:
+        model_parameter_ids.update(map(id, model.parameters()))
+
+    def is_separate(parameter: torch.Tensor) -> bool:
+        return not (id(parameter) in model_parameter_ids or parameter.is_meta or torch.nn.parameter.is_lazy(parameter))
+
+    for key, value in values.items():
         parameters = list(value.parameters()) if isinstance(value, torch.nn.Module) else []
-        if parameters and not any(
-            id(one) in ours or one.is_meta or torch.nn.parameter.is_lazy(one) for one in parameters
-        ):
-            yield name, value
+        if parameters and all(map(is_separate, parameters)):
+            yield key, value
 
 
 def keep_changed(saved: SavedVariables) -> SavedVariables:
-    """Leaves out the numbers that the training has not changed."""
-    first = {name: value for name, value in saved.first.items() if name in saved.changed}
+    """Returns the saved variables without the numbers that the training has not changed.
+
+    The initial values of epoch variables stay in any case: they show whether a restarted script skips epochs.
+    """
+    initial_values = {key: value for key, value in saved.first.items() if key in saved.changed}
     return replace(
         saved,
-        numbers={name: saved.numbers[name] for name in saved.changed},
-        first={**find_epochs(saved.first), **first},
+        numbers={key: saved.numbers[key] for key in saved.changed},
+        first={**find_epoch_variables(saved.first), **initial_values},
     )
 
 
-def shorten(keys: Iterable[str]) -> list[str]:
-    """Returns the names of variables as the script spells them."""
-    return sorted({"self." * (".self:" in key) + key.rpartition(":")[2] for key in keys})
+def format_names(keys: Iterable[str]) -> list[str]:
+    """Returns the sorted names of variables as the script spells them, such as "step" or "self.step"."""
+    names = set()
+    for key in keys:
+        name = _strip_scope(key)
+        names.add(f"self.{name}" if ".self:" in key else name)
+    return sorted(names)
 
 
 class Variables:
-    """models: those that Nexus saves anyway."""
+    """The numbers and modules in the variables of the user's script. It saves and restores them through stack frames.
+
+    Args:
+        models: The models that Nexus saves anyway.
+    """
 
     def __init__(self, models: Sequence[torch.nn.Module]):
         frames.check_interpreter()
         self._models = models
-        self._first: Values = {}
-        self._first_writes: dict[str, int] = {}
-        self._first_samples: dict[str, torch.Tensor] = {}
-        self._first_descriptors: dict[int, str] = {}
-        self._restored: set[str] = set()  # by the last call of ``write``
-        self._left: set[str] = set()
+
+        # The state before the training.
+        self._initial_numbers: Values = {}
+        self._initial_write_counts: dict[str, int] = {}
+        self._initial_samples: dict[str, torch.Tensor] = {}  # Of the parameters of each copy of the model.
+        self._initial_descriptors: dict[int, str] = {}
+
+        # What the last call of ``write`` has restored, and what it has left alone because it belongs to the process.
+        self._restored_keys: set[str] = set()
+        self._process_keys: set[str] = set()
 
     @property
     def first(self) -> Values:
-        """The numbers before the training."""
-        return self._first
+        """The numbers in the script's variables before the training."""
+        return self._initial_numbers
 
     def read(self) -> Values:
-        """Returns the present numbers and modules. That is cheap enough for each step."""
-        return {
-            f"{scope}:{name}": value
-            for scope, variables in frames.find_scopes()
-            for name, value in variables.items()
-            if is_number(value) or isinstance(value, torch.nn.Module)
-        }
+        """Returns the script's variables that hold a number or a module. That is cheap enough for each step."""
+        values = {}
+        for scope, variables in frames.find_scopes():
+            for name, value in variables.items():
+                if is_number(value) or isinstance(value, torch.nn.Module):
+                    values[f"{scope}:{name}"] = value
+        return values
 
-    def read_counts(self) -> dict[str, int]:
-        """Returns the integers that may count steps over several passes. One that is 0 may begin anew in each."""
+    def read_step_counts(self) -> dict[str, int]:
+        """Returns the integers that may count steps over several epochs. Call it between two epochs.
+
+        An integer that is 0 may begin anew in each epoch, so it is included only if its name suggests steps.
+        """
         return {
-            name: value
-            for name, value in self.read().items()
-            if type(value) is int and (value or re.search("step|iter", name.rpartition(":")[2]))
+            key: value
+            for key, value in self.read().items()
+            if type(value) is int and (value != 0 or re.search("step|iter", _strip_scope(key)))
         }
 
     def begin(self) -> None:
-        """The training has not changed anything yet."""
+        """Records the variables before the training, so that later calls can tell what the training has changed."""
         values = self.read()
-        self._first = {name: value for name, value in values.items() if is_number(value)}
-        self._first_writes = {name: count_writes(value) for name, value in self._first.items()}
-        self._first_samples = {name: sample(module.parameters()) for name, module in find_copies(self._models, values)}
-        self._first_descriptors = process.list_descriptors()
-
-    def count_skipped(self, saved: SavedVariables, passes: int) -> int:
-        """Returns how many epochs a restarted script leaves out, because it has loaded a checkpoint of its own. Call it
-        after ``begin``. saved: a result of ``describe`` after so many passes."""
-        counters = {
-            name: first for name, first in find_counters(saved, passes).items() if type(self._first.get(name)) is int
+        self._initial_numbers = {key: value for key, value in values.items() if is_number(value)}
+        self._initial_write_counts = {key: count_writes(value) for key, value in self._initial_numbers.items()}
+        self._initial_samples = {
+            key: sample(module.parameters()) for key, module in find_model_copies(self._models, values)
         }
-        skipped: int = max([0, *(self._first[name] - first for name, first in counters.items())])
-        self._first.update(counters if skipped else {})
+        self._initial_descriptors = process.list_descriptors()
+
+    def count_skipped(self, saved: SavedVariables, epochs: int) -> int:
+        """Returns how many epochs a restarted script leaves out, because it has loaded a checkpoint of its own.
+
+        Such a script begins with a higher epoch counter than the original script did. The counter then gets its
+        original value as its recorded initial value. Call this method after the initial values are recorded.
+
+        Args:
+            saved: The saved variables of the original script.
+            epochs: How many epochs the original script had trained by then.
+        """
+        original_starts = {
+            key: start
+            for key, start in find_counters(saved, epochs).items()
+            if type(self._initial_numbers.get(key)) is int
+        }
+        head_starts = [self._initial_numbers[key] - start for key, start in original_starts.items()]
+        skipped: int = max([0, *head_starts])
+        if skipped:
+            self._initial_numbers.update(original_starts)
         return skipped
 
     def describe(self, values: Values | None = None) -> SavedVariables:
-        """Returns what ``write`` needs. values: a result of ``read``; None: the present ones."""
-        values, numbers = self.read() if values is None else values, {}
-        for name, value in values.items():
+        """Returns the script's variables in the form for a snapshot, from which ``write`` can restore them.
+
+        Args:
+            values: A result of ``read``. None stands for the present variables.
+        """
+        if values is None:
+            values = self.read()
+        numbers = {}
+        for key, value in values.items():
             if is_number(value):
-                with suppress(RuntimeError):  # it is an output of a CUDA graph that has run again
-                    numbers[name] = shards.local(value).clone() if isinstance(value, torch.Tensor) else value
-        kept = {name for name in numbers if _same(values[name], self._first.get(name))}
-        written = [name for name in kept if count_writes(values[name]) != self._first_writes[name]]
+                with suppress(RuntimeError):  # The tensor is an output of a CUDA graph that has run again.
+                    numbers[key] = shards.local(value).clone() if isinstance(value, torch.Tensor) else value
+
+        initial = self._initial_numbers
+        not_reassigned = {key for key in numbers if _is_same(values[key], initial.get(key))}
+        reassigned = [key for key in numbers if key not in not_reassigned]
+        changed_in_place = [
+            key for key in not_reassigned if count_writes(values[key]) != self._initial_write_counts[key]
+        ]
         roles = process.find_roles(numbers)
+        opened_by_training = [
+            key
+            for key, found in roles.items()
+            if found[0].startswith("file") and numbers[key] not in self._initial_descriptors
+        ]
         return SavedVariables(
             numbers,
-            [name for name in numbers if name not in kept] + written,
-            written,
-            first={name: self._first[name] for name in numbers if type(self._first.get(name)) is int},
+            changed=reassigned + changed_in_place,
+            in_place=changed_in_place,
+            first={key: initial[key] for key in numbers if type(initial.get(key)) is int},
             roles=roles,
-            opened=[
-                name
-                for name, found in roles.items()
-                if found[0].startswith("file") and numbers[name] not in self._first_descriptors
-            ],
-            rates=self._find_first_rates() or None,
-            devices={name: value.device.type for name, value in numbers.items() if isinstance(value, torch.Tensor)},
-            modules={
-                name: module.state_dict()
-                for name, module in find_copies(self._models, values)
-                if name not in self._first_samples
-                or not torch.equal(sample(module.parameters()), self._first_samples[name])
-            },
+            opened=opened_by_training,
+            rates=self._find_initial_learning_rates() or None,
+            devices={key: value.device.type for key, value in numbers.items() if isinstance(value, torch.Tensor)},
+            modules=self._read_changed_copies(values),
         )
 
-    def _find_first_rates(self) -> dict[str, float]:
+    def _read_changed_copies(self, values: Values) -> dict[str, Any]:
+        """Returns the ``state_dict`` of each copy of the model that the training has made or changed."""
+        states = {}
+        for key, module in find_model_copies(self._models, values):
+            is_new = key not in self._initial_samples
+            if is_new or not torch.equal(sample(module.parameters()), self._initial_samples[key]):
+                states[key] = module.state_dict()
+        return states
+
+    def _find_initial_learning_rates(self) -> dict[str, float]:
+        """Returns the initial values of the positive floats that are named like a learning rate."""
         return {
             key: value
-            for key, value in self._first.items()
-            if type(value) is float and value > 0 and _RATE.search(key.rpartition(":")[2])
+            for key, value in self._initial_numbers.items()
+            if type(value) is float and value > 0 and _LEARNING_RATE_NAME.search(_strip_scope(key))
         }
 
-    def _place(self, saved: SavedVariables, key: str, present: Any) -> Any:
-        """Returns the new value of a variable."""
+    def _restore_number(self, saved: SavedVariables, key: str, present: Any) -> Any:
+        """Returns the value to assign to a restored variable: its saved number, on the right device.
+
+        A tensor that the training has changed in place is restored in place. A learning rate is scaled if the script
+        of a resumed job begins with another rate than the former script.
+        """
         number = saved.numbers[key]
-        former, first = (saved.rates or {}).get(key), self._first.get(key)
-        if RESUMED and former and type(first) is type(number) is float and first != former:
-            return number / former * first  # the script has another rate, and the training has scaled the former one
+        former_rate = (saved.rates or {}).get(key)
+        initial = self._initial_numbers.get(key)
+        are_floats = type(initial) is float and type(number) is float
+        if RESUMED and former_rate and are_floats and initial != former_rate:
+            return number / former_rate * initial  # Scales the new rate as the training has scaled the former rate.
         if not isinstance(number, torch.Tensor):
             return number
-        if isinstance(present, torch.Tensor):
-            if key not in saved.in_place:
-                return number.to(present.device, copy=True)
-            shards.local(present).copy_(number)  # others may refer to it
-            return present
-        kind = saved.devices.get(key, "cpu")
-        devices = (one.device for model in self._models for one in model.parameters() if one.device.type == kind)
-        return number.to(next(devices, "cpu"), copy=True)
+        if not isinstance(present, torch.Tensor):
+            return number.to(self._find_device(saved.devices.get(key, "cpu")), copy=True)
+        if key not in saved.in_place:
+            return number.to(present.device, copy=True)
+        shards.local(present).copy_(number)  # Other objects may refer to this tensor.
+        return present
+
+    def _find_device(self, device_type: str) -> torch.device | str:
+        """Returns the first device of this type that has a parameter of the models, and otherwise the CPU."""
+        for model in self._models:
+            for parameter in model.parameters():
+                if parameter.device.type == device_type:
+                    return parameter.device
+        return "cpu"
+
+    def _should_restore_number(self, saved: SavedVariables, key: str, present: Any) -> bool:
+        """Returns whether a variable has a saved number, and the training or the restarted script has changed it."""
+        if key not in saved.numbers:
+            return False
+        if present is not None and not is_number(present):
+            return False
+        return key in saved.changed or not _is_same(present, self._initial_numbers.get(key))
 
     def write(self, saved: SavedVariables, integers: bool = True) -> None:
-        """Sets the variables that the training or the restarted script has changed. The others may belong to the
-        rank, and some of these to the process."""
-        roles, self._restored, self._left = saved.roles, set(), set()
-        now = process.find_roles({key: value for key, value in self.read().items() if key in roles})
+        """Assigns saved values to the script's variables that the training or the restarted script has changed.
+
+        Unchanged variables may belong to the rank, and stay. So do changed variables that belong to the process, such
+        as file descriptors and readings of clocks.
+
+        Args:
+            saved: The saved variables.
+            integers: Whether integers and booleans are restored too.
+        """
+        self._restored_keys = set()
+        self._process_keys = set()
+        present_roles = process.find_roles({key: value for key, value in self.read().items() if key in saved.roles})
         for scope, variables in frames.find_scopes(write=True):
             for name, value in list(variables.items()):
                 key = f"{scope}:{name}"
                 if key in saved.modules and isinstance(value, torch.nn.Module):
                     loading.load_into(value, saved.modules[key])
-                    self._restored.add(key)
-                elif (
-                    key in saved.numbers
-                    and (value is None or is_number(value))
-                    and (key in saved.changed or not _same(value, self._first.get(key)))
-                ):
-                    if set(roles.get(key, ())) & set(now.get(key, ())) or value is None and key in saved.opened:
-                        self._left.add(key)
+                    self._restored_keys.add(key)
+                elif self._should_restore_number(saved, key, value):
+                    common_roles = set(saved.roles.get(key, ())) & set(present_roles.get(key, ()))
+                    is_unopened_descriptor = value is None and key in saved.opened
+                    if common_roles or is_unopened_descriptor:
+                        self._process_keys.add(key)
                     elif integers or not isinstance(saved.numbers[key], int):
-                        variables[name] = self._place(saved, key, value)
-                        self._restored.add(key)
+                        variables[name] = self._restore_number(saved, key, value)
+                        self._restored_keys.add(key)
 
     def tell(self) -> None:
-        """Logs what the last call of ``write`` has done."""
-        if self._restored:
-            log.info("these variables of the script are restored: %s", ", ".join(shorten(self._restored)))
-        if self._left:
-            log.info("these variables belong to the process, and stay as they are: %s", ", ".join(shorten(self._left)))
+        """Logs which variables the last call of ``write`` has restored, and which it has left to the process."""
+        if self._restored_keys:
+            log.info("these variables of the script are restored: %s", ", ".join(format_names(self._restored_keys)))
+        if self._process_keys:
+            log.info(
+                "these variables belong to the process, and stay as they are: %s",
+                ", ".join(format_names(self._process_keys)),
+            )
 
 
-def find_epochs(variables: Values) -> dict[str, int]:
-    """Returns the variables that may count epochs, such as ``start_epoch``."""
+def find_epoch_variables(variables: Values) -> dict[str, int]:
+    """Returns the integers with "epoch" in their names, such as ``start_epoch``. They may count epochs."""
     return {
-        name: value
-        for name, value in variables.items()
-        if type(value) is int and "epoch" in name.rpartition(":")[2].lower()
+        key: value for key, value in variables.items() if type(value) is int and "epoch" in _strip_scope(key).lower()
     }
 
 
-def find_present_epochs(variables: Values) -> dict[str, int]:
-    """Returns those of them that a script changes only if it resumes by itself."""
+def find_present_epoch_variables(variables: Values) -> dict[str, int]:
+    """Returns the epoch variables whose initial values differ only if the script resumes from its own checkpoint.
+
+    After a restart, these are all epoch variables. But the user may have edited the script of a resumed job, for
+    example its ``num_epochs``. There, only names such as ``start_epoch`` count.
+    """
     return {
-        name: value
-        for name, value in find_epochs(variables).items()
-        if not RESUMED or _PRESENT_EPOCH.fullmatch(name.rpartition(":")[2])
+        key: value
+        for key, value in find_epoch_variables(variables).items()
+        if not RESUMED or _PRESENT_EPOCH_NAME.fullmatch(_strip_scope(key))
     }
 
 
-def find_counters(saved: SavedVariables, passes: int) -> dict[str, int]:
-    """Returns the first values of the variables that have grown by one in each of so many passes. Before the second pass,
-    only a name tells such a variable."""
-    counters = {name: first for name, first in saved.first.items() if saved.numbers.get(name, first) == first + passes}
-    return (find_epochs if passes else find_present_epochs)(counters) or (counters if passes > 1 else {})
+def find_counters(saved: SavedVariables, epochs: int) -> dict[str, int]:
+    """Returns the initial values of the script's epoch counters: integers that have grown by 1 in each epoch.
+
+    Variables with "epoch" in their names are preferred. With fewer than two epochs, only the name identifies a counter.
+
+    Args:
+        saved: The saved variables.
+        epochs: How many epochs the script had trained by then.
+    """
+    counters = {key: start for key, start in saved.first.items() if saved.numbers.get(key, start) == start + epochs}
+    named_counters = find_epoch_variables(counters) if epochs else find_present_epoch_variables(counters)
+    if named_counters:
+        return named_counters
+    return counters if epochs > 1 else {}
