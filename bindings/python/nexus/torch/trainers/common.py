@@ -12,65 +12,120 @@ import torch
 
 from nexus.torch.explicit import DiLoCo, Refusal, Run
 
-#: The callbacks name these objects of a trainer in ``run.state``.
-SCHEDULERS, SCALER = "trainer.schedulers", "trainer.scaler"
-_NAME_MAX = 63  # bytes
+#: The keys of ``run.state`` under which the callbacks register a trainer's schedulers and its gradient scaler.
+SCHEDULERS_KEY = "trainer.schedulers"
+SCALER_KEY = "trainer.scaler"
+
+_METRIC_NAME_BYTES_MAX = 63
+_INVALID_METRIC_NAMES = ("", "self", "step")
+_LOSS_REPORT_SECONDS = 1
 
 
-def wrap(owner: Any, name: str, hook: Any) -> None:
-    """Lets a hook run in place of a method for which a trainer has no event. The hook gets that method first.
+def wrap_method(owner: Any, name: str, hook: Any) -> None:
+    """Replaces the method ``name`` of one object by ``hook``, where a trainer offers no callback event.
 
-    A subclass may have given the method more arguments, so the hook must take any, and pass them on."""
-    method = getattr(owner, name)
-    setattr(owner, name, functools.update_wrapper(functools.partial(hook, method), method))
+    The hook gets the original method as its first argument. A subclass may have given the method more arguments, so
+    the hook must accept any arguments, and pass them on.
+    """
+    original = getattr(owner, name)
+    replacement = functools.update_wrapper(functools.partial(hook, original), original)
+    setattr(owner, name, replacement)
 
 
-def find_step(old: int, reached: int, intervals: Iterable[float]) -> int:
-    """Returns the next step of a trainer, which an elastic group moves by many steps at once. Trainers log, test and save
-    at the multiples of their intervals, so the step stops at one that it would pass."""
-    multiples = (reached - reached % int(interval) for interval in intervals if interval and interval >= 1)
-    return min([multiple for multiple in multiples if multiple > old], default=max(reached, old))
+def divide_rounding_up(dividend: int, divisor: int) -> int:
+    return -(-dividend // divisor)
+
+
+def find_step(current: int, reached: int, intervals: Iterable[float]) -> int:
+    """Returns the next global step of a trainer in an elastic job, where the group may advance by many steps at once.
+
+    Trainers log, evaluate and save only at multiples of their intervals. So the step stops early at a multiple that it
+    would otherwise jump over. It never goes back.
+
+    Args:
+        current: The trainer's global step.
+        reached: The step that the group has reached.
+        intervals: The trainer's intervals, in steps. Values below 1 are ignored.
+    """
+    last_multiples = [reached - reached % int(interval) for interval in intervals if interval and interval >= 1]
+    jumped_over = [multiple for multiple in last_multiples if multiple > current]
+    if jumped_over:
+        return min(jumped_over)
+    return max(reached, current)
 
 
 def refuse_resuming(run: DiLoCo, argument: str) -> None:
-    """A rank that comes later ignores the argument: scripts pass it if an earlier attempt has left a checkpoint."""
-    if not run.rank and not run.attempt:
+    """Refuses the trainer's ``argument`` for resuming from a checkpoint, which an elastic job does not support.
+
+    Only the first attempt of rank 0 raises the error. A rank that starts later ignores the argument, because scripts
+    pass it whenever an earlier attempt has left a checkpoint.
+    """
+    if run.rank == 0 and run.attempt == 0:
         raise Refusal(
             f"with gang.elastic the group knows the position of the training, so {argument} cannot set it: load "
             "the weights into the model and remove the argument; or remove gang.elastic"
         )
 
 
+def _is_finite_number(value: Any) -> bool:
+    """Returns whether a logged value is a single finite number, as a Python number, an array or a tensor."""
+    if isinstance(value, torch.Tensor):
+        is_number = value.numel() == 1
+    else:
+        is_number = hasattr(value, "__float__")
+    return is_number and getattr(value, "ndim", 0) <= 1 and math.isfinite(value)
+
+
+def _shorten_metric_name(name: Any) -> str:
+    """Collapses the white space in a name, and cuts the name to the longest that a metric may have."""
+    collapsed = " ".join(str(name).split())
+    return collapsed.encode()[:_METRIC_NAME_BYTES_MAX].decode(errors="ignore")
+
+
 class Meter:
-    """Reports the mean loss once a second: more often, reading it would keep a GPU waiting."""
+    """A reporter that sends a trainer's loss and other metrics to the job.
+
+    It sums the losses on their device, and reports their mean once a second. Reading the loss more often would keep a
+    GPU waiting.
+    """
 
     def __init__(self, run: Run):
         self._run = run
-        self._total: Any = 0.0
-        self._count = 0.0
-        self._due = 0.0
+        self._loss_sum: Any = 0.0
+        self._step_count = 0.0
+        self._next_report_time = 0.0
 
     def add(self, loss: Any, weight: float = 1.0) -> None:
-        """Takes a loss. weight: how many steps it stands for; 0 if it is a part of a sum."""
+        """Adds a loss to the running mean, unless it is no tensor or comes from a void batch, which does not train.
+
+        Args:
+            weight: How many steps the loss stands for. It is 0 if the loss is only a part of a step's loss, as with
+                gradient accumulation. The caller then counts the step separately.
+        """
         if isinstance(loss, torch.Tensor) and not self._run.is_void:
-            self._total = self._total + loss.detach().float().mean()
-            self._count += weight
+            self._loss_sum = self._loss_sum + loss.detach().float().mean()
+            self._step_count += weight
 
     def count(self) -> None:
-        """The parts that were added are the loss of a step."""
-        self._count += not self._run.is_void
+        """Counts a step whose partial losses were added with the weight 0. A void step does not count."""
+        if not self._run.is_void:
+            self._step_count += 1
 
     def report_loss(self, now: bool = False) -> None:
-        """Reports the mean since the last report, if it is time or ``now`` is set."""
-        if self._count and (now or time.monotonic() >= self._due):
-            self.report({"loss": self._total / self._count})
-            self._total, self._count, self._due = 0.0, 0.0, time.monotonic() + 1
+        """Reports the mean loss since the last report, if a report is due or ``now`` is set."""
+        if not self._step_count:
+            return
+        if now or time.monotonic() >= self._next_report_time:
+            self.report({"loss": self._loss_sum / self._step_count})
+            self._loss_sum = 0.0
+            self._step_count = 0.0
+            self._next_report_time = time.monotonic() + _LOSS_REPORT_SECONDS
 
     def report(self, values: Mapping[str, Any]) -> None:
-        """Reports the finite numbers among the values. Trainers also log texts and tables."""
+        """Reports the finite numbers among the values as metrics of the job. Trainers also log texts and tables."""
         for name, value in values.items():
-            is_number = value.numel() == 1 if isinstance(value, torch.Tensor) else hasattr(value, "__float__")
-            if is_number and getattr(value, "ndim", 0) <= 1 and math.isfinite(value):
-                short = " ".join(str(name).split()).encode()[:_NAME_MAX].decode(errors="ignore")
-                if short not in ("", "self", "step") and short.isprintable():
-                    self._run.report(**{short: value})
+            if not _is_finite_number(value):
+                continue
+            metric_name = _shorten_metric_name(name)
+            if metric_name not in _INVALID_METRIC_NAMES and metric_name.isprintable():
+                self._run.report(**{metric_name: value})

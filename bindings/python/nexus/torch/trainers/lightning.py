@@ -15,118 +15,175 @@ from typing import Any
 
 from nexus._classes import is_class
 from nexus.torch.explicit import DiLoCo, Epoch, Refusal, Share, Stream, find_length
-from nexus.torch.trainers.common import SCHEDULERS, Meter, find_step, refuse_resuming, wrap
+from nexus.torch.trainers.common import (
+    SCHEDULERS_KEY,
+    Meter,
+    divide_rounding_up,
+    find_step,
+    refuse_resuming,
+    wrap_method,
+)
 
+#: The place of ``ckpt_path`` among the positional arguments of ``Trainer.fit``.
+_CKPT_PATH_INDEX = 4
+#: By so many steps, rounding may shift the position in an epoch when a job continues with another number of ranks.
+_ROUNDING_STEPS_MAX = 2
+#: The module of the class ``Trainer`` is the name of its package, followed by this suffix.
+_TRAINER_MODULE_SUFFIX = ".trainer.trainer"
 log = logging.getLogger("nexus")
 
 
-class _Hooks:
-    """The methods ``on_...`` are those of a callback. The other public ones run in place of the trainer's."""
+class _LightningCallback:
+    """The base class of the ``Callback`` that lets a ``Trainer`` train with DiLoCo.
+
+    The methods ``on_...`` are callback events. The other public methods replace methods of the trainer or of its parts.
+    Each of these gets the original method as its first argument.
+    """
 
     def __init__(self, run: DiLoCo, trainer: Any):
-        self._run, self._trainer, self._meter = run, trainer, Meter(run)
-        self._called = self._accumulates = False
-        self._global_step = 0  # before the present step
-        self._first_schedulers: list[Any] = []
-        wrap(trainer.strategy, "process_dataloader", self.process_dataloader)
-        wrap(trainer.strategy, "on_train_end", self.finish)
+        self._run = run
+        self._trainer = trainer
+        self._meter = Meter(run)
+        # An elastic job sets this when ``fit`` begins, and a fixed job when the training ends.
+        self._refuses_fit = False
+        self._is_in_step = False  # A step has begun. With gradient accumulation, it lasts several batches.
+        self._global_step_before = 0  # The trainer's ``global_step`` before the current step.
+        self._initial_schedulers: list[Any] = []
+        wrap_method(trainer.strategy, "process_dataloader", self.process_dataloader)
+        wrap_method(trainer.strategy, "on_train_end", self.finish)
 
     def __reduce__(self) -> Any:
-        return type(self).__bases__[1], ()  # a copy of the trainer gets a callback that does nothing
+        """Gives a copied or pickled trainer a plain ``Callback``, which does nothing, in place of this callback."""
+        _implementation, plain_callback_class = type(self).__bases__
+        return plain_callback_class, ()
 
-    def process_dataloader(self, process: Any, /, *arguments: Any, **options: Any) -> Any:
-        loader = process(*arguments, **options)
-        return self._take(loader) if self._trainer.training else loader
+    def process_dataloader(self, original: Any, /, *arguments: Any, **options: Any) -> Any:
+        """Replaces ``Strategy.process_dataloader``: lets a training loader give only the batches of this rank."""
+        loader = original(*arguments, **options)
+        if self._trainer.training:
+            return self._prepare_train_loader(loader)
+        return loader
 
-    def _take(self, loader: Any) -> Any:
+    def _prepare_train_loader(self, loader: Any) -> Any:
+        """Returns the loader from which the trainer gets the batches of this rank."""
         raise NotImplementedError
 
     def _refuse_second_fit(self) -> None:
-        if self._called:
+        if self._refuses_fit:
             raise Refusal("trainer.fit was called before: with diloco, a job trains once")
 
-    def _name_schedulers(self) -> None:
-        """Callbacks may replace them."""
-        self._run.state[SCHEDULERS] = [config.scheduler for config in self._trainer.lr_scheduler_configs]
+    def _register_schedulers(self) -> None:
+        """Puts the trainer's current schedulers into the run's state. Other callbacks may replace them at any step."""
+        self._run.state[SCHEDULERS_KEY] = [config.scheduler for config in self._trainer.lr_scheduler_configs]
 
     def _attach(self, trainer: Any, module: Any) -> dict[str, Any]:
-        total, epochs = trainer.estimated_stepping_batches, max(trainer.max_epochs or 0, 0) * (trainer.max_steps < 0)
-        saved = self._run.attach(module, trainer.optimizers, total=total if 0 < total < math.inf else 0, epochs=epochs)
-        self._name_schedulers()
-        self._first_schedulers = self._run.state[SCHEDULERS][:]
-        return saved
+        """Gives the run the model, the optimizers, the schedulers and the length of the training.
+
+        Returns the saved position of a restarted rank of a fixed job, and otherwise an empty dict.
+        """
+        estimated_steps = trainer.estimated_stepping_batches
+        total_steps = estimated_steps if 0 < estimated_steps < math.inf else 0
+        # The epochs decide the length only without ``max_steps``. For Lightning, -1 means that there is no limit.
+        epochs = max(trainer.max_epochs or 0, 0) if trainer.max_steps < 0 else 0
+        saved_position = self._run.attach(module, trainer.optimizers, total=total_steps, epochs=epochs)
+        self._register_schedulers()
+        self._initial_schedulers = list(self._run.state[SCHEDULERS_KEY])
+        return saved_position
 
     def on_train_batch_start(self, trainer: Any, module: Any, batch: Any, index: int) -> None:
-        """Here the trainer has done all that belongs to the last step, also its tests and its checkpoint."""
-        if not self._accumulates:
-            self._name_schedulers()
-            self._run.begin_step()
-            self._global_step, self._accumulates = trainer.global_step, True
+        """Begins the run's step at the first batch of a step. There the run may save or restore its state.
 
-    def _measure(self, trainer: Any, outputs: Any) -> None:
+        Here the trainer has done all that belongs to the last step, including its validation and its checkpoint.
+        """
+        if self._is_in_step:
+            return
+        self._register_schedulers()
+        self._run.begin_step()
+        self._global_step_before = trainer.global_step
+        self._is_in_step = True
+
+    def _record_loss(self, trainer: Any, outputs: Any) -> None:
+        """Adds the loss in the outputs of ``training_step`` to the job's loss metric."""
         loss = outputs.get("loss") if isinstance(outputs, Mapping) else outputs
         if loss is not None:
-            self._meter.add(loss * trainer.accumulate_grad_batches)  # the trainer has divided it
+            # The trainer has divided the loss by the number of accumulated batches.
+            self._meter.add(loss * trainer.accumulate_grad_batches)
 
-    def _step(self) -> None:
-        self._accumulates = False
+    def _end_step(self) -> None:
+        """Tells the run that the optimizers have stepped, and reports the loss if a report is due."""
+        self._is_in_step = False
         self._run.step()
         self._meter.report_loss()
 
-    def _find_intervals(self) -> list[int]:
-        """Returns the steps between two checkpoints of each kind."""
-        return [
-            steps for one in self._trainer.checkpoint_callbacks if (steps := getattr(one, "_every_n_train_steps", 0))
-        ]
+    def _list_checkpoint_intervals(self) -> list[int]:
+        """Returns the ``every_n_train_steps`` of each checkpoint callback that saves by steps."""
+        intervals = [getattr(callback, "_every_n_train_steps", 0) for callback in self._trainer.checkpoint_callbacks]
+        return [interval for interval in intervals if interval]
 
-    def _report(self, trainer: Any) -> None:
+    def _report_metrics(self, trainer: Any) -> None:
+        """Reports the trainer's logged values as metrics of the job. The loss is reported with the steps instead."""
         self._meter.report({name: value for name, value in trainer.callback_metrics.items() if name != "loss"})
 
     def on_validation_start(self, trainer: Any, module: Any) -> None:
-        """Tests, checkpoints and the result get the common model."""
-        if not self._accumulates:
+        """Merges the ranks' models, so that the validation and its checkpoints get the common model.
+
+        There is no merge in the middle of a step, while gradients accumulate.
+        """
+        if not self._is_in_step:
             self._run.merge(may_lag=True)
 
     def on_validation_end(self, trainer: Any, module: Any) -> None:
+        """Reports the results as metrics of the job, except those of the sanity check before the training."""
         if not trainer.sanity_checking:
-            self._report(trainer)
+            self._report_metrics(trainer)
 
     on_test_end = on_validation_end
 
     def on_train_end(self, trainer: Any, module: Any) -> None:
+        """Reports the last metrics, and gives the rank the common model before other callbacks end the training."""
         self._meter.report_loss(now=True)
-        self._report(trainer)
-        self._called = True
-        if self._run.state[SCHEDULERS] != self._first_schedulers:  # a restarted trainer would not make them again
-            self._run.state[SCHEDULERS] = []
-        if self._run.replaying:  # the training was over before this rank came
+        self._report_metrics(trainer)
+        self._refuses_fit = True
+        if self._run.state[SCHEDULERS_KEY] != self._initial_schedulers:
+            # A callback has replaced the schedulers. A restarted trainer would not make those again to restore them.
+            self._run.state[SCHEDULERS_KEY] = []
+        if self._run.replaying:
+            # The training was over before this rank started.
             self._run.finish()
         else:
             self._run.merge()
 
-    def finish(self, end: Any, /, *arguments: Any, **options: Any) -> None:
-        """The callbacks and the module have ended the training. They may have given the model averaged weights."""
-        end(*arguments, **options)
+    def finish(self, original: Any, /, *arguments: Any, **options: Any) -> None:
+        """Replaces ``Strategy.on_train_end``: ends the run after all callbacks and the module have ended the training.
+
+        The run must not end earlier, because they may give the model averaged weights.
+        """
+        original(*arguments, **options)
         self._run.finish()
 
 
-def _follow_folder(callback: Any, state: dict[str, Any]) -> None:
-    """A ``ModelCheckpoint`` forgets its best models if its folder has changed, and each start has a new default
-    folder. So it continues in the former one if that is here. On another worker, it keeps what it finds."""
-    former, present = str(state["dirpath"]), str(callback.dirpath)
-    if os.path.abspath(former).startswith(os.getcwd() + os.sep) and os.path.isdir(former):
-        callback.dirpath = present = former
+def _relocate_checkpoint_state(callback: Any, state: dict[str, Any]) -> None:
+    """Adapts the saved ``state`` of a ``ModelCheckpoint`` in place to the folder that has its files after a restart.
 
-    def here(path: str) -> str:
-        return os.path.join(present, os.path.basename(path)) if path else ""
+    A ``ModelCheckpoint`` forgets its best models if its folder has changed, and each start has a new default folder.
+    So the callback continues in its former folder, if that is in the working directory. On another worker, it keeps
+    its best models if they are in its current folder. If they are not, the state is cleared.
+    """
+    former_folder = str(state["dirpath"])
+    folder = str(callback.dirpath)
+    is_in_working_directory = os.path.abspath(former_folder).startswith(os.getcwd() + os.sep)
+    if is_in_working_directory and os.path.isdir(former_folder):
+        callback.dirpath = former_folder
+        folder = former_folder
 
-    models = {here(path): score for path, score in state["best_k_models"].items()}
-    if "://" in present or all(map(os.path.exists, models)):
-        state.update(
-            {name: here(state[name]) for name in ("best_model_path", "kth_best_model_path", "last_model_path")},
-            dirpath=callback.dirpath,
-            best_k_models=models,
-        )
+    def relocate(path: str) -> str:
+        return os.path.join(folder, os.path.basename(path)) if path else ""
+
+    best_models = {relocate(path): score for path, score in state["best_k_models"].items()}
+    is_remote = "://" in folder
+    if is_remote or all(os.path.exists(path) for path in best_models):
+        paths = {name: relocate(state[name]) for name in ("best_model_path", "kth_best_model_path", "last_model_path")}
+        state.update(paths, dirpath=callback.dirpath, best_k_models=best_models)
         return
     if callback.monitor:
         log.warning(
@@ -137,164 +194,234 @@ def _follow_folder(callback: Any, state: dict[str, Any]) -> None:
     state.clear()
 
 
-class _Fixed(_Hooks):
-    """A restarted rank gives the trainer's loop and callbacks their saved state."""
+def _set_all_counts(tracker: Any, count: int) -> None:
+    """Sets a progress tracker of Lightning to ``count`` completed epochs or batches, with no further one begun."""
+    tracker.ready = count
+    tracker.started = count
+    tracker.processed = count
+    tracker.completed = count
+
+
+def _rescale_progress(progress: Any, total_factor: float, count_in_epoch: int) -> None:
+    """Multiplies the total counts of a Lightning progress object, and sets its counts of the current epoch."""
+    vars(progress.total).update({name: round(count * total_factor) for name, count in vars(progress.total).items()})
+    vars(progress.current).update(dict.fromkeys(vars(progress.current), count_in_epoch))
+
+
+class _FixedLightningCallback(_LightningCallback):
+    """The callback for a fixed job, in which each rank trains on its share of the data.
+
+    A restarted rank gives the trainer's loop and callbacks their saved state.
+    """
 
     def __init__(self, run: DiLoCo, trainer: Any):
-        timed = [getattr(callback, "_duration", None) for callback in trainer.callbacks]
-        if run.world > 1 and (getattr(trainer, "_val_check_time_interval", None) or any(timed)):
+        time_limits = [getattr(callback, "_duration", None) for callback in trainer.callbacks]
+        if run.world > 1 and (getattr(trainer, "_val_check_time_interval", None) or any(time_limits)):
             raise Refusal(
                 "with a time in max_time or val_check_interval the ranks would act at different steps: give a "
                 "number of steps"
             )
         super().__init__(run, trainer)
-        self._shares: dict[int, Share | Stream | None] = {}  # of the present loaders
-        self._loaded_epoch = -1  # in which the trainer has taken these loaders
-        self._saved: dict[str, Any] = {}
-        if not hasattr(
-            trainer.strategy, "parallel_devices"
-        ):  # as in a parallel training: scripts divide streams by these
-            trainer.strategy.global_rank, trainer.strategy.world_size = run.rank, run.world
+        # By the ``id`` of each current loader, the object that selects the batches of this rank.
+        self._dividers: dict[int, Share | Stream | None] = {}
+        self._loaders_epoch = -1  # The epoch in which the trainer has loaded the current loaders.
+        # What ``_read_position`` has returned before a restart. It is empty from the next batch on.
+        self._saved_position: dict[str, Any] = {}
+        if not hasattr(trainer.strategy, "parallel_devices"):
+            # Scripts divide their streams by these two values, as in a parallel training.
+            trainer.strategy.global_rank = run.rank
+            trainer.strategy.world_size = run.world
 
-    def _join(self) -> None:
+    def _join_ranks(self) -> None:
+        """Gives the run the model, which joins the other ranks at the first call. Fetches the saved position."""
         self._refuse_second_fit()
-        self._saved = self._run.attach(self._trainer.lightning_module, self._trainer.optimizers, read_loop=self._read)
-
-    def _take(self, loader: Any) -> Any:
         trainer = self._trainer
-        self._join()
-        if self._loaded_epoch != trainer.current_epoch:
-            self._shares, self._loaded_epoch = {}, trainer.current_epoch
-        self._shares[id(loader)] = self._run.deal(loader) or self._run.divide(
-            loader, may_change=bool(trainer.reload_dataloaders_every_n_epochs)
+        self._saved_position = self._run.attach(
+            trainer.lightning_module, trainer.optimizers, read_loop=self._read_position
         )
-        self._begin_shares()
+
+    def _prepare_train_loader(self, loader: Any) -> Any:
+        """Changes the loader in place so that it gives only the batches of this rank, and returns it."""
+        trainer = self._trainer
+        self._join_ranks()
+        if self._loaders_epoch != trainer.current_epoch:
+            # The trainer has reloaded its loaders, so the former loaders are no longer in use.
+            self._dividers = {}
+            self._loaders_epoch = trainer.current_epoch
+        may_change = bool(trainer.reload_dataloaders_every_n_epochs)
+        stream = self._run.deal(loader)
+        self._dividers[id(loader)] = stream or self._run.divide(loader, may_change=may_change)
+        self._set_epoch_of_dividers()
         return loader
 
-    def _begin_shares(self) -> None:
-        for share in self._shares.values():
-            if share:
-                share.begin(self._trainer.current_epoch)
+    def _set_epoch_of_dividers(self) -> None:
+        """Tells the current epoch to the samplers and streams that select the batches of this rank."""
+        for divider in self._dividers.values():
+            if divider:
+                divider.begin(self._trainer.current_epoch)
 
-    def _stateful(self) -> list[Any]:
+    def _list_stateful_objects(self) -> list[Any]:
+        """Returns the trainer's parts whose state is saved: other callbacks, precision plugin and data module."""
         trainer = self._trainer
-        things = [*trainer.callbacks, trainer.precision_plugin, trainer.datamodule]
-        return [thing for thing in things if thing is not None and thing is not self]
+        parts = [*trainer.callbacks, trainer.precision_plugin, trainer.datamodule]
+        return [part for part in parts if part is not None and part is not self]
 
-    def _read(self) -> dict[str, Any]:
+    def _read_position(self) -> dict[str, Any]:
+        """Returns what the run must save so that a restarted trainer continues here."""
         return {
             "loop": self._trainer.fit_loop.state_dict(),
-            "objects": [thing.state_dict() for thing in self._stateful()],
+            "objects": [stateful.state_dict() for stateful in self._list_stateful_objects()],
             "epoch": self._trainer.current_epoch,
         }
 
-    def _resize(self, ratio: float) -> None:
-        """Converts the counts of a job of another size."""
-        loop, size = self._trainer.fit_loop.epoch_loop, self._trainer.accumulate_grad_batches
-        scale = self._run.steps / max(loop._batches_that_stepped, 1)
-        steps = loop.automatic_optimization.optim_progress.optimizer.step, loop.manual_optimization.optim_step_progress
-        done = int(loop.batch_progress.current.completed * ratio) // size  # steps of this epoch
-        fitting = self._run.steps - self._trainer.current_epoch * -(-self._trainer.num_training_batches // size)
-        done = (
-            fitting if 0 <= fitting and abs(fitting - done) <= 2 else done
-        )  # a scheduler may refuse a step beyond its end
-        for progress, unit in ((loop.batch_progress, size), *((one, 1) for one in steps)):
-            vars(progress.total).update({name: round(count * scale) for name, count in vars(progress.total).items()})
-            vars(progress.current).update(dict.fromkeys(vars(progress.current), done * unit))
+    def _rescale_loop_counts(self, batch_ratio: float) -> None:
+        """Converts the loop's counts of batches and steps, which come from a former job with another number of ranks.
+
+        Args:
+            batch_ratio: The batches that a rank has in an epoch of this job, divided by those in the former job.
+        """
+        trainer = self._trainer
+        loop = trainer.fit_loop.epoch_loop
+        batches_per_step = trainer.accumulate_grad_batches
+        total_factor = self._run.steps / max(loop._batches_that_stepped, 1)
+
+        steps_in_epoch = int(loop.batch_progress.current.completed * batch_ratio) // batches_per_step
+        steps_per_epoch = divide_rounding_up(trainer.num_training_batches, batches_per_step)
+        steps_in_epoch_by_run = self._run.steps - trainer.current_epoch * steps_per_epoch
+        if steps_in_epoch_by_run >= 0 and abs(steps_in_epoch_by_run - steps_in_epoch) <= _ROUNDING_STEPS_MAX:
+            # The position must fit the run's step exactly, because a scheduler may refuse a step beyond its end.
+            steps_in_epoch = steps_in_epoch_by_run
+
+        _rescale_progress(loop.batch_progress, total_factor, steps_in_epoch * batches_per_step)
+        _rescale_progress(loop.automatic_optimization.optim_progress.optimizer.step, total_factor, steps_in_epoch)
+        _rescale_progress(loop.manual_optimization.optim_step_progress, total_factor, steps_in_epoch)
         loop._batches_that_stepped = self._run.steps
 
-    def _load_objects(self) -> None:
-        for thing, state in zip(self._stateful(), self._saved.get("objects", ())):
-            if state.get("dirpath") and "best_k_models" in state:
-                _follow_folder(thing, state)
-            if "patience" in state and hasattr(thing, "patience"):  # a resumed script may have changed it
-                state = {**state, "patience": thing.patience}
+    def _restore_stateful_objects(self) -> None:
+        """Gives the other callbacks, the precision plugin and the data module their state from before the restart."""
+        for stateful, state in zip(self._list_stateful_objects(), self._saved_position.get("objects", ())):
+            is_model_checkpoint = state.get("dirpath") and "best_k_models" in state
+            if is_model_checkpoint:
+                _relocate_checkpoint_state(stateful, state)
+            if "patience" in state and hasattr(stateful, "patience"):
+                # The script of a job that resumes another may have changed the patience of early stopping.
+                state = {**state, "patience": stateful.patience}
             if state:
-                thing.load_state_dict(state)
+                stateful.load_state_dict(state)
 
-    def _return_to_batch(self) -> None:
+    def _resume_at_saved_batch(self) -> None:
         """Lets the trainer begin the saved epoch with all its hooks, and continue at the saved batch."""
-        trainer, loop = self._trainer, self._trainer.fit_loop
-        for count in (loop.epoch_progress.total, loop.epoch_progress.current):
-            count.ready = count.started = count.completed = count.processed
-        batches = loop.epoch_loop.batch_progress
-        for count in (batches.total, batches.current):
-            count.ready = count.started = count.processed = count.completed
-        batches.is_last_batch = False
-        loop.restarting, loop.epoch_loop.restarting = False, True
-        loop.epoch_loop._batches_that_stepped -= 1  # the trainer adds one when it resumes
-        loop.setup_data()  # for reload_dataloaders_every_n_epochs
-        shares, done = list(self._shares.values()), batches.current.completed
-        self._begin_shares()
-        if len(shares) == 1 and isinstance(shares[0], Share):
-            shares[0].skipped, done = done, 0
-        fetcher = iter(loop._data_fetcher)
-        for _ in range(done):
-            next(fetcher)
-        loop._data_fetcher.fetched -= done  # the trainer adds all batches that are done
+        loop = self._trainer.fit_loop
+        for tracker in (loop.epoch_progress.total, loop.epoch_progress.current):
+            _set_all_counts(tracker, tracker.processed)
+        batch_progress = loop.epoch_loop.batch_progress
+        for tracker in (batch_progress.total, batch_progress.current):
+            _set_all_counts(tracker, tracker.completed)
+        batch_progress.is_last_batch = False
+        loop.restarting = False
+        loop.epoch_loop.restarting = True
+        loop.epoch_loop._batches_that_stepped -= 1  # The trainer adds 1 when it resumes.
+        loop.setup_data()  # This reloads the loaders if reload_dataloaders_every_n_epochs asks for it.
+        self._skip_trained_batches(batch_progress.current.completed)
         warnings.filterwarnings("ignore", "You're resuming from a checkpoint that ended before the epoch ended")
-        trainer.should_stop = False
+        self._trainer.should_stop = False
+
+    def _skip_trained_batches(self, trained_batches: int) -> None:
+        """Moves the trainer's data past the batches of this epoch that the rank has trained before its restart."""
+        loop = self._trainer.fit_loop
+        dividers = list(self._dividers.values())
+        self._set_epoch_of_dividers()
+        if len(dividers) == 1 and isinstance(dividers[0], Share):
+            # The sampler of a single loader skips the batches without loading them.
+            dividers[0].skipped = trained_batches
+            batches_to_discard = 0
+        else:
+            batches_to_discard = trained_batches
+        fetcher = iter(loop._data_fetcher)
+        for _ in range(batches_to_discard):
+            next(fetcher)
+        loop._data_fetcher.fetched -= batches_to_discard  # The trainer adds all trained batches itself.
 
     def on_fit_start(self, trainer: Any, module: Any) -> None:
-        self._join()
-        self._load_objects()  # callbacks expect their state before this event
+        """Joins the other ranks. A restarted rank restores the other callbacks, which expect that before this event."""
+        self._join_ranks()
+        self._restore_stateful_objects()
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
-        self._saved.update(self._attach(trainer, module))
+        """Starts the run. A restarted rank moves the trainer to its saved batch, or stops it if it had finished."""
+        self._saved_position.update(self._attach(trainer, module))
         self._run.start()
-        if self._saved:
-            trainer.fit_loop.load_state_dict(self._saved["loop"])
-            if self._saved.get("reopened"):  # the trainer has counted its last epoch
-                trainer.fit_loop.epoch_loop.batch_progress.reset_on_run()
-            if "resized" in self._saved:
-                self._resize(self._saved["resized"])
-            if self._saved["ended"]:
-                self._load_objects()
-                trainer.should_stop = True
-            else:
-                self._return_to_batch()
+        if not self._saved_position:
+            return
+        trainer.fit_loop.load_state_dict(self._saved_position["loop"])
+        if self._saved_position.get("reopened"):
+            # A finished training goes on. The trainer has counted its last epoch, so it begins with a new epoch.
+            trainer.fit_loop.epoch_loop.batch_progress.reset_on_run()
+        if "resized" in self._saved_position:
+            self._rescale_loop_counts(self._saved_position["resized"])
+        if self._saved_position["ended"]:
+            self._restore_stateful_objects()
+            trainer.should_stop = True
+        else:
+            self._resume_at_saved_batch()
 
     def on_train_epoch_start(self, trainer: Any, module: Any) -> None:
-        self._begin_shares()
+        self._set_epoch_of_dividers()
 
     def on_train_batch_start(self, trainer: Any, module: Any, batch: Any, index: int) -> None:
-        if self._saved:
-            self._load_objects()  # again: their hooks for the epoch have run a second time
-            self._saved = {}
+        """Begins the run's step. At the first batch after a restart, it first restores the other callbacks again."""
+        if self._saved_position:
+            # Their hooks for the start of the epoch have run a second time, and may have changed their state.
+            self._restore_stateful_objects()
+            self._saved_position = {}
         super().on_train_batch_start(trainer, module, batch, index)
 
     def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
-        self._measure(trainer, outputs)
-        if trainer.global_step == self._global_step:
-            return
-        self._step()
+        """Ends the run's step if the optimizers have stepped. Merges the ranks' models if a checkpoint is due."""
+        self._record_loss(trainer, outputs)
+        if trainer.global_step == self._global_step_before:
+            return  # The gradients still accumulate.
+        self._end_step()
         if trainer.log_every_n_steps and self._run.steps % trainer.log_every_n_steps == 0:
-            self._report(trainer)
-        if any(trainer.global_step % steps == 0 for steps in self._find_intervals()):
+            self._report_metrics(trainer)
+        if any(trainer.global_step % interval == 0 for interval in self._list_checkpoint_intervals()):
             self._run.merge(may_lag=True)
 
     def on_exception(self, trainer: Any, module: Any, error: BaseException) -> None:
-        """After the stop signal the trainer ends between two batches. The run saves its state there."""
-        is_stop = is_class(type(error), "lightning.SIGTERMException", "pytorch_lightning.SIGTERMException")
-        if is_stop and not self._accumulates and not self._called:
+        """Lets the run save its state when SIGTERM ends the trainer between two steps. ``begin_step`` does that."""
+        is_sigterm = is_class(type(error), "lightning.SIGTERMException", "pytorch_lightning.SIGTERMException")
+        has_training_ended = self._refuses_fit
+        if is_sigterm and not self._is_in_step and not has_training_ended:
             self._run.begin_step()
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
-        self._accumulates = False
+        """Merges the ranks' models, so that the callbacks at the end of the epoch get the common model."""
+        self._is_in_step = False
         self._run.merge(may_lag=True)
 
 
-class _Leased:
-    """Takes the place of the loader, and has its type and attributes."""
+class _LeasedLoader:
+    """A stand-in for the training loader that yields only the batches which this rank leases in an elastic job.
+
+    It has the type and the public attributes of the real loader.
+
+    Args:
+        length: The batches of all ranks in an epoch.
+        iterate: Yields the leased batches of one epoch of the real loader.
+    """
 
     def __init__(self, loader: Any, length: int, iterate: Callable[[Any], Iterator[Any]]):
-        self._loader, self._length, self._iterate = loader, length, iterate
+        self._loader = loader
+        self._length = length
+        self._iterate = iterate
 
     @property  # type: ignore[misc]
     def __class__(self) -> Any:
+        """The class of the real loader, so that ``isinstance`` takes this stand-in for a loader."""
         return type(self._loader)
 
     def __getattr__(self, name: str) -> Any:
+        """Returns a public attribute of the real loader."""
         if name.startswith("_"):
             raise AttributeError(name)
         return getattr(self._loader, name)
@@ -306,52 +433,76 @@ class _Leased:
         return self._iterate(self._loader)
 
 
-def _drop_if_void(run: DiLoCo, optimizer: Any) -> None:
-    for group in optimizer.param_groups if run.is_void else ():
+def _drop_gradients_if_void(run: DiLoCo, optimizer: Any) -> None:
+    """Drops the optimizer's gradients if the current batch is void, which means that it must not change the weights."""
+    if not run.is_void:
+        return
+    for group in optimizer.param_groups:
         for parameter in group["params"]:
             parameter.grad = None
 
 
 @cache
-def _drop_after_scaler(run: DiLoCo, optimizer: Any) -> None:
-    """A scaler fails unless it has seen gradients. It sees those of a fused optimizer only right before its step."""
-    optimizer.register_step_pre_hook(lambda *_: _drop_if_void(run, optimizer))
+def _drop_void_gradients_after_scaler(run: DiLoCo, optimizer: Any) -> None:
+    """Registers a hook that drops the gradients of a void batch within ``optimizer.step``. The cache does that once.
+
+    A gradient scaler fails unless it has seen gradients, and it sees those of a fused optimizer only right before the
+    step. So they cannot be dropped earlier.
+    """
+    optimizer.register_step_pre_hook(lambda *_: _drop_gradients_if_void(run, optimizer))
 
 
-class _Elastic(_Hooks):
-    """The trainer's ``global_step`` counts the steps of all ranks.
+class _Elastic(_LightningCallback):
+    """The callback for an elastic job, in which the ranks come and go, and lease their steps from a coordinator.
 
-    Lightning ends an epoch, and validates, by the number of this rank's batches. So after each step the callback takes
-    the next one ahead, and tells the trainer if there is none.
+    The *progress* of the group counts the leased steps of all ranks, and the trainer's ``global_step`` follows it.
+
+    Lightning ends an epoch, and validates, by the number of this rank's batches. So after each step the callback
+    fetches the batches of the next step, and tells the trainer if there are none.
     """
 
     def __init__(self, run: DiLoCo, trainer: Any):
         super().__init__(run, trainer)
         self._epoch: Epoch | None = None
-        self._next: deque[Any] = deque()  # the batches that the present step still needs
-        self._seen = 0  # the progress that the trainer's step stands for
-        self._position = 0  # in batches, at the last step
-        self._units = self._steps = 0  # of this rank: manual optimization has any ratio of these
-        self._validates = self._has_trained = False
-        wrap(trainer, "fit", self.fit)
-        wrap(trainer.fit_loop.epoch_loop, "_should_check_val_fx", self.should_validate)
+        self._pending_batches: deque[Any] = deque()  # The batches that the current step still needs.
+        self._handled_progress = 0  # The progress of the group that the trainer's ``global_step`` stands for.
+        self._batch_position = 0  # The batches of all ranks in this epoch, as of the last step.
+        # Both count for this rank only. With manual optimization, a leased step has any number of optimizer steps.
+        self._leased_steps = 0
+        self._optimizer_steps = 0
+        self._is_validation_due = False
+        self._has_trained = False  # This rank has made a step that was not void.
+        wrap_method(trainer, "fit", self.fit)
+        wrap_method(trainer.fit_loop.epoch_loop, "_should_check_val_fx", self.should_validate)
 
-    def fit(self, fit: Any, /, *arguments: Any, **options: Any) -> Any:
+    def fit(self, original: Any, /, *arguments: Any, **options: Any) -> Any:
+        """Replaces ``Trainer.fit``: trains without ``ckpt_path``, because the group knows the training's position."""
         self._refuse_second_fit()
-        self._called = True
-        if options.pop("ckpt_path", None) or any(arguments[4:5]):
+        self._refuses_fit = True
+        positional = list(arguments)
+        positional_ckpt_path = None
+        if len(positional) > _CKPT_PATH_INDEX:
+            positional_ckpt_path = positional[_CKPT_PATH_INDEX]
+            positional[_CKPT_PATH_INDEX] = None
+        if options.pop("ckpt_path", None) or positional_ckpt_path:
             refuse_resuming(self._run, "ckpt_path")
-        return fit(*(None if place == 4 else one for place, one in enumerate(arguments)), **options)
+        return original(*positional, **options)
 
-    def should_validate(self, written: Any, /, *arguments: Any, **options: Any) -> bool:
+    def should_validate(self, original: Any, /, *arguments: Any, **options: Any) -> bool:
+        """Replaces Lightning's check whether to validate after a batch: it counts the batches of all ranks.
+
+        Lightning still decides if the trainer is stopping, or validates by time.
+        """
         trainer = self._trainer
         if trainer.should_stop or getattr(trainer, "_val_check_time_interval", None):
-            return bool(written(*arguments, **options))
-        return self._validates and bool(trainer.fit_loop.epoch_loop._should_check_val_epoch())
+            return bool(original(*arguments, **options))
+        return self._is_validation_due and bool(trainer.fit_loop.epoch_loop._should_check_val_epoch())
 
-    def _take(self, loader: Any) -> Any:
-        self._run.divide(loader)
-        trainer, length = self._trainer, find_length(loader)
+    def _prepare_train_loader(self, loader: Any) -> Any:
+        """Returns a stand-in for the loader that yields the leased batches. Refuses a stream without a known end."""
+        self._run.divide(loader)  # In an elastic job, this call undoes a division among the processes of the rank.
+        trainer = self._trainer
+        length = find_length(loader)
         if length is None:
             limit = trainer.limit_train_batches
             length = limit if isinstance(limit, int) else trainer.max_steps * trainer.accumulate_grad_batches
@@ -360,114 +511,190 @@ class _Elastic(_Hooks):
                 "with gang.elastic the ranks must know where a stream ends: give the trainer max_steps or an "
                 "integer in limit_train_batches, or give the dataset a length"
             )
-        return _Leased(loader, length, self._iterate)
+        return _LeasedLoader(loader, length, self._iterate_leased_batches)
 
-    def _iterate(self, loader: Any) -> Iterator[Any]:
+    def _iterate_leased_batches(self, loader: Any) -> Iterator[Any]:
+        """Enters the trainer's current epoch in the group, and yields the batches that this rank leases in it."""
         trainer = self._trainer
         if len(trainer.fit_loop._combined_loader.flattened) > 1:
             raise Refusal(
                 "with gang.elastic the ranks share the batches of one loader, but the trainer has several: join "
                 "their datasets, or remove gang.elastic"
             )
-        self._name_schedulers()
-        epoch = self._epoch = self._run.lease(
+        self._register_schedulers()
+        epoch = self._run.lease(
             loader, trainer.current_epoch, per_step=trainer.accumulate_grad_batches, limit=trainer.num_training_batches
         )
-        self._seen = self._seen if epoch.joined is None else epoch.joined
-        self._next, self._position = deque(epoch.next_step()), 0
-        while self._next:
-            yield self._next.popleft()
+        self._epoch = epoch
+        if epoch.joined is not None:
+            # A rank that has just joined does not log or save for the earlier steps.
+            self._handled_progress = epoch.joined
+        self._pending_batches = deque(epoch.next_step())
+        self._batch_position = 0
+        # After each step, ``on_train_batch_end`` puts the batches of the next step here.
+        while self._pending_batches:
+            yield self._pending_batches.popleft()
 
     def on_train_start(self, trainer: Any, module: Any) -> None:
+        """Starts the run, and moves the trainer to the epoch of the group. A rank that joins late skips the others."""
         self._attach(trainer, module)
         self._run.start()
-        for callback in (
-            one for one in trainer.callbacks if hasattr(one, "finetune_function")
-        ):  # it thaws in certain epochs
-            for number, optimizer in product(range(self._run.epoch), trainer.optimizers):
-                callback.finetune_function(module, number, optimizer)
-        epochs = trainer.fit_loop.epoch_progress
-        for count in (epochs.total, epochs.current):  # a rank that comes late needs no finished epoch
-            count.ready = count.started = count.processed = count.completed = self._run.epoch
+        for callback in trainer.callbacks:
+            if hasattr(callback, "finetune_function"):
+                # A fine-tuning callback unfreezes layers in certain epochs, so it must see the skipped epochs.
+                for skipped_epoch, optimizer in product(range(self._run.epoch), trainer.optimizers):
+                    callback.finetune_function(module, skipped_epoch, optimizer)
+        epoch_progress = trainer.fit_loop.epoch_progress
+        for tracker in (epoch_progress.total, epoch_progress.current):
+            _set_all_counts(tracker, self._run.epoch)
 
     def on_before_optimizer_step(self, trainer: Any, module: Any, optimizer: Any) -> None:
-        """The closure has computed the gradients within the step."""
+        """Drops the gradients of a void batch, which must not change the weights.
+
+        This is the event for it, because Lightning's closure computes the gradients within the optimizer's step.
+        """
         has_scaler = getattr(trainer.precision_plugin, "scaler", None) is not None
         if has_scaler and getattr(optimizer, "_step_supports_amp_scaling", False):
-            _drop_after_scaler(self._run, optimizer)
+            _drop_void_gradients_after_scaler(self._run, optimizer)
         else:
-            _drop_if_void(self._run, optimizer)
+            _drop_gradients_if_void(self._run, optimizer)
 
     def on_train_batch_end(self, trainer: Any, module: Any, outputs: Any, batch: Any, index: int) -> None:
-        self._measure(trainer, outputs)
-        loop, epoch, self._validates = trainer.fit_loop.epoch_loop, self._epoch, False
-        is_last = loop._num_ready_batches_reached()
-        if epoch is None or self._next and not is_last:
+        """After the last batch of a step: ends the run's step, fetches the next step, and follows the group's progress.
+
+        It then reports the metrics if the trainer logs at the new ``global_step``, and merges if the trainer saves.
+        """
+        self._record_loss(trainer, outputs)
+        epoch = self._epoch
+        self._is_validation_due = False
+        is_last_batch = trainer.fit_loop.epoch_loop._num_ready_batches_reached()
+        still_accumulates = bool(self._pending_batches) and not is_last_batch
+        if epoch is None or still_accumulates:
             return
-        self._has_trained = self._has_trained or not self._run.is_void
-        self._step()  # also if the trainer has skipped it
-        self._units, self._steps = self._units + 1, self._steps + trainer.global_step - self._global_step
-        intervals, before = self._find_intervals(), self._to_steps(self._seen)
-        if is_last or self._is_at_max_steps(epoch):
-            epoch.close()
-        else:
-            self._next = deque(epoch.next_step())
-        is_whole = not self._is_at_max_steps(epoch) or epoch.progress >= epoch.origin + len(epoch)
-        if not self._next and epoch.is_over and not is_last and is_whole:
-            loop.batch_progress.is_last_batch = True
-            loop.update_lr_schedulers("epoch", update_plateau_schedulers=False)
-        self._move(trainer, epoch, before, intervals)
+
+        if not self._has_trained:
+            self._has_trained = not self._run.is_void
+        self._end_step()  # The step counts even if the trainer has skipped the optimizers.
+        self._leased_steps += 1
+        self._optimizer_steps += trainer.global_step - self._global_step_before
+
+        checkpoint_intervals = self._list_checkpoint_intervals()
+        previous_step = self._to_global_step(self._handled_progress)
+        self._fetch_next_step(trainer, epoch, is_last_batch)
+        self._follow_group_progress(trainer, epoch, previous_step, checkpoint_intervals)
+        self._decide_on_validation(trainer, epoch)
+
         if self._has_trained and trainer.log_every_n_steps and trainer.global_step % trainer.log_every_n_steps == 0:
-            self._report(trainer)
-        if trainer.global_step > before and any(trainer.global_step % steps == 0 for steps in intervals):
+            self._report_metrics(trainer)
+        has_advanced = trainer.global_step > previous_step
+        if has_advanced and any(trainer.global_step % interval == 0 for interval in checkpoint_intervals):
             self._run.merge(may_lag=True)
 
-    def _to_steps(self, progress: int) -> int:
-        return progress * self._steps // self._units
+    def _fetch_next_step(self, trainer: Any, epoch: Epoch, is_last_batch: bool) -> None:
+        """Fetches the batches of this rank's next step, or ends the epoch if no step follows.
 
-    def _is_at_max_steps(self, epoch: Epoch) -> bool:
-        return bool(0 <= self._trainer.max_steps <= self._to_steps(epoch.progress))
+        Args:
+            is_last_batch: Whether Lightning itself takes the current batch for the last batch of the epoch.
+        """
+        if is_last_batch or self._has_reached_max_steps(epoch):
+            epoch.close()
+        else:
+            self._pending_batches = deque(epoch.next_step())
+        is_cut_short = self._has_reached_max_steps(epoch) and epoch.progress < epoch.origin + len(epoch)
+        has_group_ended_epoch = not self._pending_batches and epoch.is_over
+        if has_group_ended_epoch and not is_last_batch and not is_cut_short:
+            # Lightning expects more batches, so it has not done what it does at the last batch of an epoch.
+            loop = trainer.fit_loop.epoch_loop
+            loop.batch_progress.is_last_batch = True
+            loop.update_lr_schedulers("epoch", update_plateau_schedulers=False)
 
-    def _move(self, trainer: Any, epoch: Epoch, before: int, intervals: list[int]) -> None:
-        """Gives the trainer the step of the group, and decides whether it validates."""
-        loop, step = trainer.fit_loop.epoch_loop, self._to_steps(epoch.progress)
+    def _to_global_step(self, progress: int) -> int:
+        """Converts the group's progress, in leased steps, to optimizer steps, by the ratio that this rank has seen."""
+        return progress * self._optimizer_steps // self._leased_steps
+
+    def _has_reached_max_steps(self, epoch: Epoch) -> bool:
+        """Returns whether the trainer has a ``max_steps``, and all ranks together have made that many steps."""
+        max_steps = self._trainer.max_steps
+        return bool(max_steps >= 0 and self._to_global_step(epoch.progress) >= max_steps)
+
+    def _follow_group_progress(
+        self, trainer: Any, epoch: Epoch, previous_step: int, checkpoint_intervals: list[int]
+    ) -> None:
+        """Moves the trainer's ``global_step`` from ``previous_step`` to the step of the group.
+
+        Until the epoch is closed, the step stops early where the trainer must save or log.
+        """
+        step = self._to_global_step(epoch.progress)
         if not epoch.is_closed:
-            step = find_step(before, step, [*intervals, trainer.log_every_n_steps])
-        step = min(step, trainer.max_steps) if trainer.max_steps >= 0 else step
-        self._seen = -(-step * self._units // self._steps) if self._steps else epoch.progress
+            step = find_step(previous_step, step, [*checkpoint_intervals, trainer.log_every_n_steps])
+        if trainer.max_steps >= 0:
+            step = min(step, trainer.max_steps)
+        if self._optimizer_steps:
+            self._handled_progress = divide_rounding_up(step * self._leased_steps, self._optimizer_steps)
+        else:
+            self._handled_progress = epoch.progress
+
+        # Lightning reads ``global_step`` from one of these two counts.
+        loop = trainer.fit_loop.epoch_loop
         loop.automatic_optimization.optim_progress.optimizer.step.total.completed = step
         loop.manual_optimization.optim_step_progress.total.completed = step
-        loop._batches_that_stepped = max(self._seen - 1, 0)  # the step of loggers; the trainer adds one
-        length, interval = trainer.num_training_batches, trainer.val_check_batch
-        position = min((epoch.progress - epoch.origin) * trainer.accumulate_grad_batches, length - 1)
-        position = length if loop._num_ready_batches_reached() else max(position, self._position)
-        start = epoch.number * length if trainer.check_val_every_n_epoch is None else 0
-        self._validates = (start + position) // interval > (start + self._position) // interval
-        self._position = position
+        # This count is the step that loggers see. The trainer adds 1 after this batch.
+        loop._batches_that_stepped = max(self._handled_progress - 1, 0)
+
+    def _decide_on_validation(self, trainer: Any, epoch: Epoch) -> None:
+        """Marks a validation as due if the batches of all ranks have passed a multiple of the validation interval."""
+        epoch_length = trainer.num_training_batches
+        if trainer.fit_loop.epoch_loop._num_ready_batches_reached():
+            position = epoch_length
+        else:
+            # Only the last batch of this rank may reach the end of the epoch, and the position never goes back.
+            group_batches = (epoch.progress - epoch.origin) * trainer.accumulate_grad_batches
+            position = max(min(group_batches, epoch_length - 1), self._batch_position)
+
+        counts_across_epochs = trainer.check_val_every_n_epoch is None
+        offset = epoch.number * epoch_length if counts_across_epochs else 0
+        interval = trainer.val_check_batch
+        self._is_validation_due = (offset + position) // interval > (offset + self._batch_position) // interval
+        self._batch_position = position
 
     def on_train_epoch_end(self, trainer: Any, module: Any) -> None:
-        """Early stopping on another rank than rank 0 only takes that rank out."""
+        """Ends the epoch for all ranks. If a rank other than rank 0 stops early, only that rank leaves the epoch."""
         if self._epoch is not None:
-            self._epoch.close(for_all=not (trainer.should_stop and self._run.rank))
-        self._epoch, self._accumulates = None, False
+            stops_alone = trainer.should_stop and self._run.rank != 0
+            self._epoch.close(for_all=not stops_alone)
+        self._epoch = None
+        self._is_in_step = False
+
+
+def _find_package(trainer: Any) -> Any:
+    """Returns the package from which the trainer comes: ``lightning.pytorch`` or ``pytorch_lightning``."""
+    modules = [cls.__module__ for cls in type(trainer).__mro__]
+    trainer_module = next(module for module in modules if module.endswith(_TRAINER_MODULE_SUFFIX))
+    return sys.modules[trainer_module.removesuffix(_TRAINER_MODULE_SUFFIX)]
 
 
 def connect(run: DiLoCo, trainer: Any) -> None:
-    """Adds the callback to a trainer. Raises :class:`Refusal` if it cannot train with DiLoCo."""
-    name = next(kind.__module__ for kind in type(trainer).__mro__ if kind.__module__.endswith(".trainer.trainer"))
-    package, strategy = sys.modules[name.removesuffix(".trainer.trainer")], trainer.strategy
-    kinds, count = package.strategies, max(trainer.num_devices * trainer.num_nodes, strategy.world_size)
-    if isinstance(strategy, (kinds.DeepSpeedStrategy, kinds.FSDPStrategy)):
+    """Adds the DiLoCo callback to a trainer. Raises :class:`Refusal` if the trainer cannot train with DiLoCo."""
+    package = _find_package(trainer)
+    strategy = trainer.strategy
+    device_count = max(trainer.num_devices * trainer.num_nodes, strategy.world_size)
+    if isinstance(strategy, (package.strategies.DeepSpeedStrategy, package.strategies.FSDPStrategy)):
         raise Refusal(
             f"Nexus cannot reach the weights in a {type(strategy).__name__}: use ModelParallelStrategy with "
             "fully_shard, which is FSDP2"
         )
-    if count != run.processes:
+    if device_count != run.processes:
         raise Refusal(
-            f"the trainer has the strategy {type(strategy).__name__} with {count} devices, and the rank has "
+            f"the trainer has the strategy {type(strategy).__name__} with {device_count} devices, and the rank has "
             f"{run.processes} processes. For a parallel training of its own, submit the job with --processes instead "
             "of launch: torchrun, and give the trainer as many devices; otherwise give it devices=1"
         )
-    hooks = type("DiLoCoCallback", (_Elastic if run.is_elastic else _Fixed, package.Callback), {})(run, trainer)
-    trainer.callbacks.insert(0, hooks)  # as the first one, it lets the others see the common model
-    package.utilities.rank_zero_only.rank = run.rank * run.processes + run.process  # only rank 0 logs
+
+    # The class gets its base ``Callback`` here, because this module does not import Lightning.
+    implementation = _Elastic if run.is_elastic else _FixedLightningCallback
+    callback_class = type("DiLoCoCallback", (implementation, package.Callback), {})
+    callback = callback_class(run, trainer)
+    # As the first callback, it lets the other callbacks see the common model.
+    trainer.callbacks.insert(0, callback)
+    # Only the first process of rank 0 logs.
+    package.utilities.rank_zero_only.rank = run.rank * run.processes + run.process
