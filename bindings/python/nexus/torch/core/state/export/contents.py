@@ -1,6 +1,7 @@
-"""Decides which frozen parameters a model has, and says which it leaves out.
+"""Decides which frozen parameters an exported model includes, and tells the user which it leaves out.
 
-A frozen parameter is left out if the files of a named base have its values. The others are kept, up to a limit.
+A frozen parameter is left out if the files of a pretrained base model have its values. The others are kept, up to a
+limit.
 """
 
 from __future__ import annotations
@@ -16,34 +17,50 @@ from nexus.torch.core.model.tensors import name_tensors
 from nexus.torch.core.rank import log
 from nexus.torch.core.state.export.average import read_average, select_averages
 from nexus.torch.core.state.export.folder import FolderLayout, PretrainedFolder, find_folder
-from nexus.torch.core.state.export.named_base import PretrainedBase, find_bases, find_equal, list_embeddings
+from nexus.torch.core.state.export.named_base import PretrainedBase, find_bases, find_embedding_ids, find_unchanged
 
-#: They travel once, but on the uplink of one rank. Embeddings that differ from those of the base do not count.
+#: The limit for the frozen parameters of an exported model. They travel only once, but on the uplink of one rank.
+#: Embeddings that differ from those of the pretrained base do not count.
 FROZEN_BYTES_MAX = 512 << 20
 
 
 class ExportSource(Protocol):
-    """What a script has."""
+    """The objects of a training script from which an export is made.
+
+    Attributes:
+        processors: The script's tokenizers and other input processors of Transformers.
+    """
 
     processors: list[Any]
 
     @property
-    def models(self) -> Sequence[torch.nn.Module]: ...
+    def models(self) -> Sequence[torch.nn.Module]:
+        """The models that the script trains."""
 
-    def list_objects(self) -> list[tuple[str, Any]]: ...
+    def list_objects(self) -> list[tuple[str, Any]]:
+        """Returns the script's objects that may be a moving average, with their names. May also find ``processors``."""
 
 
-_followed: list[ExportSource] = []
+_current_source: ExportSource | None = None
 
 
 def follow(source: ExportSource) -> None:
-    """Takes the holders of the training of this process."""
-    _followed[:] = [source]
+    """Registers the train state of this process as the source of all later exports."""
+    global _current_source
+    _current_source = source
 
 
 @dataclass
 class Additions:
-    """frozen, average: by the names in ``Tensors``. The texts are for the user."""
+    """What a checkpoint includes only so that ``nexus job model`` can export a complete model.
+
+    Attributes:
+        frozen: The frozen parameters to include, by their names in ``Tensors``.
+        layout: How the tensors and the small files form a ``save_pretrained`` folder.
+        left_out: A text for the user that says which frozen parameters the model lacks.
+        average: The moving average of the model, by the names in ``Tensors``.
+        average_name: A text for the user that says where the moving average comes from.
+    """
 
     frozen: ByName = field(default_factory=dict)
     layout: FolderLayout = field(default_factory=FolderLayout)
@@ -53,111 +70,179 @@ class Additions:
 
 
 def _count_bytes(tensors: Iterable[torch.Tensor]) -> int:
-    return sum(one.numel() * one.element_size() for one in tensors)
+    return sum(tensor.numel() * tensor.element_size() for tensor in tensors)
 
 
-def _can_keep(tensor: torch.Tensor) -> bool:
-    """Sharded and quantized parameters have classes of their own."""
+def _is_exportable(tensor: torch.Tensor) -> bool:
+    """Returns whether a tensor is a plain, dense parameter with values: not sharded, quantized or on "meta"."""
     return type(tensor) is torch.nn.Parameter and tensor.layout == torch.strided and not tensor.is_meta
 
 
-def choose_kept(frozen: ByName, equal: Collection[str], embeddings: Collection[str], wants_all: bool) -> set[str]:
-    """equal: those that a named base has. embeddings: those of a base whose files were compared."""
-    if wants_all and all(map(_can_keep, frozen.values())) and _count_bytes(frozen.values()) <= FROZEN_BYTES_MAX:
-        return set(frozen)
-    others = {name for name, one in frozen.items() if name not in equal and _can_keep(one)}
-    fits = _count_bytes(frozen[name] for name in others if name not in embeddings) <= FROZEN_BYTES_MAX
-    return others if fits else others & set(embeddings)
+def _choose_frozen_to_export(
+    frozen: ByName, unchanged: Collection[str], embeddings: Collection[str], prefers_all: bool
+) -> set[str]:
+    """Returns the names of the frozen parameters that the exported model includes.
+
+    These are the parameters that the user cannot get from a pretrained base. If they exceed the limit, only the
+    embeddings among them remain.
+
+    Args:
+        unchanged: The frozen parameters whose values are in the files of a pretrained base.
+        embeddings: The frozen embeddings of a base whose files were compared. They do not count for the limit.
+        prefers_all: Whether to include the unchanged parameters too, if all parameters fit.
+    """
+    if prefers_all:
+        are_all_exportable = all(_is_exportable(tensor) for tensor in frozen.values())
+        if are_all_exportable and _count_bytes(frozen.values()) <= FROZEN_BYTES_MAX:
+            return set(frozen)
+    needed = {name for name, tensor in frozen.items() if name not in unchanged and _is_exportable(tensor)}
+    if _count_bytes(frozen[name] for name in needed if name not in embeddings) <= FROZEN_BYTES_MAX:
+        return needed
+    return needed & set(embeddings)
 
 
-def _explain(
-    tensors: Tensors, present: Collection[str], equal: Collection[str], bases: Sequence[PretrainedBase]
+def _describe_left_out(
+    tensors: Tensors, exported: Collection[str], unchanged: Collection[str], bases: Sequence[PretrainedBase]
 ) -> str:
-    base = " and ".join(dict.fromkeys(one.name for one in bases))
-    public = {owner: name for name, owner in reversed(tensors.public.items())}
-    missing = [name for name in tensors.frozen if name not in present]
-    same = [public.get(name, name) for name in missing if name in equal]
-    others = [public.get(name, name) for name in missing if name not in equal]
-    texts = [f"the model leaves out the frozen {name_some(same)}, which are those of {base}"] if same else []
-    if others:
-        origin = f"Nexus has not found their values in the files of {base}" if bases else "They have no named base"
-        texts.insert(
-            0,
-            f"warning: the model lacks the frozen {name_some(others)}. {origin}, so make them as the "
-            f"script did. A model has up to {FROZEN_BYTES_MAX >> 20} MiB of such tensors, and none that "
-            "are sharded or quantized",
+    """Returns a text for the user about the frozen parameters that the exported model lacks. It may be empty.
+
+    Args:
+        exported: The names of the tensors that the exported model has.
+        unchanged: The frozen parameters whose values are in the files of a pretrained base.
+    """
+    base_names = " and ".join(dict.fromkeys(base.name for base in bases))
+    # A tied tensor has several public names. The reversed order lets the first name win.
+    public_names = {name: public_name for public_name, name in reversed(tensors.public.items())}
+    missing = [name for name in tensors.frozen if name not in exported]
+    in_base = [public_names.get(name, name) for name in missing if name in unchanged]
+    not_in_base = [public_names.get(name, name) for name in missing if name not in unchanged]
+
+    texts = []
+    if not_in_base:
+        origin = (
+            f"Nexus has not found their values in the files of {base_names}" if bases else "They have no named base"
         )
+        texts.append(
+            f"warning: the model lacks the frozen {name_some(not_in_base)}. {origin}, so make them as the "
+            f"script did. A model has up to {FROZEN_BYTES_MAX >> 20} MiB of such tensors, and none that "
+            "are sharded or quantized"
+        )
+    if in_base:
+        texts.append(f"the model leaves out the frozen {name_some(in_base)}, which are those of {base_names}")
     return "; ".join(texts)
 
 
+def _explain_no_additions(tensors: Tensors, saved: Collection[str], reason: str) -> Additions:
+    """Returns additions without tensors or files. They only tell the user what the exported model lacks, and why."""
+    missing = [name for name in tensors.frozen if name not in saved]
+    left_out = f"warning: the model lacks the frozen {name_some(missing)}, because {reason}" if missing else ""
+    layout = FolderLayout(notes=[f"it has only the tensors, because {reason}"])
+    return Additions(layout=layout, left_out=left_out)
+
+
 class Export:
-    """Compares the parameters and makes the small files once, with the first checkpoint."""
+    """A collector of what each checkpoint of a rank needs in addition, so that a complete model can be exported.
+
+    It compares the frozen parameters with their pretrained base, and makes the small files, only for the first
+    checkpoint.
+    """
 
     def __init__(self, rank: int):
         self._rank = rank
-        self._is_prepared = self._has_warned = False
+        self._is_prepared = False
+        self._has_warned = False
         self._bases: list[PretrainedBase] = []
-        self._equal: set[str] = set()
-        self._kept: set[str] = set()
+        self._unchanged: set[str] = set()  # The frozen parameters whose values are in the files of a base.
+        self._frozen_to_export: set[str] = set()
         self._folder: PretrainedFolder | None = None
         self._why_no_folder: list[str] = []
-        self._averages: list[tuple[str, Any]] = []  # at its exit, a script has no variables any more
+        # The moving averages are kept here with their names, because a script has no variables any more at its exit.
+        self._averagers: list[tuple[str, Any]] = []
 
     def _prepare(self, source: ExportSource, tensors: Tensors) -> None:
-        self._is_prepared, self._bases, frozen = True, find_bases(source.models), tensors.frozen
-        rows: set[int] = set()
-        for base in (one for one in self._bases if frozen and one.list_files()):
-            try:
-                self._equal |= find_equal(base, frozen)
-                rows |= list_embeddings(base)
-            except Exception as error:  # another library reads the files
-                log.warning("cannot compare the frozen parameters with those of %s: %r", base.name, error)
+        """Does the work that is needed once: makes the small files, and chooses the frozen parameters to export."""
+        self._bases = find_bases(source.models)
+        self._is_prepared = True
+        frozen = tensors.frozen
+        embedding_ids = self._compare_with_bases(frozen)
         try:
             self._folder = find_folder(source.models, tensors, self._bases, source.processors)
-        except Exception as error:  # this runs the code of other libraries
+        except Exception as error:  # This runs the code of other libraries.
             self._why_no_folder = [f"it has only the tensors, because the rank could not make the other files: {error}"]
-        wants_all = bool(self._folder and self._folder.needs_base(self._equal))
-        wants_all = wants_all or not all(one.is_lasting for one in self._bases)
-        embeddings = {name for name, one in frozen.items() if id(one) in rows}
-        self._kept = choose_kept(frozen, self._equal, embeddings, wants_all)
+
+        folder_needs_all = self._folder is not None and self._folder.needs_all_tensors(self._unchanged)
+        prefers_all = folder_needs_all or not all(base.outlives_job for base in self._bases)
+        embeddings = {name for name, tensor in frozen.items() if id(tensor) in embedding_ids}
+        self._frozen_to_export = _choose_frozen_to_export(frozen, self._unchanged, embeddings, prefers_all)
+
+    def _compare_with_bases(self, frozen: ByName) -> set[int]:
+        """Records which frozen parameters still have the values in the files of their pretrained base.
+
+        Returns the ``id`` of each embedding parameter of the bases that could be compared.
+        """
+        embedding_ids: set[int] = set()
+        for base in self._bases:
+            if not frozen or not base.list_weight_files():
+                continue
+            try:
+                self._unchanged |= find_unchanged(base, frozen)
+                embedding_ids |= find_embedding_ids(base)
+            except Exception as error:  # Another library reads the files.
+                log.warning("cannot compare the frozen parameters with those of %s: %r", base.name, error)
+        return embedding_ids
 
     def _add_average(self, source: ExportSource, saved: Collection[str], additions: Additions) -> None:
-        names = []
-        for name, thing in self._averages:
-            found = read_average(thing, source.models)
-            if new := {key: one for key, one in found.items() if key in saved and key not in additions.average}:
-                additions.average.update(new)
-                names.append(name)
-        additions.average_name = f"{', '.join(names)} of rank {self._rank}" if names else ""
+        """Puts the moving average of each saved tensor into ``additions``. The first average of a tensor wins."""
+        used_names = []
+        for averager_name, averager in self._averagers:
+            averages = read_average(averager, source.models)
+            new_averages = {
+                name: tensor for name, tensor in averages.items() if name in saved and name not in additions.average
+            }
+            if new_averages:
+                additions.average.update(new_averages)
+                used_names.append(averager_name)
+        additions.average_name = f"{', '.join(used_names)} of rank {self._rank}" if used_names else ""
 
-    def _find(self, source: ExportSource, tensors: Tensors, saved: Collection[str]) -> Additions:
-        self._averages = select_averages(source.list_objects()) or self._averages  # it also finds the processors
+    def _collect_frozen(self, source: ExportSource, tensors: Tensors, saved: Collection[str]) -> ByName:
+        """Returns the current values of the frozen parameters that are exported and not in the checkpoint anyway."""
+        # A script that has merged an adapter has changed the parameters, and has given them other names.
+        current = name_tensors(source.models)
+        wanted = [name for name in tensors.frozen if name in self._frozen_to_export and name not in saved]
+        return {name: current[name].detach() for name in wanted if name in current and _is_exportable(current[name])}
+
+    def _collect_additions(self, source: ExportSource, tensors: Tensors, saved: Collection[str]) -> Additions:
+        """Returns the frozen parameters, small files and moving average for a checkpoint with the tensors ``saved``."""
+        # This call comes first, because ``list_objects`` also finds the processors.
+        self._averagers = select_averages(source.list_objects()) or self._averagers
         if not self._is_prepared:
             self._prepare(source, tensors)
-        # A script that has merged an adapter has changed the parameters, and has given them other names.
-        live = name_tensors(source.models)
-        frozen = {
-            name: live[name].detach()
-            for name in tensors.frozen
-            if name in self._kept and name not in saved and name in live and _can_keep(live[name])
-        }
-        present = {*saved, *frozen}
-        layout = self._folder.arrange(present) if self._folder else FolderLayout(notes=self._why_no_folder)
-        additions = Additions(frozen, layout, _explain(tensors, present, self._equal, self._bases))
+        frozen = self._collect_frozen(source, tensors, saved)
+        exported = {*saved, *frozen}
+        layout = self._folder.choose_layout(exported) if self._folder else FolderLayout(notes=self._why_no_folder)
+        left_out = _describe_left_out(tensors, exported, self._unchanged, self._bases)
+        additions = Additions(frozen, layout, left_out)
         self._add_average(source, saved, additions)
         return additions
 
     def find(self, tensors: Tensors, saved: Collection[str], is_permitted: bool = True) -> Additions:
-        """saved: the tensors that the checkpoint has anyway. is_permitted: all nodes of the job know the additions."""
-        reason = "a node of the job has release 0.4.0"
+        """Returns what a checkpoint needs in addition for ``nexus job model``.
+
+        An error does not fail the checkpoint, which matters more. The result then only tells the user what is missing.
+
+        Args:
+            saved: The names of the tensors that the checkpoint has anyway.
+            is_permitted: Whether the releases of all nodes of the job understand the additions.
+        """
+        if not is_permitted:
+            return _explain_no_additions(tensors, saved, "a node of the job has release 0.4.0")
+        if _current_source is None:
+            return Additions()
         try:
-            if is_permitted:
-                return self._find(_followed[0], tensors, saved) if _followed else Additions()
-        except Exception as error:  # the checkpoint matters more
+            return self._collect_additions(_current_source, tensors, saved)
+        except Exception as error:
             reason = f"the rank has met the error {error!r}"
             if not self._has_warned:
                 self._has_warned = True
                 log.warning("the model of this job gets no frozen parameters, files or moving average: %r", error)
-        missing = [name for name in tensors.frozen if name not in saved]
-        left_out = f"warning: the model lacks the frozen {name_some(missing)}, because {reason}" if missing else ""
-        return Additions(layout=FolderLayout(notes=[f"it has only the tensors, because {reason}"]), left_out=left_out)
+        return _explain_no_additions(tensors, saved, reason)

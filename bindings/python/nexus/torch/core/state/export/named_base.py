@@ -1,4 +1,4 @@
-"""Finds the pretrained models that a model names, and checks which frozen parameters still have their values."""
+"""Finds the pretrained models from which a model was loaded, and checks which frozen parameters are unchanged."""
 
 from __future__ import annotations
 
@@ -8,126 +8,196 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
 from nexus.torch.core.model import ByName, shards
 
-#: After so many bytes the comparison takes samples, so that it delays the training by seconds only.
+#: After so many bytes, the comparison only takes samples, so that it delays the training by seconds at most.
 _COMPARED_BYTES_MAX = 4 << 30
-_PIECE_ELEMENTS, _SAMPLES = 1 << 20, 16
+#: A full comparison reads about so many elements at a time. A comparison of samples reads about so many rows.
+_CHUNK_ELEMENTS = 1 << 20
+_SAMPLED_ROWS = 16
+#: A parameter is compared with at most so many stored tensors.
 _CANDIDATES_MAX = 4
-#: Where a module of Transformers, Diffusers or timm names its base: a dict among its attributes, and the key there.
-_NAME_PLACES = ("", "name_or_path"), ("_internal_dict", "_name_or_path"), ("pretrained_cfg", "hf_hub_id")
+#: Where a module of Transformers, Diffusers or timm names its pretrained base. Each pair is an attribute that holds a
+#: dict, and the key in that dict. An empty attribute stands for the module's own ``__dict__``.
+_BASE_NAME_LOCATIONS = (("", "name_or_path"), ("_internal_dict", "_name_or_path"), ("pretrained_cfg", "hf_hub_id"))
 
 
 @dataclass
 class PretrainedBase:
-    """module: the part of the model that names it. folder: of its files on this machine; None: not found."""
+    """A pretrained model from which a part of the script's model was loaded.
+
+    Attributes:
+        name: Its name on the Hugging Face Hub, or its path.
+        module: The part of the script's model that was loaded from it.
+        folder: The folder of its files on this machine, or None if that was not found.
+    """
 
     name: str
     module: torch.nn.Module
     folder: Path | None
 
     @property
-    def is_lasting(self) -> bool:
-        """A folder in the rank's own directory is deleted with the job."""
-        return not (Path(self.name).is_dir() and Path(self.name).resolve().is_relative_to(Path.cwd()))
+    def outlives_job(self) -> bool:
+        """Whether the base still exists after the job. A folder in the rank's working directory is deleted with it."""
+        path = Path(self.name)
+        is_in_working_directory = path.is_dir() and path.resolve().is_relative_to(Path.cwd())
+        return not is_in_working_directory
 
-    def list_files(self) -> list[Path]:
-        """Diffusers has a folder for each part of a pipeline."""
-        patterns = ("*.safetensors", "*/*.safetensors")
-        return next((found for one in patterns if self.folder and (found := sorted(self.folder.glob(one)))), [])
+    def list_weight_files(self) -> list[Path]:
+        """Returns the safetensors files in the folder of the base, or else those in its subfolders."""
+        if not self.folder:
+            return []
+        # Diffusers has a subfolder for each part of a pipeline.
+        return sorted(self.folder.glob("*.safetensors")) or sorted(self.folder.glob("*/*.safetensors"))
 
 
-def _find_name(module: torch.nn.Module) -> str:
-    for holder, key in _NAME_PLACES:
-        place = vars(module).get(holder) if holder else vars(module)
-        if isinstance(place, dict) and place.get(key):
-            return str(place[key])
+class _TensorInFile(NamedTuple):
+    """The location of a tensor in the safetensors files of a pretrained base."""
+
+    path: Path
+    name: str
+
+
+def _find_base_name(module: torch.nn.Module) -> str:
+    """Returns the name or path of the pretrained model from which a module was loaded, or "" if it names none."""
+    for attribute, key in _BASE_NAME_LOCATIONS:
+        values = vars(module).get(attribute) if attribute else vars(module)
+        if isinstance(values, dict) and values.get(key):
+            return str(values[key])
     return ""
 
 
-def _locate(name: str, module: torch.nn.Module) -> PretrainedBase:
-    """Uses no network."""
+def _locate_base(name: str, module: torch.nn.Module) -> PretrainedBase:
+    """Looks for the files of a pretrained base in a local folder, or in the cache of the Hub. Uses no network."""
     if Path(name).is_dir():
         return PretrainedBase(name, module, Path(name))
     with suppress(ImportError, OSError, ValueError):
         from huggingface_hub import constants
 
         cache = Path(constants.HF_HUB_CACHE, "--".join(["models", *name.split("/")]))
-        if (cache / "refs/main").exists():
-            return PretrainedBase(name, module, cache / "snapshots" / (cache / "refs/main").read_text().strip())
-        newest = max((cache / "snapshots").iterdir(), key=lambda one: one.stat().st_mtime)
+        main_reference = cache / "refs/main"
+        if main_reference.exists():
+            revision = main_reference.read_text().strip()
+            return PretrainedBase(name, module, cache / "snapshots" / revision)
+        # The cache lacks the main branch, so the user needs the revision to get the same files.
+        newest = max((cache / "snapshots").iterdir(), key=lambda snapshot: snapshot.stat().st_mtime)
         return PretrainedBase(f"{name} (revision {newest.name})", module, newest)
-    return PretrainedBase(name, module, None)
+    return PretrainedBase(name, module, folder=None)
 
 
 def find_bases(models: Sequence[torch.nn.Module]) -> list[PretrainedBase]:
-    found: list[PretrainedBase] = []
-    known: set[tuple[str, int]] = set()
-    for module in (module for model in models for module in model.modules()):
-        if (name := _find_name(module)) and (name, id(module)) not in known:
-            known.update((name, id(one)) for one in module.modules())
-            found.append(_locate(name, module))
-    return found
+    """Returns the pretrained models from which the models or their submodules were loaded.
+
+    A submodule that names the same base as an enclosing module adds no further entry.
+    """
+    bases: list[PretrainedBase] = []
+    covered: set[tuple[str, int]] = set()  # The name of a base that was found, and the ``id`` of a module in it.
+    for model in models:
+        for module in model.modules():
+            name = _find_base_name(module)
+            if name and (name, id(module)) not in covered:
+                covered.update((name, id(submodule)) for submodule in module.modules())
+                bases.append(_locate_base(name, module))
+    return bases
 
 
-def list_embeddings(base: PretrainedBase) -> set[int]:
-    """Returns the ``id`` of each parameter that has a row for each token."""
+def find_embedding_ids(base: PretrainedBase) -> set[int]:
+    """Returns the ``id`` of each parameter of the input and output embeddings, which have a row for each token."""
     layers: list[Any] = []
     for getter in ("get_input_embeddings", "get_output_embeddings"):
         with suppress(AttributeError, NotImplementedError):
             layers.append(getattr(base.module, getter)())
-    return {id(one) for layer in layers if isinstance(layer, torch.nn.Module) for one in layer.parameters()}
+    parameter_ids: set[int] = set()
+    for layer in layers:
+        if isinstance(layer, torch.nn.Module):
+            parameter_ids.update(id(parameter) for parameter in layer.parameters())
+    return parameter_ids
 
 
-def _open(path: Path) -> Any:
+def _open_safetensors(path: Path) -> Any:
     from safetensors import safe_open
 
     return safe_open(str(path), "pt")
 
 
-def _is_equal(tensor: torch.Tensor, path: Path, name: str, is_sampled: bool) -> bool:
-    """Of a sharded tensor it compares the rows of this process. The file is mapped only meanwhile."""
+def _equals_stored(tensor: torch.Tensor, stored: _TensorInFile, samples_only: bool) -> bool:
+    """Returns whether a tensor has the values of a tensor in a file, after these are converted to its dtype.
+
+    Of a sharded tensor, only the rows of this process are compared. The file is mapped only during this call.
+
+    Args:
+        samples_only: Whether to compare only a few evenly spaced rows.
+    """
     shard = shards.locate(tensor)
-    with _open(path) as file:
-        if not tensor.dim() or not tensor.numel():
-            return torch.equal(file.get_tensor(name).to(tensor.dtype), shard.values.cpu())
-        stored, rows, width = file.get_slice(name), len(shard.values), math.prod(tensor.shape[1:])
-        count = 1 if is_sampled else max(_PIECE_ELEMENTS // width, 1)
-        first = shard.first // width
-        for row in range(0, rows, max(rows // _SAMPLES, 1) if is_sampled else count):
-            own = shard.values[row : row + count].cpu()
-            if not torch.equal(stored[first + row : first + row + len(own)].to(own.dtype), own):
+    with _open_safetensors(stored.path) as file:
+        if tensor.dim() == 0 or tensor.numel() == 0:
+            return torch.equal(file.get_tensor(stored.name).to(tensor.dtype), shard.values.cpu())
+
+        stored_rows = file.get_slice(stored.name)
+        row_count = len(shard.values)
+        row_elements = math.prod(tensor.shape[1:])
+        first_shard_row = shard.first // row_elements
+        if samples_only:
+            chunk_rows = 1
+            stride = max(row_count // _SAMPLED_ROWS, 1)
+        else:
+            chunk_rows = max(_CHUNK_ELEMENTS // row_elements, 1)
+            stride = chunk_rows
+        for row in range(0, row_count, stride):
+            chunk = shard.values[row : row + chunk_rows].cpu()
+            start = first_shard_row + row
+            if not torch.equal(stored_rows[start : start + len(chunk)].to(chunk.dtype), chunk):
                 return False
     return True
 
 
-def _choose(name: str, stored: list[tuple[Path, str]]) -> list[tuple[Path, str]]:
-    """Libraries rename tensors as they load them. Returns the stored ones whose names are most like this one."""
-    parts = Counter(name.split("."))
-    scores = [(parts & Counter(other.split("."))).total() for _, other in stored]
-    best = max(scores, default=0)
-    return [one for one, score in zip(stored, scores) if score == best][:_CANDIDATES_MAX]
+def _select_most_similar_names(name: str, candidates: list[_TensorInFile]) -> list[_TensorInFile]:
+    """Returns the few stored tensors whose dotted names have the most parts in common with ``name``.
+
+    The names need not be equal, because libraries rename tensors as they load them.
+    """
+    name_parts = Counter(name.split("."))
+    scores = [(name_parts & Counter(candidate.name.split("."))).total() for candidate in candidates]
+    best_score = max(scores, default=0)
+    best = [candidate for candidate, score in zip(candidates, scores) if score == best_score]
+    return best[:_CANDIDATES_MAX]
 
 
-def find_equal(base: PretrainedBase, frozen: ByName) -> set[str]:
-    """Returns those of the frozen parameters that the files of the base have, bit for bit in the parameter's type."""
-    by_shape: dict[tuple[int, ...], list[tuple[Path, str]]] = {}
-    for path in base.list_files():
-        with _open(path) as file:
+def _index_by_shape(base: PretrainedBase) -> dict[tuple[int, ...], list[_TensorInFile]]:
+    """Returns the tensors in the files of a pretrained base, grouped by their shape. Reads no values."""
+    by_shape: dict[tuple[int, ...], list[_TensorInFile]] = {}
+    for path in base.list_weight_files():
+        with _open_safetensors(path) as file:
             for name in list(file.keys()):
-                by_shape.setdefault(tuple(file.get_slice(name).get_shape()), []).append((path, name))
-    inside, embeddings = set(map(id, base.module.parameters())), list_embeddings(base)
-    names = [name for name, one in frozen.items() if id(one) in inside and not one.is_meta]
-    equal, compared = set(), 0
-    # Scripts change single rows of embeddings, so these come first.
-    for name in sorted(names, key=lambda name: (id(frozen[name]) not in embeddings, frozen[name].numel())):
+                shape = tuple(file.get_slice(name).get_shape())
+                by_shape.setdefault(shape, []).append(_TensorInFile(path, name))
+    return by_shape
+
+
+def find_unchanged(base: PretrainedBase, frozen: ByName) -> set[str]:
+    """Returns the names of the frozen parameters whose values are in the files of the base, exactly in their dtype.
+
+    In a large model, the parameters that come last are compared only by samples.
+    """
+    stored_by_shape = _index_by_shape(base)
+    base_parameter_ids = {id(parameter) for parameter in base.module.parameters()}
+    embedding_ids = find_embedding_ids(base)
+    names = [name for name, tensor in frozen.items() if id(tensor) in base_parameter_ids and not tensor.is_meta]
+    # Embeddings come first, because scripts change single rows of them, which samples would miss. Then small tensors.
+    names.sort(key=lambda name: (id(frozen[name]) not in embedding_ids, frozen[name].numel()))
+
+    unchanged = set()
+    compared_bytes = 0
+    for name in names:
         tensor = frozen[name]
-        candidates = _choose(name, by_shape.get(tuple(tensor.shape), []))
-        if any(_is_equal(tensor, *one, compared > _COMPARED_BYTES_MAX) for one in candidates):
-            equal.add(name)
-        compared += tensor.numel() * tensor.element_size()
-    return equal
+        same_shape = stored_by_shape.get(tuple(tensor.shape), [])
+        candidates = _select_most_similar_names(name, same_shape)
+        samples_only = compared_bytes > _COMPARED_BYTES_MAX
+        if any(_equals_stored(tensor, candidate, samples_only) for candidate in candidates):
+            unchanged.add(name)
+        compared_bytes += tensor.numel() * tensor.element_size()
+    return unchanged
