@@ -14,52 +14,81 @@ from nexus.errors import NotFound
 from nexus.group import Group
 from nexus.torch.core.state import State, unpack
 
-#: The outer optimizer of that release, unless the script has chosen one.
+#: The outer optimizer of that release, unless the script has chosen other values.
 OUTER_LR = 0.8
 OUTER_MOMENTUM = 0.5
 
-_HEADER = struct.Struct("<QQQ")  # the cycle, the bytes of the state, the number of arrays
-_ARRAYS = 3
-#: The array of the buffers begins with notes: some numbers for the group, and some for each rank.
-_NOTES_OF_GROUP = 6
-_NOTES_OF_RANK = 3
+#: A snapshot begins with its cycle, the bytes of its state, and the number of its arrays. The state and arrays follow.
+_HEADER = struct.Struct("<QQQ")
+_ARRAY_COUNT = 3
+#: Each array begins with the number of its float32 elements, in so many bytes.
+_ARRAY_LENGTH_BYTES = 8
+_FLOAT_BYTES = 4
+#: The array of the buffers begins with the sync headers: some numbers for the group, and some for each rank.
+_GROUP_HEADER_FLOATS = 6
+_RANK_HEADER_FLOATS = 3
 _SEED_INDEX = 1
 
 
 @dataclass
-class FirstSnapshot:
-    """A rank after an exchange. With a single rank the arrays are empty, and the seed is 0."""
+class FirstReleaseSnapshot:
+    """The state of a rank after an exchange, as release 0.1.0 has stored it.
+
+    With a single rank, the arrays are empty and the seed is 0.
+
+    Attributes:
+        state: A stored ``Snapshot``.
+        base: The last common values of the parameters.
+        momentum: The outer momentum.
+        seed: The seed of the order of the data.
+    """
 
     cycle: int
-    state: State  # a stored ``Snapshot``
+    state: State
     base: torch.Tensor
     buffers: torch.Tensor
     momentum: torch.Tensor
-    seed: int  # of the order of the data
+    seed: int
 
 
-def decode(data: bytes | bytearray, world: int) -> FirstSnapshot | None:
-    """Returns None for other data: a script may write checkpoints of its own."""
+def _decode_floats(data: bytes | bytearray) -> torch.Tensor:
+    """Returns a float32 tensor with a copy of the data, which may be empty."""
+    # torch.frombuffer refuses an empty buffer, so the buffer gets an extra first element.
+    return torch.frombuffer(bytearray(_FLOAT_BYTES) + data, dtype=torch.float32)[1:]
+
+
+def decode(data: bytes | bytearray, world: int) -> FirstReleaseSnapshot | None:
+    """Decodes a snapshot of release 0.1.0 from a job with ``world`` ranks.
+
+    Returns None if the data has another format, because a script may write checkpoints of its own.
+    """
     if len(data) < _HEADER.size:
         return None
-    cycle, state_bytes, count = _HEADER.unpack_from(data)
-    places = []
-    end = _HEADER.size + state_bytes
-    for _ in range(_ARRAYS):
-        start = end + 8
-        end = start + 4 * int.from_bytes(data[end:start], "little")
-        places.append(slice(start, end))
-    if count != _ARRAYS or end != len(data):
+    cycle, state_bytes, array_count = _HEADER.unpack_from(data)
+    state_end = _HEADER.size + state_bytes
+
+    array_slices = []
+    offset = state_end
+    for _ in range(_ARRAY_COUNT):
+        start = offset + _ARRAY_LENGTH_BYTES
+        element_count = int.from_bytes(data[offset:start], "little")
+        offset = start + _FLOAT_BYTES * element_count
+        array_slices.append(slice(start, offset))
+    if array_count != _ARRAY_COUNT or offset != len(data):
         return None
-    base, shared, momentum = (torch.frombuffer(bytearray(4) + data[place], dtype=torch.float32)[1:] for place in places)
-    state = unpack(bytes(data[_HEADER.size : _HEADER.size + state_bytes]))
-    buffers = shared[_NOTES_OF_GROUP + _NOTES_OF_RANK * world :]
-    return FirstSnapshot(cycle, state, base, buffers, momentum, round(float(shared[_SEED_INDEX])))
+
+    base, headers_and_buffers, momentum = (_decode_floats(data[array_slice]) for array_slice in array_slices)
+    state = unpack(bytes(data[_HEADER.size : state_end]))
+    header_floats = _GROUP_HEADER_FLOATS + _RANK_HEADER_FLOATS * world
+    buffers = headers_and_buffers[header_floats:]
+    seed = round(float(headers_and_buffers[_SEED_INDEX]))
+    return FirstReleaseSnapshot(cycle, state, base, buffers, momentum, seed)
 
 
-def read(group: Group) -> FirstSnapshot | None:
-    """Returns the newest one that this rank has on its worker."""
+def read(group: Group) -> FirstReleaseSnapshot | None:
+    """Returns the newest snapshot of release 0.1.0 that this rank has on its worker, or None if it has none."""
     try:
-        return decode(group.load_checkpoint()[1], group.world_size)
+        _, data = group.load_checkpoint()
+        return decode(data, group.world_size)
     except NotFound:
         return None
