@@ -1,4 +1,4 @@
-"""``DiLoCo``: a training that is told its model, optimizer, data and state."""
+"""``DiLoCo``: a training to which the script explicitly gives its model, optimizer, data and state."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 from types import TracebackType
-from typing import Any, Literal, cast
+from typing import Any, Literal, NamedTuple, cast
 
 import torch
 
@@ -27,34 +28,43 @@ from nexus.torch.fixed import loop as fixed_loop
 
 __all__ = ["Batches", "DiLoCo", "Epoch", "Frontend", "Refusal", "Run", "Share", "Stream", "find_length"]
 
-#: So many batches may pass without a call of ``step``.
+#: After so many batches without a call of ``step``, the run assumes that the script has forgotten that call.
 _BATCHES_WITHOUT_STEP_MAX = 4096
-_NO_STEP = (
+_MISSING_STEP_MESSAGE = (
     "the loop over run.batches does not call run.step(): call it after each step of the optimizer. To test the "
     "model, iterate over the loader itself"
 )
 
 
-#: Makes a loop from its run and its driver.
+#: A function that makes a loop from its run and its driver.
 MakeLoop = Callable[["DiLoCo", Any], Any]
 
 
 @dataclass(frozen=True)
 class Frontend:
-    """The objects whose state a run saves, and the loop that its driver calls back in each kind of job."""
+    """The parts of a run that depend on how the script uses it: its train state, and its loop for each kind of job.
 
-    holders: TrainState
+    The loop is the object that the run's driver calls back. The default loops are those for a framework.
+
+    Attributes:
+        train_state: The objects whose state the run saves.
+        alone: Makes the loop for a script that runs outside a job.
+        fixed: Makes the loop for a fixed job.
+        elastic: Makes the loop for an elastic job.
+    """
+
+    train_state: TrainState
     alone: MakeLoop = lambda _, driver: Loop(driver)
     fixed: MakeLoop = lambda _, driver: fixed_loop.FrameworkLoop(driver)
     elastic: MakeLoop = lambda _, driver: elastic_driver.ElasticLoop(driver)
 
 
-def _make_frontend(holders: TrainState, has_model: bool) -> Frontend:
-    """Returns the frontend of an explicit loop. A run without a model belongs to a framework."""
+def _make_frontend(train_state: TrainState, has_model: bool) -> Frontend:
+    """Returns the frontend for a script that loops over ``run.batches``, or, without a model, for a framework."""
     if not has_model:
-        return Frontend(holders)
+        return Frontend(train_state)
     return Frontend(
-        holders,
+        train_state,
         alone=lambda _, driver: EpochLoop(driver),
         fixed=lambda _, driver: fixed_loop.FixedEpochLoop(driver),
         elastic=lambda _, driver: elastic_loop.ElasticEpochLoop(driver),
@@ -62,10 +72,15 @@ def _make_frontend(holders: TrainState, has_model: bool) -> Frontend:
 
 
 class Batches:
-    """The batches of one rank. Each iteration is an epoch. ``len`` is what a scheduler must count in it."""
+    """The batches of one rank, as ``run.batches`` returns them.
+
+    Each iteration over this object is an epoch. ``len`` is the number of batches that a scheduler must count in it.
+    """
 
     def __init__(self, run: DiLoCo, data: Any, length: int | None):
-        self._run, self._data, self._length = run, data, length
+        self._run = run
+        self._data = data
+        self._length = length
 
     def __len__(self) -> int:
         if self._length is None:
@@ -73,7 +88,15 @@ class Batches:
         return self._length
 
     def __iter__(self) -> Iterator[Any]:
-        return self._run._give(self._data, self._length)
+        """Begins an epoch, and returns an iterator over the batches of this rank in it."""
+        return self._run._begin_batch_loop(self._data, self._length)
+
+
+class _CachedBatches(NamedTuple):
+    """The argument and the result of a call of ``run.batches``."""
+
+    data: Any
+    batches: Batches
 
 
 class DiLoCo(Run):
@@ -88,17 +111,20 @@ class DiLoCo(Run):
                     run.step()
 
     A restarted rank gets its state back at the ``with`` statement, and begins at the saved epoch and batch. After the
-    block, each rank has the common model. The class does not look into the script, and replaces no method of any object.
+    block, each rank has the common model. The class does not look into the script, and replaces no method of any
+    object.
 
-    model, optimizer: one, or lists of them that train together, as in a GAN. A framework that runs the loop itself
-        leaves them out, and calls ``attach``.
-    state: all else that the training changes, by name: objects with ``state_dict`` and ``load_state_dict``, tensors,
-        random generators, plain values, and dicts and lists of these. They are restored in place; read and set numbers
-        in ``run.state``, which is this dict. Objects must be in it before the ``with`` statement.
-    every, overlap, outer_lr, outer_momentum, codec, buffers: as for :func:`diloco`.
+    The constructor waits for the other ranks of a fixed job, gives the model the weights of rank 0, and gives the
+    random generators of the ranks different seeds. It raises :class:`nexus.Invalid` if the models of the ranks differ.
 
-    The constructor waits for the other ranks of a fixed job, gives the model the weights of rank 0, and gives the random
-    generators of the ranks different seeds. Raises :class:`nexus.Invalid` if the models of the ranks differ.
+    Args:
+        model: A model, or a list of models that train together, as in a GAN. A framework that runs the loop itself
+            leaves out the model and the optimizer, and calls ``attach``.
+        optimizer: An optimizer, or a list of optimizers.
+        state: Everything else that the training changes, by name: objects with ``state_dict`` and ``load_state_dict``,
+            tensors, random generators, plain values, and dicts and lists of these. They are restored in place. Read and
+            set numbers in ``run.state``, which is this dict. Objects must be in the dict before the ``with`` statement.
+        every, overlap, outer_lr, outer_momentum, codec, buffers: The same as for :func:`diloco`.
     """
 
     @refusing()
@@ -116,48 +142,59 @@ class DiLoCo(Run):
         buffers: Literal["mean", "local"] = "mean",
         _frontend: Frontend | None = None,
     ):
-        # _frontend is for diloco, which finds the state and the loop of a script by itself.
-        models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
+        models = as_list("model", model, "parameters")
+        optimizers = as_list("optimizer", optimizer, "step")
+        has_model = bool(models or optimizers)
         options = Options(every, overlap, outer_lr, outer_momentum, codec, buffers)
-        frontend = _frontend or _make_frontend(TrainState((), (), state), has_model=bool(models or optimizers))
+        # Only nexus.torch.diloco() passes a frontend, because it finds the state and the loop of a script by itself.
+        frontend = _frontend or _make_frontend(TrainState((), (), state), has_model)
         self._take(self._make_driver(options, frontend))
         self.is_elastic = self._driver.is_elastic
-        self._epochs = self._driver.loop if isinstance(self._driver.loop, EpochLoop) else None
-        self._last: tuple[Any, Batches] | None = None  # the data of the last call of ``batches``, and its result
-        self._epoch: int | None = None  # that ``epochs`` has given
-        self._epoch_count = 0  # its argument
-        self._passed = -1  # the last epoch in which the script has taken batches
-        self._open: Generator[Any, None, None] | None = None  # its batches
-        self._unstepped = 0  # batches since the last step
-        self._first: torch.Tensor | None = None  # a sample of the weights before the training
-        self._has_started = self._has_stepped = self._has_finished = self._is_in_step = False
-        if models or optimizers:
+
+        # The loop behind ``epochs`` and ``batches``. It is None if a framework or nexus.torch.diloco() runs the loop.
+        self._epoch_loop = self._driver.loop if isinstance(self._driver.loop, EpochLoop) else None
+        self._cached_batches: _CachedBatches | None = None
+        self._yielded_epoch: int | None = None  # The epoch that ``epochs`` has yielded, while the script loops over it.
+        self._epoch_count = 0  # The argument of ``epochs``.
+        self._last_epoch_with_batches = -1  # The last epoch in which the script has begun a loop over ``batches``.
+        self._batch_iterator: Generator[Any, None, None] | None = None  # The iterator of that loop.
+        self._batches_since_step = 0
+        self._initial_weights: torch.Tensor | None = None  # A sample of the weights before the training.
+        self._has_started = False
+        self._has_stepped = False
+        self._has_finished = False
+        self._is_in_step = False  # A framework has called ``begin_step``, and not yet ``step``.
+        if has_model:
             self._driver.attach(models, optimizers)
 
     def _make_driver(self, options: Options, frontend: Frontend) -> Driver:
+        """Returns the driver for where the script runs: outside a job, in an elastic job, or in a fixed job."""
         if not in_job():
-            return Driver(frontend.holders, partial(frontend.alone, self))
+            return Driver(frontend.train_state, partial(frontend.alone, self))
         group = join_once()
-        if group.min_ranks:
-            return elastic_driver.ElasticDriver(group, options, frontend.holders, partial(frontend.elastic, self))
-        return fixed_driver.FixedDriver(group, options, frontend.holders, partial(frontend.fixed, self))
+        if group.min_ranks:  # Only an elastic job has a minimum.
+            return elastic_driver.ElasticDriver(group, options, frontend.train_state, partial(frontend.elastic, self))
+        return fixed_driver.FixedDriver(group, options, frontend.train_state, partial(frontend.fixed, self))
 
     @property
     def group(self) -> Group:
         """The ranks of the job. Outside a job, the run lacks this attribute."""
         return cast(JobDriver, self._driver).group
 
-    @property
-    def _loop(self) -> EpochLoop:
-        if not self._epochs:
+    def _require_epoch_loop(self) -> EpochLoop:
+        """Returns the loop behind ``epochs`` and ``batches``. Refuses a run that was made without a model."""
+        if not self._epoch_loop:
             raise Refusal("run.epochs and run.batches need a run that has got its model: call DiLoCo(model, optimizer)")
-        return self._epochs
+        return self._epoch_loop
 
-    def _require_framework(self, call: str, needs_model: bool = True) -> None:
-        if self._epochs:
-            raise Refusal(f"run.{call} is for a framework that runs the loop itself, and makes DiLoCo without a model")
+    def _require_framework(self, method: str, needs_model: bool = True) -> None:
+        """Refuses a call of ``method`` unless a framework runs the loop and, if needed, has attached its model."""
+        if self._epoch_loop:
+            raise Refusal(
+                f"run.{method} is for a framework that runs the loop itself, and makes DiLoCo without a model"
+            )
         if needs_model and not self._driver.is_attached:
-            raise Refusal(f"run.{call} needs a model: call DiLoCo(model, optimizer), or run.attach in a framework")
+            raise Refusal(f"run.{method} needs a model: call DiLoCo(model, optimizer), or run.attach in a framework")
 
     # ---- the life cycle ----
 
@@ -166,144 +203,196 @@ class DiLoCo(Run):
         return self
 
     def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+        self, error_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if kind is None:
+        """Finishes the training, unless the block has raised an exception."""
+        if error_type is None:
             self.finish()
 
     @refusing()
     def start(self) -> None:
-        """Restores the state, if the training has begun before. The ``with`` statement calls it."""
+        """Begins the training, and restores its state if it has begun before. The ``with`` statement calls this.
+
+        Further calls do nothing.
+        """
         if self._has_started:
             return
-        if self._epochs:
+        if self._epoch_loop:
             self._driver.holders.named.complete()
         else:
             self._require_framework("start")
         self._has_started = True
-        if in_job() and not self.rank and (unsaved := self._driver.holders.find_unsaved()):
-            log.warning("a restarted rank would lose %s: %s", ", ".join(unsaved), REMEDY)
+        if in_job() and self.rank == 0:
+            unsaved = self._driver.holders.find_unsaved()
+            if unsaved:
+                log.warning("a restarted rank would lose %s: %s", ", ".join(unsaved), REMEDY)
         self._driver.note_start()
         self._driver.loop.start()
-        self._first = self._sample() if self._epochs and not self.attempt else None
+        if self._epoch_loop and self.attempt == 0:
+            # With this sample, ``finish`` can warn of a loop that has changed no weight.
+            self._initial_weights = self._sample_weights()
 
     def finish(self) -> None:
-        """Ends the training: gives all ranks the common model. The end of the ``with`` statement calls it."""
-        if self._driver.loop.is_guessed:  # such a script saves its model itself, also if the rank must stop
+        """Ends the training, and gives all ranks the common model. The end of the ``with`` statement calls this."""
+        if self._driver.loop.is_guessed:
+            # A script that uses nexus.torch.diloco() saves its model itself, even if the rank must stop.
             if self._driver.is_attached:
-                self._finish()
+                self._finish_training()
             return
         self.start()
         if not self._has_finished and not replica.has_to_stop():
-            self._finish()
+            self._finish_training()
 
-    def _finish(self) -> None:
-        self._close_batches()
-        if self._unstepped and not self.steps:
-            raise Refusal(_NO_STEP)
+    def _finish_training(self) -> None:
+        """Lets the driver end the training. Refuses a loop that never called ``step``, and warns if nothing trained."""
+        self._close_batch_iterator()
+        if self._batches_since_step > 0 and not self.steps:
+            raise Refusal(_MISSING_STEP_MESSAGE)
         self._has_finished = True
         self._driver.finish()
-        if self._first is not None and self.steps and not self.rank and torch.equal(self._first, self._sample()):
+        if self._initial_weights is None or not self.steps or self.rank != 0:
+            return
+        if torch.equal(self._initial_weights, self._sample_weights()):
             log.warning(
                 "no weight has changed in %d steps: does the loop call backward and optimizer.step?", self.steps
             )
 
-    def _sample(self) -> torch.Tensor:
-        return sample(one for model in self._driver.holders.models for one in model.parameters())
+    def _sample_weights(self) -> torch.Tensor:
+        """Returns a few values of the parameters of all models, which show whether the training has changed them."""
+        return sample(chain.from_iterable(model.parameters() for model in self._driver.holders.models))
 
     # ---- the loop ----
 
     def epochs(self, count: int) -> Iterator[int]:
-        """Yields the numbers below ``count`` of the epochs that have not ended. Each has one loop over ``batches``."""
+        """Yields the numbers of the epochs below ``count``, except those that have ended before this rank started.
+
+        Each epoch must have exactly one loop over ``batches``.
+        """
         self.start()
         self._epoch_count = count
-        self._driver.note_length(0, count)
-        self._loop.expect_epochs()
+        self._driver.note_length(0, count)  # Only the epochs are known, not the steps.
+        loop = self._require_epoch_loop()
+        loop.expect_epochs()
         try:
-            while not self._loop.is_over and (number := self._end_epoch()) < count:
-                self._epoch = number
+            while not loop.is_over:
+                number = self._advance_epoch()
+                if number >= count:
+                    break
+                self._yielded_epoch = number
                 yield number
-                if self._passed != number:
+                if self._last_epoch_with_batches != number:
                     raise Refusal(
                         f"epoch {number} has no loop over run.batches, so a restarted rank could not continue in it"
                     )
         finally:
-            self._epoch = None
+            self._yielded_epoch = None
 
-    def _end_epoch(self) -> int:
-        """Returns the next one."""
-        self._close_batches()
-        number = max(self._loop.epoch, self._passed + 1)
-        self._loop.end_epoch(number - 1)
-        return number
+    def _advance_epoch(self) -> int:
+        """Ends the epoch that the script has trained last, if any, and returns the number of the next epoch."""
+        self._close_batch_iterator()
+        loop = self._require_epoch_loop()
+        next_epoch = max(loop.epoch, self._last_epoch_with_batches + 1)
+        loop.end_epoch(next_epoch - 1)
+        return next_epoch
 
     @refusing()
     def batches(self, data: Iterable[Any] | int) -> Batches:
-        """Returns this rank's batches of a ``DataLoader``, which itself stays unchanged. After a loop over them, the
-        model is the common one; after ``break``, call ``merge`` for that.
+        """Returns this rank's batches of a ``DataLoader``. The loader itself stays unchanged.
 
-        data: or the number of batches of all ranks together, for a loop that draws them itself; it gets None for each.
+        After a loop over the batches, the rank has the common model. After ``break``, call ``merge`` to get it.
+
+        Args:
+            data: The loader. A loop that draws its batches itself passes the number of batches of all ranks together,
+                and gets None for each of its batches.
         """
-        if isinstance(data, bool) or not (data > 0 if isinstance(data, int) else hasattr(data, "__iter__")):
+        if isinstance(data, int):
+            is_valid = not isinstance(data, bool) and data > 0
+        else:
+            is_valid = hasattr(data, "__iter__")
+        if not is_valid:
             raise Refusal(f"run.batches: expected a DataLoader or a number of batches above 0, found {data!r:.60}")
-        if not self._last or self._last[0] is not data:
-            self._last = data, Batches(self, *self._loop.open(data))
-        return self._last[1]
+        if self._cached_batches is None or self._cached_batches.data is not data:
+            rank_data, length = self._require_epoch_loop().open(data)
+            self._cached_batches = _CachedBatches(data, Batches(self, rank_data, length))
+        return self._cached_batches.batches
 
-    def _give(self, data: Any, length: int | None) -> Iterator[Any]:
+    def _begin_batch_loop(self, data: Any, length: int | None) -> Iterator[Any]:
+        """Returns the iterator for the script's loop over ``run.batches``. Refuses a second such loop in an epoch.
+
+        In a script that does not use ``run.epochs``, each such loop begins a new epoch.
+        """
         self.start()
         if self._has_finished:
             raise Refusal("the run has finished: to test the model, iterate over the loader itself")
-        if self._epoch == self._passed:
+        if self._yielded_epoch == self._last_epoch_with_batches:
             raise Refusal(
-                f"epoch {self._epoch} has a second loop over run.batches, but a restarted rank can continue only "
-                "in one: join the data, or iterate over the loader itself to test the model"
+                f"epoch {self._yielded_epoch} has a second loop over run.batches, but a restarted rank can continue "
+                "only in one: join the data, or iterate over the loader itself to test the model"
             )
-        if self._loop.is_over:
+        loop = self._require_epoch_loop()
+        if loop.is_over:  # An earlier attempt of this rank has finished the training.
             return iter(())
-        self._passed = self._end_epoch() if self._epoch is None else self._epoch
-        self._driver.expect(0 if self._epoch is None else self._epoch_count * (length or 0))
-        self._open = self._count(self._loop.give(data, length))
-        return self._open
+        if self._yielded_epoch is None:
+            self._last_epoch_with_batches = self._advance_epoch()
+            total_batches = 0  # The length of the training is not known.
+        else:
+            self._last_epoch_with_batches = self._yielded_epoch
+            total_batches = self._epoch_count * (length or 0)
+        self._driver.expect(total_batches)
+        self._batch_iterator = self._yield_and_check(loop.give(data, length))
+        return self._batch_iterator
 
-    def _count(self, batches: Generator[Any, None, None]) -> Generator[Any, None, None]:
-        is_empty = self._has_stepped  # the first loop of a restarted rank may begin at the end of a stream
+    def _yield_and_check(self, batches: Generator[Any, None, None]) -> Generator[Any, None, None]:
+        """Yields the batches of an epoch. Refuses a loop that does not call ``step``, and an epoch without a batch."""
+        # The first loop of a restarted rank may begin at the end of a stream, so that loop may be empty.
+        may_be_empty = not self._has_stepped
+        is_empty = True
         try:
             with closing(batches):
                 for batch in batches:
-                    self._unstepped, is_empty = self._unstepped + 1, False
+                    self._batches_since_step += 1
+                    is_empty = False
                     yield batch
-                    if self._unstepped > _BATCHES_WITHOUT_STEP_MAX:
-                        raise Refusal(_NO_STEP)
-        except DifferentWeights as error:  # an exchange takes weights that change without a step for loaded ones
-            if self._has_stepped or not self._unstepped:
-                raise
-            raise Refusal(_NO_STEP) from error
-        if is_empty:
+                    if self._batches_since_step > _BATCHES_WITHOUT_STEP_MAX:
+                        raise Refusal(_MISSING_STEP_MESSAGE)
+        except DifferentWeights as error:
+            # If the weights change without a call of ``step``, an exchange assumes that the script has loaded them.
+            if not self._has_stepped and self._batches_since_step > 0:
+                raise Refusal(_MISSING_STEP_MESSAGE) from error
+            raise
+        if is_empty and not may_be_empty:
             raise Refusal(
-                f"the data has no batch for epoch {self._passed}: give run.batches a DataLoader, not an iterator"
+                f"the data has no batch for epoch {self._last_epoch_with_batches}: give run.batches a DataLoader, "
+                "not an iterator"
             )
 
-    def _close_batches(self) -> None:
-        batches, self._open = self._open, None
-        if batches:
-            batches.close()
+    def _close_batch_iterator(self) -> None:
+        """Closes the iterator of the last loop over ``run.batches``, which the script may have left with ``break``."""
+        iterator = self._batch_iterator
+        self._batch_iterator = None
+        if iterator:
+            iterator.close()
 
     def step(self) -> None:
-        """Says that the optimizers have made a step, or that a ``GradScaler`` has skipped one."""
-        if self._driver.loop.is_guessed:  # such a script may make steps outside its loop, and after the end
+        """Tells the run that the optimizers have made a step, or that a ``GradScaler`` has skipped a step."""
+        if self._driver.loop.is_guessed:
+            # A script that uses nexus.torch.diloco() may make steps outside its loop, and after the end.
             self._driver.loop.count_step()
             return
-        if not (self._open or self._is_in_step) or self._has_finished:
-            raise Refusal(
-                "call run.begin_step() before each step, and run.step() after it"
-                if not self._epochs
-                else "call run.step() inside a loop over run.batches(loader). A loop that draws its batches itself "
-                "runs over run.batches(count)"
-            )
+        is_step_expected = self._batch_iterator is not None or self._is_in_step
+        if not is_step_expected or self._has_finished:
+            if self._epoch_loop:
+                raise Refusal(
+                    "call run.step() inside a loop over run.batches(loader). A loop that draws its batches itself "
+                    "runs over run.batches(count)"
+                )
+            raise Refusal("call run.begin_step() before each step, and run.step() after it")
         if not self._has_stepped:
-            self._driver.holders.named.read()  # raises an error now, not at the first save
-        self._unstepped, self._has_stepped, self._is_in_step = 0, True, False
+            # State that cannot be saved raises its error here, and not only at the first save.
+            self._driver.holders.named.read()
+        self._batches_since_step = 0
+        self._has_stepped = True
+        self._is_in_step = False
         self._driver.step()
 
     # ---- for a framework that runs the loop itself ----
@@ -319,20 +408,31 @@ class DiLoCo(Run):
         others: dict[str, torch.nn.Module] | None = None,
         epochs: float = 0,
     ) -> dict[str, Any]:
-        """Does what the constructor does with a model. Call it again with an optimizer that is made later.
+        """Gives the run of a framework its model and optimizer, and does what the constructor does with a model.
 
-        total: the steps of the whole training, if they are known. They help to choose ``every``.
-        read_loop: returns a dict of plain values and tensors that say where the loop is, at a call of ``begin_step``.
-        others: modules that no optimizer trains, such as a reference model, by name. They are saved if they change.
-        epochs: of the whole training, if they decide about ``total``.
+        Call it again with an optimizer that is made later.
 
-        Returns nothing but to a restarted rank of a fixed job: that dict, and under "ended" whether ``finish`` was called.
-        In a job that resumes one of another size, "resized" says how many times its former batches a rank has in an epoch, and
-        "steps" at which step it continues. That follows from ``total``.
-        In any job that resumes another, "resumed" is true. There "ended" says whether nothing is left of ``total``, and
-        "reopened" that a finished training goes on.
+        Args:
+            total: The steps of the whole training, if they are known. They help to choose ``every``.
+            read_loop: Returns a dict of plain values and tensors that say where the loop is at a call of
+                ``begin_step``.
+            others: Modules that no optimizer trains, such as a reference model, by name. They are saved if they change.
+            epochs: The epochs of the whole training, if ``total`` follows from them.
+
+        Returns:
+            An empty dict, except on a restarted rank of a fixed job. That rank gets the saved dict of ``read_loop``,
+            with these further keys:
+
+            - "ended": whether ``finish`` was called. In a job that resumes another, whether nothing is left of
+              ``total``.
+            - "resumed": true in any job that resumes another.
+            - "reopened": in such a job, whether a finished training goes on.
+            - "resized": in a job that resumes a job of another size, how many times its former batches a rank has in an
+              epoch.
+            - "steps": in such a job, the step at which the rank continues. It follows from ``total``.
         """
-        models, optimizers = as_list("model", model, "parameters"), as_list("optimizer", optimizer, "step")
+        models = as_list("model", model, "parameters")
+        optimizers = as_list("optimizer", optimizer, "step")
         if not models and not optimizers:
             raise Refusal("run.attach: expected a model, found none")
         self._require_framework("attach", needs_model=False)
@@ -343,32 +443,46 @@ class DiLoCo(Run):
 
     @refusing()
     def divide(self, loader: Any, *, may_change: bool = False, together: int = 1) -> Share | None:
-        """Lets a loader of a fixed job give this rank's batches. Returns its new sampler, or None if it gives all batches.
-        Call ``begin(epoch)`` of that before each epoch; its attribute ``skipped`` leaves out the first batches once.
+        """Changes a loader of a fixed job so that it gives only this rank's batches.
 
-        may_change: later epochs may have other data, so a restarted rank need not find that of the first one.
-        together: so many consecutive batches of a process belong together, and go to one rank.
+        In an elastic job the ranks have no shares, and ``lease`` gives the batches. There this call only undoes a
+        division among the processes of a rank, so that the loader has the same length on all ranks.
 
-        In an elastic job the ranks have no shares, and ``lease`` gives the batches. There this call only undoes a division
-        among the processes of a rank, so that the loader has the same length on all ranks.
+        Args:
+            may_change: Whether later epochs may have other data. A restarted rank then need not find the data of the
+                first epoch.
+            together: So many consecutive batches of a process belong together, and go to the same rank.
+
+        Returns:
+            The loader's new sampler, or None if the loader gives all batches. Call the sampler's ``begin(epoch)``
+            before each epoch. Its attribute ``skipped`` leaves out that many first batches, once.
         """
         self._require_framework("divide", needs_model=not self.is_elastic)
         return self._driver.divide(loader, not may_change, together)
 
     @refusing()
     def deal(self, loader: Any, *, together: int = 1, always: bool = False) -> Stream | None:
-        """The same for a loader over a stream, unless the script has divided that. Call ``begin(epoch)`` of the result
-        before each epoch. Returns None for other data, and in an elastic job.
+        """Changes a loader over a stream so that it gives only this rank's batches, unless the script has divided it.
 
-        always: the script does not divide streams, so different ones on the ranks are a fault.
+        Args:
+            together: So many consecutive batches of a process belong together, and go to the same rank.
+            always: Whether the script never divides streams itself. Different streams on the ranks are then an error.
+
+        Returns:
+            The stream of this rank. Call its ``begin(epoch)`` before each epoch. The result is None for data that is no
+            stream, and in an elastic job.
         """
         self._require_framework("deal", needs_model=not self.is_elastic)
         return self._driver.deal(loader, together, always)
 
     def lease(self, loader: Any, epoch: int, *, per_step: int = 1, limit: int | None = None) -> Epoch:
-        """Enters an epoch of an elastic job. One that the group has finished gives a void step.
+        """Enters an epoch of an elastic job, and returns the object that gives this rank the batches of its steps.
 
-        per_step: the batches of a step. limit: of the batches of all ranks in the epoch; a stream needs it.
+        An epoch that the group has already finished gives one void step, which does not train.
+
+        Args:
+            per_step: The batches in a step.
+            limit: The most batches that all ranks together train in the epoch. A stream needs this limit.
         """
         self._require_framework("lease")
         if not isinstance(self._driver, elastic_driver.ElasticDriver):
@@ -377,8 +491,11 @@ class DiLoCo(Run):
         return self._driver.lease(loader, epoch, per_step, limit)
 
     def begin_step(self) -> None:
-        """Precedes the forward passes of a step, and follows all that belongs to the last one, such as a test. The state
-        is saved here, and restored here. ``step`` follows the step's optimizers and schedulers."""
+        """Tells the run that a framework begins a step. The run saves its state here, and restores it here.
+
+        Call it before the forward passes of the step, and after all that belongs to the last step, such as an
+        evaluation. Call ``step`` after the step's optimizers and schedulers.
+        """
         self._require_framework("begin_step")
         if not self._has_started:
             self.start()
@@ -387,5 +504,10 @@ class DiLoCo(Run):
 
     @property
     def epoch(self) -> int:
-        """After ``start``: the first epoch that has not ended. A framework in a fixed job knows that itself."""
-        return (self._epochs or self._driver).epoch
+        """The first epoch that has not ended. It is valid after ``start``.
+
+        A framework in a fixed job does not need it, because it knows its epoch itself.
+        """
+        if self._epoch_loop:
+            return self._epoch_loop.epoch
+        return self._driver.epoch
