@@ -1,4 +1,4 @@
-"""How the ranks divide the data, and compare it."""
+"""How the ranks compare their data, and divide it."""
 
 from nexus.torch.core.data.checksums import checksum, describe, identify
 from nexus.torch.core.data.division import GIVE_ALL, DividedData, make_whole, resize_data

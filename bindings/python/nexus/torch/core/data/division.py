@@ -1,6 +1,7 @@
-"""Divides the data of a training: the batches of a sampler, or those of a stream.
+"""Divides the data of a training among the ranks: the batches of a sampler, or those of a stream.
 
-The ranks of a fixed or a synchronous job get shares. In an elastic job any rank may get any batch, so each needs all data.
+The ranks of a fixed or a synchronous job get shares. In an elastic job any rank may get any batch, so each rank needs
+all data.
 """
 
 from __future__ import annotations
@@ -20,55 +21,79 @@ from nexus.torch.core.model import mark_gradients
 from nexus.torch.core.rank import HAS_PROCESSES, Refusal, gather_durable, log, replica
 from nexus.torch.core.state import SavedData
 
-_WATCHED_MAX = 64  # batches
+#: Nexus watches at most so many batches of a stream, to see whether the loop divides them itself.
+_WATCHED_BATCHES_MAX = 64
+#: The distance between the seeds of a stream in two processes of a rank, if the script has seeded them differently.
+_PROCESS_SEED_STRIDE = 1 << 24
 GIVE_ALL = "give each rank all the data, because Nexus divides it; or remove gang.elastic"
 
 
-def _join(sampler: Any) -> Any:
-    """Returns a sampler for all processes together. The script's own objects stay as they are."""
+def _make_undivided_sampler(sampler: Any) -> Any:
+    """Returns a sampler that gives the data of all processes of this rank together, in the same order in each process.
+
+    The result is a changed copy, so the script's objects stay as they are. It is the argument if nothing must change.
+    """
     if isinstance(sampler, DistributedSampler) and sampler.num_replicas == replica.size:
         size = len(sampler.dataset)  # type: ignore[arg-type]
         return loaders.copy_as(
             sampler, type(sampler), num_replicas=1, rank=0, num_samples=size, total_size=size, is_whole=True
         )
     if is_class(type(sampler), "accelerate.BatchSamplerShard") and not sampler.split_batches:
-        return _join(sampler.batch_sampler)
-    if (
-        type(sampler) is RandomSampler and sampler.generator is None
-    ):  # Accelerate gives it one if there are several processes
-        return loaders.copy_as(sampler, RandomSampler, generator=torch.Generator().manual_seed(torch.initial_seed()))
+        return _make_undivided_sampler(sampler.batch_sampler)
+    if type(sampler) is RandomSampler and sampler.generator is None:
+        # Accelerate gives this sampler a generator if there are several processes.
+        generator = torch.Generator().manual_seed(torch.initial_seed())
+        return loaders.copy_as(sampler, RandomSampler, generator=generator)
     for name in ("batch_sampler", "sampler"):
         inner = getattr(sampler, "__dict__", {}).get(name)
-        if inner is not None and (whole := _join(inner)) is not inner:
-            return loaders.copy_as(sampler, type(sampler), **{name: whole})
+        if inner is None:
+            continue
+        undivided = _make_undivided_sampler(inner)
+        if undivided is not inner:
+            return loaders.copy_as(sampler, type(sampler), **{name: undivided})
     return sampler
 
 
 def make_whole(loader: Any) -> bool:
-    """Lets a loader give the data of all processes, if a known sampler divides it. Returns whether all processes then have
-    the same data, so that a batch is the same whatever the size of a replica.
+    """Lets a loader give the data of all processes of this rank, if a known sampler divides the data among them.
 
-    Otherwise the script has divided it in another way, and the loader stays as it is."""
+    Returns:
+        Whether all processes then have the same data, so that a batch is the same whatever the size of a replica. If
+        not, the script has divided the data in another way, and the loader stays as it is.
+    """
     if not HAS_PROCESSES or not loaders.can_divide(loader):
         return replica.size == 1
     base = loaders.base_loader(loader)
-    fields, name = vars(base), loaders.sampler_name(base)  # torch forbids an assignment
-    divided, fields[name] = fields[name], _join(fields[name])
-    is_split = any(getattr(sampler, "split_batches", False) for sampler in loaders.samplers(base))
-    if len(set(replica.gather("the loader", (len(base), describe(base, replica.size).number)))) == 1 and not is_split:
+    attributes = vars(base)  # A DataLoader forbids an assignment to its sampler.
+    name = loaders.sampler_name(base)
+    original_sampler = attributes[name]
+    attributes[name] = _make_undivided_sampler(original_sampler)
+
+    splits_batches = any(getattr(sampler, "split_batches", False) for sampler in loaders.samplers(base))
+    length_and_checksum = (len(base), describe(base, replica.size).number)
+    processes_agree = len(set(replica.gather("the loader", length_and_checksum))) == 1
+    if processes_agree and not splits_batches:
         return True
-    fields[name] = divided
+    attributes[name] = original_sampler
     return False
 
 
 def borrow(data: Any) -> Any:
-    """Returns an equivalent that can be divided, while the data of the script stays unchanged."""
+    """Returns an equivalent loader that Nexus may divide, so that the script's own object stays unchanged.
+
+    Data that Nexus cannot divide is not copied.
+    """
     data = loaders.as_loader(data)
-    return loaders.copy_loader(data) if loaders.can_divide(data) or streams.can_deal(data) else data
+    if loaders.can_divide(data) or streams.can_deal(data):
+        return loaders.copy_loader(data)
+    return data
 
 
 def require_whole(loader: Any, rank: int, world: int) -> None:
-    """Lets the loader of an elastic job give the data of all processes. Raises :class:`Refusal` if it gives only a part."""
+    """Lets the loader of an elastic job give all data, because any process of any rank may get any batch.
+
+    Raises :class:`Refusal` if the loader still gives only the part of one process or one rank.
+    """
     if not make_whole(loader) and loaders.can_divide(loader):
         raise Refusal(
             f"the processes of rank {rank} have different data, and with gang.elastic any process must be able "
@@ -83,160 +108,244 @@ def require_whole(loader: Any, rank: int, world: int) -> None:
 
 
 def resize_data(saved: SavedData) -> SavedData | None:
-    """Returns what holds for another number of ranks. If the script divides its data, the ranks compare it again."""
-    return None if saved.division and saved.division[1] or not saved.fingerprints else saved
+    """Returns the saved division of the data if it also holds for another number of ranks.
+
+    Returns None if the ranks must compare their data again: the script divides the data, or it has no fingerprints.
+    """
+    if saved.division:
+        _, is_divided_by_script, _ = saved.division
+        if is_divided_by_script:
+            return None
+    return saved if saved.fingerprints else None
 
 
 class DividedData:
-    """The shares of a rank.
+    """The division of the data among the ranks of a fixed or a synchronous job, as one rank knows it.
 
-    seed: of the order. saved: a result of ``save``; None if the ranks have not compared their data yet.
-    by_batch: False for a stored training of release 0.3.0 or an earlier one.
+    It compares the data of the ranks once, and then lets each loader give the batches of this rank.
+
+    Args:
+        seed: The seed of the order of the data.
+        saved: A result of ``save``, or None if the ranks have not compared their data yet.
+        by_batch: False for a stored training of release 0.3.0 or earlier, which deals out single samples.
+
+    Attributes:
+        deals_stream: Whether Nexus deals out the batches of a stream. None until the ranks have compared a stream.
     """
 
     def __init__(self, group: Group, seed: int, saved: SavedData | None = None, by_batch: bool = True):
-        self._group, self.seed, self._by_batch = group, seed, by_batch
-        self._division = saved and Division(
-            *saved.division or (seed, False, 0), saved.fingerprints or (), saved.by_batch
-        )
-        self._is_checked, self._has_divided = (
-            not saved,
-            False,
-        )  # the first loader is the one that the ranks have compared
-        self.deals = saved.deals if saved else None  # None: the ranks have not compared a stream yet
-        self._watched: streams.Stream | None = None
-        self._trained = list(saved and saved.trained or ())  # for each of its first batches
-        self._gradients: list[tuple[int, int]] = []  # after the last of them
+        self._group = group
+        self.seed = seed
+        self._by_batch = by_batch
+        self._division: Division | None = None
+        if saved:
+            order_seed, is_divided_by_script, batches_max = saved.division or (seed, False, 0)
+            fingerprints = saved.fingerprints or ()
+            self._division = Division(order_seed, is_divided_by_script, batches_max, fingerprints, saved.by_batch)
+        # A restarted rank must check once that it has the data on which the ranks have agreed.
+        self._is_checked = not saved
+        # Only the first loader is the loader that the ranks have compared.
+        self._has_divided = False
+        self.deals = saved.deals if saved else None
+
+        self._watched_stream: streams.Stream | None = None
+        # For each of the first batches of that stream, whether the loop has trained on it.
+        self._was_trained: list[bool] = list(saved.trained or ()) if saved else []
+        # The versions of the gradients after the last of these batches.
+        self._gradient_versions: list[tuple[int, int]] = []
 
     def save(self) -> SavedData:
-        one = self._division or Division(self.seed, by_batch=self._by_batch)
+        """Returns what a restarted rank needs to divide the data in the same way."""
+        division = self._division or Division(self.seed, by_batch=self._by_batch)
         return SavedData(
-            (one.seed, one.own, one.batches), one.fingerprints, one.by_batch, self.deals, self._trained or None
+            (division.seed, division.own, division.batches),
+            division.fingerprints,
+            division.by_batch,
+            self.deals,
+            self._was_trained or None,
         )
 
     @property
     def is_agreed(self) -> bool:
+        """Whether the ranks have agreed on how to divide their data, in this attempt or in an earlier attempt."""
         return bool(self._division)
 
     @property
     def is_known(self) -> bool:
-        """Whether Nexus has seen that the ranks get different batches."""
-        return bool(self.deals or self._division and self._division.fingerprints)
+        """Whether Nexus knows that the ranks get different batches: it deals out a stream, or has compared loaders."""
+        if self.deals:
+            return True
+        return bool(self._division and self._division.fingerprints)
 
     def agree(self, loader: Any, is_first: bool = True, together: int = 1) -> Division:
-        """Compares the first loader with those of the other ranks, or with the one that a restarted rank had.
+        """Returns how the ranks divide the data.
 
-        is_first: False if a restarted rank may begin with a later loader.
+        The first call compares the loader with the loaders of the other ranks. In a restarted rank it compares the
+        loader with the data that the rank had before.
+
+        Args:
+            is_first: False if a restarted rank may begin with a later loader than the loader that was compared.
+            together: So many consecutive batches of a process go to the same rank.
         """
         if self._division and not self._is_checked:
             share.check_again(loader, self._group.rank, self._group.world_size, self._division, is_first)
-        self._division = self._division or replica.lead(
-            "the data", lambda: share.agree(self._group, loader, self.seed, together)
-        )
+        if not self._division:
+            self._division = replica.lead("the data", lambda: share.agree(self._group, loader, self.seed, together))
         self._is_checked = True
         return self._division
 
     def divide(
         self, loader: Any, is_first: bool = True, together: int = 1, has_processes: bool = True, is_seeded: bool = False
     ) -> Share | None:
-        """Lets a loader give this rank's share.
+        """Lets a loader give only this rank's batches. Returns its new sampler, or None if it cannot be divided.
 
-        has_processes: the ranks of this kind of training may have several. is_seeded: also with one rank, the order does not
-        follow the generators of the script: a framework draws it before they are restored.
+        Args:
+            is_first: False if a restarted rank may begin with a later loader than the loader that was compared.
+            together: So many consecutive batches of a process go to the same rank.
+            has_processes: Whether a rank may have several processes in this kind of training.
+            is_seeded: Whether the order follows from a seed even if the job has one rank, and not from the script's
+                generators. A framework draws the order before these generators are restored.
         """
         processes = replica.size if has_processes and make_whole(loader) else 1
-        first = self.agree(loader, is_first, together)
-        division, self._has_divided = (
-            Division(first.seed, first.own, by_batch=first.by_batch) if self._has_divided else first,
-            True,
-        )
-        own = share.divide(loader, self._group.rank, self._group.world_size, division, processes, together)
-        if own and is_seeded:
-            own.seeded = True
-        return own
+        division = self.agree(loader, is_first, together)
+        if self._has_divided:
+            # The fingerprints and the limit of batches only hold for the first loader.
+            division = Division(division.seed, division.own, by_batch=division.by_batch)
+        self._has_divided = True
+        rank_share = share.divide(loader, self._group.rank, self._group.world_size, division, processes, together)
+        if rank_share and is_seeded:
+            rank_share.seeded = True
+        return rank_share
 
     def deal(self, loader: Any, together: int = 1, always: bool = False) -> streams.Stream | None:
-        """Lets a loader over a stream give this rank's batches. always: also if the ranks read different ones."""
+        """Lets a loader over a stream give only this rank's batches, unless the ranks turn out to have other streams.
 
-        def decide(identify: Callable[[], int]) -> bool:
+        Returns None if the job has one rank, the loader has no stream, or the script divides the stream itself.
+
+        Args:
+            together: So many consecutive batches of a process go to the same rank.
+            always: Whether to deal out the batches even if the ranks read different streams.
+        """
+
+        def decide(checksum_first_samples: Callable[[], int]) -> bool:
+            """Returns whether Nexus deals out the stream. The ranks compare their streams only once in a training."""
             if self.deals is None:
-                self.deals = not self._by_batch or replica.lead(
-                    "the stream", lambda: self._compare(loader, identify(), always)
-                )
-            elif (
-                not self.deals and not self._trained
-            ):  # as the first attempt: that has begun the stream with other generators
-                replica.lead("the stream", identify)
+                if self._by_batch:
+                    self.deals = replica.lead(
+                        "the stream", lambda: self._compare_streams(loader, checksum_first_samples(), always)
+                    )
+                else:
+                    self.deals = True
+            elif not self.deals and not self._was_trained:
+                # The first attempt has begun the stream with other generators, to compare it. This one does the same.
+                replica.lead("the stream", checksum_first_samples)
             return self.deals
 
-        rank, world = self._group.rank, self._group.world_size
-        if (
-            world == 1
-            or not streams.can_deal(loader)
-            or (share.find_divider(loader, rank, world) if self._by_batch else not always)
-        ):
+        rank = self._group.rank
+        world = self._group.world_size
+        if world == 1 or not streams.can_deal(loader):
             return None
+        if self._by_batch:
+            if share.find_divider(loader, rank, world):
+                return None
+        elif not always:
+            # A stored training of release 0.3.0 or earlier deals out a stream only on request.
+            return None
+
+        seed = self.seed
         # Processes to which the script has given different seeds read different orders, as under torchrun.
-        seed = self.seed + (replica.process << 24) * (
-            replica.lead("the seed", torch.initial_seed) != torch.initial_seed()
-        )
+        if replica.lead("the seed", torch.initial_seed) != torch.initial_seed():
+            seed += replica.process * _PROCESS_SEED_STRIDE
         return streams.deal(loader, rank, world, seed, together if self._by_batch else None, decide)
 
     def watch(self, stream: streams.Stream | None) -> None:
-        """A loop of the script reads this stream, and may take every n-th batch itself."""
-        self._watched = self._watched or stream
+        """Watches the first stream that a loop of the script reads, because the loop may take every n-th batch itself.
+
+        Then the data would be divided twice. ``record_batch`` finds that out.
+        """
+        if not self._watched_stream:
+            self._watched_stream = stream
 
     @property
     def is_watching(self) -> bool:
-        return bool(self._watched and self.deals) and len(self._trained) < min(2 * self._group.world_size, _WATCHED_MAX)
+        """Whether ``record_batch`` needs more batches to see if the loop divides a dealt stream a second time."""
+        if not (self._watched_stream and self.deals):
+            return False
+        return len(self._was_trained) < min(2 * self._group.world_size, _WATCHED_BATCHES_MAX)
 
     def note_batch(self, has_stepped: bool, optimizers: list[Any], can_gather: bool = True) -> None:
-        """Gives all ranks the whole stream again if each has trained other ones of its first batches.
+        """Records whether the loop has trained on a batch of the watched stream, or has skipped the batch.
 
-        can_gather: otherwise other ranks may wait in a step. Then a rank judges by its own part of the batches."""
-        assert self._watched
-        before, self._gradients = self._gradients, mark_gradients(optimizers)
-        self._trained.append(has_stepped or self._gradients != before)
+        After the last watched batch, Nexus stops dealing out the stream if the loop divides the batches itself.
+
+        Args:
+            has_stepped: Whether an optimizer has stepped in this batch. A changed gradient counts as training too.
+            can_gather: False if the ranks cannot compare their records, because other ranks may wait in a step.
+        """
+        assert self._watched_stream
+        versions_before = self._gradient_versions
+        self._gradient_versions = mark_gradients(optimizers)
+        self._was_trained.append(has_stepped or self._gradient_versions != versions_before)
         if self.is_watching:
             return
-        if can_gather:
-            rows = replica.lead(
-                "the trained batches", lambda: gather_durable(self._group, "trained batches", self._trained)
-            )
-            is_sliced = sum(map(any, rows)) > 1 and max(map(sum, zip(*rows))) == 1
-        else:
-            is_sliced = sum(self._trained) * self._group.world_size == len(self._trained)
-        if is_sliced:
+        if self._loop_divides_batches(can_gather):
             self.deals = False
-            self._watched.give_whole()
-            if not self._group.rank:
+            self._watched_stream.give_whole()
+            if self._group.rank == 0:
                 log.warning(
                     "the loop divides the batches of the stream itself, so Nexus no longer does. Its first %d batches "
                     "were divided twice. Remove that code, or divide the data inside the dataset",
-                    len(self._trained),
+                    len(self._was_trained),
                 )
 
-    def _compare(self, loader: Any, head: int, always: bool) -> bool:
-        """Returns whether Nexus deals out the batches of a stream. head: a checksum of its first samples, or 0."""
-        world, heads = self._group.world_size, {row[0] for row in gather_durable(self._group, "streams", [head])}
-        deals = always or len(heads) == 1 and head != 0
-        if self._group.rank:
+    def _loop_divides_batches(self, can_gather: bool) -> bool:
+        """Returns whether the script's loop divides a stream itself: each rank has trained on other watched batches.
+
+        Args:
+            can_gather: If False, this rank judges only by the fraction of the batches on which it has trained.
+        """
+        if not can_gather:
+            trained_batches = sum(1 for was_trained in self._was_trained if was_trained)
+            return trained_batches * self._group.world_size == len(self._was_trained)
+        # A row for each rank, with 1 for each batch on which the rank has trained.
+        rows = replica.lead(
+            "the trained batches", lambda: gather_durable(self._group, "trained batches", self._was_trained)
+        )
+        training_ranks = sum(1 for row in rows if any(row))
+        ranks_per_batch = [sum(column) for column in zip(*rows)]
+        return training_ranks > 1 and max(ranks_per_batch) == 1
+
+    def _compare_streams(self, loader: Any, checksum: int, always: bool) -> bool:
+        """Returns whether Nexus deals out a stream, which it does if all ranks read the same first samples.
+
+        Rank 0 tells the user the result.
+
+        Args:
+            checksum: A checksum of this rank's first samples, or 0 if they cannot identify the stream.
+            always: Whether to deal out the batches even if the ranks read different streams.
+        """
+        world = self._group.world_size
+        checksums = {row[0] for row in gather_durable(self._group, "streams", [checksum])}
+        is_same_stream = len(checksums) == 1 and checksum != 0
+        deals = always or is_same_stream
+        if self._group.rank != 0:
             return deals
+
         if deals:
             log.info(
                 "%d ranks share the stream of data: each reads all of it, and takes its part of the batches", world
             )
-        if deals and len(heads) > 1:
-            log.warning(
-                "the ranks read the stream in different orders, so an epoch repeats some samples and misses others: "
-                "shuffle it with a seed, or with the generators of torch, numpy or random"
-            )
-        elif not deals:
+            if len(checksums) > 1:
+                log.warning(
+                    "the ranks read the stream in different orders, so an epoch repeats some samples and misses "
+                    "others: shuffle it with a seed, or with the generators of torch, numpy or random"
+                )
+        elif 0 in checksums:
+            log.warning("%s", share.explain_stream(loader, world))
+        else:
             log.warning(
                 "%s",
-                share.explain_stream(loader, world)
-                if 0 in heads
-                else "the ranks read different streams, so Nexus does not divide them: the script must give each rank its "
+                "the ranks read different streams, so Nexus does not divide them: the script must give each rank its "
                 "own part, and the same number of batches. If the stream only shuffles itself, give that a seed",
             )
         return deals

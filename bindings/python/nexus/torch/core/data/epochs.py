@@ -14,89 +14,152 @@ from nexus.torch.core.state import generators
 
 @dataclass
 class Position:
-    """A position in the data. Snapshots contain its fields in this order."""
+    """The position of a training loop in its data. Snapshots contain the fields in this order."""
 
-    number: int = -1  # of the pass
-    given: int = 0  # batches that the loop has got in this pass
-    ended: bool = False  # the loop has left the pass
-    start: dict[str, Any] = field(default_factory=generators.get)  # the generators, as the pass began
-    unused: int = 0  # earlier passes that did not train. The ranks may differ in them.
-    trains: bool = True  # this pass does
-    pending: int = 0  # batches since the last step: their gradients are accumulated
-    period: int = 1  # the most batches that a step has needed
+    #: The number of the epoch; -1 before the first epoch.
+    number: int = -1
+    #: The number of batches that the loop has received in this epoch.
+    given: int = 0
+    #: Whether the loop has left the epoch.
+    ended: bool = False
+    #: The state of the random number generators at the beginning of the epoch.
+    start: dict[str, Any] = field(default_factory=generators.get)
+    #: The number of earlier epochs that did not train. The ranks may differ in these epochs.
+    unused: int = 0
+    #: Whether this epoch trains.
+    trains: bool = True
+    #: The number of batches since the last step of the optimizer. Their gradients are accumulated.
+    pending: int = 0
+    #: The most batches that a step has needed.
+    period: int = 1
 
     def resize(self, ratio: float) -> Position:
-        """Returns the same place in the data for ranks that have so many times the batches. It follows a step."""
-        return replace(self, given=int((self.given - self.pending) * ratio) // self.period * self.period, pending=0)
+        """Returns the same place in the data for a job of another size, rounded down to the end of a step.
+
+        Args:
+            ratio: The batches of a rank in an epoch of the new job, divided by those in the old job.
+        """
+        stepped_batches = self.given - self.pending
+        steps = int(stepped_batches * ratio) // self.period
+        return replace(self, given=steps * self.period, pending=0)
 
     def encode(self) -> list[Any]:
-        return [getattr(self, one.name) for one in fields(self)]
+        """Returns the values of the fields as a list, which is how a snapshot stores the position."""
+        return [getattr(self, definition.name) for definition in fields(self)]
 
 
 class EpochListener(Protocol):
-    """What a loop with the two lines tells a training about its passes over a loader."""
+    """A training that is told how a script's own loop moves through the epochs and batches of its loader."""
 
     @property
-    def returning(self) -> bool: ...
+    def returning(self) -> bool:
+        """Whether this is a restarted rank whose script has not reached the saved position yet."""
 
-    def begin_pass(self) -> None: ...
+    def begin_pass(self) -> None:
+        """Tells the training that the loop begins to iterate over the loader."""
 
-    def restore_model(self) -> None: ...
+    def restore_model(self) -> None:
+        """Gives the model its saved weights, while a restarted rank repeats an epoch that it had finished before."""
 
-    def restore(self) -> None: ...
+    def restore(self) -> None:
+        """Restores the saved state when a restarted script has reached its position. Otherwise does nothing."""
 
-    def after_batch(self) -> None: ...
+    def after_batch(self) -> None:
+        """Tells the training that the loop has finished a batch, and asks for the next batch."""
 
-    def merge(self) -> None: ...
+    def merge(self) -> None:
+        """Tells the training that the loop is between two epochs, where DiLoCo merges the models of the ranks."""
 
-    def leave_pass(self) -> None: ...
+    def leave_pass(self) -> None:
+        """Tells the training that the loop has left an epoch without exhausting the iterator, as with ``break``."""
 
 
 class EpochIterator:
-    """Gives a loop its batches, and counts them.
+    """The source of a loop's batches, which counts epochs and batches, and can continue from a saved position.
 
-    share, stream: one of them if Nexus divides the data. steps: since the loop got its last batch.
+    Attributes:
+        share: The sampler of this rank, if Nexus divides the batches of a sampler.
+        stream: The stream, if Nexus deals out the batches of a stream.
+        position: Where the loop is in its data.
+        steps: The number of optimizer steps since the loop received its last batch.
     """
 
     def __init__(self, share: Share | None = None, stream: Stream | None = None):
-        self.share, self.stream, self.position, self.steps = share, stream, Position(), 0
+        self.share = share
+        self.stream = stream
+        self.position = Position()
+        self.steps = 0
 
     @property
     def until_end(self) -> int:
-        """The batches until this pass ends, or after its last batch until the next one ends. 0: not known."""
+        """The number of batches until an epoch ends, or 0 if the length of an epoch is unknown.
+
+        After the last batch of an epoch, this is the length of the next epoch.
+        """
         length = len(self.share) if self.share else 0
-        return max(length - self.position.given, 0) or length
+        remaining = length - self.position.given
+        return remaining if remaining > 0 else length
 
     def begin(self, trains: bool) -> None:
-        """Moves to the next pass."""
-        last = self.position
+        """Moves the position to the beginning of the next epoch. The counts of gradient accumulation carry over.
+
+        Args:
+            trains: Whether the new epoch is already known to train.
+        """
+        previous = self.position
+        untrained_epochs = previous.unused if previous.trains else previous.unused + 1
         self.position = Position(
-            last.number + 1,
-            unused=last.unused + (not last.trains),
+            previous.number + 1,
+            unused=untrained_epochs,
             trains=trains,
-            pending=last.pending,
-            period=last.period,
+            pending=previous.pending,
+            period=previous.period,
         )
 
     def open(self, start: Callable[[], Iterator[Any]], target: Position | None) -> tuple[Iterator[Any], list[Any]]:
-        """Returns the batches of this pass that follow the target. If it must load the others, also the last of them."""
-        given = 0
-        if target:
-            generators.set(target.start)  # a loader without a sampler gives the same batches again
-            self.position, given = replace(target, ended=False), target.given
-        if self.stream:
-            self.stream.begin(self.position.number - self.position.unused)
-        if not self.share:
-            batches = self._follow(start(), start) if self.stream and self.stream.is_dealt else start()
-            return batches, list(islice(batches, given - 1, given)) if given else []
-        self.share.begin(self.position.number - self.position.unused)
-        self.share.skipped = given
-        batches = start()
-        self.share.draw()  # now, as without Nexus, not after a restore has set the generators
-        return batches, []
+        """Opens the loader for the current epoch, or for the rest of the epoch in which a restarted rank was.
 
-    def _follow(self, batches: Iterator[Any], start: Callable[[], Iterator[Any]]) -> Iterator[Any]:
-        """Continues with the whole stream as soon as it is no longer dealt out."""
+        Args:
+            start: Returns a new iterator of the loader.
+            target: The saved position at which a restarted rank continues, or None.
+
+        Returns:
+            The remaining batches, and a list with the last skipped batch. That list is empty unless the skipped batches
+            had to be loaded, which is the case without a share.
+        """
+        batches_to_skip = 0
+        if target:
+            # With the same generators, a loader without a sampler gives the same batches again.
+            generators.set(target.start)
+            self.position = replace(target, ended=False)
+            batches_to_skip = target.given
+        # The ranks may differ in the epochs that did not train, so these must not change the order of the data.
+        order_epoch = self.position.number - self.position.unused
+        if self.stream:
+            self.stream.begin(order_epoch)
+
+        if self.share:
+            self.share.begin(order_epoch)
+            self.share.skipped = batches_to_skip
+            batches = start()
+            # Draw the order at the same moment as without Nexus, and not after a restore has set the generators.
+            self.share.draw()
+            return batches, []
+
+        if self.stream and self.stream.is_dealt:
+            batches = self._iterate_dealt_stream(start(), start)
+        else:
+            batches = start()
+        if not batches_to_skip:
+            return batches, []
+        last_skipped = list(islice(batches, batches_to_skip - 1, batches_to_skip))
+        return batches, last_skipped
+
+    def _iterate_dealt_stream(self, batches: Iterator[Any], start: Callable[[], Iterator[Any]]) -> Iterator[Any]:
+        """Yields this rank's batches of a stream. If Nexus stops dealing meanwhile, continues with the whole stream.
+
+        For that, it opens the loader again with ``start``, and skips as many batches as the loop has received.
+        """
         for given, batch in enumerate(batches, 1):
             yield batch
             if self.stream and not self.stream.is_dealt:
@@ -104,11 +167,15 @@ class EpochIterator:
                 return
 
     def begin_batch(self, position: Position) -> None:
+        """Counts a batch that the loop receives, and begins to count the optimizer steps with that batch."""
         position.given += 1
         self.steps = 0
 
     def end_batch(self, position: Position) -> None:
+        """Records that the loop has trained on a batch, and over how many batches it accumulates gradients."""
         position.trains = True
         if self.steps:
             position.period = max(position.period, position.pending + 1)
-        position.pending = 0 if self.steps else position.pending + 1
+            position.pending = 0
+        else:
+            position.pending += 1

@@ -1,7 +1,7 @@
 """Reduces data to one number, which rounding changes only a little.
 
 A hash of rounded values cannot do that: among many values, some always lie at the border between two roundings. So
-floating-point values enter by their size and by a random projection, and integers and texts by a checksum.
+floating-point values enter by their magnitude and by a random projection, and integers and texts by a checksum.
 """
 
 from __future__ import annotations
@@ -16,92 +16,161 @@ from typing import Any, NamedTuple
 
 import torch
 
-VALUES_MAX = 1 << 22  # of a tensor that count
-#: The relative difference that does not count. Images and the like may differ more, because decoders do.
-_TOLERANCE, _WIDE_FACTOR, _WIDE_VALUES = 0.03, 4, 1024
-_SIZE_MIN = 1e-3  # smaller values may be what rounding has left of a zero
-_UNITS = 1024  # of a number, in the tolerance
-_WEIGHTS = 4093
+#: Only so many values of a tensor count.
+VALUES_MAX = 1 << 22
+#: The relative difference that does not count.
+_TOLERANCE = 0.03
+#: A sample with so many values is "wide", as an image is. Decoders differ, so its tolerance is larger by the factor.
+_WIDE_VALUES = 1024
+_WIDE_FACTOR = 4
+#: Smaller values may be what rounding has left of a zero.
+_MAGNITUDE_MIN = 1e-3
+#: Larger values are clamped, so that their squares do not overflow.
+_MAGNITUDE_MAX = 1e100
+#: A difference of one tolerance changes ``Measure.number`` by so much.
+_UNITS_PER_TOLERANCE = 1024
+#: The number of random weights in a projection.
+_WEIGHT_COUNT = 4093
 
 
 class Measure(NamedTuple):
+    """A summary of some data, with a part that must be equal for the same data, and a part that rounding may change.
+
+    Saved fingerprints have a checksum of its ``repr``, so the names of this class and its fields must not change.
+
+    Attributes:
+        exact: A checksum of integers and texts, or the number of floating-point values.
+        near: A summary of the floating-point values, in units of the tolerance.
+    """
+
     exact: int = 0
-    near: float = 0.0  # in units of the tolerance
+    near: float = 0.0
 
     @property
     def number(self) -> int:
-        """From 1 to 2**32 - 1."""
-        return (self.exact + round(self.near * _UNITS)) % 2**32 or 1
+        """Both parts in one integer, for :func:`is_near`. It is from 1 to 2**32 - 1, because 0 means "not measured"."""
+        number = (self.exact + round(self.near * _UNITS_PER_TOLERANCE)) % 2**32
+        return number or 1
 
 
-def is_near(one: int, other: int) -> bool:
-    """Returns whether two numbers may come from the same data."""
-    return (one - other + _UNITS) % 2**32 <= 2 * _UNITS
+def is_near(first: int, second: int) -> bool:
+    """Returns whether two values of ``Measure.number`` may come from the same data.
+
+    They may if they differ by at most one tolerance, modulo 2**32.
+    """
+    return (first - second + _UNITS_PER_TOLERANCE) % 2**32 <= 2 * _UNITS_PER_TOLERANCE
 
 
 def combine(parts: Sequence[Measure]) -> Measure:
+    """Returns one measure for several parts of the data, such as the fields of a sample."""
+    # Independent rounding errors add up with the square root of their number.
     near = sum(part.near for part in parts) / math.sqrt(len(parts) or 1)
-    return Measure(zlib.crc32(repr([part.exact for part in parts]).encode()), near)
+    exact = zlib.crc32(repr([part.exact for part in parts]).encode())
+    return Measure(exact, near)
 
 
 @functools.cache
-def _weights(exact: bool) -> torch.Tensor:
-    source = random.Random(0)
-    uniform = torch.tensor([source.random() for _ in range(_WEIGHTS)], dtype=torch.float64, device="cpu")
-    return (uniform * 2**52).long() | 1 if exact else (uniform - 0.5) * math.sqrt(12)
+def _projection_weights(for_integers: bool) -> torch.Tensor:
+    """Returns the random weights of a projection, which are the same on all ranks.
+
+    The weights for integers are large odd integers. Those for floating-point values have mean 0 and variance 1.
+    """
+    generator = random.Random(0)
+    uniform = torch.tensor([generator.random() for _ in range(_WEIGHT_COUNT)], dtype=torch.float64, device="cpu")
+    if for_integers:
+        return (uniform * 2**52).long() | 1
+    return (uniform - 0.5) * math.sqrt(12)
 
 
 def _project(values: torch.Tensor) -> torch.Tensor:
-    weights = _weights(not values.is_floating_point())
-    while len(values) > _WEIGHTS:
-        values = (torch.cat([values, values.new_zeros(-len(values) % _WEIGHTS)]).view(-1, _WEIGHTS) * weights).sum(1)
+    """Reduces a vector to a scalar that depends on each value and its position: a sum with fixed random weights."""
+    weights = _projection_weights(for_integers=not values.is_floating_point())
+    # A vector that is longer than the weights is cut into rows, and each row is reduced first.
+    while len(values) > _WEIGHT_COUNT:
+        padding = values.new_zeros(-len(values) % _WEIGHT_COUNT)
+        values = (torch.cat([values, padding]).view(-1, _WEIGHT_COUNT) * weights).sum(1)
     return (values * weights[: len(values)]).sum()
 
 
 def _measure_tensor(tensor: torch.Tensor, rows: int) -> Measure:
-    values = (torch.view_as_real(tensor) if tensor.is_complex() else tensor).detach().reshape(-1)[:VALUES_MAX].cpu()
-    count, is_wide = len(values), tensor.numel() >= _WIDE_VALUES * rows
-    if not count or not (values.is_floating_point() or is_wide and values.dtype == torch.uint8):
-        return Measure(zlib.crc32(f"{count} {int(_project(values.long()))}".encode()))
-    values = values.double().nan_to_num(0.0, 0.0, 0.0).clamp(-1e100, 1e100)
-    size = math.sqrt(float(values.dot(values)) / count) + _SIZE_MIN
-    near = math.log(size) + float(_project(values)) / math.sqrt(count) / size
-    return Measure(count, near / _TOLERANCE / (_WIDE_FACTOR if is_wide else 1))
+    """Measures a dense tensor: integers exactly, and floating-point values and images with a tolerance.
+
+    Args:
+        rows: The number of samples in the tensor.
+    """
+    values = torch.view_as_real(tensor) if tensor.is_complex() else tensor
+    values = values.detach().reshape(-1)[:VALUES_MAX].cpu()
+    count = len(values)
+    is_wide = tensor.numel() >= _WIDE_VALUES * rows
+    is_image = is_wide and values.dtype == torch.uint8
+    may_be_rounded = values.is_floating_point() or is_image
+    if count == 0 or not may_be_rounded:
+        projection = int(_project(values.long()))
+        return Measure(zlib.crc32(f"{count} {projection}".encode()))
+
+    values = values.double().nan_to_num(nan=0.0, posinf=0.0, neginf=0.0).clamp(-_MAGNITUDE_MAX, _MAGNITUDE_MAX)
+    magnitude = math.sqrt(float(values.dot(values)) / count) + _MAGNITUDE_MIN
+    # Both terms follow relative changes of the values, whatever their scale.
+    near = math.log(magnitude) + float(_project(values)) / math.sqrt(count) / magnitude
+    tolerance_factor = _WIDE_FACTOR if is_wide else 1
+    return Measure(count, near / _TOLERANCE / tolerance_factor)
 
 
 def list_fields(sample: Any) -> Sequence[Any]:
-    """Returns the parts of a sample, such as its input and its target."""
+    """Returns the parts of a sample, such as its input and its target. A list of plain numbers is a single part."""
     if isinstance(sample, Mapping):
         return [sample[key] for key in sorted(sample, key=str)]
-    return sample if isinstance(sample, (list, tuple)) and not _are_numbers(sample) else [sample]
+    if isinstance(sample, (list, tuple)) and not _are_numbers(sample):
+        return sample
+    return [sample]
 
 
 def _are_numbers(values: Sequence[Any]) -> bool:
-    return all(isinstance(value, float) or isinstance(value, int) and abs(value) < 2**63 for value in values)
+    """Returns whether a tensor can hold the values: each is a float, or an integer that fits into 64 bits."""
+    return all(isinstance(value, float) or (isinstance(value, int) and abs(value) < 2**63) for value in values)
+
+
+def _measure_numpy(array: Any, dtype_kind: str, rows: int) -> Measure:
+    """Measures an array or a scalar of numpy like a tensor, or like a list if it does not hold real numbers.
+
+    Args:
+        dtype_kind: numpy's letter for the type of the elements.
+        rows: The number of samples in the array.
+    """
+    if dtype_kind not in "biuf":  # Booleans, signed and unsigned integers, and floats.
+        return measure(array.tolist(), rows)
+    if dtype_kind == "f":
+        dtype = "float64"
+    elif array.dtype == "uint8":
+        dtype = "uint8"
+    else:
+        dtype = "int64"
+    return _measure_tensor(torch.from_numpy(array.reshape(-1)[:VALUES_MAX].astype(dtype)), rows)
 
 
 def measure(value: Any, rows: int = 1) -> Measure:
-    """Unknown types don't count, nor do the folders of absolute paths. rows: the samples that the value consists of."""
+    """Summarizes a tensor, an array, a text, a number or a container of these, so that ranks can compare their data.
+
+    Unknown types do not count. Nor do the folders of absolute paths, which may differ between machines.
+
+    Args:
+        rows: The number of samples that the value consists of.
+    """
     if isinstance(value, torch.Tensor):
         is_plain = value.layout == torch.strided and not (value.is_quantized or value.is_meta or value.is_nested)
         return _measure_tensor(value, rows) if is_plain else Measure()
     if isinstance(value, str):
-        value = (os.path.basename(value) if os.path.isabs(value) and "\n" not in value else value).encode(
-            errors="replace"
-        )
+        is_absolute_path = os.path.isabs(value) and "\n" not in value
+        text = os.path.basename(value) if is_absolute_path else value
+        value = text.encode(errors="replace")
     if isinstance(value, bytes):
         return Measure(zlib.crc32(value))
-    if kind := getattr(getattr(value, "dtype", None), "kind", ""):  # of numpy
-        if kind not in "biuf":
-            return measure(value.tolist(), rows)
-        types = "float64" if kind == "f" else "uint8" if value.dtype == "uint8" else "int64"
-        return _measure_tensor(torch.from_numpy(value.reshape(-1)[:VALUES_MAX].astype(types)), rows)
+    if numpy_kind := getattr(getattr(value, "dtype", None), "kind", ""):
+        return _measure_numpy(value, numpy_kind, rows)
     numbers = value if isinstance(value, (list, tuple)) else [value]
     if _are_numbers(numbers):
         dtype = torch.int64 if all(isinstance(number, int) for number in numbers) else torch.float64
         return _measure_tensor(torch.tensor(numbers, dtype=dtype, device="cpu"), rows)
-    return (
-        combine([measure(part) for part in list_fields(value)])
-        if isinstance(value, (Mapping, list, tuple))
-        else Measure()
-    )
+    if isinstance(value, (Mapping, list, tuple)):
+        return combine([measure(part) for part in list_fields(value)])
+    return Measure()
