@@ -1,4 +1,4 @@
-"""Makes the models of all ranks equal before the first step, or says how they differ, then and at the end."""
+"""Makes the models of all ranks equal before the first step, and says how they differ, then and at the end."""
 
 from __future__ import annotations
 
@@ -16,160 +16,254 @@ from nexus.torch.core.model.weights import differ, sample
 from nexus.torch.core.rank import Feature, Hello
 from nexus.torch.release_0_4 import CHECKSUM_MARK, CHECKSUMS_NAME, RANKS_WITH_CHECKSUMS_MAX, gather_digests
 
-#: Wrappers of a model put these in front of the names of its tensors.
+#: Wrappers of a model put these prefixes in front of the names of its tensors.
 PREFIXES = ("module.", "_orig_mod.")
 SEED = "call torch.manual_seed before the model is made, and give all workers the same files"
 
+#: The digest of a layout begins with the length of the layout's text, in so many bytes.
+_LENGTH_BYTES = 8
+_WORD_BYTES = 4
+_SUMMED_PIECE_ELEMENTS = 1 << 20
+#: A message lists so many names, and counts the rest.
+_LISTED_NAMES_MAX = 3
+
+# The columns of the row that a rank sends for each parameter at the end of a training.
+_SAMPLED_VALUES = slice(None, -4)
+_SUMS = slice(-4, -2)
+_IS_HALF_PRECISION = -2
+_TAKES_PART = -1
+# The relative differences between the ranks' parameters that rounding explains.
+_TOLERANCE = 1e-4
+_HALF_PRECISION_TOLERANCE = 2e-2
+
 
 def tensors_of(model: torch.nn.Module) -> dict[str, torch.Tensor]:
-    """Returns the parameters and buffers by name. Tensors that are used twice are there once."""
-    plain: dict[str, torch.Tensor] = {}
+    """Returns the parameters and buffers of a model by name, without the prefixes of DDP and ``torch.compile``.
+
+    A tied tensor appears only once.
+    """
+    tensors: dict[str, torch.Tensor] = {}
     for name, tensor in (*model.named_parameters(), *model.named_buffers()):
         for prefix in PREFIXES:
-            name = name.replace(prefix, "") if name.startswith(prefix) else name
-        plain[name] = tensor
-    return plain
+            if name.startswith(prefix):
+                name = name.replace(prefix, "")
+        tensors[name] = tensor
+    return tensors
 
 
-def _describe(name: str, tensor: torch.Tensor) -> str:
-    size = " x ".join(map(str, tensor.shape)) or "scalar"
-    frozen = "" if tensor.requires_grad or not isinstance(tensor, torch.nn.Parameter) else ", frozen"
-    return f"{name} ({str(tensor.dtype).replace('torch.', '')}, {size}{frozen})"
+def _describe_tensor(name: str, tensor: torch.Tensor) -> str:
+    """Returns a line of a model's layout, such as "fc.weight (float32, 10 x 20, frozen)"."""
+    shape = " x ".join(map(str, tensor.shape)) or "scalar"
+    dtype = str(tensor.dtype).replace("torch.", "")
+    is_frozen = not tensor.requires_grad and isinstance(tensor, torch.nn.Parameter)
+    suffix = ", frozen" if is_frozen else ""
+    return f"{name} ({dtype}, {shape}{suffix})"
 
 
-def _gather(group: Group, data: bytes, name: str = "all_gather") -> list[bytes]:
-    return [
-        bytes(part.tolist())
-        for part in group.all_gather(torch.frombuffer(bytearray(data), dtype=torch.uint8), name=name)
-    ]
+def _gather_bytes(group: Group, data: bytes, name: str = "all_gather") -> list[bytes]:
+    """Returns the ``data`` of each rank. All ranks must call this with data of the same length."""
+    rows = group.all_gather(torch.frombuffer(bytearray(data), dtype=torch.uint8), name=name)
+    return [bytes(row.tolist()) for row in rows]
 
 
-def _layout(model: torch.nn.Module) -> bytes:
-    return "\n".join(_describe(name, tensor) for name, tensor in tensors_of(model).items()).encode()
+def _describe_layout(model: torch.nn.Module) -> bytes:
+    """Returns a text with the name, type and shape of each tensor of a model, which must be equal on all ranks."""
+    return "\n".join(_describe_tensor(name, tensor) for name, tensor in tensors_of(model).items()).encode()
 
 
 def checksum(model: torch.nn.Module) -> int:
-    """Returns a number that differs if ``compare`` would fail."""
-    return zlib.crc32(_layout(model))
+    """Returns a checksum of the names, types and shapes of a model's tensors, and of which parameters are frozen.
+
+    It differs between ranks if :func:`compare_layouts` would fail. The values of the tensors do not count.
+    """
+    return zlib.crc32(_describe_layout(model))
 
 
-def compare(group: Group, model: torch.nn.Module, gather: Callable[[Group, bytes], list[bytes]] = _gather) -> None:
-    """Raises :class:`Invalid` on all ranks if their models differ. The text names the first rank and
-    tensor that differ from those of rank 0. Raises :class:`NotFound` if a rank has ended."""
-    text = _layout(model)
-    digests = gather(group, len(text).to_bytes(8, "big") + hashlib.sha256(text).digest())
-    if len(set(digests)) == 1:
-        return
-    if bytes(len(digests[0])) in digests:
-        raise NotFound(
-            f"rank {digests.index(bytes(len(digests[0])))} has ended before the ranks have compared their models"
-        )
-    room = max(int.from_bytes(digest[:8], "big") for digest in digests)
-    models = [part.rstrip(b"\0").decode().splitlines() for part in _gather(group, text.ljust(room, b"\0"))]
-    rank = next(rank for rank, found in enumerate(models) if found != models[0])
-    length = max(len(models[0]), len(models[rank]))
-    ours, theirs = ([*found, *["nothing"] * (length - len(found))] for found in (models[0], models[rank]))
-    first = next(i for i in range(length) if ours[i] != theirs[i])
-    raise Invalid(
-        f"the ranks have different models: tensor {first + 1} is {ours[first]} on rank 0 "
-        f"and {theirs[first]} on rank {rank}"
+def _explain_different_layouts(layouts: list[list[str]]) -> str:
+    """Returns an error message that names the first rank and the first tensor that differ from those of rank 0.
+
+    Args:
+        layouts: For each rank, a line for each tensor of its model.
+    """
+    rank = next(rank for rank, layout in enumerate(layouts) if layout != layouts[0])
+    length = max(len(layouts[0]), len(layouts[rank]))
+    expected = layouts[0] + ["nothing"] * (length - len(layouts[0]))
+    actual = layouts[rank] + ["nothing"] * (length - len(layouts[rank]))
+    index = next(index for index in range(length) if expected[index] != actual[index])
+    return (
+        f"the ranks have different models: tensor {index + 1} is {expected[index]} on rank 0 "
+        f"and {actual[index]} on rank {rank}"
     )
 
 
-def _bytes(tensor: torch.Tensor) -> torch.Tensor:
-    """Returns a view if the tensor is contiguous, otherwise a copy."""
+def compare(
+    group: Group, model: torch.nn.Module, gather: Callable[[Group, bytes], list[bytes]] = _gather_bytes
+) -> None:
+    """Checks that the tensors of the model have the same names, types and shapes on all ranks.
+
+    Raises :class:`Invalid` on all ranks if they differ, and :class:`NotFound` if a rank has ended.
+
+    Args:
+        gather: Gathers a short digest from each rank. The full layouts travel only if the digests differ.
+    """
+    layout = _describe_layout(model)
+    digests = gather(group, len(layout).to_bytes(_LENGTH_BYTES, "big") + hashlib.sha256(layout).digest())
+    if len(set(digests)) == 1:
+        return
+    ended_digest = bytes(len(digests[0]))  # A rank that has ended contributes zeros.
+    if ended_digest in digests:
+        raise NotFound(f"rank {digests.index(ended_digest)} has ended before the ranks have compared their models")
+    longest = max(int.from_bytes(digest[:_LENGTH_BYTES], "big") for digest in digests)
+    padded_layouts = _gather_bytes(group, layout.ljust(longest, b"\0"))
+    layouts = [padded.rstrip(b"\0").decode().splitlines() for padded in padded_layouts]
+    raise Invalid(_explain_different_layouts(layouts))
+
+
+def _as_bytes(tensor: torch.Tensor) -> torch.Tensor:
+    """Returns the raw bytes of a tensor as a flat tensor: a view if the tensor is contiguous, otherwise a copy."""
     return tensor.data.contiguous().reshape(-1).view(torch.uint8)
 
 
 def copy(
-    group: Group, tensors: list[torch.Tensor], root: int = 0, lend: Callable[[torch.Tensor], None] = lambda data: None
+    group: Group,
+    tensors: list[torch.Tensor],
+    root: int = 0,
+    on_buffer: Callable[[torch.Tensor], None] = lambda buffer: None,
 ) -> None:
-    """Copies the tensors of rank ``root`` to all ranks. lend: gets the array that travels.
+    """Overwrites the tensors on all ranks with the values of rank ``root``.
 
-    That is one exchange. Its array is the only copy in main memory."""
+    The tensors are packed into one buffer, and travel in one broadcast. That buffer is their only copy in main memory.
+
+    Args:
+        on_buffer: Is called with the buffer before the broadcast, so that the caller can make it a zero-copy result.
+    """
     sizes = [tensor.numel() * tensor.element_size() for tensor in tensors]
-    padding = -sum(sizes) % 4 if any(sizes) else 4  # whole words travel without a copy
-    data = torch.empty(sum(sizes) + padding, dtype=torch.uint8, device="cpu")
-    *parts, rest = torch.split(data, [*sizes, padding])
-    rest.zero_()
-    for tensor, part in zip(tensors, parts) if group.rank == root else ():
-        part.copy_(_bytes(tensor))
-    lend(data)
-    group.broadcast(data, root)
-    for tensor, part in zip(tensors, parts):  # also on the root: the result may be that of its earlier attempt
+    # Whole words travel without a copy. The buffer has at least one word.
+    padding = -sum(sizes) % _WORD_BYTES if any(sizes) else _WORD_BYTES
+    buffer = torch.empty(sum(sizes) + padding, dtype=torch.uint8, device="cpu")
+    *parts, padding_part = torch.split(buffer, [*sizes, padding])
+    padding_part.zero_()
+    if group.rank == root:
+        for tensor, part in zip(tensors, parts):
+            part.copy_(_as_bytes(tensor))
+    on_buffer(buffer)
+    group.broadcast(buffer, root)
+    # The root unpacks the buffer too, because the result may be that of its earlier attempt.
+    for tensor, part in zip(tensors, parts):
         if tensor.is_contiguous():
-            _bytes(tensor).copy_(part)
+            _as_bytes(tensor).copy_(part)
         else:
             tensor.data.copy_(part.clone().view(tensor.dtype).view(tensor.shape))
 
 
 def _checksum_values(tensor: torch.Tensor) -> int:
-    total = 0
+    """Returns the CRC-32 of the bytes of a tensor. It copies them to the CPU in small pieces, to save memory."""
+    crc = 0
     for piece in cut(tensor.data):
         if piece.numel():
-            total = zlib.crc32(
-                piece.cpu().clone(memory_format=torch.contiguous_format).view(-1).view(torch.uint8).numpy().data, total
-            )
-    return total
+            piece_bytes = piece.cpu().clone(memory_format=torch.contiguous_format).view(-1).view(torch.uint8)
+            crc = zlib.crc32(piece_bytes.numpy().data, crc)
+    return crc
 
 
-def equalize(group: Group, model: torch.nn.Module, lend: Callable[[torch.Tensor], None], common: Hello) -> bool:
-    """Compares the models, and gives all ranks the values of rank 0. Only the tensors that differ travel.
+def equalize(group: Group, model: torch.nn.Module, on_buffer: Callable[[torch.Tensor], None], common: Hello) -> bool:
+    """Checks that all ranks have the same model, and gives them the values of rank 0. Only tensors that differ travel.
 
-    lend: as for :func:`copy`. common: what all ranks know.
-    Returns False if this rank still has other values: the ranks have compared those of its earlier attempt."""
+    Args:
+        on_buffer: Is called with the buffer of the broadcast, before that is sent.
+        common: The features that all ranks support.
+
+    Returns:
+        False if this rank still has other values, because the ranks have compared those of its earlier attempt.
+    """
     tensors = list(tensors_of(model).values())
-    is_0_4 = Feature.NAMED_FIELDS not in common.features
-    if is_0_4:
+    follows_release_0_4 = Feature.NAMED_FIELDS not in common.features
+    if follows_release_0_4:
         compare(group, model, gather_digests)
     else:
-        compare(group, model, partial(_gather, name="digests"))
-    if is_0_4 and group.world_size > RANKS_WITH_CHECKSUMS_MAX:
-        copy(group, tensors, lend=lend)
+        compare(group, model, partial(_gather_bytes, name="digests"))
+    if follows_release_0_4 and group.world_size > RANKS_WITH_CHECKSUMS_MAX:
+        copy(group, tensors, on_buffer=on_buffer)
         return True
-    own = torch.tensor([_checksum_values(tensor) for tensor in tensors], dtype=torch.int64, device="cpu")
-    if is_0_4:
-        own[:1] |= CHECKSUM_MARK
-    table = group.all_gather(own, name=CHECKSUMS_NAME if is_0_4 else "checksums")
-    differs = (table != table[0]).any(0)
-    copy(group, [tensor for tensor, travels in zip(tensors, differs.tolist()) if travels], lend=lend)
-    return bool((differs | (own == table[0])).all())
+
+    checksums = torch.tensor([_checksum_values(tensor) for tensor in tensors], dtype=torch.int64, device="cpu")
+    if follows_release_0_4:
+        checksums[:1] |= CHECKSUM_MARK
+    checksums_by_rank = group.all_gather(checksums, name=CHECKSUMS_NAME if follows_release_0_4 else "checksums")
+    differs = (checksums_by_rank != checksums_by_rank[0]).any(0)
+    differing_tensors = [tensor for tensor, is_different in zip(tensors, differs.tolist()) if is_different]
+    copy(group, differing_tensors, on_buffer=on_buffer)
+    was_equal_to_rank_0 = checksums == checksums_by_rank[0]
+    return bool((differs | was_equal_to_rank_0).all())
 
 
-def _sums(tensor: torch.Tensor) -> list[float]:
-    """Returns the sum of the values, and that of their amounts. A whole tensor in float64 could be large."""
-    pieces = torch.split(tensor.reshape(-1), 1 << 20)
-    return [
-        float(sum(piece.sum(dtype=torch.float64) for piece in pieces)),
-        float(sum(piece.abs().sum(dtype=torch.float64) for piece in pieces)),
-    ]
+def _sum_values(tensor: torch.Tensor) -> tuple[float, float]:
+    """Returns the sum of a tensor's values, and the sum of their absolute values.
+
+    It adds in pieces, because a whole tensor in float64 could be large.
+    """
+    pieces = torch.split(tensor.reshape(-1), _SUMMED_PIECE_ELEMENTS)
+    total = float(sum(piece.sum(dtype=torch.float64) for piece in pieces))
+    absolute_total = float(sum(piece.abs().sum(dtype=torch.float64) for piece in pieces))
+    return total, absolute_total
+
+
+def _summarize_parameters(parameters: Mapping[str, torch.Tensor], takes_part: bool) -> torch.Tensor:
+    """Returns the table by which the ranks compare their final models, with a row for each parameter.
+
+    A row has some sampled values, two sums of all values, whether the type has less than 32 bits, and ``takes_part``.
+    """
+    tensors = []
+    for parameter in parameters.values():
+        tensors.append(torch.view_as_real(parameter.detach()) if parameter.is_complex() else parameter.detach())
+    rows = []
+    for tensor in tensors:
+        total, absolute_total = _sum_values(tensor)
+        is_half_precision = tensor.element_size() < 4
+        rows.append([total, absolute_total, float(is_half_precision), float(takes_part)])
+    sums_and_flags = torch.tensor(rows, dtype=torch.float32, device="cpu")
+    return torch.cat([sample(tensors), sums_and_flags], 1)
 
 
 def find_difference(group: Group, parameters: Mapping[str, torch.Tensor], exempt: bool, step: int | None) -> str:
-    """Compares the values of the ranks' parameters, and describes the first difference. Different processors round
-    differently, so the last bits don't count. exempt: the script of this rank has loaded other weights on purpose."""
-    tensors = [torch.view_as_real(one.detach()) if one.is_complex() else one.detach() for one in parameters.values()]
-    sums = [_sums(tensor) for tensor in tensors]
-    flags = [[tensor.element_size() < 4, not exempt] for tensor in tensors]  # zeros from a rank that has ended
-    more = torch.tensor([[*one, *other] for one, other in zip(sums, flags)], dtype=torch.float32, device="cpu")
-    table = group.all_gather(torch.cat([sample(tensors), more], 1), name="models at the end", step=step)
-    tolerance = torch.where(table[:, :, -2].amax(0) > 0, 2e-2, 1e-4)
-    first, *others = [rank for rank in range(group.world_size) if table[rank, 0, -1]] or [0]
-    for rank in others:
-        one, other = table[first].nan_to_num(), table[rank].nan_to_num()
-        differs = differ(one[:, :-4], other[:, :-4], tolerance) | differ(one[:, -4:-2], other[:, -4:-2], tolerance)
+    """Compares the values of the ranks' parameters at the end. Returns a text about the first difference, or "".
+
+    Different CPUs and GPUs round differently, so the last bits do not count.
+
+    Args:
+        exempt: Whether to leave this rank out, because its script has loaded other weights on purpose.
+        step: The step number of the ``all_gather``.
+    """
+    summary = _summarize_parameters(parameters, takes_part=not exempt)
+    # The dimensions are rank, parameter and column. A rank that has ended contributes zeros, so it takes no part.
+    table = group.all_gather(summary, name="models at the end", step=step)
+    is_half_precision = table[:, :, _IS_HALF_PRECISION].amax(0) > 0
+    tolerance = torch.where(is_half_precision, _HALF_PRECISION_TOLERANCE, _TOLERANCE)
+    ranks = [rank for rank in range(group.world_size) if table[rank, 0, _TAKES_PART]]
+    for rank in ranks[1:]:
+        expected = table[ranks[0]].nan_to_num()
+        actual = table[rank].nan_to_num()
+        samples_differ = differ(expected[:, _SAMPLED_VALUES], actual[:, _SAMPLED_VALUES], tolerance)
+        sums_differ = differ(expected[:, _SUMS], actual[:, _SUMS], tolerance)
+        differs = samples_differ | sums_differ
         if differs.any():
-            return f"{list(parameters)[int(differs.int().argmax())]} differs between rank {first} and rank {rank}"
+            name = list(parameters)[int(differs.int().argmax())]
+            return f"{name} differs between rank {ranks[0]} and rank {rank}"
     return ""
 
 
 def name_some(names: Sequence[str]) -> str:
-    return ", ".join(names[:3]) + f" and {len(names) - 3} more" * (len(names) > 3)
+    """Returns a short list of names for a message, such as "a, b, c and 4 more"."""
+    text = ", ".join(names[:_LISTED_NAMES_MAX])
+    if len(names) > _LISTED_NAMES_MAX:
+        text += f" and {len(names) - _LISTED_NAMES_MAX} more"
+    return text
 
 
 def explain_drift(names: Sequence[str]) -> str:
+    """Returns the warning that the frozen parameters with these names differ between the ranks at the end."""
     return (
-        f"the ranks end with different models: the script has changed the frozen {name_some(names)} on each rank in another "
-        "way, and frozen parameters are not exchanged. Call run.merge() before it changes them; a moving average that "
-        "changes in each step needs no repair"
+        f"the ranks end with different models: the script has changed the frozen {name_some(names)} on each rank in "
+        "another way, and frozen parameters are not exchanged. Call run.merge() before it changes them; a moving "
+        "average that changes in each step needs no repair"
     )

@@ -16,133 +16,204 @@ from nexus.torch.core.model import shards
 from nexus.torch.core.rank import log, replica
 
 ByName = dict[str, torch.Tensor]
-_RECOMPUTED = "_checkpoint_wrapped_module."  # is in the names of parameters, but not in state_dict
-_FLOATS = (torch.float32, torch.float16, torch.bfloat16)
-_TRAINABLE = (*_FLOATS, torch.complex64)
+#: Activation checkpointing puts this into the names of parameters, but not into the keys of ``state_dict``.
+_CHECKPOINT_WRAPPER = "_checkpoint_wrapped_module."
+_FLOAT_DTYPES = (torch.float32, torch.float16, torch.bfloat16)
+_TRAINABLE_DTYPES = (*_FLOAT_DTYPES, torch.complex64)
+#: The types whose values float32 holds exactly.
+_SENDABLE_DTYPES = (*_TRAINABLE_DTYPES, torch.bool, torch.int8, torch.uint8, torch.int16)
+#: The checksum of a frozen parameter with up to so many elements also covers the squares of its bytes.
 _SMALL_ELEMENTS = 1 << 16
+_PIECE_BYTES = 1 << 20
 
 
 def as_real(tensor: torch.Tensor) -> torch.Tensor:
-    """Returns a view of what this process holds, without a gradient, in which a complex number is two real ones."""
-    return torch.view_as_real(shards.local(tensor)) if tensor.is_complex() else shards.local(tensor)
+    """Returns a detached view of the values that this process holds, in which a complex number is two real numbers."""
+    if tensor.is_complex():
+        return torch.view_as_real(shards.local(tensor))
+    return shards.local(tensor)
 
 
 def count_floats(tensor: torch.Tensor) -> int:
-    return tensor.numel() * (1 + tensor.is_complex())
+    """Returns the number of real values in a tensor. A complex element counts twice."""
+    return 2 * tensor.numel() if tensor.is_complex() else tensor.numel()
 
 
-def _name(models: Sequence[torch.nn.Module], index: int, name: str) -> str:
-    """If the first model is a ``Sequential``, "1.weight" may be one of its own names."""
-    if not index:
+def _qualify_name(models: Sequence[torch.nn.Module], model_index: int, name: str) -> str:
+    """Returns a name for a tensor of one model that is unique among the tensors of all models.
+
+    The names of the first model stay as they are. Those of the other models begin with their index, as in "1.weight".
+    If the first model has that name itself, as a ``Sequential`` may, the result is "1:weight".
+    """
+    if model_index == 0:
         return name
-    twin: Any = models[0]
-    for part in f"{index}.{name}".split("."):
-        twin = getattr(twin, part, None)
-    return f"{index}.{name}" if twin is None else f"{index}:{name}"
+    dotted_name = f"{model_index}.{name}"
+    namesake: Any = models[0]
+    for part in dotted_name.split("."):
+        namesake = getattr(namesake, part, None)
+    return dotted_name if namesake is None else f"{model_index}:{name}"
 
 
 def optimized(optimizers: Sequence[Any]) -> ByName:
-    """Returns the tensors that the optimizers change."""
-    return {
-        f"parameter {index} of optimizer {number}": tensor
-        for number, optimizer in enumerate(optimizers)
-        for index, tensor in enumerate(tensor for group in optimizer.param_groups for tensor in group["params"])
-    }
+    """Returns the tensors that the optimizers change, under names that say where each tensor is in its optimizer."""
+    tensors = {}
+    for optimizer_index, optimizer in enumerate(optimizers):
+        index = 0
+        for group in optimizer.param_groups:
+            for tensor in group["params"]:
+                tensors[f"parameter {index} of optimizer {optimizer_index}"] = tensor
+                index += 1
+    return tensors
 
 
-def _list_entries(models: Sequence[torch.nn.Module]) -> Iterator[tuple[str, torch.Tensor]]:
-    return (
-        (_name(models, index, name), tensor)
-        for index, model in enumerate(models)
-        for name, tensor in model.state_dict(keep_vars=True).items()
-        if isinstance(tensor, torch.Tensor)
-    )
+def _list_state_dict_tensors(models: Sequence[torch.nn.Module]) -> Iterator[tuple[str, torch.Tensor]]:
+    """Yields each tensor in the ``state_dict`` of each model, with a name that is unique among the models."""
+    for model_index, model in enumerate(models):
+        for name, tensor in model.state_dict(keep_vars=True).items():
+            if isinstance(tensor, torch.Tensor):
+                yield _qualify_name(models, model_index, name), tensor
 
 
-def _list_wrappers(models: Sequence[torch.nn.Module]) -> list[str]:
-    """Returns how the names in those parts begin that DDP or ``torch.compile`` has wrapped, the innermost first."""
-    kinds = torch.nn.DataParallel, torch.nn.parallel.DistributedDataParallel
-    return sorted(
-        (
-            _name(models, index, path + ("." if path else "") + inner) + "."
-            for index, model in enumerate(models)
-            for path, module in model.named_modules()
-            for inner, _ in module.named_children()
-            if inner == "_orig_mod" or isinstance(module, kinds)
-        ),
-        key=len,
-        reverse=True,
-    )
+def _list_wrapper_prefixes(models: Sequence[torch.nn.Module]) -> list[str]:
+    """Returns the prefix of the tensors' names in each module that DDP or ``torch.compile`` has wrapped.
+
+    Examples are "module." and "encoder._orig_mod.". The prefixes of inner wrappers come first.
+    """
+    parallel_classes = (torch.nn.DataParallel, torch.nn.parallel.DistributedDataParallel)
+    prefixes = []
+    for model_index, model in enumerate(models):
+        for path, module in model.named_modules():
+            for child_name, _ in module.named_children():
+                if child_name == "_orig_mod" or isinstance(module, parallel_classes):
+                    child_path = f"{path}.{child_name}" if path else child_name
+                    prefixes.append(_qualify_name(models, model_index, child_path) + ".")
+    return sorted(prefixes, key=len, reverse=True)
 
 
-def _unwrap_name(name: str, wrappers: list[str]) -> str:
-    for start in (one.replace(_RECOMPUTED, "") for one in wrappers):
-        if name.startswith(start):
-            name = start[: start.rfind(".", 0, -1) + 1] + name[len(start) :]
+def _unwrap_name(name: str, wrapper_prefixes: list[str]) -> str:
+    """Returns the name that a tensor would have without the wrappers of DDP and ``torch.compile``.
+
+    For example, "encoder._orig_mod.weight" becomes "encoder.weight".
+    """
+    for prefix in wrapper_prefixes:
+        prefix = prefix.replace(_CHECKPOINT_WRAPPER, "")
+        if name.startswith(prefix):
+            # The wrapper has added only the last part of the prefix.
+            last_part_start = prefix.rfind(".", 0, -1) + 1
+            name = prefix[:last_part_start] + name[len(prefix) :]
     return name
 
 
 def find_prefix(models: Sequence[torch.nn.Module], index: int, path: str) -> str:
-    """Returns how the names in ``Tensors.public`` begin for the tensors of a part of a model."""
-    name = _name(models, index, path.replace(_RECOMPUTED, "") + "." * bool(path))
-    return _unwrap_name(name, _list_wrappers(models))
+    """Returns the prefix that the names in ``ModelTensors.public`` have for the tensors of a submodule.
+
+    Args:
+        index: The index of the model that has the submodule.
+        path: The name of the submodule in ``named_modules``, which is "" for the model itself.
+    """
+    prefix = path.replace(_CHECKPOINT_WRAPPER, "")
+    if path:
+        prefix += "."
+    return _unwrap_name(_qualify_name(models, index, prefix), _list_wrapper_prefixes(models))
 
 
 def name_tensors(models: Sequence[torch.nn.Module]) -> ByName:
-    """Returns the parameters and buffers that the models have now."""
-    return {
-        _name(models, index, name.replace(_RECOMPUTED, "")): tensor
-        for index, model in enumerate(models)
-        for name, tensor in (*model.named_parameters(), *model.named_buffers())
-    }
+    """Returns the parameters and buffers that the models have at this moment, under the names that Nexus uses."""
+    tensors = {}
+    for model_index, model in enumerate(models):
+        for name, tensor in (*model.named_parameters(), *model.named_buffers()):
+            tensors[_qualify_name(models, model_index, name.replace(_CHECKPOINT_WRAPPER, ""))] = tensor
+    return tensors
 
 
-def _identify(tensor: torch.Tensor) -> Any:
-    """Is equal for tensors in the same memory. A module may put views into its ``state_dict``, under any name."""
-    with suppress(RuntimeError):  # sparse tensors and some subclasses have no address
+def _storage_key(tensor: torch.Tensor) -> Any:
+    """Returns a key that is equal for tensors that share their storage.
+
+    A module may put views of its parameters into its ``state_dict``, under any name. This key recognizes them.
+    """
+    with suppress(RuntimeError):  # Sparse tensors and some subclasses have no address.
         if address := tensor.data_ptr():
-            return tensor.device, address - tensor.storage_offset() * tensor.element_size()
+            storage_address = address - tensor.storage_offset() * tensor.element_size()
+            return tensor.device, storage_address
     return id(tensor)
 
 
 def cut(tensor: torch.Tensor) -> Iterator[torch.Tensor]:
-    """Yields views of at most 1 MiB, in the order of the elements."""
-    most = (1 << 20) // tensor.element_size()
-    if tensor.numel() <= most:
+    """Yields views of at most 1 MiB that cover a tensor in the order of its elements. So copies of them are small."""
+    elements_max = _PIECE_BYTES // tensor.element_size()
+    if tensor.numel() <= elements_max:
         yield tensor
     elif tensor.is_contiguous():
-        yield from torch.split(tensor.view(-1), most)
-    elif tensor[0].numel() <= most:
-        yield from torch.split(tensor, most // tensor[0].numel())
+        yield from torch.split(tensor.view(-1), elements_max)
+    elif tensor[0].numel() <= elements_max:
+        rows_per_piece = elements_max // tensor[0].numel()
+        yield from torch.split(tensor, rows_per_piece)
     else:
         for row in tensor:
             yield from cut(row)
 
 
 def is_plain(tensor: torch.Tensor) -> bool:
-    """Returns whether it has its own values. Offloaded weights have none, and those of torchao are in inner tensors."""
-    return not tensor.is_meta and (shards.is_distributed(tensor) or not hasattr(tensor, "__tensor_flatten__"))
+    """Returns whether a tensor holds its values itself, so that they can be read and written directly.
+
+    Offloaded weights have no values, and the quantized weights of torchao keep their values in inner tensors.
+    """
+    if tensor.is_meta:
+        return False
+    return shards.is_distributed(tensor) or not hasattr(tensor, "__tensor_flatten__")
 
 
 def list_plain(tensor: Any) -> list[torch.Tensor]:
-    """Returns the plain tensors that have the values of a tensor."""
-    if tensor.is_meta or is_plain(tensor):
-        return [] if tensor.is_meta else [tensor]
-    return [inner for name in tensor.__tensor_flatten__()[0] for inner in list_plain(getattr(tensor, name))]
+    """Returns the plain tensors that hold the values of a tensor.
+
+    These are the tensor itself, or the inner tensors of a quantized weight. An offloaded weight gives an empty list.
+    """
+    if tensor.is_meta:
+        return []
+    if is_plain(tensor):
+        return [tensor]
+    inner_names = tensor.__tensor_flatten__()[0]
+    plain_tensors = []
+    for name in inner_names:
+        plain_tensors += list_plain(getattr(tensor, name))
+    return plain_tensors
 
 
-def _cut_bytes(tensor: torch.Tensor) -> Iterator[torch.Tensor]:
-    for piece in (piece for inner in list_plain(tensor) for piece in cut(inner) if piece.numel()):
-        yield piece.clone(memory_format=torch.contiguous_format).view(-1).view(torch.uint8)
+def _copy_bytes_in_pieces(tensor: torch.Tensor) -> Iterator[torch.Tensor]:
+    """Yields the raw bytes of a tensor's values, as flat copies of at most 1 MiB each."""
+    for plain_tensor in list_plain(tensor):
+        for piece in cut(plain_tensor):
+            if piece.numel():
+                yield piece.clone(memory_format=torch.contiguous_format).view(-1).view(torch.uint8)
 
 
 def sum_bytes(tensor: torch.Tensor) -> int:
-    """Adds in pieces on the tensor's device, because ``sum`` first converts each byte to eight."""
-    return int(sum(piece.sum(dtype=torch.int64) for piece in _cut_bytes(tensor)))
+    """Returns the sum of the raw bytes of a tensor, which is a cheap checksum. It is computed on the tensor's device.
+
+    The bytes are added in pieces, because ``sum`` first converts each byte to eight bytes.
+    """
+    return int(sum(piece.sum(dtype=torch.int64) for piece in _copy_bytes_in_pieces(tensor)))
+
+
+def _sum_owned_bytes(tensor: torch.Tensor) -> tuple[int, int]:
+    """Returns the sum of the bytes of a tensor that this process owns, and the sum of their squares.
+
+    The second sum is 0 for a large tensor. Added over all processes of a rank, both are checksums of the whole tensor.
+    """
+    shard = shards.locate(tensor)
+    if not shard.is_owner:
+        return 0, 0
+    if tensor.numel() > _SMALL_ELEMENTS:
+        return sum_bytes(shard.values), 0
+    pieces = [piece.long() for piece in _copy_bytes_in_pieces(shard.values)]
+    byte_sum = sum(int(piece.sum()) for piece in pieces)
+    square_sum = sum(int(piece.square().sum()) for piece in pieces)
+    return byte_sum, square_sum
 
 
 @cache
 def _warn_of_pruning(name: str) -> None:
+    """Warns that Nexus does not save the mask of a pruned parameter. The cache makes it warn once for each name."""
     log.warning(
         "the script has pruned or reparametrized %s after the call of diloco. Checkpoints and the model of "
         "this job lack its mask, so a restart or a resume may choose another one: prune before that call",
@@ -152,174 +223,247 @@ def _warn_of_pruning(name: str) -> None:
 
 @dataclass
 class Tensors:
-    """The tensors of some models, by name. Tied ones are there once."""
+    """The tensors of the models of a training by name, grouped by how the ranks exchange them.
 
-    trained: ByName = field(default_factory=dict)  # exchanged
-    averaged: ByName = field(default_factory=dict)  # buffers, which become the mean of the ranks' buffers
-    own: ByName = field(default_factory=dict)  # of each rank; all trained ones, if there is one rank
-    frozen: ByName = field(default_factory=dict)  # parameters that were frozen at the start, also if they have joined
-    alone: bool = False  # there is one rank
-    extra: ByName = field(default_factory=dict)  # other entries of state_dict, such as the scales of quantized weights
-    former: list[str] = field(default_factory=list)  # the names of those that release 0.2.0 averages, with the buffers
-    joined: set[str] = field(default_factory=set)  # the frozen ones that are exchanged now, because some have thawed
-    outside: set[str] = field(default_factory=set)  # the trained ones that are in no model
-    public: dict[str, str] = field(
-        default_factory=dict
-    )  # by each name that the model has without wrappers: the name here
+    A tied tensor appears only once.
+    """
+
+    #: The parameters that train, and that the ranks exchange.
+    trained: ByName = field(default_factory=dict)
+    #: The buffers that become the mean of the ranks' buffers.
+    averaged: ByName = field(default_factory=dict)
+    #: The tensors of which each rank keeps its own values. In a job with one rank, these include all trained tensors.
+    own: ByName = field(default_factory=dict)
+    #: The parameters that were frozen at the start, even if they have joined the exchange since.
+    frozen: ByName = field(default_factory=dict)
+    #: Whether the job has only one rank.
+    alone: bool = False
+    #: The entries of ``state_dict`` that are neither parameters nor buffers, such as the scales of quantized weights.
+    extra: ByName = field(default_factory=dict)
+    #: The names of the tensors that release 0.2.0 averages: the averaged buffers, and some extra entries.
+    former: list[str] = field(default_factory=list)
+    #: The names of the frozen parameters that are exchanged, because the script has unfrozen some parameters.
+    joined: set[str] = field(default_factory=set)
+    #: The names of the tensors that an optimizer trains, but that are in no model.
+    outside: set[str] = field(default_factory=set)
+    #: Maps each name that the models have without their wrappers to the name of the tensor in this object.
+    public: dict[str, str] = field(default_factory=dict)
 
     @property
     def exchanged(self) -> ByName:
+        """All tensors that the ranks exchange: the trained parameters, and then the averaged buffers."""
         return {**self.trained, **self.averaged}
 
     @property
     def learned(self) -> ByName:
-        """The trained parameters, also of a single rank, which exchanges none."""
-        return {name: one for name, one in self.own.items() if one.requires_grad} if self.alone else self.trained
+        """The parameters that train. Unlike ``trained``, this also works for a single rank, which exchanges nothing."""
+        if self.alone:
+            return {name: tensor for name, tensor in self.own.items() if tensor.requires_grad}
+        return self.trained
 
     @property
     def synchronized(self) -> ByName:
-        """Those of them that PyTorch's DDP keeps equal in the processes of a rank."""
-        return {name: one for name, one in self.learned.items() if name not in self.frozen and name not in self.outside}
+        """The trained parameters that PyTorch's DDP keeps equal in the processes of a rank.
+
+        DDP does not know parameters that were frozen at the start, or that are in no model.
+        """
+        return {
+            name: tensor
+            for name, tensor in self.learned.items()
+            if name not in self.frozen and name not in self.outside
+        }
 
     @staticmethod
     def find(
         models: Sequence[torch.nn.Module], world: int, average_buffers: bool, optimizers: Sequence[Any] = ()
     ) -> Tensors:
-        """Divides the tensors of the models and other ones that the optimizers train, and checks that they can be
-        exchanged."""
-        found = Tensors(alone=world == 1)
-        seen: dict[int, str] = {}
-        wrappers = _list_wrappers(models)
-        registered = {_identify(tensor) for model in models for tensor in (*model.parameters(), *model.buffers())}
-        registered.update(map(_identify, optimized(optimizers).values()))
-        for name, tensor in _list_entries(models):
-            found.public[_unwrap_name(name, wrappers)] = seen.setdefault(id(tensor), name)
-            if seen[id(tensor)] != name:
-                continue
-            if isinstance(tensor, torch.nn.Parameter) or _identify(tensor) in registered:
-                found._place(name, tensor, isinstance(tensor, torch.nn.Parameter), average_buffers)
-                if name in found.averaged:
-                    found.former.append(name)
-            else:
-                found.extra[name] = tensor
-                if (
-                    average_buffers
-                    and world > 1
-                    and tensor.dtype in _FLOATS
-                    and not tensor.is_sparse
-                    and tensor.numel()
-                ):
-                    found.former.append(name)
-        for name, tensor in optimized(optimizers).items():
-            if id(tensor) not in seen:
-                seen[id(tensor)] = found.public[name] = name
-                found._place(name, tensor, True, False)
-                found.outside.add(name)
-        return found
+        """Collects the tensors of the models and the optimizers, and groups them by how the ranks exchange them.
 
-    def _place(self, name: str, tensor: torch.Tensor, parameter: bool, average: bool) -> None:
-        if parameter and not tensor.requires_grad:
+        Raises :class:`Invalid` if a tensor must be exchanged, and has an unsupported type.
+
+        Args:
+            world: The number of ranks.
+            average_buffers: Whether the floating-point buffers become the mean of the ranks' buffers.
+        """
+        tensors = Tensors(alone=world == 1)
+        # By the id of each tensor, its first name. A tied tensor has further names.
+        first_names: dict[int, str] = {}
+        wrapper_prefixes = _list_wrapper_prefixes(models)
+        registered_storages: set[Any] = set()
+        for model in models:
+            registered_storages.update(map(_storage_key, (*model.parameters(), *model.buffers())))
+        registered_storages.update(map(_storage_key, optimized(optimizers).values()))
+
+        for name, tensor in _list_state_dict_tensors(models):
+            first_name = first_names.setdefault(id(tensor), name)
+            tensors.public[_unwrap_name(name, wrapper_prefixes)] = first_name
+            if first_name != name:
+                continue
+            is_parameter = isinstance(tensor, torch.nn.Parameter)
+            if is_parameter or _storage_key(tensor) in registered_storages:
+                tensors._add(name, tensor, is_parameter, average_buffers)
+                if name in tensors.averaged:
+                    tensors.former.append(name)
+            else:
+                tensors.extra[name] = tensor
+                if average_buffers and world > 1 and _has_dense_floats(tensor):
+                    tensors.former.append(name)
+
+        for name, tensor in optimized(optimizers).items():
+            if id(tensor) not in first_names:
+                first_names[id(tensor)] = name
+                tensors.public[name] = name
+                tensors._add(name, tensor, is_parameter=True, average_buffers=False)
+                tensors.outside.add(name)
+        return tensors
+
+    def _add(self, name: str, tensor: torch.Tensor, is_parameter: bool, average_buffers: bool) -> None:
+        """Adds a parameter or a buffer to its group: frozen, local to each rank, trained or averaged.
+
+        Raises :class:`Invalid` if the tensor must be exchanged, and float32 cannot hold its values.
+        """
+        if is_parameter and not tensor.requires_grad:
             self.frozen[name] = tensor
-        elif self.alone or not (parameter or average and tensor.is_floating_point() and not tensor.is_sparse):
+            return
+        is_exchanged = is_parameter or (average_buffers and tensor.is_floating_point() and not tensor.is_sparse)
+        if self.alone or not is_exchanged:
             self.own[name] = tensor
-        elif tensor.dtype not in _TRAINABLE:
+        elif tensor.dtype not in _TRAINABLE_DTYPES:
             advice = "torch.complex64" if tensor.is_complex() else "torch.float32, or convert the model with .float ()"
             raise Invalid(
                 f"{name} is {tensor.dtype}, and parameters are exchanged in float32: create it with dtype={advice}"
             )
+        elif is_parameter:
+            self.trained[name] = tensor
         else:
-            (self.trained if parameter else self.averaged)[name] = tensor
+            self.averaged[name] = tensor
 
     def spare_masks(self) -> None:
-        """Leaves the tensors that are not finite out of the mean."""
-        present = {**self.extra, **self.averaged}
-        for name in [name for name in self.former if not bool(torch.isfinite(present[name]).all())]:
+        """Stops averaging the tensors that have an infinite value or NaN, such as attention masks.
+
+        Each rank keeps its own values of such a buffer.
+        """
+        candidates = {**self.extra, **self.averaged}
+        masks = [name for name in self.former if not bool(torch.isfinite(candidates[name]).all())]
+        for name in masks:
             self.former.remove(name)
             if name in self.averaged:
                 self.own[name] = self.averaged.pop(name)
 
     def average_extra(self, on: bool) -> None:
-        """Adds the extra entries to the averaged tensors as release 0.2.0 does, or removes them."""
-        present = {**self.extra, **self.averaged}
+        """Sets whether the ranks average the extra entries of ``state_dict`` with the buffers, as release 0.2.0 does.
+
+        The averaged tensors keep the order of that release.
+        """
+        candidates = {**self.extra, **self.averaged}
         self.averaged.clear()
-        self.averaged.update({name: present[name] for name in self.former if on or name not in self.extra})
+        self.averaged.update({name: candidates[name] for name in self.former if on or name not in self.extra})
 
     def own_extra(self, names: Iterable[str]) -> None:
-        """Takes the names of the own tensors in a snapshot. In one of release 0.2.0 they include extra entries."""
+        """Treats extra entries of ``state_dict`` as local tensors of this rank, if a snapshot has saved them as such.
+
+        Args:
+            names: The names of the snapshot's local tensors. In release 0.2.0 they include extra entries.
+        """
         self.own.update({name: self.extra[name] for name in names if name in self.extra and name not in self.averaged})
 
     def read_extra(self, models: Sequence[torch.nn.Module]) -> ByName:
-        """Returns the extra entries that are neither averaged nor own ones. The script may have replaced them."""
-        names = {
-            name
-            for name in self.extra.keys() - self.averaged.keys() - self.own.keys()
-            if name.rpartition(".")[2] != "_extra_state"
-        }  # set_extra_state restores that
-        return {name: tensor for name, tensor in _list_entries(models) if name in names} if names else {}
+        """Returns the extra entries of ``state_dict`` that are neither averaged nor among the rank's local tensors.
+
+        They are read from the models again, because the script may have replaced them.
+        """
+        unhandled_names = self.extra.keys() - self.averaged.keys() - self.own.keys()
+        # A module restores its extra state itself, with set_extra_state.
+        names = {name for name in unhandled_names if name.rpartition(".")[2] != "_extra_state"}
+        if not names:
+            return {}
+        return {name: tensor for name, tensor in _list_state_dict_tensors(models) if name in names}
 
     # ---- frozen parameters ----
 
     def sum_frozen(self) -> list[tuple[int, int]]:
-        """Returns for each the sum of the bytes that this process owns. Small ones also have that of their squares."""
+        """Returns this process's contribution to the checksum of each frozen parameter.
 
-        def add(tensor: torch.Tensor) -> tuple[int, int]:
-            shard = shards.locate(tensor)
-            if not shard.is_owner or tensor.numel() > _SMALL_ELEMENTS:
-                return sum_bytes(shard.values) if shard.is_owner else 0, 0
-            pieces = [piece.long() for piece in _cut_bytes(shard.values)]
-            return sum(int(piece.sum()) for piece in pieces), sum(int(piece.square().sum()) for piece in pieces)
-
-        return list(map(add, self.frozen.values()))
+        That is the sum of the bytes that the process owns, and the sum of their squares (0 for a large parameter). The
+        pairs are plain tuples, because they are sent between the processes of a rank.
+        """
+        return [_sum_owned_bytes(tensor) for tensor in self.frozen.values()]
 
     def describe_frozen(self) -> tuple[int, dict[str, int]]:
-        """Returns a checksum of all, and one of 24 bits for each. They do not depend on shards. Elastic checkpoints
-        depend on the first, so it must not change."""
+        """Returns one checksum of all frozen parameters, and a checksum of 24 bits for each parameter by name.
+
+        The leader of a rank adds up the sums of all its processes, so the checksums do not depend on the sharding.
+        Elastic checkpoints depend on the first checksum, so its formula must not change.
+        """
         replica.order("frozen", is_question=True)
-        sums = [tuple(map(sum, zip(*parts))) for parts in zip(self.sum_frozen(), *replica.read_answers("frozen"))]
-        return (
-            sum(number * own[0] for number, own in enumerate(sums, 1)),
-            {name: zlib.crc32(repr(own).encode()) % 2**24 for name, own in zip(self.frozen, sums)},
-        )
+        sums_by_process = [self.sum_frozen(), *replica.read_answers("frozen")]
+        total_checksum = 0
+        checksums = {}
+        for number, (name, pairs) in enumerate(zip(self.frozen, zip(*sums_by_process)), 1):
+            byte_sum = sum(process_byte_sum for process_byte_sum, _ in pairs)
+            square_sum = sum(process_square_sum for _, process_square_sum in pairs)
+            total_checksum += number * byte_sum
+            checksums[name] = zlib.crc32(repr((byte_sum, square_sum)).encode()) % 2**24
+        return total_checksum, checksums
 
     def select_frozen(self, names: Iterable[str]) -> ByName:
-        """Returns those that must travel. Raises :class:`Invalid` if float32 cannot hold their values."""
-        chosen = {name: self.frozen[name] for name in names}
-        for name, tensor in chosen.items():
+        """Returns the frozen parameters with these names, which must be sent to other ranks.
+
+        Raises :class:`Invalid` if a parameter is quantized or offloaded, or if float32 cannot hold its values.
+        """
+        selected = {name: self.frozen[name] for name in names}
+        for name, tensor in selected.items():
             if not is_plain(tensor):
                 raise Invalid(
                     f"the frozen {name} differs between the ranks, and cannot be sent because it is "
                     "quantized or offloaded: call torch.manual_seed before the model is made, and give all "
                     "workers the same files and the same device map"
                 )
-            if tensor.dtype not in (*_TRAINABLE, torch.bool, torch.int8, torch.uint8, torch.int16):
+            if tensor.dtype not in _SENDABLE_DTYPES:
                 raise Invalid(
                     f"{name} was frozen at the start and must be sent to other ranks, but it is {tensor.dtype}: create "
                     "it with dtype=torch.float32. If it stays frozen, call torch.manual_seed before the model is made"
                 )
-        return chosen
+        return selected
 
     def find_thawed(self, optimizers: Sequence[Any] = ()) -> list[str]:
-        """Returns those that are trained now, and not exchanged. A script may freeze a parameter again between backward
-        and the step: an optimizer changes each one that has a gradient."""
-        waiting = {} if self.alone else {name: one for name, one in self.frozen.items() if name not in self.joined}
-        stepped = {id(one) for one in waiting.values() if one.grad is not None}
-        if stepped:
-            stepped &= set(map(id, optimized(optimizers).values()))
-        return [name for name, one in waiting.items() if one.requires_grad or id(one) in stepped]
+        """Returns the names of the parameters that the script has unfrozen, and that the ranks do not exchange yet.
+
+        A script may freeze a parameter again between the backward pass and the step. An optimizer still changes each of
+        its parameters that has a gradient, so these count as unfrozen too.
+        """
+        if self.alone:
+            return []
+        unexchanged = {name: tensor for name, tensor in self.frozen.items() if name not in self.joined}
+        stepped_ids = {id(tensor) for tensor in unexchanged.values() if tensor.grad is not None}
+        if stepped_ids:
+            stepped_ids &= set(map(id, optimized(optimizers).values()))
+        return [name for name, tensor in unexchanged.items() if tensor.requires_grad or id(tensor) in stepped_ids]
 
     def list_levels(self) -> list[list[str]]:
-        """Returns the sets that may join a fixed job. A note has room only for their number. Scripts thaw a model from its
-        end, so each set is an end of the model, and has at least twice the elements of the one before."""
-        names = [name for name, one in self.frozen.items() if one.dtype in _TRAINABLE and is_plain(one)]
-        levels, total, last = [list[str]()], 0, 0
+        """Returns the *levels*: the growing sets of frozen parameters that may join the exchange of a fixed job.
+
+        A sync header has room only for the index of a level, and not for names. Scripts unfreeze a model from its end,
+        so each level is an end of the model. The first level is empty, and the last has all trainable parameters that
+        are frozen. Each level between them has more than twice the elements of the level before it.
+        """
+        names = [name for name, tensor in self.frozen.items() if tensor.dtype in _TRAINABLE_DTYPES and is_plain(tensor)]
+        levels: list[list[str]] = [[]]
+        elements = 0
+        previous_level_elements = 0
         for index in reversed(range(len(names))):
-            total += self.frozen[names[index]].numel()
-            if total > 2 * last or not index:
-                levels, last = [*levels, names[index:]], total
+            elements += self.frozen[names[index]].numel()
+            if elements > 2 * previous_level_elements or index == 0:
+                levels.append(names[index:])
+                previous_level_elements = elements
         return levels
 
     def set_level(self, level: int) -> None:
-        """Lets such a set follow the trained parameters."""
+        """Chooses which frozen parameters the ranks exchange. They follow the other parameters in ``trained``.
+
+        Args:
+            level: An index into ``list_levels()``. Its parameters replace those of the previous level.
+        """
         for name in self.joined:
             del self.trained[name]
         names = self.list_levels()[level]
@@ -327,26 +471,35 @@ class Tensors:
         self.joined = set(names)
 
     def refresh(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
-        """Follows tensors that the script has replaced, for example with ``model.to(device)``. Raises
-        :class:`Invalid` if it trains new parameters: their changes would stay here."""
+        """Updates the references to tensors that the script has replaced, for example with ``model.to(device)``.
+
+        With several ranks, raises :class:`Invalid` if a tensor has changed its size, or if an optimizer has new
+        parameters, whose changes would never reach the other ranks.
+        """
         shards.reshard()
-        present = name_tensors(models)
+        current = name_tensors(models)
         for name in self.learned:
-            if name not in present and f"{name}_orig" in present:
+            # torch.nn.utils.prune renames the parameter in this way.
+            if name not in current and f"{name}_orig" in current:
                 _warn_of_pruning(name)
-        kinds = self.trained, self.averaged, self.own, self.frozen
-        for tensors in kinds:
-            for name in tensors.keys() & present.keys():
-                if not self.alone and tensors is not self.own and present[name].shape != tensors[name].shape:
+
+        groups = (self.trained, self.averaged, self.own, self.frozen)
+        for tensors in groups:
+            must_keep_shape = not self.alone and tensors is not self.own
+            for name in tensors.keys() & current.keys():
+                if must_keep_shape and current[name].shape != tensors[name].shape:
                     raise Invalid(
                         f"{name} has changed its size after the call of diloco: call diloco when the model is complete"
                     )
-                tensors[name] = present[name]
-        known = {id(tensor) for tensors in kinds for tensor in tensors.values()}
-        thawed = {name: tensor for name, tensor in self.frozen.items() if tensor.requires_grad}
-        added = {name: tensor for name, tensor in optimized(optimizers).items() if id(tensor) not in known}
+                tensors[name] = current[name]
+
+        known_ids: set[int] = set()
+        for tensors in groups:
+            known_ids.update(map(id, tensors.values()))
+        unfrozen = {name: tensor for name, tensor in self.frozen.items() if tensor.requires_grad}
+        added = {name: tensor for name, tensor in optimized(optimizers).items() if id(tensor) not in known_ids}
         if self.alone:
-            self.own.update({**thawed, **added})
+            self.own.update({**unfrozen, **added})
             self.outside.update(added)
         elif added:
             raise Invalid(
@@ -355,16 +508,22 @@ class Tensors:
             )
 
 
+def _has_dense_floats(tensor: torch.Tensor) -> bool:
+    """Returns whether a tensor is dense and not empty, and has a floating-point type that the ranks can average."""
+    return tensor.dtype in _FLOAT_DTYPES and not tensor.is_sparse and tensor.numel() > 0
+
+
 def read_gradients(optimizers: Sequence[Any]) -> ByName:
-    """Returns the gradients that are accumulated for the next step."""
+    """Returns the gradients that are accumulated for the next step of the optimizers."""
     return {name: tensor.grad for name, tensor in optimized(optimizers).items() if tensor.grad is not None}
 
 
 def mark_gradients(optimizers: Sequence[Any]) -> list[tuple[int, int]]:
-    """Returns what a backward pass changes."""
-    return [(id(one), one._version) for one in read_gradients(optimizers).values()]
+    """Returns the id and the version counter of each gradient. Two results differ if a backward pass lies between."""
+    return [(id(gradient), gradient._version) for gradient in read_gradients(optimizers).values()]
 
 
 def drop_gradients(optimizers: Sequence[Any]) -> None:
+    """Discards the accumulated gradients of the optimizers' parameters, so that no step applies them."""
     for tensor in optimized(optimizers).values():
         tensor.grad = None
