@@ -11,35 +11,43 @@ from contextlib import contextmanager
 from typing import Any, TypeVar
 
 T = TypeVar("T")
-#: Less data is not worth a change of the thread.
+#: Work on less data is not worth handing to another thread.
 SMALL_BYTES = 4 << 20
-_IDLE_S = 60.0  # then the thread ends
+#: A background thread ends when it has had no work for this long.
+_IDLE_S = 60.0
 
 
 def finished(result: T) -> Future[T]:
+    """Returns a future that is already done, with this result."""
     future: Future[T] = Future()
     future.set_result(result)
     return future
 
 
 class BackgroundThread:
-    """Does one piece of work after the other. After an error, all later ones fail with it.
+    """A thread that runs submitted functions in order. After one has failed, all later ones fail with its error.
 
-    Unlike an executor, it works while Python shuts down, and does not keep a process alive that has failed.
-    is_inline: ``submit`` does the work itself, and raises its error.
+    Unlike an executor, it works while Python shuts down, and does not keep a failed process alive.
+
+    Args:
+        name: The end of the thread's name.
+        is_inline: If true, there is no thread: ``submit`` runs the function itself, and raises its error.
     """
 
     def __init__(self, name: str, is_inline: bool = False):
-        self._name, self._is_inline = f"nexus-{name}", is_inline
+        self._name = f"nexus-{name}"
+        self._is_inline = is_inline
         self._queue: deque[tuple[Callable[[], Any], Future[Any]]] = deque()
-        self._changed, self._has_thread = threading.Condition(), False
-        self._last: Future[Any] = finished(None)
+        self._queue_changed = threading.Condition()
+        self._has_thread = False
+        self._last_future: Future[Any] = finished(result=None)
         self._error: BaseException | None = None
 
     def _run(self, idle_s: float) -> None:
+        """Runs the queued functions in order, and returns when the queue has been empty for ``idle_s`` seconds."""
         while True:
-            with self._changed:
-                if not self._changed.wait_for(lambda: self._queue, idle_s):
+            with self._queue_changed:
+                if not self._queue_changed.wait_for(lambda: self._queue, idle_s):
                     self._has_thread = False
                     return
                 work, future = self._queue.popleft()
@@ -50,52 +58,61 @@ class BackgroundThread:
             except BaseException as error:
                 self._error = error
                 future.set_exception(error)
-            del work, future  # they may keep large tensors
+            del work, future  # They may keep large tensors alive while the thread waits.
 
     def submit(self, work: Callable[[], T]) -> Future[T]:
+        """Queues a function, starts the thread if it is not running, and returns a future for the result."""
         if self._is_inline:
             return finished(work())
         future: Future[T] = Future()
-        with self._changed:
+        with self._queue_changed:
             self._queue.append((work, future))
-            self._changed.notify()
-            self._last, has_thread, self._has_thread = future, self._has_thread, True
-        if not has_thread:
+            self._queue_changed.notify()
+            self._last_future = future
+            needs_thread = not self._has_thread
+            self._has_thread = True
+        if needs_thread:
             try:
                 threading.Thread(target=self._run, args=(_IDLE_S,), name=self._name, daemon=True).start()
-            except RuntimeError:  # the program is ending, and Python starts no thread
-                self._run(0)
+            except RuntimeError:  # The program is ending, and Python starts no more threads.
+                self._run(idle_s=0)
         return future
 
     @property
     def is_idle(self) -> bool:
-        return self._last.done()
+        """Whether all submitted work is done."""
+        return self._last_future.done()
 
     def wait(self) -> None:
-        """Waits for all work so far."""
-        self._last.result()
+        """Waits until all submitted work is done. Raises the error of work that has failed."""
+        self._last_future.result()
 
 
 def is_power_of_two(count: int) -> bool:
-    """Work that is done at these counts becomes ever rarer."""
+    """Returns whether the count is 1, 2, 4, 8 and so on. Callers use it to repeat some work ever more rarely."""
     return count.bit_count() == 1
 
 
 class TimeBudget:
-    """Allows some work to take ``share`` of the time, and ``free_seconds`` more."""
+    """A limit on the time that optional work may take: ``share`` of the elapsed time, and ``free_seconds`` more."""
 
     def __init__(self, share: float, free_seconds: float = 0.0):
-        self._share, self._free_seconds = share, free_seconds
-        self._paid_at = time.monotonic()  # then the work so far has taken its share
+        self._share = share
+        self._free_seconds = free_seconds
+        # The moment at which so much time has elapsed that the work so far has taken only its share.
+        self._paid_off_at = time.monotonic()
 
     @property
     def has_room(self) -> bool:
-        return self._paid_at <= time.monotonic() + self._free_seconds / self._share
+        """Whether the work so far is within the budget, so that more work may begin."""
+        return self._paid_off_at <= time.monotonic() + self._free_seconds / self._share
 
     @contextmanager
     def spending(self) -> Iterator[None]:
+        """Charges the duration of the ``with`` block to the budget."""
         began = time.monotonic()
         try:
             yield
         finally:
-            self._paid_at = max(self._paid_at, began) + (time.monotonic() - began) / self._share
+            spent_s = time.monotonic() - began
+            self._paid_off_at = max(self._paid_off_at, began) + spent_s / self._share

@@ -16,7 +16,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
@@ -30,77 +30,147 @@ from nexus.torch.core.state.model_index import Describe, Parts
 from nexus.torch.core.state.regions import Regions
 from nexus.torch.core.state.state_file import Draft, RegionSplit, StoredState, read_state
 
-_NAME = re.compile(r"(\d+)-(\d+)\.state")  # progress, rank
+#: The name of a checkpoint file has its progress and its rank.
+_FILE_NAME = re.compile(r"(\d+)-(\d+)\.state")
 _NO_LIMIT = 2**63 - 1
-_EXCHANGE = struct.Struct("<QQQd")  # series, progress, step and loss, as in actors/chunks/worker/group_plan.c
+#: Series, progress, step and loss, as in actors/chunks/worker/group_plan.c.
+_EXCHANGE_RECORD = struct.Struct("<QQQd")
 
+#: The first checkpoint is due after this time.
 _FIRST_S = 2.0
 _PAUSE_MIN_S = 5.0
 _PAUSE_MAX_S = 600.0
+#: The pause between two checkpoints, in multiples of the time that writing one takes.
+_USUAL_PAUSE_FACTOR = 50
+_SHORTEST_PAUSE_FACTOR = 10
+#: The delay of a slow first copy to the masters, in multiples of the time that the copy takes.
+_FIRST_COPY_DELAY_FACTOR = 10
+#: A rank that waits for a checkpoint says so in its log this often.
 _NOTICE_S = 30.0
 _POLL_S = 0.05
-_ANSWER_POLLS = 200  # a worker that knows a request answers it within a second
+#: After so many polls, the worker has ignored a request. A worker that knows the request answers it within a second.
+_ANSWER_POLLS = 200
 
 
 def choose_pause(writing_s: float, before_s: float = math.inf, age_s: float = math.inf) -> float:
-    """Returns the seconds until the next checkpoint. Writing takes 2 % of the time, or up to 10 % if the checkpoints
-    would be more than ten minutes or age_s apart, or if the one before took less time (before_s)."""
-    return max(_PAUSE_MIN_S, min(50 * writing_s, 50 * before_s, age_s, _PAUSE_MAX_S), 10 * writing_s)
+    """Returns the seconds until the next checkpoint.
+
+    Writing takes 2 % of the time. It takes up to 10 % if the checkpoints would otherwise be more than ten minutes or
+    ``age_s`` apart, or if the previous checkpoint took less time.
+
+    Args:
+        writing_s: How long the last checkpoint took to write.
+        before_s: How long the checkpoint before it took.
+        age_s: How long the rank has trained, if the pause should not be longer than that.
+    """
+    wanted_s = min(_USUAL_PAUSE_FACTOR * writing_s, _USUAL_PAUSE_FACTOR * before_s, age_s, _PAUSE_MAX_S)
+    return max(_PAUSE_MIN_S, wanted_s, _SHORTEST_PAUSE_FACTOR * writing_s)
 
 
 def choose_first_copy(model_bytes: int, ranks: int, link_rate: int) -> float:
-    """Returns the seconds from the start until the worker copies a checkpoint.
+    """Returns the seconds from the start of the training until the worker may copy a checkpoint to the masters.
 
-    The first file has learned nearly nothing. So a slow copy waits until it takes only a tenth of the time so far.
+    The model in the first file has learned nearly nothing. So a slow copy waits until it takes only a tenth of the time
+    so far.
     """
     copy_s = model_bytes / ranks / link_rate if link_rate else 0.0
-    return min(10 * copy_s, _PAUSE_MAX_S) if copy_s > _FIRST_S else 0.0
+    if copy_s > _FIRST_S:
+        return min(_FIRST_COPY_DELAY_FACTOR * copy_s, _PAUSE_MAX_S)
+    return 0.0
 
 
 def checkpoint_folder() -> Path:
     """Returns the folder of ``nexus_checkpoint_save``: in the rank's own directory, or below ``checkpoint.dir``."""
+    prefix = "checkpoints: "
     lines = Path(os.environ["NEXUS_TASK_FILE"]).read_text(encoding="utf-8").split("\n")
-    value = next(line.split(": ", 1)[1] for line in lines if line.startswith("checkpoints: "))
-    return Path(json.loads(value) if value.startswith('"') else value)
+    value = next(line.removeprefix(prefix) for line in lines if line.startswith(prefix))
+    is_quoted = value.startswith('"')
+    return Path(json.loads(value) if is_quoted else value)
+
+
+class _LoadedCheckpoint(NamedTuple):
+    """A checkpoint that was read from its file."""
+
+    progress: int
+    state: StoredState
+
+    @property
+    def regions(self) -> Regions:
+        """The regions of the file, or the defaults if the file has no regions."""
+        return self.state.regions or Regions()
 
 
 class GroupCheckpoint:
-    """Any rank may write one. The one with the highest progress counts.
+    """The checkpoint files of a training, as one rank writes and reads them.
 
-    describe: says where a state has the model. written: the progress of the last one. path: of the last result of ``newest``.
-    has_newer_base: the aggregators have given that result the parameters of a later exchange.
+    Any rank may write a checkpoint. The checkpoint with the highest progress counts. The rank talks to its worker
+    through empty files in the same folder, which docs/internals/disk-format.md lists.
+
+    Args:
+        describe: Returns the index that says where a state has the tensors of the model.
+
+    Attributes:
+        written: The progress of the last checkpoint that this rank has begun to write.
+        path: The file of the last result of :meth:`read_newest`.
+        has_newer_base: The aggregators have given that result the parameters of a later exchange.
     """
 
     path: Path
     has_newer_base = False
 
     def __init__(self, group: Group, describe: Describe | None = None):
-        self._group, self._describe, self.written = group, describe, 0
+        self._group = group
+        self._describe = describe
+        self.written = 0
         self._export = Export(group.rank)
-        self._wanted, self._is_final = own_folder() / "model-wanted", False
-        own, named = Path(os.environ["NEXUS_TASK_FILE"]).parent, checkpoint_folder()
-        self._is_shared = named.parent.resolve() != own.resolve()
-        self._folder = (named if self._is_shared else own) / OWN_FOLDER
-        self._began, self._background = time.monotonic(), BackgroundThread("checkpoints")
-        self._due, self._writing_s, self._is_written = self._began + _FIRST_S, 0.0, False
+        # The worker creates this file when a user waits for a checkpoint.
+        self._model_wanted_file = own_folder() / "model-wanted"
+        self._is_final = False
+
+        rank_directory = Path(os.environ["NEXUS_TASK_FILE"]).parent
+        configured_folder = checkpoint_folder()
+        # With checkpoint.dir, all ranks share one folder, and the worker copies nothing to the masters.
+        self._is_shared = configured_folder.parent.resolve() != rank_directory.resolve()
+        self._folder = (configured_folder if self._is_shared else rank_directory) / OWN_FOLDER
+
+        self._began = time.monotonic()
+        self._background = BackgroundThread("checkpoints")
+        self._due = self._began + _FIRST_S
+        self._last_writing_s = 0.0
+        self._has_write_succeeded = False
+
         # The ranks of an elastic job can begin late, but never before rank 0.
-        self._is_beginning = not has_past(group) and (group.rank == 0 or not getattr(group, "min_ranks", 0))
-        if self._is_beginning and (self._folder / "final").exists():  # of an earlier job with the same ID
+        self._is_new_training = not has_past(group) and (group.rank == 0 or not self._is_elastic)
+        if self._is_new_training and (self._folder / "final").exists():
+            # These are the files of an earlier job with the same ID.
             shutil.rmtree(self._folder, ignore_errors=True)
-        with suppress(OSError):  # it tells the worker to delete the states of this rank when the job has ended
+        # This folder tells the worker to delete the states of this rank when the job has ended.
+        with suppress(OSError):
             own_folder().mkdir(exist_ok=True)
 
+    @property
+    def _is_elastic(self) -> bool:
+        """Whether the rank belongs to an elastic job. Only such a job has a minimum number of ranks."""
+        return bool(getattr(self._group, "min_ranks", 0))
+
     def is_due(self) -> bool:
-        """Tells whether it is time for :meth:`write`. The answer depends on the clock, so ranks do not agree on it.
-        The worker limits the share of the uplink by itself: it skips files."""
-        return (time.monotonic() >= self._due or self._wanted.exists()) and self._background.is_idle
+        """Returns whether it is time to write a checkpoint: the pause is over, or a user waits for the model.
+
+        The answer depends on the clock, so ranks do not agree on it. It ignores the uplink: the worker limits its share
+        of the uplink by itself, by skipping files.
+        """
+        is_wanted = time.monotonic() >= self._due or self._model_wanted_file.exists()
+        return is_wanted and self._background.is_idle
 
     def write(self, progress: int, state: dict[str, Any]) -> bool:
-        """Writes a state of plain values and tensors, and deletes all older ones of this rank except one. Logs a
-        warning and returns False if the disk refuses."""
+        """Writes a state of plain values and tensors as a checkpoint, and waits until the file is finished.
+
+        Deletes all older checkpoints of this rank except the newest. Logs a warning and returns False if the disk
+        refuses the file.
+        """
         self.start(progress, state)
         self.wait()
-        return self._is_written
+        return self._has_write_succeeded
 
     def start(
         self,
@@ -109,205 +179,281 @@ class GroupCheckpoint:
         steady: Sequence[torch.Tensor] = (),
         user: BackgroundThread | None = None,
     ) -> None:
-        """The same, but a large file is finished in the background. steady: tensors that are copied there too. Only work
-        of the user changes them, so that waits meanwhile."""
+        """Begins to write a checkpoint. A large file is finished in the background, a small file at once.
 
-        def finish(draft: Draft) -> None:
+        Deletes all older checkpoints of this rank except the newest. An error of the disk causes only a warning.
+
+        Args:
+            steady: Tensors of the state that the training does not change, so they are copied in the background too.
+                All other tensors are copied before this method returns.
+            user: The only thread that changes the steady tensors. Its later work waits until they are copied.
+        """
+        self.wait()
+        began = time.monotonic()
+        steady_copied = threading.Event()
+        self._is_new_training = False
+        is_first = not self.written
+        path = self._folder / f"{progress}-{self._group.rank}.state"
+        is_user_waiting = self._model_wanted_file.exists()
+        self.written = progress
+
+        def finish_file(draft: Draft) -> None:
+            """Completes the file, and asks the worker to send it to the masters at once if a user waits for it."""
             try:
                 draft.copy_steady()
-                copied.set()
+                steady_copied.set()
                 draft.finish()
-                if is_wanted and not self._is_shared:
+                if is_user_waiting and not self._is_shared:
                     (self._folder / "send").touch()
-                end(None)
+                self._end_write(path, began, error=None)
             except OSError as error:
-                end(error)
+                self._end_write(path, began, error)
             finally:
-                copied.set()
+                steady_copied.set()
 
-        def end(error: OSError | None) -> None:
-            if error:
-                log.warning(
-                    "cannot write the checkpoint %s: %s. After a failure of all ranks, the training continues "
-                    "from an older one, or begins again",
-                    path,
-                    error.strerror or error,
-                )
-            now, self._is_written = time.monotonic(), not error
-            # An elastic job has no snapshots. So it pauses no longer than it has trained, and loses at most half of its work.
-            age_s = now - self._began if getattr(self._group, "min_ranks", 0) else math.inf
-            self._due, self._writing_s = now + choose_pause(now - began, self._writing_s, age_s), now - began
-
-        self.wait()
-        began, copied, self._is_beginning = time.monotonic(), threading.Event(), False
-        is_first = not self.written
-        path, is_wanted, self.written = (
-            self._folder / f"{progress}-{self._group.rank}.state",
-            self._wanted.exists(),
-            progress,
-        )
         try:
-            self._wanted.unlink(missing_ok=True)
-            self._delete_own(spare=self._list_own()[:1])
+            self._model_wanted_file.unlink(missing_ok=True)
+            self._delete_own_files_except_newest()
             if is_first:
-                self._hold_first_copy(sum(tensor.numel() * tensor.element_size() for tensor in steady))
-            made = self._make_draft(path, state, steady)
+                self._delay_first_copy(sum(tensor.numel() * tensor.element_size() for tensor in steady))
+            draft = self._make_draft(path, state, steady)
         except OSError as error:
-            return end(error)
-        if made.size < SMALL_BYTES:
-            return finish(made)
-        self._background.submit(lambda: finish(made))
+            self._end_write(path, began, error)
+            return
+        if draft.size < SMALL_BYTES:
+            finish_file(draft)
+            return
+        self._background.submit(lambda: finish_file(draft))
         if user:
-            user.submit(copied.wait)
+            user.submit(steady_copied.wait)
 
-    def _hold_first_copy(self, model_bytes: int) -> None:
+    def _end_write(self, path: Path, began: float, error: OSError | None) -> None:
+        """Records the outcome of writing a checkpoint, warns of an error, and sets when the next checkpoint is due."""
+        if error:
+            log.warning(
+                "cannot write the checkpoint %s: %s. After a failure of all ranks, the training continues "
+                "from an older one, or begins again",
+                path,
+                error.strerror or error,
+            )
+        now = time.monotonic()
+        self._has_write_succeeded = not error
+        # An elastic job has no snapshots. So it pauses no longer than it has trained, and loses at most half of its
+        # work.
+        age_s = now - self._began if self._is_elastic else math.inf
+        writing_s = now - began
+        self._due = now + choose_pause(writing_s, self._last_writing_s, age_s)
+        self._last_writing_s = writing_s
+
+    def _delay_first_copy(self, model_bytes: int) -> None:
+        """Tells the worker to wait with a slow copy of a new training's first checkpoint, which has learned little.
+
+        The modification time of the file ``hold`` says when the worker may copy a checkpoint to the masters.
+        """
         if not model_bytes or self._is_shared or has_past(self._group):
             return
         delay_s = choose_first_copy(model_bytes, self._group.world_size, self._group.measure_link(0))
-        left_s = self._began + delay_s - time.monotonic()
-        if left_s > 0:
+        remaining_s = self._began + delay_s - time.monotonic()
+        if remaining_s > 0:
             self._folder.mkdir(exist_ok=True)
-            (self._folder / "hold").touch()
-            os.utime(self._folder / "hold", (time.time() + left_s,) * 2)
+            hold_file = self._folder / "hold"
+            hold_file.touch()
+            copy_at = time.time() + remaining_s
+            os.utime(hold_file, (copy_at, copy_at))
 
     def _make_draft(self, path: Path, state: dict[str, Any], steady: Sequence[torch.Tensor]) -> Draft:
+        """Begins the file of a checkpoint, with an index of its model at the end if there is a ``describe`` function.
+
+        The file is split into regions only if the worker copies it, and no rank may be older than release 0.5.0.
+        """
         if not self._describe:
             return Draft(path, state, steady)
-        index, split = self._describe(state), None
+        index = self._describe(state)
         has_regions = not self._is_shared and self._group.oldest_release >= RELEASE_0_5
-        additions = index.complete(self._export, has_regions)
+        constants, other_additions = index.complete(self._export, has_regions)
+        split = None
         if has_regions:
             bases = [(array, list(counts.values())) for array, counts in index.parts.arrays]
-            split = RegionSplit(index.lean, bases, self._is_final or index.kind == "elastic", *additions)
-        return Draft(
-            path, state, steady, lambda offsets, regions: index.encode(offsets, regions, self._is_final), split
-        )
+            lean_suffices = self._is_final or index.kind == "elastic"
+            split = RegionSplit(index.lean, bases, lean_suffices, constants, other_additions)
+
+        def encode_index(offsets: dict[int, int], regions: Regions | None) -> bytes:
+            return index.encode(offsets, regions, self._is_final)
+
+        return Draft(path, state, steady, encode_index, split)
 
     def note_exchange(self, parts: Parts, progress: int, loss: float | None) -> None:
-        """Tells the worker what the aggregators have now.
-        So it can get that for the last file, even if this rank is killed."""
-        note = _EXCHANGE.pack(parts.series, progress, parts.step, math.nan if loss is None else loss)
+        """Tells the worker, through a small file, which version of the parameters the aggregators have now.
+
+        So the worker can add these parameters to the last checkpoint, even if this rank is killed.
+        """
+        record = _EXCHANGE_RECORD.pack(parts.series, progress, parts.step, math.nan if loss is None else loss)
         with suppress(OSError):
             descriptor = os.open(own_folder() / "exchange", os.O_WRONLY | os.O_CREAT, 0o666)
             try:
-                os.write(descriptor, note)
+                os.write(descriptor, record)
             finally:
                 os.close(descriptor)
 
     def forget_exchange(self) -> None:
-        """Another rank writes the checkpoints now."""
+        """Deletes the file of :meth:`record_exchange`, because another rank writes the checkpoints from now on."""
         with suppress(OSError):
             (own_folder() / "exchange").unlink()
 
     def wait(self) -> None:
-        """Waits until the last file is finished."""
+        """Waits until the background thread has finished the last checkpoint file."""
         self._background.wait()
 
     def write_final(self, progress: int, state: dict[str, Any], seconds: float = math.inf) -> None:
-        """Writes the state of the finished training. Returns when a rank that starts anywhere will find it with
-        :meth:`newest`, or logs why it may not. That takes the time of the copy, and at most :func:`patience_s`, so
-        the other ranks can wait for this one in any call. They must not leave before.
+        """Writes the checkpoint of the finished training, and waits until the masters have a copy.
 
-        A rank that has a file with the same progress on its disk takes that one. seconds: shortens the wait;
-        with 0, the worker copies the file while the rank goes on."""
-        began, seconds, self._is_final = time.monotonic(), min(seconds, patience_s()), True
+        Returns when a rank that starts anywhere will find the checkpoint with :meth:`read_newest`, or logs why it may
+        not. That takes the time of the copy, and at most :func:`patience_s`, so the other ranks can wait for this rank
+        in any call. They must not leave before. A rank that has a file with the same progress on its disk takes that
+        file.
+
+        Args:
+            seconds: Shortens the wait. With 0, the worker copies the file while the rank goes on.
+        """
+        began = time.monotonic()
+        seconds = min(seconds, patience_s())
+        self._is_final = True
         if not self.write(progress, state):
             return
         try:
             if self._is_shared:
                 (self._folder / "final").touch()
-                self._delete_own(spare=self._list_own()[:1])
+                self._delete_own_files_except_newest()
                 return
             (self._folder / "unsent").unlink(missing_ok=True)
             (self._folder / "send").touch()
-            why = self._wait_until_sent(began, seconds) if seconds else None
+            failure = self._wait_until_sent(began, seconds) if seconds else None
         except OSError as error:
-            why = f"{error.strerror or error} in {self._folder}"
-        if why:
+            failure = f"{error.strerror or error} in {self._folder}"
+        if failure:
             log.warning(
-                "the final model is not on the masters: %s. A rank that loses its worker now may not get it", why
+                "the final model is not on the masters: %s. A rank that loses its worker now may not get it", failure
             )
 
     def _wait_until_sent(self, began: float, seconds: float) -> str | None:
-        """Returns the reason if the masters do not have the newest file."""
+        """Waits until the worker has copied the newest file to the masters, at most until ``seconds`` after ``began``.
+
+        The worker renames the file ``send`` to ``sending`` when it sees the request, and removes it when it is done.
+
+        Returns:
+            None if the masters have the file, or else the reason why they do not.
+        """
         polls = 0
-        while (is_unseen := (self._folder / "send").exists()) or (self._folder / "sending").exists():
+        while True:
+            has_worker_seen_request = not (self._folder / "send").exists()
+            if has_worker_seen_request and not (self._folder / "sending").exists():
+                break
             polls += 1
             if self._group.stopping:
                 return "the rank must stop"
-            if not is_unseen and polls == _ANSWER_POLLS:
+            if has_worker_seen_request and polls == _ANSWER_POLLS:
                 log.info(
-                    "the training has ended, and rank %d copies its final checkpoint to the masters, for at most %.0f s. "
-                    "nexus job show has the progress",
+                    "the training has ended, and rank %d copies its final checkpoint to the masters, "
+                    "for at most %.0f s. nexus job show has the progress",
                     self._group.rank,
                     seconds,
                 )
-            if is_unseen and polls > _ANSWER_POLLS:
+            if not has_worker_seen_request and polls > _ANSWER_POLLS:
                 return "the worker does not answer"
             if time.monotonic() - began > seconds:
                 return f"the copy takes more than {seconds:.0f} s, and goes on while this rank runs"
             time.sleep(_POLL_S)
-        return "they have no room for it; raise files.checkpoints" if (self._folder / "unsent").exists() else None
+        if (self._folder / "unsent").exists():
+            return "they have no room for it; raise files.checkpoints"
+        return None
 
     def newest(self) -> tuple[int, dict[str, Any]] | None:
-        """Returns the progress and the state of the newest whole checkpoint of any rank; see :func:`read_state` for
-        its tensors. Waits while the worker fetches it from the masters, so call it only if the state is needed."""
-        self.wait()
-        asks = not self._is_shared and not self._is_beginning
-        self._is_beginning = False
-        if not (found := self._find_newest(asks, _NO_LIMIT)):
-            return None
-        regions, path = found[1].regions or Regions(), self.path
-        if regions.is_lean and not regions.suffices:  # parameters and optimizers should belong together
-            older = self._find_newest(asks, found[0])
-            if older and not (older[1].regions or Regions()).is_lean:
-                found, regions = older, older[1].regions or Regions()
-            else:
-                self.path = path
-                log.warning("the uplink had no room for the optimizers of this checkpoint, so their moments begin anew")
-        self.has_newer_base = regions.has_newer_base
-        return found
+        """Returns the progress and the state of the newest intact checkpoint of any rank, or None if there is none.
 
-    def _find_newest(self, asks: bool, limit: int) -> tuple[int, StoredState] | None:
-        """Considers only a progress below the limit."""
+        Waits while the worker fetches the file from the masters, so call this only if the state is needed. The tensors
+        are a mapping of the file: see :func:`read_state`.
+        """
+        self.wait()
+        asks_masters = not self._is_shared and not self._is_new_training
+        self._is_new_training = False
+        found = self._find_newest(asks_masters, _NO_LIMIT)
+        if not found:
+            return None
+        newest_path = self.path
+        if found.regions.is_lean and not found.regions.suffices:
+            # This copy lacks the optimizers. An older, complete one is better: parameters and optimizers should belong
+            # together.
+            older = self._find_newest(asks_masters, found.progress)
+            if older and not older.regions.is_lean:
+                found = older
+            else:
+                self.path = newest_path
+                log.warning("the uplink had no room for the optimizers of this checkpoint, so their moments begin anew")
+        self.has_newer_base = found.regions.has_newer_base
+        return found.progress, found.state
+
+    def _find_newest(self, asks_masters: bool, limit: int) -> _LoadedCheckpoint | None:
+        """Returns the newest intact checkpoint with a progress below ``limit``.
+
+        With ``asks_masters``, it also fetches a newer file than the disk has. If that file is damaged, it asks for the
+        next older file.
+        """
         damaged: dict[Path, int] = {}
-        found, below = self._read_newest(damaged, 0, limit), limit
-        while asks and (lowest := found[0] + 1 if found else 0) < below:
+        found = self._read_newest_on_disk(damaged, 0, limit)
+        below = limit
+        while asks_masters:
+            lowest = found.progress + 1 if found else 0
+            if lowest >= below:
+                break
             self._fetch(lowest, below)
             damaged.clear()
-            found = self._read_newest(damaged, lowest, limit) or found
-            asks = bool(damaged) and max(damaged.values()) < below
-            below = max(damaged.values(), default=0)
+            found = self._read_newest_on_disk(damaged, lowest, limit) or found
+            if not damaged or max(damaged.values()) >= below:
+                break
+            below = max(damaged.values())
         return found
 
-    def _list(self) -> list[tuple[int, Path]]:
-        """Returns progress and path of the files, the newest first."""
-        matches = ((_NAME.fullmatch(path.name), path) for path in self._folder.glob("*.state"))
-        return sorted(((int(match[1]), path) for match, path in matches if match), reverse=True)
+    def _list_files(self) -> list[tuple[int, Path]]:
+        """Returns the progress and the path of each checkpoint file in the folder, the newest first."""
+        files = []
+        for path in self._folder.glob("*.state"):
+            if match := _FILE_NAME.fullmatch(path.name):
+                files.append((int(match[1]), path))
+        return sorted(files, reverse=True)
 
-    def _list_own(self) -> list[Path]:
-        """On a disk of its own, a rank also owns the files that it has fetched."""
-        return [
-            path for _, path in self._list() if not self._is_shared or path.name.endswith(f"-{self._group.rank}.state")
-        ]
+    def _list_own_files(self) -> list[Path]:
+        """Returns the checkpoint files that this rank may delete, the newest first.
 
-    def _delete_own(self, spare: list[Path]) -> None:
-        for path in [*self._list_own(), *self._folder.glob(f"*-{self._group.rank}.state.partial")]:
-            if path not in spare:
+        In a shared folder these are the files that it has written. On its own disk it also owns the fetched files.
+        """
+        paths = [path for _, path in self._list_files()]
+        if self._is_shared:
+            return [path for path in paths if path.name.endswith(f"-{self._group.rank}.state")]
+        return paths
+
+    def _delete_own_files_except_newest(self) -> None:
+        """Deletes the older checkpoints of this rank, and its unfinished files."""
+        kept = self._list_own_files()[:1]
+        for path in [*self._list_own_files(), *self._folder.glob(f"*-{self._group.rank}.state.partial")]:
+            if path not in kept:
                 path.unlink(missing_ok=True)
 
-    def _read_newest(self, damaged: dict[Path, int], lowest: int, limit: int) -> tuple[int, StoredState] | None:
-        """Deletes damaged files, and notes their progress."""
-        for progress, path in self._list():
+    def _read_newest_on_disk(self, damaged: dict[Path, int], lowest: int, limit: int) -> _LoadedCheckpoint | None:
+        """Reads the newest intact file with a progress in ``range(lowest, limit)``, and sets ``self.path`` to it.
+
+        Deletes the damaged files that it meets, and records their progress in ``damaged``.
+        """
+        for progress, path in self._list_files():
             if progress < lowest:
                 break
             if progress >= limit:
                 continue
             try:
-                state, self.path = read_state(path), path
-                return progress, state
-            except FileNotFoundError:  # its rank has replaced it on a shared disk
-                return self._read_newest(damaged, lowest, limit)
+                state = read_state(path)
+                self.path = path
+                return _LoadedCheckpoint(progress, state)
+            except FileNotFoundError:  # On a shared disk, its rank has just replaced it with a newer file.
+                return self._read_newest_on_disk(damaged, lowest, limit)
             except Corrupt as error:
                 log.warning("a checkpoint is skipped: %s", error)
                 damaged[path] = progress
@@ -316,19 +462,25 @@ class GroupCheckpoint:
         return None
 
     def _fetch(self, lowest: int, below: int) -> None:
-        """Lets the worker fetch the newest checkpoint with a progress in this range, if the masters have one."""
-        wanted, fetching = (self._folder / f"{verb}-{lowest}-{below}" for verb in ("wanted", "fetching"))
+        """Asks the worker for the masters' newest checkpoint with a progress in ``range(lowest, below)``, and waits.
+
+        The request is an empty file. The worker renames it when it sees it, and deletes it when it is done, also if the
+        masters have no such checkpoint.
+        """
+        wanted = self._folder / f"wanted-{lowest}-{below}"
+        fetching = self._folder / f"fetching-{lowest}-{below}"
         self._folder.mkdir(exist_ok=True)
         for stale in [*self._folder.glob("wanted-*"), *self._folder.glob("fetching-*")]:
             stale.unlink(missing_ok=True)
         wanted.touch()
-        began = noticed = time.monotonic()
+        began = time.monotonic()
+        logged_at = began
         while wanted.exists() or fetching.exists():
             now = time.monotonic()
             if self._group.stopping:
                 raise Cancelled("the rank must stop, and does not have its checkpoint yet")
-            if now - noticed > _NOTICE_S:
-                noticed = now
+            if now - logged_at > _NOTICE_S:
+                logged_at = now
                 log.info(
                     "rank %d has waited %d s for the newest checkpoint from the masters; the log of its worker "
                     "has the details",

@@ -1,4 +1,4 @@
-"""What a checkpoint can do without. The model must not wait for that on a slow uplink."""
+"""Leaves out what a checkpoint can do without, so that the model need not wait for it on a slow uplink."""
 
 from __future__ import annotations
 
@@ -9,31 +9,44 @@ from nexus.torch.core.state.snapshots import Record, SavedScript, State
 
 
 @dataclass
-class _Large(Record):
-    """The fields of a snapshot of any kind that can be as large as the model."""
+class _LargeFields(Record):
+    """The fields that can be as large as the model, in the snapshot of any kind of training."""
 
-    holders: list[Any] | None = None
+    KEYS = {"object_states": "holders"}
+
+    object_states: list[Any] | None = None
     optimizers: list[Any] | None = None
     gradients: State | None = None
     script: SavedScript | None = None
     followers: list[State] | None = None
 
 
-def _empty_optimizer(saved: Any) -> Any:
-    """The settings stay, because they have the learning rate. None tells train_state.py that the moments begin anew."""
-    is_optimizer = isinstance(saved, dict) and isinstance(saved.get("state"), dict) and "param_groups" in saved
-    return {**saved, "state": None} if is_optimizer else saved
+def _drop_moments(state_dict: Any) -> Any:
+    """Returns the ``state_dict`` of an optimizer without its moments. Returns that of any other object unchanged.
+
+    The parameter groups stay, because they have the learning rate. The None in place of the moments tells
+    train_state.py that they begin anew.
+    """
+    is_optimizer = (
+        isinstance(state_dict, dict) and isinstance(state_dict.get("state"), dict) and "param_groups" in state_dict
+    )
+    return {**state_dict, "state": None} if is_optimizer else state_dict
 
 
 def shorten(stored: State) -> State:
-    """Returns a stored snapshot without the moments of its optimizers, accumulated gradients, and the models of earlier
-    epochs."""
-    found = _Large.from_dict(stored)
-    lean = _Large(
-        holders=found.holders and [_empty_optimizer(one) for one in found.holders],
-        optimizers=found.optimizers and [_empty_optimizer(one) for one in found.optimizers],
-        gradients=found.gradients and {},
-        script=found.script and replace(found.script, history={}),
-        followers=found.followers and [shorten(one) for one in found.followers],
-    )
-    return {**stored, **lean.to_dict()}
+    """Returns a lean copy of a stored snapshot, which a slow uplink can send sooner.
+
+    The copy lacks the moments of the optimizers, accumulated gradients, and the models of earlier epochs.
+    """
+    large = _LargeFields.from_dict(stored)
+    if large.object_states:
+        large.object_states = [_drop_moments(state) for state in large.object_states]
+    if large.optimizers:
+        large.optimizers = [_drop_moments(state) for state in large.optimizers]
+    if large.gradients:
+        large.gradients = {}
+    if large.script:
+        large.script = replace(large.script, history={})
+    if large.followers:
+        large.followers = [shorten(follower) for follower in large.followers]
+    return {**stored, **large.to_dict()}

@@ -14,127 +14,164 @@ import torch
 from nexus.torch.core.model import ByName, optimized, shards
 from nexus.torch.core.state.state_file import Keys, StoredState, complete, convert, drop_pages, is_mapped, read_state
 
+#: Smaller tensors are copied out of the file at once.
 _SMALL_BYTES = 1 << 16
-_PIECE = 1 << 18  # elements
+#: A mapped tensor is copied in pieces of this size, and the pages of each piece are freed.
+_PIECE_ELEMENTS = 1 << 18
 
 
-def _mark(_: Keys, tensor: torch.Tensor) -> torch.Tensor:
+def _mark_or_clone(_: Keys, tensor: torch.Tensor) -> torch.Tensor:
+    """Marks a large tensor as a mapping of a state file. Returns a copy of a small or sparse tensor instead."""
     if tensor.is_sparse or tensor.numel() * tensor.element_size() < _SMALL_BYTES:
-        return tensor.clone()  # the script may keep it, and would keep the file with it
+        return tensor.clone()  # The script may keep the tensor, and would keep the whole file mapped with it.
     vars(tensor)["is_mapped"] = True
     return tensor
 
 
 def mark(state: dict[str, Any]) -> dict[str, Any]:
-    """Takes a result of :func:`read_state`. Do not change its tensors from now on."""
-    return dict(convert(state, _mark))
+    """Marks the large tensors in a result of :func:`read_state` as mapped, so that their pages can be freed after use.
+
+    Do not change these tensors from now on: freeing their pages would undo the change.
+    """
+    return dict(convert(state, _mark_or_clone))
 
 
 def read(path: Path) -> dict[str, Any]:
+    """Reads a state file, and marks its large tensors as mapped, so that their pages can be freed after use."""
     return StoredState(mark(read_state(path)), path, read)
 
 
 def release(state: Any) -> None:
-    """Frees the memory of the marked tensors in a state, or of one. They keep their values."""
+    """Frees the memory of the mapped tensors in a state, or of a single tensor. The file still has their values."""
 
-    def drop(_: Keys, tensor: torch.Tensor) -> torch.Tensor:
+    def drop_pages_if_mapped(_: Keys, tensor: torch.Tensor) -> torch.Tensor:
         if is_mapped(tensor):
             drop_pages(tensor)
         return tensor
 
-    convert(state, drop)
+    convert(state, drop_pages_if_mapped)
 
 
 def copy(target: torch.Tensor, source: torch.Tensor) -> torch.Tensor:
-    """Copies a tensor that may be marked. Returns the target, which may be sharded."""
-    own, part = (
-        shards.local(target),
-        shards.local(source) if shards.is_distributed(source) else shards.select(target, source),
-    )
-    if is_mapped(source) and own.is_contiguous() and own.shape == part.shape:
-        for into, piece in zip(torch.split(own.view(-1), _PIECE), torch.split(part.view(-1), _PIECE)):
-            into.copy_(piece)
-            drop_pages(piece)
+    """Copies a saved tensor into the target, and returns the target.
+
+    A sharded target gets only the part of this process. A source that is mapped from a file is copied piece by piece if
+    possible, so that it is never whole in memory.
+    """
+    local_target = shards.local(target)
+    if shards.is_distributed(source):
+        local_source = shards.local(source)
     else:
-        own.copy_(part)
+        local_source = shards.select(target, source)
+    if is_mapped(source) and local_target.is_contiguous() and local_target.shape == local_source.shape:
+        target_pieces = torch.split(local_target.view(-1), _PIECE_ELEMENTS)
+        source_pieces = torch.split(local_source.view(-1), _PIECE_ELEMENTS)
+        for target_piece, source_piece in zip(target_pieces, source_pieces):
+            target_piece.copy_(source_piece)
+            drop_pages(source_piece)
+    else:
+        local_target.copy_(local_source)
     release(source)
     return target
 
 
-def _fits(tensor: torch.Tensor, parameter: torch.Tensor) -> bool:
+def _can_take_strides(tensor: torch.Tensor, parameter: torch.Tensor) -> bool:
+    """Returns whether the tensor can have the strides of the parameter: both are dense, and have the same shape."""
     return tensor.shape == parameter.shape and tensor.layout == parameter.layout == torch.strided
 
 
 def copy_beside(parameter: torch.Tensor, source: torch.Tensor, device: torch.device | str) -> torch.Tensor:
-    """Returns a copy of a gradient or a moment, with the strides of its parameter. A state file has no strides, and a
-    fused optimizer pairs elements by their place in memory."""
+    """Returns a copy of a saved gradient or moment, with the strides and the sharding of its parameter.
+
+    A state file has no strides, and a fused optimizer pairs elements by their place in memory.
+    """
     if source.is_sparse:
         return source.to(device, copy=True)
     if shards.is_distributed(parameter) and source.dim():
         return copy(shards.new_like(parameter, source), source)
-    like = parameter if _fits(source, parameter) else source
-    return copy(torch.empty_like(like, dtype=source.dtype, device=device), source)
+    template = parameter if _can_take_strides(source, parameter) else source
+    return copy(torch.empty_like(template, dtype=source.dtype, device=device), source)
 
 
 def load(state: Any, parameter: torch.Tensor | None = None, device: torch.device | str = "cpu") -> Any:
-    """Returns a part of a state with its large tensors in memory, for ``load_state_dict``. parameter: whose state it is."""
+    """Returns a part of a saved state for ``load_state_dict``, with its mapped tensors copied into memory.
 
-    def take(_: Keys, tensor: torch.Tensor) -> torch.Tensor:
-        like = tensor if parameter is None else parameter
-        is_ready = not _fits(tensor, like) or like.stride() == tensor.stride()
-        if not is_mapped(tensor) and (not tensor.dim() if shards.is_distributed(like) else is_ready):
+    Args:
+        parameter: If the state is an optimizer's state of one parameter, that parameter. The tensors get its strides
+            and its sharding.
+        device: Where the copies go.
+    """
+
+    def load_tensor(_: Keys, tensor: torch.Tensor) -> torch.Tensor:
+        """Copies a tensor if it is mapped from a file or laid out unlike its parameter. Returns others unchanged."""
+        template = tensor if parameter is None else parameter
+        if shards.is_distributed(template):
+            has_right_layout = not tensor.dim()  # Only a scalar needs no sharding.
+        else:
+            has_right_layout = not _can_take_strides(tensor, template) or template.stride() == tensor.stride()
+        if has_right_layout and not is_mapped(tensor):
             return tensor
-        loaded = copy_beside(like, tensor, device)
+        loaded = copy_beside(template, tensor, device)
+        # The optimizers of torch 1 make a deep copy of what they get. This alias saves that second copy.
         alias = loaded.detach()
-        vars(alias)["__deepcopy__"] = lambda _: loaded  # the optimizers of torch 1 copy what they get
+        vars(alias)["__deepcopy__"] = lambda _: loaded
         return alias if torch.__version__ < "2" else loaded
 
-    return convert(state, take)
+    return convert(state, load_tensor)
 
 
 def _shard_like(present: Any, saved: Any) -> Any:
+    """Returns a saved ``state_dict`` in which each tensor is sharded like its counterpart in the present one."""
     if isinstance(saved, dict) and isinstance(present, dict):
         return {key: _shard_like(present.get(key), item) for key, item in saved.items()}
     if isinstance(saved, (list, tuple)) and isinstance(present, (list, tuple)) and len(present) == len(saved):
         return type(saved)(map(_shard_like, present, saved))
-    return (
-        copy_beside(present, saved, "cpu")
-        if shards.is_distributed(present) and isinstance(saved, torch.Tensor)
-        else saved
-    )
+    if shards.is_distributed(present) and isinstance(saved, torch.Tensor):
+        return copy_beside(present, saved, "cpu")
+    return saved
 
 
-def load_into(thing: Any, state: Any) -> None:
-    """Calls ``load_state_dict``. A file has whole tensors, and the object may have shards, as a copy of the model does."""
-    present = thing.state_dict()
-    thing.load_state_dict(complete(load(_shard_like(present, state) if shards.is_in_use() else state), present))
+def load_into(stateful: Any, state: Any) -> None:
+    """Restores an object from its saved state, with ``load_state_dict``.
+
+    A file has whole tensors, while the object may have shards, as a copy of the model does. Values that could not be
+    saved stay as the object has them.
+    """
+    present = stateful.state_dict()
+    loaded = load(_shard_like(present, state) if shards.is_in_use() else state)
+    stateful.load_state_dict(complete(loaded, present))
 
 
 def load_optimizer(optimizer: Any, state: dict[str, Any]) -> dict[str, Any]:
-    """As :func:`load`. Frees the present state of the optimizer first, and puts the new one beside the parameters."""
-    inner = getattr(optimizer, "optimizer", optimizer)  # Accelerate wraps it
-    is_plain = type(inner).load_state_dict is torch.optim.Optimizer.load_state_dict  # others may keep it in main memory
-    if is_plain:
+    """Returns the saved state of an optimizer for ``load_state_dict``, with its tensors copied into memory.
+
+    For an optimizer that loads as PyTorch's do, this frees the present moments first, and puts the saved moments on
+    the devices of their parameters. Other optimizers get them on the CPU, because they may keep them there.
+    """
+    inner = getattr(optimizer, "optimizer", optimizer)  # Accelerate wraps the optimizer.
+    has_standard_loading = type(inner).load_state_dict is torch.optim.Optimizer.load_state_dict
+    if has_standard_loading:
         inner.state.clear()
     elif not isinstance(state.get("state"), dict) or "param_groups" not in state:
         return dict(load(state))
-    parameters = {
-        number: tensor
-        for saved, group in zip(state["param_groups"], inner.param_groups)
-        for number, tensor in zip(saved.get("params", ()), group["params"])
-    }
-    moments = {
-        key: load(value, parameters.get(key), parameters[key].device if is_plain and key in parameters else "cpu")
-        for key, value in state["state"].items()
-    }
+
+    parameters: dict[Any, torch.Tensor] = {}  # By their keys in the saved state.
+    for saved_group, group in zip(state["param_groups"], inner.param_groups):
+        parameters.update(zip(saved_group.get("params", ()), group["params"]))
+    moments = {}
+    for key, parameter_state in state["state"].items():
+        device: torch.device | str = "cpu"
+        if has_standard_loading and key in parameters:
+            device = parameters[key].device
+        moments[key] = load(parameter_state, parameters.get(key), device)
     return {key: moments if key == "state" else load(value) for key, value in state.items()}
 
 
 def write_gradients(optimizers: Sequence[Any], gradients: ByName | None) -> None:
-    """Replaces the accumulated gradients by those of :func:`read_gradients`, or by zeros."""
-    for name, tensor in optimized(optimizers).items():
+    """Restores the accumulated gradients from a result of :func:`read_gradients`, and zeroes all other gradients."""
+    for name, parameter in optimized(optimizers).items():
         if gradients and name in gradients:
-            tensor.grad = None  # frees the memory first
-            tensor.grad = copy_beside(tensor, gradients[name], tensor.device)
-        elif tensor.grad is not None:
-            tensor.grad.zero_()
+            parameter.grad = None  # Frees the memory first.
+            parameter.grad = copy_beside(parameter, gradients[name], parameter.device)
+        elif parameter.grad is not None:
+            parameter.grad.zero_()

@@ -1,6 +1,7 @@
-"""The end of a checkpoint says where the tensors of the common model are. So masters serve the model without running a pickle.
+"""The index at the end of a checkpoint, which says where the tensors of the common model are.
 
-docs/internals/disk-format.md describes it, and actors/protocol/messages/model_index.h reads it.
+With it, the masters serve the model without running a pickle. docs/internals/disk-format.md describes the index, and
+actors/protocol/messages/model_index.h reads it.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import zlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
@@ -24,10 +25,13 @@ from nexus.torch.core.state.export import Additions, Export
 from nexus.torch.core.state.regions import Regions
 from nexus.torch.core.state.state_file import map_tensors
 
-_END, _MAGIC = struct.Struct("<Q8s"), b"NXMODEL\n"
-_NOTE_BYTES_MAX = 1000
-#: The names of safetensors for those of torch.
-_TYPES = {
+#: The last bytes of a checkpoint: the size of its index, and the magic.
+_TRAILER = struct.Struct("<Q8s")
+_MAGIC = b"NXMODEL\n"
+_TEXT_BYTES_MAX = 1000
+_FLOAT32_BYTES = 4
+#: The name that safetensors has for each dtype of torch.
+_SAFETENSORS_DTYPES = {
     "bool": "BOOL",
     "uint8": "U8",
     "int8": "I8",
@@ -47,22 +51,25 @@ _TYPES = {
 }
 
 
-def _name_type(dtype: torch.dtype) -> str | None:
-    return _TYPES.get(str(dtype).removeprefix("torch."))
+def _find_safetensors_dtype(dtype: torch.dtype) -> str | None:
+    """Returns the name of a dtype in safetensors, or None if safetensors lacks that dtype."""
+    return _SAFETENSORS_DTYPES.get(str(dtype).removeprefix("torch."))
 
 
-def _make_note(text: str) -> str:
-    """A master refuses an index with a longer text, or with control characters."""
-    printable = "".join(one if one.isprintable() else " " for one in text)
-    return printable.encode()[:_NOTE_BYTES_MAX].decode(errors="ignore")
+def _sanitize_text(text: str) -> str:
+    """Shortens a text and replaces its control characters, because a master would otherwise refuse the index."""
+    printable = "".join(character if character.isprintable() else " " for character in text)
+    return printable.encode()[:_TEXT_BYTES_MAX].decode(errors="ignore")
 
 
 @dataclass
 class Parts:
-    """Where the aggregators have the common parameters.
+    """The names and the version under which the aggregators have the common parameters.
 
-    arrays: each with the names and the elements of its fragments. timeline: of an elastic job.
-    step: their version in a fixed one.
+    Attributes:
+        arrays: Each flat array of parameters, with the number of elements of each of its fragments, by name.
+        timeline: The timeline, in an elastic job.
+        step: The version of the fragments, in a fixed job.
     """
 
     arrays: Sequence[tuple[torch.Tensor, dict[str, int]]] = ()
@@ -71,11 +78,15 @@ class Parts:
 
     @property
     def series(self) -> int:
-        """A number that is equal for all versions of these fragments."""
-        return zlib.crc32(repr([self.timeline, *(counts for _, counts in self.arrays)]).encode())
+        """A checksum that identifies these fragments. It is equal for all their versions."""
+        fragment_sizes = [counts for _, counts in self.arrays]
+        return zlib.crc32(repr([self.timeline, *fragment_sizes]).encode())
 
     def encode(self, regions: Regions) -> dict[str, Any]:
-        named = [one for _, counts in self.arrays for one in counts.items()]
+        """Returns the keys of a checkpoint's index that tell which bytes of the file the aggregators can supply."""
+        fragments: list[tuple[str, int]] = []
+        for _, counts in self.arrays:
+            fragments.extend(counts.items())
         return {
             "timeline": self.timeline,
             "step": self.step,
@@ -83,15 +94,34 @@ class Parts:
             "optional": regions.optional,
             "parts": [
                 {"name": name, "count": count, "offset": offset}
-                for (name, count), (offset, _) in zip(named, regions.parts)
+                for (name, count), (offset, _) in zip(fragments, regions.parts)
             ],
         }
 
 
+class _TensorLocation(NamedTuple):
+    """Where a checkpoint has the values of one tensor of the model.
+
+    Attributes:
+        source: The tensor in the saved state that contains the values.
+        first_float: How many float32 numbers of ``source`` precede the values.
+        template: A tensor with the shape and the dtype that the values have in the model.
+    """
+
+    source: Any
+    first_float: int
+    template: Any
+
+
 @dataclass
 class ModelIndex:
-    """progress: as ``run.progress``. kind: fixed, elastic or synchronous.
-    lean: the state without what may follow the model."""
+    """The index at the end of a checkpoint, which says where the file has each tensor of the model.
+
+    Attributes:
+        kind: The kind of training: "fixed", "elastic" or "synchronous".
+        progress: The same number as ``run.progress``.
+        lean: The state without its optional values, which may reach the masters later than the model.
+    """
 
     tensors: Tensors
     kind: str
@@ -100,127 +130,192 @@ class ModelIndex:
     loss: float | None
     lean: dict[str, Any]
     parts: Parts = field(default_factory=Parts)
-    _places: dict[str, tuple[Any, int, Any]] = field(
-        default_factory=dict
-    )  # a value of the state, the first float in it, its like
+    _locations: dict[str, _TensorLocation] = field(default_factory=dict)
     _additions: Additions = field(default_factory=Additions)
 
     def add_base(self, tensors: ByName, base: torch.Tensor) -> None:
-        """These follow each other in an array of float32."""
-        first = 0
+        """Records that the values of these tensors follow each other in ``base``, a flat array of float32."""
+        first_float = 0
         for name, tensor in tensors.items():
-            self._places[name], first = (base, first, tensor), first + count_floats(tensor)
+            self._locations[name] = _TensorLocation(base, first_float, tensor)
+            first_float += count_floats(tensor)
 
     def add(self, own: Mapping[str, Any], untrained: Mapping[str, Any]) -> None:
-        """Takes the tensors that are in no base. untrained: a result of ``Untrained.read``."""
-        found = {name: own.get(name) for name in self.tensors.own}
+        """Records where the state has the model's tensors that are in no flat array of :meth:`add_base`.
+
+        Args:
+            own: The tensors that the rank has saved one by one, by name.
+            untrained: A result of ``UntrainedState.read``.
+        """
+        saved = {name: own.get(name) for name in self.tensors.own}
         for name in (*self.tensors.frozen, *self.tensors.extra):
-            keys = name, name.replace(".", ":", 1), f"given {name}", f"entry {name}"
-            found[name] = next((untrained[key] for key in keys if key in untrained), own.get(name))
-        self._places = {**{name: (one, 0, one) for name, one in found.items() if hasattr(one, "dtype")}, **self._places}
+            # These are the keys that UntrainedState may have given the tensor.
+            keys = (name, name.replace(".", ":", 1), f"given {name}", f"entry {name}")
+            saved[name] = next((untrained[key] for key in keys if key in untrained), own.get(name))
+        locations = {
+            name: _TensorLocation(tensor, 0, tensor) for name, tensor in saved.items() if hasattr(tensor, "dtype")
+        }
+        self._locations = {**locations, **self._locations}
 
     def complete(self, export: Export, is_permitted: bool = True) -> tuple[list[torch.Tensor], list[torch.Tensor]]:
-        """Call it last. Returns the tensors that the file needs beside its state: constant ones, and others."""
-        found = self._additions = export.find(self.tensors, set(self._places), is_permitted)
-        self._places.update({name: (one, 0, one) for name, one in found.frozen.items()})
-        return [*found.layout.files.values(), *found.frozen.values()], list(found.average.values())
+        """Adds what only ``nexus job model`` needs to the index. Call this after all other tensors were added.
 
-    def _encode_variants(self, name: str, owner: str, like: Any, offsets: Mapping[int, int]) -> dict[str, Any]:
-        found, average = self._additions, self._additions.average.get(owner)
-        fits = average is not None and (average.shape, average.dtype) == (tuple(like.shape), like.dtype)
+        Returns:
+            Two lists of tensors that the file needs beside its state: the constants, which are the files of the model's
+            folder and frozen parameters, and the tensors of the moving average.
+        """
+        additions = export.find(self.tensors, set(self._locations), is_permitted)
+        self._additions = additions
+        for name, tensor in additions.frozen.items():
+            self._locations[name] = _TensorLocation(tensor, 0, tensor)
+        constants = [*additions.layout.files.values(), *additions.frozen.values()]
+        return constants, list(additions.average.values())
+
+    def _encode_variants(
+        self, public_name: str, name: str, template: Any, offsets: Mapping[int, int]
+    ) -> dict[str, Any]:
+        """Returns the optional keys of a tensor's entry in the index.
+
+        They tell how the tensor appears in the folder of the whole model or of an adapter, the offset of its moving
+        average, and whether it is a constant.
+        """
+        additions = self._additions
+        average = additions.average.get(name)
+        has_average = average is not None and (average.shape, average.dtype) == (tuple(template.shape), template.dtype)
         variants = {
-            "whole": found.layout.whole.get(name),
-            "adapter": found.layout.adapter.get(name),
-            "average": offsets[id(average)] if fits else None,
-            "constant": owner in found.frozen or None,
+            "whole": additions.layout.whole.get(public_name),
+            "adapter": additions.layout.adapter.get(public_name),
+            "average": offsets[id(average)] if has_average else None,
+            "constant": True if name in additions.frozen else None,
         }
         return {key: value for key, value in variants.items() if value is not None}
 
     def _encode_folder(self, offsets: Mapping[int, int]) -> dict[str, Any]:
-        found = self._additions
+        """Returns the keys of the index that describe the files of the model's folder, and the remarks for the user."""
+        additions = self._additions
+        files = [
+            {"name": name, "offset": offsets[id(contents)], "size": len(contents)}
+            for name, contents in additions.layout.files.items()
+        ]
         return {
-            "files": [
-                {"name": name, "offset": offsets[id(one)], "size": len(one)} for name, one in found.layout.files.items()
-            ],
-            "left_out": _make_note(found.left_out),
-            "folder_note": _make_note("; ".join(found.layout.notes)),
-            "average": _make_note(found.average_name),
+            "files": files,
+            "left_out": _sanitize_text(additions.left_out),
+            "folder_note": _sanitize_text("; ".join(additions.layout.notes)),
+            "average": _sanitize_text(additions.average_name),
         }
 
-    def encode(self, offsets: Mapping[int, int], regions: Regions | None, is_final: bool) -> bytes:
-        """offsets: in the file, by the ``id`` of a value of the state."""
+    def _encode_tensors(self, offsets: Mapping[int, int]) -> list[dict[str, Any]]:
+        """Returns an entry of the index for each tensor of the model that the file has, and safetensors can hold."""
         entries = []
-        for name, owner in self.tensors.public.items():
-            source, first, like = self._places.get(owner, (None, 0, None))
-            if id(source) in offsets and (dtype := _name_type(like.dtype)):
-                entries.append(
-                    {
-                        "name": name,
-                        "dtype": dtype,
-                        "stored": dtype if like.dtype.is_complex else _name_type(source.dtype),
-                        "shape": list(like.shape),
-                        "offset": offsets[id(source)] + 4 * first,
-                        **self._encode_variants(name, owner, like, offsets),
-                    }
-                )
-        loss = {"loss": self.loss} if self.loss is not None and math.isfinite(self.loss) else {}
-        text = json.dumps(
-            {
-                "progress": self.progress,
-                "saved_ms": time.time_ns() // 10**6,
-                **loss,
-                "final": is_final,
-                "kind": self.kind,
-                "ranks": self.ranks,
-                "processes": replica.size,
-                **(self.parts.encode(regions) if regions else {}),
-                **self._encode_folder(offsets),
-                "tensors": entries,
-            },
-            separators=(",", ":"),
-        ).encode()
-        return text + _END.pack(len(text), _MAGIC) if entries else b""
+        for public_name, name in self.tensors.public.items():
+            location = self._locations.get(name)
+            if location is None or id(location.source) not in offsets:
+                continue
+            template = location.template
+            dtype = _find_safetensors_dtype(template.dtype)
+            if not dtype:
+                continue
+            entries.append(
+                {
+                    "name": public_name,
+                    "dtype": dtype,
+                    "stored": dtype if template.dtype.is_complex else _find_safetensors_dtype(location.source.dtype),
+                    "shape": list(template.shape),
+                    "offset": offsets[id(location.source)] + _FLOAT32_BYTES * location.first_float,
+                    **self._encode_variants(public_name, name, template, offsets),
+                }
+            )
+        return entries
+
+    def encode(self, offsets: Mapping[int, int], regions: Regions | None, is_final: bool) -> bytes:
+        """Returns the bytes that end a checkpoint: the index as JSON, and a trailer. Empty if no tensor is indexed.
+
+        Args:
+            offsets: The offset in the file of each saved tensor, by its ``id``.
+            is_final: The training has finished.
+        """
+        entries = self._encode_tensors(offsets)
+        index: dict[str, Any] = {"progress": self.progress, "saved_ms": time.time_ns() // 10**6}
+        if self.loss is not None and math.isfinite(self.loss):
+            index["loss"] = self.loss
+        index.update({"final": is_final, "kind": self.kind, "ranks": self.ranks, "processes": replica.size})
+        if regions:
+            index.update(self.parts.encode(regions))
+        index.update(self._encode_folder(offsets))
+        index["tensors"] = entries
+        text = json.dumps(index, separators=(",", ":")).encode()
+        if not entries:
+            return b""
+        return text + _TRAILER.pack(len(text), _MAGIC)
 
 
-def _view(data: mmap.mmap, stored: str, shape: list[int], offset: int, **_: Any) -> torch.Tensor:
-    dtype = next(vars(torch)[name] for name, short in _TYPES.items() if short == stored)
+def _view_tensor(mapping: mmap.mmap, entry: dict[str, Any]) -> torch.Tensor:
+    """Returns the tensor that an entry of the index describes, as a view of the mapped checkpoint."""
+    dtype = next(vars(torch)[name] for name, short_name in _SAFETENSORS_DTYPES.items() if short_name == entry["stored"])
+    shape = entry["shape"]
     if 0 in shape:
         return torch.empty(shape, dtype=dtype, device="cpu")
-    return torch.frombuffer(data, dtype=dtype, count=math.prod(shape), offset=offset).view(shape)
+    return torch.frombuffer(mapping, dtype=dtype, count=math.prod(shape), offset=entry["offset"]).view(shape)
+
+
+def _read_tensor_entries(path: Path) -> list[dict[str, Any]] | None:
+    """Returns the entries of the tensors in the index of a checkpoint, or None if the file has no index."""
+    with path.open("rb") as file:
+        mapping = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
+    index_bytes, magic = _TRAILER.unpack(mapping[-_TRAILER.size :])
+    if magic != _MAGIC:
+        return None
+    index = json.loads(mapping[-_TRAILER.size - index_bytes : -_TRAILER.size])
+    entries: list[dict[str, Any]] = index["tensors"]
+    return entries
+
+
+def _check_same_model(saved: ByName, tensors: Tensors) -> None:
+    """Raises :class:`Refusal` unless the model has all saved tensors, and each trained one is saved with its shape."""
+    present = {**tensors.extra, **tensors.frozen, **tensors.own, **tensors.exchanged}
+    learned = tensors.learned
+    differing = []
+    for name in {**learned, **saved}:
+        is_missing = name not in saved or name not in present
+        if is_missing or (name in learned and saved[name].shape != present[name].shape):
+            differing.append(name)
+    if differing:
+        raise Refusal(
+            f"the checkpoint is of another model: it differs in {name_some(differing)}. "
+            "Continue with the model and the frozen parameters that the training had, or submit a new job"
+        )
 
 
 def read_model(path: Path, tensors: Tensors, with_constants: bool = False) -> ByName | None:
-    """Returns the model in an intact checkpoint, by the names of these tensors. None: it is of release 0.3.0 or an earlier one.
-    Raises :class:`Refusal` if it is another model. with_constants: also the frozen parameters that the training
-    has not changed, as far as the file has them and they fit."""
-    with path.open("rb") as file:
-        data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
-    size, magic = _END.unpack(data[-_END.size :])
-    if magic != _MAGIC:
+    """Returns the model in an intact checkpoint, by the names of ``tensors``, as views of the file.
+
+    Returns None for a checkpoint of release 0.3.0 or an earlier one, which has no index.
+
+    Args:
+        with_constants: Also return the frozen parameters that the training has not changed, as far as the file has them
+            and their shapes fit.
+
+    Raises:
+        Refusal: The checkpoint is of another model.
+    """
+    entries = _read_tensor_entries(path)
+    if entries is None:
         return None
-    entries = json.loads(data[-_END.size - size : -_END.size])["tensors"]
-    data = map_tensors(path)
-    present, found = {**tensors.extra, **tensors.frozen, **tensors.own, **tensors.exchanged}, dict[str, torch.Tensor]()
-    for name, values in ((one["name"], _view(data, **one)) for one in entries if "constant" not in one):
-        found[tensors.public.get(name, name)] = values
-    others = [
-        name
-        for name in {**tensors.learned, **found}
-        if name not in found
-        or name not in present
-        or name in tensors.learned
-        and found[name].shape != present[name].shape
-    ]
-    if others:
-        raise Refusal(
-            f"the checkpoint is of another model: it differs in {name_some(others)}. Continue with the model and the "
-            "frozen parameters that the training had, or submit a new job"
-        )
-    for entry in (one for one in entries if with_constants and "constant" in one):
-        name, values = tensors.public.get(entry["name"], ""), _view(data, **entry)
-        if name in tensors.frozen and tensors.frozen[name].shape == values.shape:
-            found[name] = values
-    return found
+    mapping = map_tensors(path)
+    saved: dict[str, torch.Tensor] = {}
+    for entry in entries:
+        if "constant" not in entry:
+            name = tensors.public.get(entry["name"], entry["name"])
+            saved[name] = _view_tensor(mapping, entry)
+    _check_same_model(saved, tensors)
+    for entry in entries:
+        if with_constants and "constant" in entry:
+            name = tensors.public.get(entry["name"], "")
+            values = _view_tensor(mapping, entry)
+            if name in tensors.frozen and tensors.frozen[name].shape == values.shape:
+                saved[name] = values
+    return saved
 
 
+#: A function that returns the index for the state of a checkpoint.
 Describe = Callable[[dict[str, Any]], ModelIndex]

@@ -1,9 +1,9 @@
-"""The regions of a checkpoint: the aggregators can supply one, and the worker can leave out another.
+"""The regions of a checkpoint: the aggregators can supply the base, and the worker can leave out the optional one.
 
     description | base | other tensors | optional | index
 
 Each region begins with a chunk of the masters, and so does each part of the base. docs/internals/disk-format.md
-describes the bytes, and actors/chunks/worker/group_plan.h their way.
+describes the bytes, and actors/chunks/worker/group_plan.h how they travel.
 """
 
 from __future__ import annotations
@@ -16,124 +16,204 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import IO
+from typing import IO, NamedTuple
 
+#: The masters store a file in chunks of this size.
 CHUNK_BYTES = 256 << 10
 
-#: These end the description: the size of the first pickle, the offsets of the last three regions, the number of parts,
-#: ``suffices``, and the checksums of the base and the optional region. Then come that of the rest, and the magic.
-_FIELDS, _END, _MAGIC = struct.Struct("<QQQQI?3xII"), struct.Struct("<I8s"), b"NXPARTS\n"
+# The description ends with a footer: one _PART for each part of the base, then _FIELDS, and then _TRAILER.
+#: The offset of a part without the gaps in its array, and its bytes.
 _PART = struct.Struct("<QQ")
-_CHECKED = 16  # the checksum of the rest begins at this offset of the header
+#: The size of the first pickle, the offsets of the last three regions, the number of parts, ``lean_suffices``, and the
+#: checksums of the base and of the optional region.
+_FIELDS = struct.Struct("<QQQQI?3xII")
+#: The checksum of the rest of the file, and the magic.
+_TRAILER = struct.Struct("<I8s")
+_MAGIC = b"NXPARTS\n"
+#: The checksum of the rest begins at this offset of the file's header.
+_CHECKSUM_START = 16
 _PIECE_BYTES = 1 << 20
 
 
-def round_up(size: int) -> int:
-    return size + -size % CHUNK_BYTES
+def round_up_to_chunk(size: int) -> int:
+    """Rounds a number of bytes up to whole chunks of the masters."""
+    padding = -size % CHUNK_BYTES
+    return size + padding
 
 
 def _read_range(file: IO[bytes], start: int, end: int) -> Iterator[bytes]:
+    """Yields the bytes from ``start`` to ``end`` in small pieces. Stops early at the end of the file."""
     file.seek(start)
-    while start < end and (piece := file.read(min(end - start, _PIECE_BYTES))):
+    while start < end:
+        piece = file.read(min(end - start, _PIECE_BYTES))
+        if not piece:
+            return
         start += len(piece)
         yield piece
 
 
-def _checksum(file: IO[bytes], start: int, end: int, checksum: int = 0) -> int:
+def _checksum_range(file: IO[bytes], start: int, end: int, checksum: int = 0) -> int:
+    """Returns the CRC-32 of the bytes from ``start`` to ``end``. It continues ``checksum``."""
     for piece in _read_range(file, start, end):
         checksum = zlib.crc32(piece, checksum)
     return checksum
 
 
+class _Move(NamedTuple):
+    """A range of bytes, with its offset in a checkpoint file and its offset when the gaps of the base are closed."""
+
+    stored_offset: int
+    gapless_offset: int
+    size: int
+
+
 @dataclass
 class Regions:
-    """Offsets are those of the whole file, also if a copy lacks the optional region."""
+    """The layout of a checkpoint file that is divided into regions.
 
-    described: int = 0  # bytes of the first pickle. The second one, if there is any, names no optional tensor
+    The offsets are those of the whole file, also if a copy lacks the optional region.
+
+    Attributes:
+        first_pickle_bytes: The size of the first pickle. The second pickle, if there is one, names no optional tensor.
+        base: The offset of the common parameters.
+        others: The offset of the other tensors that are not optional.
+        optional: The offset of the tensors that a copy may leave out.
+        index: The offset of the model's index.
+        parts: For each part of the base, its offset without the gaps of its array, and its bytes.
+        lean_suffices: A restart takes a copy without the optional region, even if an older file has that region.
+        has_newer_base: The aggregators have supplied a later version of the base than the rank has written.
+        is_lean: This copy lacks the optional region.
+    """
+
+    first_pickle_bytes: int = 0
     base: int = 0
     others: int = 0
     optional: int = 0
     index: int = 0
-    parts: list[tuple[int, int]] = field(default_factory=list)  # offset without the gaps of its array, and bytes
-    suffices: bool = False  # a restart does not prefer an older file that has its optional region
-    has_newer_base: bool = False  # the aggregators have supplied a later version than the rank has written
-    is_lean: bool = False  # this copy lacks the optional region
-    _checksums: list[int] = field(default_factory=list)  # of the base and the optional region
+    parts: list[tuple[int, int]] = field(default_factory=list)
+    suffices: bool = False
+    has_newer_base: bool = False
+    is_lean: bool = False
+    _base_checksum: int = 0
+    _optional_checksum: int = 0
 
     @staticmethod
-    def measure(parts: int) -> int:
-        """Returns the bytes that end the description."""
-        return parts * _PART.size + _FIELDS.size + _END.size
+    def count_footer_bytes(part_count: int) -> int:
+        """Returns the size of the footer, which ends the description of a file and tells where its regions are."""
+        return part_count * _PART.size + _FIELDS.size + _TRAILER.size
 
-    def _list_moves(self) -> list[tuple[int, int, int]]:
-        """Returns for each part where the file has it, its offset, and its bytes."""
-        found, stored = [], self.base
-        for offset, size in self.parts:
-            found.append((stored, offset, size))
-            stored += round_up(size)
-        return found
+    def _list_moves(self) -> list[_Move]:
+        """Returns where the file has each part of the base, and where that part belongs in its array.
+
+        The two differ because the file pads each part to whole chunks.
+        """
+        moves = []
+        stored_offset = self.base
+        for gapless_offset, size in self.parts:
+            moves.append(_Move(stored_offset, gapless_offset, size))
+            stored_offset += round_up_to_chunk(size)
+        return moves
 
     @property
     def has_gaps(self) -> bool:
-        return any(stored != offset for stored, offset, _ in self._list_moves())
+        """Whether padding lies between the parts of an array, so that the array cannot be mapped as it is."""
+        return any(move.stored_offset != move.gapless_offset for move in self._list_moves())
 
     def _checksum_rest(self, file: IO[bytes]) -> int:
-        checksum = _checksum(file, self.others, self.optional, _checksum(file, _CHECKED, self.base - _END.size))
-        return _checksum(file, self.optional if self.is_lean else self.index, file.seek(0, os.SEEK_END), checksum)
+        """Returns the CRC-32 of the description, the other tensors and the index.
+
+        The base and the optional region have their own checksums, because a copy may replace the base and leave out the
+        optional region.
+        """
+        checksum = _checksum_range(file, _CHECKSUM_START, self.base - _TRAILER.size)
+        checksum = _checksum_range(file, self.others, self.optional, checksum)
+        index_start = self.optional if self.is_lean else self.index
+        file_size = file.seek(0, os.SEEK_END)
+        return _checksum_range(file, index_start, file_size, checksum)
 
     def seal(self, file: IO[bytes]) -> None:
-        """Writes the end of the description into a file that has its content and the sizes in its header."""
-        checksums = _checksum(file, self.base, self.others), _checksum(file, self.optional, self.index)
-        file.seek(self.base - self.measure(len(self.parts)))
+        """Writes the footer of the description, with the offsets and the checksums of the regions.
+
+        The file must already have its tensors, its index, and the sizes in its header.
+        """
+        base_checksum = _checksum_range(file, self.base, self.others)
+        optional_checksum = _checksum_range(file, self.optional, self.index)
+        file.seek(self.base - self.count_footer_bytes(len(self.parts)))
         file.write(b"".join(_PART.pack(*part) for part in self.parts))
-        offsets = self.others, self.optional, self.index
-        file.write(_FIELDS.pack(self.described, *offsets, len(self.parts), self.suffices, *checksums))
-        end = _END.pack(self._checksum_rest(file), _MAGIC)
-        file.seek(self.base - _END.size)
-        file.write(end)
+        offsets = (self.others, self.optional, self.index)
+        checksums = (base_checksum, optional_checksum)
+        file.write(_FIELDS.pack(self.first_pickle_bytes, *offsets, len(self.parts), self.suffices, *checksums))
+        trailer = _TRAILER.pack(self._checksum_rest(file), _MAGIC)
+        file.seek(self.base - _TRAILER.size)
+        file.write(trailer)
 
     @classmethod
     def read(cls, file: IO[bytes], base: int, whole_size: int) -> Regions | None:
-        """Reads all but the base and the optional region. base: the end of the description. Returns None if the file
-        has no regions. Raises ValueError if it is damaged."""
-        size = file.seek(0, os.SEEK_END)
-        if not CHUNK_BYTES <= base <= size:
+        """Reads the layout of a checkpoint file, and checks all of the file except the base and the optional region.
+
+        Returns None if the file has no regions. Raises ValueError if it is damaged.
+
+        Args:
+            base: The offset at which the description ends.
+            whole_size: The size in the header, which includes the optional region.
+        """
+        file_size = file.seek(0, os.SEEK_END)
+        if not CHUNK_BYTES <= base <= file_size:
             return None
-        file.seek(base - cls.measure(0))
-        described, others, optional, index, count, suffices, *checksums = _FIELDS.unpack(file.read(_FIELDS.size))
-        checksum, magic = _END.unpack(file.read(_END.size))
+        file.seek(base - cls.count_footer_bytes(part_count=0))
+        values = _FIELDS.unpack(file.read(_FIELDS.size))
+        pickle_bytes, others, optional, index, part_count, lean_suffices, base_checksum, optional_checksum = values
+        rest_checksum, magic = _TRAILER.unpack(file.read(_TRAILER.size))
         if magic != _MAGIC:
             return None
-        if size not in (whole_size, whole_size - (index - optional)):
-            raise ValueError(f"it has {size} bytes instead of {whole_size}")
-        found = cls(described, base, others, optional, index, [], suffices, False, size < whole_size, checksums)
-        is_ordered = cls.measure(count) <= base <= others <= optional <= index <= whole_size
-        if not is_ordered or found._checksum_rest(file) != checksum:
+        lean_size = whole_size - (index - optional)
+        if file_size not in (whole_size, lean_size):
+            raise ValueError(f"it has {file_size} bytes instead of {whole_size}")
+        regions = Regions(
+            first_pickle_bytes=pickle_bytes,
+            base=base,
+            others=others,
+            optional=optional,
+            index=index,
+            suffices=lean_suffices,
+            is_lean=file_size < whole_size,
+            _base_checksum=base_checksum,
+            _optional_checksum=optional_checksum,
+        )
+        footer_bytes = cls.count_footer_bytes(part_count)
+        is_ordered = footer_bytes <= base <= others <= optional <= index <= whole_size
+        if not is_ordered or regions._checksum_rest(file) != rest_checksum:
             raise ValueError("its checksum is wrong")
-        file.seek(base - cls.measure(count))
-        found.parts = [(offset, size) for offset, size in _PART.iter_unpack(file.read(count * _PART.size))]
-        return found
+        file.seek(base - footer_bytes)
+        regions.parts = [(offset, size) for offset, size in _PART.iter_unpack(file.read(part_count * _PART.size))]
+        return regions
 
     def verify(self, file: IO[bytes]) -> None:
-        """Reads the other two regions. The worker has compared each chunk of a newer base with its name, so that only
-        needs to be on the disk."""
+        """Checks the checksums of the base and the optional region. Raises ValueError if either is damaged.
+
+        A newer base from the aggregators has no checksum. The worker has compared each of its chunks with the chunk's
+        name, so that base only needs to be flushed to the disk.
+        """
         if self.has_newer_base:
             os.fsync(file.fileno())
-        elif _checksum(file, self.base, self.others) != self._checksums[0]:
+        elif _checksum_range(file, self.base, self.others) != self._base_checksum:
             raise ValueError("its checksum is wrong")
-        if not self.is_lean and _checksum(file, self.optional, self.index) != self._checksums[1]:
+        if not self.is_lean and _checksum_range(file, self.optional, self.index) != self._optional_checksum:
             raise ValueError("its checksum is wrong")
 
     @contextmanager
     def closing_gaps(self, file: IO[bytes], folder: Path) -> Iterator[IO[bytes]]:
-        """Yields a file that has each tensor before the optional region in one piece. It is no copy in memory, because
-        that could be too much for the rank."""
+        """Yields a file that has each tensor before the optional region in one piece, so that it can be mapped.
+
+        If the base has gaps, that is a temporary file in ``folder``: a copy in memory could be too much for the rank.
+        """
         if not self.has_gaps:
             yield file
             return
-        with tempfile.TemporaryFile(dir=folder) as closed:
-            for stored, offset, size in [*self._list_moves(), (self.others, self.others, self.optional - self.others)]:
-                closed.seek(offset)
-                closed.writelines(_read_range(file, stored, stored + size))
-            closed.flush()
-            yield closed
+        other_tensors = _Move(self.others, self.others, size=self.optional - self.others)
+        with tempfile.TemporaryFile(dir=folder) as gapless_file:
+            for move in [*self._list_moves(), other_tensors]:
+                gapless_file.seek(move.gapless_offset)
+                gapless_file.writelines(_read_range(file, move.stored_offset, move.stored_offset + move.size))
+            gapless_file.flush()
+            yield gapless_file

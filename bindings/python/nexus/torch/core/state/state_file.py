@@ -17,7 +17,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from pathlib import Path, PurePath
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
 
 import torch
 
@@ -27,160 +27,219 @@ from nexus._system import find_c_function
 from nexus.errors import Corrupt, Invalid
 from nexus.torch.core.model import cut, shards
 from nexus.torch.core.rank import log, replica
-from nexus.torch.core.state.regions import CHUNK_BYTES, Regions, round_up
+from nexus.torch.core.state.regions import CHUNK_BYTES, Regions, round_up_to_chunk
 
-Keys = tuple[Any, ...]  # that lead to a value in a state
+#: The keys and indices that lead to a value in a nested state.
+Keys = tuple[Any, ...]
+#: A part of a tensor that one process writes: the process, the index of the part among the tensors of that process, its
+#: first element in the whole tensor, and the offset of the whole tensor in the file. The leader sends it to followers.
+_PartToWrite = tuple[int, int, int, int]
+_LEADER = 0
+
 _MAGIC = b"NXSTATE\n"
-#: Release 0.4.0 skips these as damaged: a base with gaps, and one that the worker has replaced by a newer one.
-_MAGIC_OF_GAPS, _MAGIC_OF_NEWER_BASE = b"NXSTATE\2", b"NXSTATE\1"
+# Release 0.4.0 skips files with the next two magics as damaged.
+#: The base has gaps between its parts.
+_MAGIC_OF_GAPS = b"NXSTATE\2"
+#: The worker has replaced the base by a newer one.
+_MAGIC_OF_NEWER_BASE = b"NXSTATE\1"
 _VERSION = 1
-_OPTIONAL_BYTES_MIN = 1 << 20  # less is not worth a second copy
-_HEADER = struct.Struct("<8sIIQQ")  # magic, version, CRC-32 of the rest, bytes of the description, bytes of the file
+#: The magic, the version, the CRC-32 of the rest, the bytes of the description, and the bytes of the file.
+_HEADER = struct.Struct("<8sIIQQ")
+#: A smaller optional region is not worth a second copy to the masters.
+_OPTIONAL_BYTES_MIN = 1 << 20
 _ALIGNMENT = 64
 _PIECE_BYTES = 1 << 20
+_FLOAT32_BYTES = 4
 
-_ITEMS_MAX = 4096  # a longer sequence of an unknown class may be a dataset
-_CONSTANTS = (torch.dtype, torch.device, Enum, range, PurePath)
-_warned: set[str] = set()  # of these kinds of values
+#: A longer sequence of an unknown class may be a dataset.
+_ITEMS_MAX = 4096
+#: Values of exactly these types are saved as they are.
+_SAVED_TYPES = (bool, int, float, str, bytes, type(None), set, deque)
+#: Values of these types do not change, so they are left out without a warning.
+_CONSTANT_TYPES = (torch.dtype, torch.device, Enum, range, PurePath)
+#: The class names of which the log has said that they are not saved.
+_warned_classes: set[str] = set()
 
 
 @dataclass
 class ScatteredTensor:
-    """A tensor of which followers hold parts. own: the part of the leader. parts: each with its process, its number
-    there, and its first element."""
+    """A placeholder for a tensor whose values are in several processes of a replica, or only in a follower.
+
+    Attributes:
+        leader_shard: The part that the leader writes, if any.
+        follower_parts: For each part that a follower writes: its process, its index among the tensors of that process,
+            and its first element in the whole tensor.
+    """
 
     dtype: torch.dtype
     shape: tuple[int, ...]
-    own: shards.Shard | None
-    parts: list[tuple[int, int, int]] = field(default_factory=list)
+    leader_shard: shards.Shard | None
+    follower_parts: list[tuple[int, int, int]] = field(default_factory=list)
 
     @property
     def nbytes(self) -> int:
-        return math.prod(self.shape) * torch.empty(0, dtype=self.dtype, device="cpu").element_size()
+        """The size of the whole tensor."""
+        element_bytes = torch.empty(0, dtype=self.dtype, device="cpu").element_size()
+        return math.prod(self.shape) * element_bytes
 
 
 @dataclass
 class RegionSplit:
-    """How a checkpoint is divided into the regions of regions.py.
+    """The plan for dividing a checkpoint into the regions of regions.py.
 
-    lean: the state without what is optional. bases: arrays of float32 in it, each with the elements of its parts.
-    constants, others: tensors that the file has also if no state names them. The constants follow the bases, so they
-    fill the same chunks in each file, and the masters get these once.
+    Attributes:
+        lean: The state without its optional values.
+        bases: The flat float32 arrays in the state, each with the number of elements of each of its parts.
+        lean_suffices: As in :class:`Regions`.
+        constants: Tensors that never change, and that the file has even if no state names them. They follow the bases,
+            so they fill the same chunks in each file, and the masters get these chunks once.
+        others: Further tensors that the file has even if no state names them.
     """
 
     lean: dict[str, Any]
     bases: Sequence[tuple[torch.Tensor, Sequence[int]]] = ()
-    suffices: bool = False  # as in Regions
+    suffices: bool = False
     constants: Sequence[torch.Tensor] = ()
     others: Sequence[torch.Tensor] = ()
 
 
 class StoredState(dict[str, Any]):
-    """A state from a file. A follower that gets it reads that file itself."""
+    """A state that was read from a file. A follower that gets it from the leader reads that file itself."""
 
     regions: Regions | None = None
 
     def __init__(self, state: dict[str, Any], path: Path, read: Callable[[Path], dict[str, Any]]):
         super().__init__(state)
-        self._source = read, (path,)
+        self._path = path
+        self._read_file = read
 
     def __reduce__(self) -> Any:
-        return self._source
+        """Pickles the state as a call that reads its file, so that no tensor is sent to another process."""
+        return self._read_file, (self._path,)
 
 
-def _is_other_list(value: Any) -> bool:
-    """Returns whether it is a list class of a library, such as fastai's ``L``."""
+def _is_library_list(value: Any) -> bool:
+    """Returns whether the value is a short sequence of a library's own class, such as fastai's ``L``."""
     is_builtin = isinstance(value, (list, tuple, deque, str, UserString, bytes, bytearray, memoryview, range))
     return isinstance(value, Sequence) and not is_builtin and len(value) <= _ITEMS_MAX
 
 
-def plain(value: Any) -> Any:
-    """Returns a copy of a state without functions and objects: some schedulers have these in their
-    state. What is missing stays as the script has made it."""
-    if isinstance(value, dict):
-        copy = {key: plain(item) for key, item in value.items()}
-        return {key: item for key, item in copy.items() if item is not plain}
-    if isinstance(value, (list, tuple)) or _is_other_list(value):
-        items = [plain(item) for item in value]
-        return plain if any(item is plain for item in items) else tuple(items) if isinstance(value, tuple) else items
-    if type(value).__module__ == "numpy" and not callable(value) and hasattr(value, "item"):
-        return value if is_class(type(value), "numpy.ndarray") else value.item()
-    if isinstance(value, (torch.Tensor, ScatteredTensor)) or type(value) in (
-        bool,
-        int,
-        float,
-        str,
-        bytes,
-        type(None),
-        set,
-        deque,
-    ):
-        return value
-    kind = type(value).__name__
-    if not (callable(value) or hasattr(value, "state_dict") or isinstance(value, _CONSTANTS) or kind in _warned):
-        _warned.add(kind)
+def _warn_of_unsaved_object(value: Any) -> None:
+    """Warns once for each class that its objects are not saved. Functions, stateful objects and constants are quiet."""
+    if callable(value) or hasattr(value, "state_dict") or isinstance(value, _CONSTANT_TYPES):
+        return
+    class_name = type(value).__name__
+    if class_name not in _warned_classes:
+        _warned_classes.add(class_name)
         log.warning(
             "a state contains an object of type %s, which is not saved: a restarted rank has it as the script "
             "has made it",
-            kind,
+            class_name,
         )
-    return plain
+
+
+def plain(value: Any) -> Any:
+    """Returns a copy of a state without functions and objects, which cannot be saved. Tensors are not copied.
+
+    Some schedulers have such values in their state. A dict loses their keys, and a list that has one is left out as a
+    whole: the result is then ``_LEFT_OUT``. After a restart, what is missing stays as the script has made it.
+    """
+    if isinstance(value, dict):
+        copy = {key: plain(item) for key, item in value.items()}
+        return {key: item for key, item in copy.items() if item is not _LEFT_OUT}
+    if isinstance(value, (list, tuple)) or _is_library_list(value):
+        items = [plain(item) for item in value]
+        if any(item is _LEFT_OUT for item in items):
+            return _LEFT_OUT
+        return tuple(items) if isinstance(value, tuple) else items
+    if type(value).__module__ == "numpy" and not callable(value) and hasattr(value, "item"):
+        return value if is_class(type(value), "numpy.ndarray") else value.item()
+    if isinstance(value, (torch.Tensor, ScatteredTensor)) or type(value) in _SAVED_TYPES:
+        return value
+    _warn_of_unsaved_object(value)
+    return _LEFT_OUT
+
+
+#: Stands for a value that cannot be saved. It is a function, so a second conversion leaves it out without a warning.
+_LEFT_OUT: Any = plain
 
 
 def complete(saved: Any, present: Any) -> Any:
-    """Undoes :func:`plain`. present: the state that the object has now. It gives what was left out, and the classes
-    of lists."""
+    """Returns a saved state with the values that :func:`to_plain` has left out, and with its own classes of lists.
+
+    Args:
+        present: The state that the object has now. It supplies these values and classes.
+    """
     if isinstance(saved, dict) and isinstance(present, dict):
-        missing = {key: item for key, item in present.items() if key not in saved and plain(item) is plain}
-        return {**{key: complete(item, present.get(key)) for key, item in saved.items()}, **missing}
-    if type(saved) not in (list, tuple) or not (isinstance(present, (list, tuple)) or _is_other_list(present)):
+        left_out = {key: item for key, item in present.items() if key not in saved and plain(item) is _LEFT_OUT}
+        completed = {key: complete(item, present.get(key)) for key, item in saved.items()}
+        return {**completed, **left_out}
+    if type(saved) not in (list, tuple):
+        return saved
+    if not isinstance(present, (list, tuple)) and not _is_library_list(present):
         return saved
     items = type(saved)(map(complete, saved, present)) if len(saved) == len(present) else saved
-    with suppress(TypeError, ValueError):  # the class needs other arguments
-        return type(present)(items) if _is_other_list(present) else items
+    with suppress(TypeError, ValueError):  # The library's class needs other arguments.
+        if _is_library_list(present):
+            return type(present)(items)
     return items
 
 
-def convert(value: Any, function: Callable[[Keys, Any], Any], kind: Any = torch.Tensor, path: Keys = ()) -> Any:
-    """Returns a state in which a function has replaced each value of a kind."""
+def convert(value: Any, function: Callable[[Keys, Any], Any], leaf_class: Any = torch.Tensor, path: Keys = ()) -> Any:
+    """Returns a copy of nested dicts, lists and tuples, with ``function(path, leaf)`` for each ``leaf_class`` in it."""
     if isinstance(value, dict):
-        return {key: convert(item, function, kind, (*path, key)) for key, item in value.items()}
+        return {key: convert(item, function, leaf_class, (*path, key)) for key, item in value.items()}
     if type(value) in (list, tuple):
-        return type(value)(convert(item, function, kind, (*path, index)) for index, item in enumerate(value))
-    return function(path, value) if isinstance(value, kind) else value
+        return type(value)(convert(item, function, leaf_class, (*path, index)) for index, item in enumerate(value))
+    return function(path, value) if isinstance(value, leaf_class) else value
 
 
 def is_mapped(tensor: torch.Tensor) -> bool:
-    """Returns whether loading.py has marked the tensor: it is an unchanged part of a file."""
+    """Returns whether loading.py has marked the tensor as an unchanged part of a memory-mapped state file."""
     return bool(vars(tensor).get("is_mapped"))
 
 
 def drop_pages(tensor: torch.Tensor) -> None:
-    """Frees the memory of such a tensor, or of a part of it. It keeps its values."""
-    start = -(-tensor.data_ptr() // mmap.PAGESIZE) * mmap.PAGESIZE
-    end = (tensor.data_ptr() + tensor.numel() * tensor.element_size()) // mmap.PAGESIZE * mmap.PAGESIZE
-    if start < end:
-        find_c_function("madvise", ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)(
-            start, end - start, mmap.MADV_DONTNEED
-        )
+    """Frees the memory pages that lie wholly inside a tensor that is mapped from a file.
+
+    The tensor keeps its values: the kernel reads them from the file again when they are needed.
+    """
+    start = tensor.data_ptr()
+    end = start + tensor.numel() * tensor.element_size()
+    pages_start = start + (-start % mmap.PAGESIZE)
+    pages_end = end - (end % mmap.PAGESIZE)
+    if pages_start < pages_end:
+        madvise = find_c_function("madvise", ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
+        madvise(pages_start, pages_end - pages_start, mmap.MADV_DONTNEED)
 
 
-def _pad(size: int) -> int:
-    return -size % _ALIGNMENT
+def _align(size: int) -> int:
+    """Rounds a size or an offset up to the alignment that tensors have in a state file."""
+    padding = -size % _ALIGNMENT
+    return size + padding
 
 
 # ---- writing ------------------------------------------------------------------------------------------------------
 
 
-def _locate(tensor: torch.Tensor) -> tuple[Any, ...]:
+def _identify_view(tensor: torch.Tensor) -> tuple[Any, ...]:
+    """Returns a key that is equal for tensors that view the same memory in the same way."""
     return tensor.device, tensor.data_ptr(), tensor.dtype, tensor.shape, tensor.stride()
 
 
-class _Describer(pickle.Pickler):
-    """Encodes a state. Of a tensor it encodes only the type, the shape and the place.
+class _DescriptionPickler(pickle.Pickler):
+    """A pickler that describes a state, and gives each of its tensors a place in the file.
 
-    tensors: each with its offset. size: of them all. offsets: the same by the ``id`` of each in the state.
-    parts: of the base, as in Regions. Here all offsets count from the first tensor.
+    The pickle has only the dtype, the shape and the offset of a tensor. All offsets count from the first tensor. With a
+    ``split``, its bases, constants and other tensors get the first places, in that order.
+
+    Attributes:
+        tensors: Each tensor that must be written, with its offset.
+        size: The bytes of all tensors that have a place, with their padding.
+        offsets: The offset of each tensor in the state, by its ``id``.
+        parts: The parts of the bases, as in :class:`Regions`.
+        base_size: The bytes of the bases.
+        has_constants: The constants fill at least one chunk of the masters.
     """
 
     def __init__(self, split: RegionSplit | None = None):
@@ -190,125 +249,170 @@ class _Describer(pickle.Pickler):
         self.size = 0
         self.offsets: dict[int, int] = {}
         self.parts: list[tuple[int, int]] = []
-        self._offsets: dict[Any, int] = {}
-        self._things: list[Any] = []  # no other object may get their ``id``
-        for base, counts in split.bases if split else ():
+        self._offsets_by_key: dict[Any, int] = {}
+        self._kept_alive: list[Any] = []  # No other object may get the ``id`` of these.
+
+        split = split or RegionSplit(lean={})
+        for base, counts in split.bases:
             self._place_base(base, counts)
         self.base_size = self.size
-        self._place_additions(split.constants if split else ())
+        self._place_additions(split.constants)
         self.has_constants = self.size - self.base_size >= CHUNK_BYTES
-        self.size = round_up(self.size) if self.has_constants else self.size
-        self._place_additions(split.others if split else ())
+        if self.has_constants:
+            self.size = round_up_to_chunk(self.size)
+        self._place_additions(split.others)
 
     def _place_additions(self, tensors: Sequence[torch.Tensor]) -> None:
+        """Gives places to tensors that the file must have even if the state does not name them."""
         for tensor in tensors:
-            self._place(tensor, tensor, _locate(tensor), tensor.numel() * tensor.element_size())
+            self._place(tensor, tensor, _identify_view(tensor), tensor.numel() * tensor.element_size())
 
     def _place_base(self, base: torch.Tensor, counts: Sequence[int]) -> None:
-        self.offsets[id(base)], first = self.size, 0
+        """Gives places to the parts of a flat float32 array, which have ``counts`` elements.
+
+        Each part begins with a new chunk, so that the aggregators, which have the same parts, can supply its chunks.
+        """
+        base_offset = self.size
+        self.offsets[id(base)] = base_offset
+        first = 0
         for count in counts:
             part = base[first : first + count]
+            part_bytes = _FLOAT32_BYTES * count
             vars(part)["is_mapped"] = is_mapped(base)
             self.tensors.append((part, self.size))
-            self.parts.append((self.offsets[id(base)] + 4 * first, 4 * count))
-            self.size += round_up(4 * count)
+            self.parts.append((base_offset + _FLOAT32_BYTES * first, part_bytes))
+            self.size += round_up_to_chunk(part_bytes)
             first += count
 
     def describe(self, state: dict[str, Any]) -> bytes:
-        """A tensor keeps the place that an earlier call has given it."""
+        """Returns the pickle of a state, and places its tensors. A tensor keeps its place from an earlier call."""
         start = self._out.tell()
         self.clear_memo()
         self.dump(plain(state))
         return self._out.getvalue()[start:]
 
-    def persistent_id(self, thing: Any) -> Any:
-        if isinstance(thing, deque):
-            return "deque", plain(list(thing)), thing.maxlen
-        if is_class(type(thing), "numpy.ndarray"):
-            shareable = thing.flags.writeable and all(stride >= 0 for stride in thing.strides)
-            return "array", torch.from_numpy(thing if shareable else thing.copy())
-        if isinstance(thing, ScatteredTensor):
-            return self._place(thing, thing, id(thing), thing.nbytes)
-        if not isinstance(thing, torch.Tensor):
+    def persistent_id(self, value: Any) -> Any:
+        """Returns the tagged tuple that the pickle has in place of a tensor, a numpy array or a deque.
+
+        Returns None for any other value, which is then pickled as usual.
+        """
+        if isinstance(value, deque):
+            return "deque", plain(list(value)), value.maxlen
+        if is_class(type(value), "numpy.ndarray"):
+            can_share_memory = value.flags.writeable and all(stride >= 0 for stride in value.strides)
+            return "array", torch.from_numpy(value if can_share_memory else value.copy())
+        if isinstance(value, ScatteredTensor):
+            return self._place(value, value, id(value), value.nbytes)
+        if not isinstance(value, torch.Tensor):
             return None
-        if shards.is_sharded(thing):
+        if shards.is_sharded(value):
             raise Invalid("the state has a sharded tensor in a deque or a set, where it cannot be saved: use a list")
-        if thing.layout != torch.strided:
-            return "sparse", thing.to_dense(), thing.sparse_dim() if thing.is_sparse else thing.dim()
-        values = thing if is_mapped(thing) else shards.local(thing)
-        # The processes have many equal tensors, and a state may have one of the additions.
-        is_repeatable = type(values) is torch.Tensor and (replica.size > 1 or _locate(values) in self._offsets)
-        key = _locate(values) if is_repeatable else id(values)
-        return self._place(thing, values, key, values.numel() * values.element_size())
+        if value.layout != torch.strided:
+            sparse_dimensions = value.sparse_dim() if value.is_sparse else value.dim()
+            return "sparse", value.to_dense(), sparse_dimensions
+        local = value if is_mapped(value) else shards.local(value)
+        # Views of the same memory are written once in two cases: the processes of a replica have many equal tensors,
+        # and a state may have one of the additions.
+        may_be_repeated = type(local) is torch.Tensor and (
+            replica.size > 1 or _identify_view(local) in self._offsets_by_key
+        )
+        key = _identify_view(local) if may_be_repeated else id(local)
+        return self._place(value, local, key, local.numel() * local.element_size())
 
-    def _place(self, thing: Any, tensor: torch.Tensor | ScatteredTensor, key: Any, size: int) -> Any:
-        if id(thing) not in self.offsets and key not in self._offsets:
-            self._offsets[key] = self.size
-            self.tensors.append((tensor, self.size))
-            self.size += size + _pad(size)
-        self._things.append(thing)
-        if id(thing) not in self.offsets:
-            self.offsets[id(thing)] = self._offsets[key]
-        return "tensor", str(tensor.dtype).split(".")[1], tuple(tensor.shape), self.offsets[id(thing)]
+    def _place(self, original: Any, tensor: torch.Tensor | ScatteredTensor, key: Any, size: int) -> Any:
+        """Gives a tensor the next place in the file unless it has one, and returns its persistent ID for the pickle.
+
+        Args:
+            original: The object in the state.
+            tensor: The values to write for that object.
+            key: Tensors with equal keys share one place.
+            size: The bytes of the tensor.
+        """
+        self._kept_alive.append(original)
+        if id(original) not in self.offsets:
+            if key not in self._offsets_by_key:
+                self._offsets_by_key[key] = self.size
+                self.tensors.append((tensor, self.size))
+                self.size += _align(size)
+            self.offsets[id(original)] = self._offsets_by_key[key]
+        dtype_name = str(tensor.dtype).removeprefix("torch.")
+        return "tensor", dtype_name, tuple(tensor.shape), self.offsets[id(original)]
 
 
-def _describe(state: dict[str, Any], split: RegionSplit | None) -> tuple[_Describer, bytes, Regions | None]:
-    """Returns the places of the tensors, the pickles, and the regions if they are of any use."""
+class _FilePlan(NamedTuple):
+    """The layout of a state file that is about to be written.
+
+    Attributes:
+        pickler: Knows the places of the tensors.
+        pickles: The description of the state.
+        regions: None if the file has no regions.
+    """
+
+    pickler: _DescriptionPickler
+    pickles: bytes
+    regions: Regions | None
+
+
+def _plan_file(state: dict[str, Any], split: RegionSplit | None) -> _FilePlan:
+    """Describes a state and places its tensors. The file gets regions if ``split`` permits them and they are of use."""
     if split:
-        describer = _Describer(split)
-        lean = describer.describe(split.lean)
-        optional = describer.size = round_up(describer.size)
-        whole = describer.describe(state)
-        has_optional = describer.size - optional >= _OPTIONAL_BYTES_MIN
-        if has_optional or describer.parts or describer.has_constants:
-            pickles, index = whole + lean * has_optional, round_up(describer.size)
-            start = round_up(_HEADER.size + len(pickles) + Regions.measure(len(describer.parts)))
-            parts = [(start + offset, size) for offset, size in describer.parts]
-            return (
-                describer,
-                pickles,
-                Regions(
-                    len(whole),
-                    start,
-                    start + describer.base_size,
-                    start + (optional if has_optional else index),
-                    start + index,
-                    parts,
-                    split.suffices,
-                ),
+        pickler = _DescriptionPickler(split)
+        # The lean state goes first, so each tensor that gets its place later is optional.
+        lean_pickle = pickler.describe(split.lean)
+        optional_offset = round_up_to_chunk(pickler.size)
+        pickler.size = optional_offset
+        whole_pickle = pickler.describe(state)
+        has_optional = pickler.size - optional_offset >= _OPTIONAL_BYTES_MIN
+        if has_optional or pickler.parts or pickler.has_constants:
+            pickles = whole_pickle + lean_pickle if has_optional else whole_pickle
+            index_offset = round_up_to_chunk(pickler.size)
+            start = round_up_to_chunk(_HEADER.size + len(pickles) + Regions.count_footer_bytes(len(pickler.parts)))
+            regions = Regions(
+                first_pickle_bytes=len(whole_pickle),
+                base=start,
+                others=start + pickler.base_size,
+                optional=start + (optional_offset if has_optional else index_offset),
+                index=start + index_offset,
+                parts=[(start + offset, size) for offset, size in pickler.parts],
+                suffices=split.suffices,
             )
-    describer = _Describer(split and replace(split, bases=()))
-    return describer, describer.describe(state), None
+            return _FilePlan(pickler, pickles, regions)
+    pickler = _DescriptionPickler(replace(split, bases=()) if split else None)
+    return _FilePlan(pickler, pickler.describe(state), regions=None)
 
 
-def write_parts(tensors: Sequence[torch.Tensor], path: Path, parts: Sequence[tuple[int, int, int, int]]) -> None:
-    """Writes the parts of this process into a file. Each has its process, its number, its first element, and the offset
-    of the whole tensor."""
+def _view_as_bytes(tensor: torch.Tensor) -> Any:
+    """Returns the elements of a tensor as a buffer of bytes, in row-major order. Copies them only if necessary."""
+    values = tensor.detach().cpu().resolve_conj().resolve_neg().contiguous()
+    return values.view(-1).view(torch.uint8).numpy().data
+
+
+def write_parts(tensors: Sequence[torch.Tensor], path: Path, parts: Sequence[_PartToWrite]) -> None:
+    """Writes the tensors of this process into their places in an existing state file, piece by piece.
+
+    Args:
+        tensors: The tensors of this process.
+        parts: The parts of all processes of the replica. Those of other processes are skipped.
+    """
     with path.open("r+b") as file:
-        for _, number, first, offset in (part for part in parts if part[0] == replica.process):
-            tensor = tensors[number]
-            file.seek(offset + first * tensor.element_size())
-            for piece in cut(tensor) if tensor.numel() else ():
-                file.write(
-                    piece.detach()
-                    .cpu()
-                    .resolve_conj()
-                    .resolve_neg()
-                    .contiguous()
-                    .view(-1)
-                    .view(torch.uint8)
-                    .numpy()
-                    .data
-                )
+        for process, index, first_element, offset in parts:
+            if process != replica.process:
+                continue
+            tensor = tensors[index]
+            file.seek(offset + first_element * tensor.element_size())
+            pieces = cut(tensor) if tensor.numel() else ()
+            for piece in pieces:
+                file.write(_view_as_bytes(piece))
                 if is_mapped(tensor):
                     drop_pages(piece)
             if is_mapped(tensor):
-                drop_pages(tensor)  # the kernel has also mapped pages around each piece
+                drop_pages(tensor)  # The kernel has also mapped pages around each piece.
 
 
-def _checksum(file: Any) -> int:
-    """Reads the rest of a file."""
-    buffer, checksum = memoryview(bytearray(_PIECE_BYTES)), 0
+def _checksum_to_end(file: Any) -> int:
+    """Returns the CRC-32 of a file from its current position to its end."""
+    buffer = memoryview(bytearray(_PIECE_BYTES))
+    checksum = 0
     while count := file.readinto(buffer):
         checksum = zlib.crc32(buffer[:count], checksum)
     return checksum
@@ -321,11 +425,19 @@ def flush_files(*paths: Path) -> None:
 
 
 class Draft:
-    """A state on its way into a file. The constructor copies the tensors into PATH.partial, and then they may change.
-    Another thread may do the rest. Each step raises OSError, and then deletes the file.
+    """A state file that is being written, under the name PATH.partial.
 
-    steady: tensors that stay as they are until ``copy_steady``. make_end: gets the offsets in the file by the ``id`` of each
-    tensor that is not optional, and the regions. It returns bytes that follow the tensors. split: permits regions.
+    The constructor copies the tensors into the file, and then they may change. Another thread may do the rest. Each
+    step can raise OSError, and then deletes the file.
+
+    Args:
+        steady: Tensors that the constructor does not copy. They must stay as they are until :meth:`copy_steady`.
+        make_end: Returns bytes that follow the tensors. It gets the offset in the file of each tensor that is not
+            optional, by its ``id``, and the regions.
+        split: Permits dividing the file into regions.
+
+    Attributes:
+        size: The bytes of the finished file.
     """
 
     def __init__(
@@ -336,179 +448,246 @@ class Draft:
         make_end: Callable[[dict[int, int], Regions | None], bytes] = lambda *_: b"",
         split: RegionSplit | None = None,
     ):
-        self._path, self._partial = path, path.with_name(path.name + ".partial")
-        describer, pickles, regions = _describe(state, split)
-        self._regions, self._described = regions, regions.base - _HEADER.size if regions else len(pickles)
-        start = _HEADER.size + self._described + _pad(_HEADER.size + self._described)
-        end = make_end(
-            {
-                key: start + offset
-                for key, offset in describer.offsets.items()
-                if not regions or start + offset < regions.optional
-            },
-            regions,
-        )
-        self.size = (regions.index if regions else start + describer.size) + len(end)
-        addresses = {tensor.data_ptr() for tensor in steady}
-        are_bases_steady = all(base.data_ptr() in addresses for base, _ in (split.bases if split else ()))
-        self._tensors: list[torch.Tensor] = []
-        self._steady: list[tuple[int, int, int, int]] = []
-        parts: list[tuple[int, int, int, int]] = []
-        for tensor, offset in describer.tensors:
-            own = tensor.own if isinstance(tensor, ScatteredTensor) else shards.Shard(tensor, 0, True)
-            parts += [(*part, start + offset) for part in tensor.parts] if isinstance(tensor, ScatteredTensor) else []
-            if own:
-                is_steady = type(own.values) is torch.Tensor and own.values.data_ptr() in addresses
-                is_steady = are_bases_steady if offset < describer.base_size else is_steady
-                (self._steady if is_steady else parts).append((0, len(self._tensors), own.first, start + offset))
-                self._tensors.append(own.values)
-        path.parent.mkdir(parents=True, exist_ok=True)
-        with self._deleting():
-            with self._partial.open("wb") as file:
-                file.write(_HEADER.pack(_MAGIC, _VERSION, 0, self._described, self.size) + pickles)
-                file.truncate(self.size)
-                file.seek(self.size - len(end))
-                file.write(end)
-            self._copy(parts)
-        self._tensors = self._tensors if self._steady else []
+        self._path = path
+        self._partial_path = path.with_name(path.name + ".partial")
+        pickler, pickles, regions = _plan_file(state, split)
+        self._regions = regions
+        self._description_bytes = regions.base - _HEADER.size if regions else len(pickles)
+        tensors_start = _align(_HEADER.size + self._description_bytes)
 
-    def _copy(self, parts: list[tuple[int, int, int, int]]) -> None:
-        has_followers = any(part[0] for part in parts)
-        if has_followers:
-            replica.order("write", self._partial, parts, is_question=True)
+        required_offsets = {}
+        for tensor_id, offset in pickler.offsets.items():
+            if not regions or tensors_start + offset < regions.optional:
+                required_offsets[tensor_id] = tensors_start + offset
+        end_bytes = make_end(required_offsets, regions)
+        tensors_end = regions.index if regions else tensors_start + pickler.size
+        self.size = tensors_end + len(end_bytes)
+
+        self._leader_tensors: list[torch.Tensor] = []
+        self._steady_parts: list[_PartToWrite] = []
+        urgent_parts = self._assign_parts(pickler, tensors_start, steady, split)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with self._deleting_on_error():
+            with self._partial_path.open("wb") as file:
+                no_checksum_yet = 0
+                file.write(
+                    _HEADER.pack(_MAGIC, _VERSION, no_checksum_yet, self._description_bytes, self.size) + pickles
+                )
+                file.truncate(self.size)
+                file.seek(tensors_end)
+                file.write(end_bytes)
+            self._write_in_all_processes(urgent_parts)
+        if not self._steady_parts:
+            self._leader_tensors = []
+
+    def _assign_parts(
+        self,
+        pickler: _DescriptionPickler,
+        tensors_start: int,
+        steady: Sequence[torch.Tensor],
+        split: RegionSplit | None,
+    ) -> list[_PartToWrite]:
+        """Returns the parts of tensors that must be written at once, and keeps the leader's steady parts for later.
+
+        Also collects the leader's tensors, to which its parts refer by index.
+        """
+        steady_addresses = {tensor.data_ptr() for tensor in steady}
+        bases = split.bases if split else ()
+        are_bases_steady = all(base.data_ptr() in steady_addresses for base, _ in bases)
+        urgent_parts: list[_PartToWrite] = []
+        for tensor, offset in pickler.tensors:
+            file_offset = tensors_start + offset
+            if isinstance(tensor, ScatteredTensor):
+                shard = tensor.leader_shard
+                urgent_parts += [(*part, file_offset) for part in tensor.follower_parts]
+            else:
+                shard = shards.Shard(tensor, first=0, is_owner=True)
+            if not shard:
+                continue
+            if offset < pickler.base_size:
+                is_steady = are_bases_steady  # A part of a base does not have the address of that base.
+            else:
+                is_steady = type(shard.values) is torch.Tensor and shard.values.data_ptr() in steady_addresses
+            leader_part = (_LEADER, len(self._leader_tensors), shard.first, file_offset)
+            self._leader_tensors.append(shard.values)
+            if is_steady:
+                self._steady_parts.append(leader_part)
+            else:
+                urgent_parts.append(leader_part)
+        return urgent_parts
+
+    def _write_in_all_processes(self, parts: list[_PartToWrite]) -> None:
+        """Writes the leader's parts into the file, lets the followers write theirs, and waits for the followers."""
+        involves_followers = any(process != _LEADER for process, *_ in parts)
+        if involves_followers:
+            replica.order("write", self._partial_path, parts, is_question=True)
         try:
-            write_parts(self._tensors, self._partial, parts)
+            write_parts(self._leader_tensors, self._partial_path, parts)
         finally:
-            if has_followers:
+            if involves_followers:
                 replica.read_answers("write")
 
     @contextmanager
-    def _deleting(self) -> Iterator[None]:
+    def _deleting_on_error(self) -> Iterator[None]:
+        """Deletes the unfinished file if the ``with`` block raises an exception."""
         try:
             yield
         except BaseException:
             with suppress(OSError):
-                self._partial.unlink()
+                self._partial_path.unlink()
             raise
 
     def copy_steady(self) -> None:
-        with self._deleting():
-            self._copy(self._steady)
-        self._tensors, self._steady = [], []
+        """Writes the steady tensors, which the constructor has left out, into the file. Then they may change."""
+        with self._deleting_on_error():
+            self._write_in_all_processes(self._steady_parts)
+        self._leader_tensors = []
+        self._steady_parts = []
 
     def finish(self, flush: bool = True) -> None:
-        """Flushes the file and renames it. So the path is whole or as before, also after a power failure. Without `flush`,
-        a power failure may damage it."""
+        """Writes the remaining tensors and the checksums, flushes the file, and gives it its final name.
+
+        So the path has either the whole new file or what it had before, also after a power failure. Without ``flush``,
+        a power failure may damage the file.
+        """
         self.copy_steady()
-        with self._deleting():
-            with self._partial.open("r+b") as file:
+        with self._deleting_on_error():
+            with self._partial_path.open("r+b") as file:
                 if self._regions:
                     self._regions.seal(file)
                 file.seek(_HEADER.size)
-                magic, checksum = (
-                    (_MAGIC_OF_GAPS, 0) if self._regions and self._regions.has_gaps else (_MAGIC, _checksum(file))
-                )
-                header = _HEADER.pack(magic, _VERSION, checksum, self._described, self.size)
+                if self._regions and self._regions.has_gaps:
+                    magic = _MAGIC_OF_GAPS
+                    checksum = 0  # Such a file has only the checksums of its regions.
+                else:
+                    magic = _MAGIC
+                    checksum = _checksum_to_end(file)
+                header = _HEADER.pack(magic, _VERSION, checksum, self._description_bytes, self.size)
                 file.seek(0)
                 file.write(header)
             if flush:
-                flush_files(self._partial)
-            self._partial.replace(self._path)
+                flush_files(self._partial_path)
+            self._partial_path.replace(self._path)
         if flush:
             flush_files(self._path.parent, self._path.parent.parent)
 
 
 def write_state(path: Path, state: dict[str, Any], flush: bool = True) -> None:
-    """Makes a draft and finishes it. Creates the folder. Raises OSError."""
+    """Writes a state of plain values and tensors into a file, atomically. Creates the folder. Raises OSError."""
     Draft(path, state).finish(flush)
 
 
 # ---- reading ------------------------------------------------------------------------------------------------------
 
 
-class _Reader(pickle.Unpickler):
-    """Decodes plain values only. So a file from another rank can't run code here."""
+class _DescriptionUnpickler(pickle.Unpickler):
+    """An unpickler for a state file. It decodes only plain values and tensors, so a file cannot run code here.
 
-    def __init__(self, data: mmap.mmap, closed: mmap.mmap, described: int, regions: Regions | None):
-        """closed: a result of ``_map_closed``."""
-        end = _HEADER.size + described
-        first = _HEADER.size + (regions.described if regions and regions.is_lean else 0)
-        super().__init__(io.BytesIO(data[first:end]))
-        self._data, self._closed = data, closed
-        self._start, self._closed_end = end + _pad(end), regions.optional if regions else 0
+    Args:
+        mapping: The whole file.
+        gapless_mapping: A result of ``_map_without_gaps``. It supplies the tensors before the optional region.
+    """
 
-    def persistent_load(self, name: Any) -> Any:
-        kind, *arguments = name
-        if kind == "deque":
+    def __init__(self, mapping: mmap.mmap, gapless_mapping: mmap.mmap, description_bytes: int, regions: Regions | None):
+        description_end = _HEADER.size + description_bytes
+        pickle_start = _HEADER.size
+        if regions and regions.is_lean:
+            pickle_start += regions.first_pickle_bytes  # The second pickle names no optional tensor.
+        super().__init__(io.BytesIO(mapping[pickle_start:description_end]))
+        self._mapping = mapping
+        self._gapless_mapping = gapless_mapping
+        self._tensors_start = _align(description_end)
+        self._gapless_end = regions.optional if regions else 0
+
+    def persistent_load(self, persistent_id: Any) -> Any:
+        """Returns the deque, numpy array or tensor for a tagged tuple. A dense tensor is a view of the mapped file."""
+        tag, *arguments = persistent_id
+        if tag == "deque":
             return deque(*arguments)
-        if kind == "array":
+        if tag == "array":
             return arguments[0].numpy()
-        if kind == "sparse":
-            return arguments[0].to_sparse(*arguments[1:])  # earlier releases have not saved the dimensions
-        type_name, shape, offset = arguments
-        dtype = vars(torch).get(type_name)
+        if tag == "sparse":
+            dense, *sparse_dimensions = arguments  # Earlier releases have not saved the dimensions.
+            return dense.to_sparse(*sparse_dimensions)
+        dtype_name, shape, offset = arguments
+        dtype = vars(torch).get(dtype_name)
         if not isinstance(dtype, torch.dtype):
-            raise pickle.UnpicklingError(f"this PyTorch has no type {type_name}")
+            raise pickle.UnpicklingError(f"this PyTorch has no type {dtype_name}")
         if 0 in shape:
             return torch.empty(shape, dtype=dtype, device="cpu")
-        data = self._closed if self._start + offset < self._closed_end else self._data
-        return torch.frombuffer(data, dtype=dtype, count=math.prod(shape), offset=self._start + offset).view(shape)
+        file_offset = self._tensors_start + offset
+        mapping = self._gapless_mapping if file_offset < self._gapless_end else self._mapping
+        return torch.frombuffer(mapping, dtype=dtype, count=math.prod(shape), offset=file_offset).view(shape)
 
     def find_class(self, module: str, name: str) -> Any:
+        """Refuses every class and function, because loading one could run code."""
         raise pickle.UnpicklingError(f"it contains {module}.{name}")
 
 
 def _verify(file: IO[bytes], path: Path) -> tuple[int, Regions | None]:
-    """Reads the whole file once. Returns the size of its description, and its regions."""
+    """Checks the header, the size and the checksums of a state file, for which it reads the whole file once.
+
+    Returns the size of the description, and the regions if the file has any. Raises :class:`Corrupt` for a damaged
+    file, and :class:`Invalid` for a file of a later release.
+    """
     header = file.read(_HEADER.size)
     if len(header) < _HEADER.size or not header.startswith((_MAGIC, _MAGIC_OF_GAPS, _MAGIC_OF_NEWER_BASE)):
         raise Corrupt(f"{path} is damaged: it does not begin like a state of Nexus")
-    magic, version, expected, described, size = _HEADER.unpack(header)
+    magic, version, expected_checksum, description_bytes, size = _HEADER.unpack(header)
     if version != _VERSION:
         raise Invalid(
             f"{path} has format {version}, and this release of Nexus reads format {_VERSION}: upgrade the "
             "Python package on this worker"
         )
     try:
-        if regions := Regions.read(file, _HEADER.size + described, size):
+        if regions := Regions.read(file, _HEADER.size + description_bytes, size):
             regions.has_newer_base = magic == _MAGIC_OF_NEWER_BASE
             regions.verify(file)
-            return int(described), regions
+            return int(description_bytes), regions
     except ValueError as error:
         raise Corrupt(f"{path} is damaged: {error}") from None
     file.seek(_HEADER.size)
-    checksum = _checksum(file)
+    checksum = _checksum_to_end(file)
     if file.tell() != size:
         raise Corrupt(f"{path} is damaged: it has {file.tell()} bytes instead of {size}")
-    if checksum != expected:
+    if checksum != expected_checksum:
         raise Corrupt(f"{path} is damaged: its checksum is wrong")
-    return int(described), None
+    return int(description_bytes), None
 
 
-def _map_closed(file: IO[bytes], path: Path, regions: Regions | None) -> mmap.mmap:
-    with regions.closing_gaps(file, path.parent) if regions else nullcontext(file) as closed:
-        return mmap.mmap(closed.fileno(), 0, access=mmap.ACCESS_COPY)
+def _map_without_gaps(file: IO[bytes], path: Path, regions: Regions | None) -> mmap.mmap:
+    """Returns a private mapping of a state file in which each tensor before the optional region is in one piece."""
+    opening = regions.closing_gaps(file, path.parent) if regions else nullcontext(file)
+    with opening as gapless_file:
+        return mmap.mmap(gapless_file.fileno(), 0, access=mmap.ACCESS_COPY)
 
 
 def map_tensors(path: Path) -> mmap.mmap:
-    """Returns a private mapping of an intact file, in which the offsets that ``make_end`` has got are valid."""
+    """Returns a private mapping of an intact state file, in which the offsets of the model's index are valid."""
     with path.open("rb") as file:
-        *_, described, size = _HEADER.unpack(file.read(_HEADER.size))
-        return _map_closed(file, path, Regions.read(file, _HEADER.size + described, size))
+        *_, description_bytes, size = _HEADER.unpack(file.read(_HEADER.size))
+        regions = Regions.read(file, _HEADER.size + description_bytes, size)
+        return _map_without_gaps(file, path, regions)
 
 
 def read_state(path: Path) -> StoredState:
-    """Reads a state. Its tensors are a private mapping of the file: the program may change them, and the file may be
-    deleted. Copy what stays in use, because the file takes space on the disk as long as one of them exists.
+    """Checks a state file, and returns its state.
 
-    Raises :class:`Corrupt` for a damaged file, :class:`Invalid` for one of a later release, and OSError."""
+    The tensors are a private mapping of the file: the program may change them, and the file may be deleted. Copy what
+    stays in use, because the file takes space on the disk as long as one of its tensors exists.
+
+    Raises:
+        Corrupt: The file is damaged.
+        Invalid: The file is of a later release.
+        OSError: The file cannot be read.
+    """
     with path.open("rb") as file:
-        described, regions = _verify(file, path)
-        data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
-        closed = _map_closed(file, path, regions) if regions and regions.has_gaps else data
+        description_bytes, regions = _verify(file, path)
+        mapping = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
+        gapless_mapping = _map_without_gaps(file, path, regions) if regions and regions.has_gaps else mapping
     try:
-        state = _Reader(data, closed, described, regions).load()
-    except Exception as error:  # pickle raises all kinds of errors for wrong bytes
+        state = _DescriptionUnpickler(mapping, gapless_mapping, description_bytes, regions).load()
+    except Exception as error:  # pickle raises all kinds of errors for wrong bytes.
         raise Corrupt(f"{path} is damaged: {error}") from error
     if not isinstance(state, dict):
         raise Corrupt(f"{path} is damaged: it contains no state")
