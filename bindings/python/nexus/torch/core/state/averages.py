@@ -13,51 +13,72 @@ from nexus.torch.core.rank import log
 from nexus.torch.core.state.named_state import NamedState, count_bytes, flatten
 from nexus.torch.core.state.snapshots import State
 
-_DECAYS = ("decay", "beta", "momentum", "alpha", "tau", "mu")
+#: The usual names of the attribute that holds the decay of a moving average.
+_DECAY_NAMES = ("decay", "beta", "momentum", "alpha", "tau", "mu")
 
 
-def _refers_to(value: Any, others: set[int]) -> bool:
-    parts = flatten(value)
-    tensors = [tensor for part in parts if isinstance(part, torch.nn.Module) for tensor in part.parameters()]
-    return any(id(part) in others for part in (*parts, *tensors))
+def _refers_to(value: Any, object_ids: set[int]) -> bool:
+    """Returns whether the value, an item in it, or a parameter of a module in it has one of these ``id`` values."""
+    items = flatten(value)
+    parameters: list[torch.Tensor] = []
+    for item in items:
+        if isinstance(item, torch.nn.Module):
+            parameters.extend(item.parameters())
+    return any(id(item) in object_ids for item in (*items, *parameters))
 
 
-def _read(average: Any, others: set[int]) -> State:
-    """others: the ``id`` of all that is saved elsewhere. An average often keeps the model that it follows."""
+def _read_attributes(average: Any, saved_elsewhere: set[int]) -> State:
+    """Returns the attributes of a moving average that can be saved, in the form of :class:`NamedState`.
+
+    Args:
+        saved_elsewhere: The ``id`` of each object that is saved elsewhere. Attributes that refer to such an object are
+            left out: an average often keeps the model that it follows.
+    """
     state: State = {}
     for name, value in vars(average).items():
-        with suppress(Invalid):  # such as a function
-            state.update({} if _refers_to(value, others) else NamedState({name: value}).read())
+        with suppress(Invalid):  # The attribute cannot be saved. It may be a function.
+            if not _refers_to(value, saved_elsewhere):
+                state.update(NamedState({name: value}).read())
     return state
 
 
-def _sort(averages: Sequence[Any], others: Sequence[Any]) -> list[tuple[Any, State]]:
-    """Returns each with its state, in an order that is the same after a restart."""
+def _read_in_stable_order(averages: Sequence[Any], saved_elsewhere: Sequence[Any]) -> list[tuple[Any, State]]:
+    """Returns each moving average with its state, in an order that is the same after a restart."""
 
-    def describe(pair: tuple[Any, State]) -> tuple[int, list[float]]:
-        state = pair[1]
-        return count_bytes(state), [state[name] for name in _DECAYS if type(state.get(name)) is float]
+    def size_and_decays(pair: tuple[Any, State]) -> tuple[int, list[float]]:
+        _, state = pair
+        decays = [state[name] for name in _DECAY_NAMES if type(state.get(name)) is float]
+        return count_bytes(state), decays
 
-    known = set(map(id, others))
-    return sorted(((average, _read(average, known)) for average in averages), key=describe)
-
-
-def read_averages(averages: Sequence[Any], others: Sequence[Any]) -> list[tuple[str, State]]:
-    """Returns the class and the state of each. others: the objects and parameters that are saved elsewhere."""
-    return [(type(average).__name__, state) for average, state in _sort(averages, others)]
+    object_ids = set(map(id, saved_elsewhere))
+    pairs = [(average, _read_attributes(average, object_ids)) for average in averages]
+    return sorted(pairs, key=size_and_decays)
 
 
-def write_averages(averages: Sequence[Any], others: Sequence[Any], saved: Sequence[tuple[str, State]]) -> None:
-    """Takes a result of :func:`read_averages`."""
-    left = [average for average, _ in _sort(averages, others)]
-    for kind, state in saved:
-        place = next((place for place, average in enumerate(left) if type(average).__name__ == kind), None)
+def read_averages(averages: Sequence[Any], saved_elsewhere: Sequence[Any]) -> list[tuple[str, State]]:
+    """Returns the class name and the attributes of each moving average, for a snapshot.
+
+    Args:
+        saved_elsewhere: The objects and parameters that the snapshot has anyway. They are not saved again.
+    """
+    return [(type(average).__name__, state) for average, state in _read_in_stable_order(averages, saved_elsewhere)]
+
+
+def write_averages(averages: Sequence[Any], saved_elsewhere: Sequence[Any], saved: Sequence[tuple[str, State]]) -> None:
+    """Restores the moving averages from a result of :func:`read_averages`.
+
+    Each saved state goes to the next average of the same class. A state that cannot be restored causes only a warning,
+    because earlier releases have trained on without it.
+    """
+    unrestored = [average for average, _ in _read_in_stable_order(averages, saved_elsewhere)]
+    for class_name, state in saved:
+        matches = [index for index, average in enumerate(unrestored) if type(average).__name__ == class_name]
         try:
-            if place is None:
+            if not matches:
                 raise Invalid("the restarted script has not made it yet: make it before the training loop")
-            attributes = vars(left.pop(place))
+            attributes = vars(unrestored.pop(matches[0]))
             named = NamedState({name: attributes[name] for name in state if name in attributes})
             named.write(state)
             attributes.update(named.values)
-        except Invalid as error:  # earlier releases have trained on without it
-            log.warning("the moving average %s is not restored: %s", kind, error)
+        except Invalid as error:
+            log.warning("the moving average %s is not restored: %s", class_name, error)

@@ -1,7 +1,7 @@
 """Finds what a script has changed since the job that it resumes, and applies that to the saved settings.
 
-Three versions of each setting tell it: that with which the former script has begun, that with which the new one
-begins, and the saved one. Only a difference between the first two is a change of the script.
+Each setting has three versions: the *old* one with which the former script has begun, the *new* one with which this
+script begins, and the *saved* one. Only a difference between the first two is a change of the script.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 
 from nexus.torch.core.state.snapshots import SavedRates, Settings, State
 
-#: What a scheduler of PyTorch changes in itself.
+#: The attributes that a scheduler of PyTorch changes when it steps. They are progress, not settings.
 CHANGING = {
     "last_epoch",
     "_step_count",
@@ -25,14 +25,14 @@ CHANGING = {
     "_is_initial",
     "_get_lr_called_within_step",
 }
-#: The keys of a group that are no settings, or that must fit the saved moments.
-_FIXED = {"params", "param_names", "foreach", "fused", "capturable", "differentiable"}
-_RATES = ("lr", "initial_lr", "max_lr", "min_lr")
-_MOMENTA = ("momentum", "betas")
-#: Other keys of a group may be the state of its optimizer.
-_USUAL = {"initial_lr", "max_lr", "min_lr", "weight_decay", "eps", "nesterov", "dampening", *_MOMENTA}
-#: The log leaves these out, because they follow from other settings.
-_DERIVED = {
+#: The keys of a parameter group that are not settings, or that must fit the saved moments.
+_UNCHANGEABLE_KEYS = {"params", "param_names", "foreach", "fused", "capturable", "differentiable"}
+_RATE_KEYS = ("lr", "initial_lr", "max_lr", "min_lr")
+_MOMENTUM_KEYS = ("momentum", "betas")
+#: The keys of a parameter group that are known to be settings. Other keys may be the state of its optimizer.
+_KNOWN_SETTINGS = {"initial_lr", "max_lr", "min_lr", "weight_decay", "eps", "nesterov", "dampening", *_MOMENTUM_KEYS}
+#: The log leaves these keys out, because they follow from other settings.
+_DERIVED_KEYS = {
     "lr",
     "initial_lr",
     "base_lrs",
@@ -43,172 +43,241 @@ _DERIVED = {
     "min_lrs",
     "mode_worse",
 }
+#: A longer container is a table of values, not a setting.
 _ITEMS_MAX = 256
+_BUFFERS_NAMED_MAX = 3
 
 
 def simplify(value: Any) -> Any:
-    """Returns a copy that is small, and that ``==`` can compare. Tables and objects become None."""
+    """Returns a small copy of a setting that ``==`` can compare.
+
+    A tensor or array with one element becomes a number. Long containers and other objects become None.
+    """
     if isinstance(value, (dict, list, tuple)) and len(value) > _ITEMS_MAX:
         return None
     if isinstance(value, dict):
         return {key: simplify(item) for key, item in value.items()}
-    if isinstance(value, (list, tuple)):
-        return (list if isinstance(value, list) else tuple)(map(simplify, value))
+    if isinstance(value, list):
+        return list(map(simplify, value))
+    if isinstance(value, tuple):
+        return tuple(map(simplify, value))
     if getattr(value, "shape", None) in ((), (1,)):
         return value.item()
     return value if type(value) in (bool, int, float, str) else None
 
 
 def select_settings(group: State) -> State:
-    """Returns the settings in a group of an optimizer."""
-    return {name: simplify(value) for name, value in group.items() if name not in _FIXED}
+    """Returns the settings of an optimizer's parameter group that a resumed script may change, in comparable form."""
+    return {name: simplify(value) for name, value in group.items() if name not in _UNCHANGEABLE_KEYS}
 
 
-def _list_changed(then: State, now: State) -> list[str]:
-    return [name for name in now if name in then and repr(then[name]) != repr(now[name]) and then[name] != now[name]]
+def _rates_or_empty(settings: Settings) -> SavedRates:
+    """Returns the parameter groups and schedulers with which a script has begun, or empty ones if they are unknown."""
+    return settings.rates or SavedRates()
 
 
-def _list_constants(state: State) -> State:
-    inner = {"_schedulers": list(map(_list_constants, state.get("_schedulers") or ()))}
-    return {**{name: value for name, value in state.items() if name not in CHANGING}, **inner}
+def _list_changed_keys(old: State, new: State) -> list[str]:
+    """Returns the keys that both dicts have, with different values. Comparing ``repr`` too makes NaN equal to NaN."""
+    return [name for name in new if name in old and repr(old[name]) != repr(new[name]) and old[name] != new[name]]
 
 
-def _find_base(then: State, now: State) -> tuple[Any, Any]:
-    """Returns the former and the new rate on which the curve of a group stands."""
-    name = "initial_lr" if "initial_lr" in then and "initial_lr" in now else "lr"
-    return (then[name], now[name]) if None not in (then.get(name), now.get(name)) else (None, None)
+def _select_constants(scheduler_state: State) -> State:
+    """Returns a scheduler's state without the values that change when it steps. Does the same for nested schedulers."""
+    nested = scheduler_state.get("_schedulers") or ()
+    constants = {name: value for name, value in scheduler_state.items() if name not in CHANGING}
+    return {**constants, "_schedulers": list(map(_select_constants, nested))}
 
 
-def guess_former(saved: SavedRates, kinds: list[str]) -> Settings:
-    """Returns what a checkpoint of release 0.4.0 tells about the start of its script. kinds: of its schedulers."""
-    bases = next((state["base_lrs"] for state in saved.states if "base_lrs" in state), ())
-    groups = [
-        {
-            name: simplify(value)
-            for name, value in group.items()
-            if name in _USUAL and not (name in _MOMENTA and any("cycle_momentum" in one for one in saved.states))
-        }
-        for group in saved.groups
-    ]
-    for group, base in zip(groups, bases if len(bases) == len(groups) else ()):
-        group.setdefault("initial_lr", simplify(base))
-    states = [simplify(state) if "last_epoch" in state else {} for state in saved.states if kinds == saved.kinds]
-    return Settings(rates=SavedRates(groups, kinds, states))
+def _find_base_rates(old_group: State, new_group: State) -> tuple[Any, Any]:
+    """Returns the base learning rate of a parameter group in the former script and in the new script.
+
+    The base rate is the one that a scheduler multiplies. Both results are None if either rate is unknown.
+    """
+    name = "initial_lr" if "initial_lr" in old_group and "initial_lr" in new_group else "lr"
+    old_base = old_group.get(name)
+    new_base = new_group.get(name)
+    if old_base is None or new_base is None:
+        return None, None
+    return old_base, new_base
+
+
+def guess_former(saved: SavedRates, scheduler_classes: list[str]) -> Settings:
+    """Reconstructs the settings with which a script has begun, for a checkpoint of release 0.4.0, which lacks them.
+
+    Args:
+        saved: The parameter groups and the scheduler states in the checkpoint.
+        scheduler_classes: The class names of the schedulers with which that script has probably begun.
+    """
+    known_keys = _KNOWN_SETTINGS
+    if any("cycle_momentum" in state for state in saved.states):
+        # Such a scheduler can change the momentum, so the saved value does not tell the first one.
+        known_keys = _KNOWN_SETTINGS.difference(_MOMENTUM_KEYS)
+    groups = []
+    for saved_group in saved.groups:
+        groups.append({name: simplify(value) for name, value in saved_group.items() if name in known_keys})
+
+    base_rates = next((state["base_lrs"] for state in saved.states if "base_lrs" in state), ())
+    if len(base_rates) == len(groups):
+        for group, base_rate in zip(groups, base_rates):
+            group.setdefault("initial_lr", simplify(base_rate))
+
+    states = []
+    if scheduler_classes == saved.kinds:
+        states = [simplify(state) if "last_epoch" in state else {} for state in saved.states]
+    return Settings(rates=SavedRates(groups, scheduler_classes, states))
 
 
 # ---- what has changed ----
 
 
 def has_other_optimizers(former: Settings | None, new: Settings | None) -> bool:
-    """Returns whether the saved moments do not fit. A script may add groups on its way to the saved state."""
+    """Returns whether the script of a resumed job has changed its optimizers so that the saved moments do not fit.
+
+    Only the parameter groups that both scripts have are compared: a script may add groups while it catches up.
+    """
     if not (former and new and former.optimizers and new.optimizers) or former.job == new.job:
         return False
-    return any(
-        kind != other or any(one != two for one, two in zip(sizes, others))
-        for (kind, sizes), (other, others) in zip(former.optimizers, new.optimizers)
-    )
+    for (old_class, old_sizes), (new_class, new_sizes) in zip(former.optimizers, new.optimizers):
+        if old_class != new_class:
+            return True
+        if any(old_size != new_size for old_size, new_size in zip(old_sizes, new_sizes)):
+            return True
+    return False
 
 
 def has_other_schedulers(former: Settings | None, new: Settings | None) -> bool:
+    """Returns whether the script of a resumed job uses other scheduler classes than the script of the former job."""
     if not (former and new and former.rates and new.rates) or former.job == new.job:
         return False
     return former.rates.kinds != new.rates.kinds
 
 
-def has_first_schedulers(former: Settings, saved: SavedRates) -> bool:
-    """Returns whether the saved schedulers are those of the start, and have only counted their steps."""
-    first = former.rates or SavedRates()
-    return (
-        first.kinds == saved.kinds
-        and len(first.groups) == len(saved.groups)
-        and not any(
-            _list_changed(_list_constants(then), _list_constants(simplify(state)))
-            for then, state in zip(first.states, saved.states)
-        )
-    )
+def has_initial_schedulers(former: Settings, saved: SavedRates) -> bool:
+    """Returns whether the saved schedulers are those with which the former script has begun, and have only stepped."""
+    initial = _rates_or_empty(former)
+    if initial.kinds != saved.kinds or len(initial.groups) != len(saved.groups):
+        return False
+    for initial_state, saved_state in zip(initial.states, saved.states):
+        if _list_changed_keys(_select_constants(initial_state), _select_constants(simplify(saved_state))):
+            return False
+    return True
 
 
 def has_other_curve(former: Settings, new: Settings) -> bool:
-    """Returns whether the schedulers of the new script give other rates."""
-    then, now = former.rates or SavedRates(), new.rates or SavedRates()
-    groups = (name for pair in zip(then.groups, now.groups) for name in _list_changed(*pair))
-    constants = zip(
-        [*map(_list_constants, then.states), *former.functions], [*map(_list_constants, now.states), *new.functions]
-    )
-    return any(name in _RATES or name.endswith("_momentum") for name in groups) or any(
-        _list_changed(*pair) for pair in constants
-    )
+    """Returns whether the schedulers of the new script give other learning rates than those of the former script."""
+    old_rates = _rates_or_empty(former)
+    new_rates = _rates_or_empty(new)
+    for old_group, new_group in zip(old_rates.groups, new_rates.groups):
+        changed = _list_changed_keys(old_group, new_group)
+        if any(name in _RATE_KEYS or name.endswith("_momentum") for name in changed):
+            return True
+    old_constants = [*map(_select_constants, old_rates.states), *former.functions]
+    new_constants = [*map(_select_constants, new_rates.states), *new.functions]
+    return any(_list_changed_keys(*pair) for pair in zip(old_constants, new_constants))
 
 
 def is_longer(former: Settings | None, new: Settings, scale: float = 1) -> bool:
-    """Returns whether a trainer wants more than before. scale: its steps for each former one."""
+    """Returns whether the new script wants to train longer than the former script. True if a length is unknown.
+
+    Args:
+        scale: The steps of the new job for each step of the former job.
+    """
     if former and former.epochs and new.epochs:
         return new.epochs > former.epochs
-    return not (former and former.total and new.total) or new.total > round(former.total * scale)
+    if former and former.total and new.total:
+        return new.total > round(former.total * scale)
+    return True
 
 
-def _show(value: Any) -> str:
+def _format_value(value: Any) -> str:
+    """Formats a setting for the log: a float with 6 digits, anything else with at most 80 characters."""
     return f"{value:.6g}" if isinstance(value, float) else f"{value!r:.80}"
 
 
-def describe_change(name: str, then: Any, now: Any) -> str:
-    return f"{name} from {_show(then)} to {_show(now)}"
+def describe_change(name: str, old_value: Any, new_value: Any) -> str:
+    """Returns a phrase for the log, such as "the learning rate from 0.1 to 0.01"."""
+    return f"{name} from {_format_value(old_value)} to {_format_value(new_value)}"
 
 
-def _describe_all(then: State, now: State, owner: str) -> Iterable[str]:
-    return (
-        describe_change(f"{name.lstrip('_')} of {owner}", then[name], now[name])
-        for name in _list_changed(then, now)
-        if name not in _DERIVED and name not in CHANGING
-    )
+def _describe_changed_keys(old: State, new: State, owner: str) -> Iterable[str]:
+    """Yields a phrase for each changed setting of an optimizer or a scheduler, which the phrase calls ``owner``."""
+    for name in _list_changed_keys(old, new):
+        if name not in _DERIVED_KEYS and name not in CHANGING:
+            yield describe_change(f"{name.lstrip('_')} of {owner}", old[name], new[name])
 
 
 def describe_changes(former: Settings, new: Settings) -> list[str]:
-    """Returns a phrase for each change, such as "the learning rate from 0.1 to 0.01"."""
-    then, now, phrases = former.rates or SavedRates(), new.rates or SavedRates(), []
-    for old, group in zip(then.groups, now.groups):
-        before, base = _find_base(old, group)
-        if before != base and not _is_unsure(former, new, old):
-            phrases.append(describe_change("the learning rate", before, base))
-        phrases += _describe_all(old, group, "the optimizer")
-    if then.kinds == now.kinds:
-        for kind, old, state in [
-            *zip(now.kinds, then.states, now.states),
-            *zip(now.kinds, former.functions, new.functions),
-        ]:
-            phrases += _describe_all(old, state, kind)
-    if former.epochs and new.epochs and former.epochs != new.epochs:
-        phrases.append(describe_change("the number of epochs", former.epochs, new.epochs))
-    elif former.total and new.total and former.total != new.total and not (former.epochs and new.epochs):
+    """Returns a phrase for each setting that the script has changed, such as "the learning rate from 0.1 to 0.01"."""
+    old_rates = _rates_or_empty(former)
+    new_rates = _rates_or_empty(new)
+    phrases = []
+    for old_group, new_group in zip(old_rates.groups, new_rates.groups):
+        old_base, new_base = _find_base_rates(old_group, new_group)
+        if old_base != new_base and not _is_base_rate_uncertain(former, new, old_group):
+            phrases.append(describe_change("the learning rate", old_base, new_base))
+        phrases += _describe_changed_keys(old_group, new_group, "the optimizer")
+
+    if old_rates.kinds == new_rates.kinds:
+        for class_name, old_state, new_state in zip(new_rates.kinds, old_rates.states, new_rates.states):
+            phrases += _describe_changed_keys(old_state, new_state, class_name)
+        for class_name, old_numbers, new_numbers in zip(new_rates.kinds, former.functions, new.functions):
+            phrases += _describe_changed_keys(old_numbers, new_numbers, class_name)
+
+    if former.epochs and new.epochs:
+        if former.epochs != new.epochs:
+            phrases.append(describe_change("the number of epochs", former.epochs, new.epochs))
+    elif former.total and new.total and former.total != new.total:
         phrases.append(describe_change("the number of steps", former.total, new.total))
-    return list(dict.fromkeys(phrases))
+    return list(dict.fromkeys(phrases))  # Several groups often have the same change.
 
 
-def _is_unsure(former: Settings, new: Settings, then: State) -> bool:
-    """Returns whether the first rates of the scripts may be such that a training has lowered."""
-    return "initial_lr" not in then and ("lr" not in then or former.is_loaded or new.is_loaded)
+def _is_base_rate_uncertain(former: Settings, new: Settings, old_group: State) -> bool:
+    """Returns whether the first learning rates of two scripts cannot show that the user has changed the rate.
+
+    That is so if the former rate is unknown, or if a script has loaded a rate that a training may have lowered.
+    """
+    if "initial_lr" in old_group:
+        return False
+    return "lr" not in old_group or former.is_loaded or new.is_loaded
 
 
 def _find_ignored_rate(former: Settings, new: Settings, merged: SavedRates) -> tuple[float, float] | None:
-    """Returns a rate of the script and the one that stays, if nothing tells whether the script has changed it."""
-    for then, now, group in zip((former.rates or merged).groups, (new.rates or merged).groups, merged.groups):
-        wanted, kept = now.get("lr"), simplify(group.get("lr"))
-        is_open = _is_unsure(former, new, then) or new.is_loaded
-        if is_open and wanted and kept is not None and wanted not in (kept, then.get("lr")):
+    """Finds a learning rate of the new script that is ignored, because nothing tells whether the user has changed it.
+
+    Returns:
+        The rate of the script and the rate with which the training continues, or None if no rate is ignored.
+    """
+    old_groups = (former.rates or merged).groups
+    new_groups = (new.rates or merged).groups
+    for old_group, new_group, merged_group in zip(old_groups, new_groups, merged.groups):
+        wanted = new_group.get("lr")
+        kept = simplify(merged_group.get("lr"))
+        is_uncertain = _is_base_rate_uncertain(former, new, old_group) or new.is_loaded
+        if is_uncertain and wanted and kept is not None and wanted not in (kept, old_group.get("lr")):
             return wanted, kept
     return None
 
 
 def _name_optimizers(settings: Settings) -> str:
-    return ", ".join(kind + f" with {len(sizes)} groups" * (len(sizes) > 1) for kind, sizes in settings.optimizers)
+    """Returns the optimizers of a script for the log, such as "SGD, AdamW with 2 groups"."""
+    names = []
+    for class_name, group_sizes in settings.optimizers:
+        names.append(f"{class_name} with {len(group_sizes)} groups" if len(group_sizes) > 1 else class_name)
+    return ", ".join(names)
 
 
 def list_warnings(former: Settings, new: Settings, revised: SavedRates) -> list[str]:
-    """Says what begins anew, and which rate of the script does not count."""
+    """Returns warnings about changes of a resumed script that are ignored, or that make some state begin anew.
+
+    Args:
+        revised: The settings with which the training continues.
+    """
     texts = []
-    if buffers := [name for name, value in new.buffers.items() if former.buffers.get(name, value) != value]:
+    changed_buffers = [name for name, checksum in new.buffers.items() if former.buffers.get(name, checksum) != checksum]
+    if changed_buffers:
+        names = ", ".join(changed_buffers[:_BUFFERS_NAMED_MAX])
         texts.append(
-            f"the script begins with other values in the buffer {', '.join(buffers[:3])}. But a buffer in "
+            f"the script begins with other values in the buffer {names}. But a buffer in "
             "state_dict belongs to the model, and keeps its saved values. To change it, set it in each step"
         )
     if former.batch_size and new.batch_size not in (0, former.batch_size):
@@ -219,18 +288,26 @@ def list_warnings(former: Settings, new: Settings, revised: SavedRates) -> list[
             "new job"
         )
     if has_other_optimizers(former, new):
-        then, now = _name_optimizers(former), _name_optimizers(new)
-        found = f"was {then}, and is {now} now" if then != now else "has other parameters in its groups"
-        texts.append(f"the optimizer {found}, so its moments begin anew")
+        old_names = _name_optimizers(former)
+        new_names = _name_optimizers(new)
+        if old_names != new_names:
+            change = f"was {old_names}, and is {new_names} now"
+        else:
+            change = "has other parameters in its groups"
+        texts.append(f"the optimizer {change}, so its moments begin anew")
     if has_other_schedulers(former, new):
-        then, now = (", ".join((one.rates or revised).kinds) or "none" for one in (former, new))
-        texts.append(f"the scheduler was {then}, and is {now} now, so the learning rate begins as in a new training")
-    elif ignored := _find_ignored_rate(former, new, revised):
-        is_loaded = former.is_loaded or new.is_loaded
-        why = "it loads the state of its optimizer itself" if is_loaded else "the checkpoint is of release 0.4.0"
+        old_names = ", ".join((former.rates or revised).kinds) or "none"
+        new_names = ", ".join((new.rates or revised).kinds) or "none"
         texts.append(
-            f"the script begins with the learning rate {ignored[0]:.6g}, but the training continues with the "
-            f"saved {ignored[1]:.6g}. Nexus cannot tell whether the script has changed it, because {why}. To "
+            f"the scheduler was {old_names}, and is {new_names} now, so the learning rate begins as in a new training"
+        )
+    elif ignored := _find_ignored_rate(former, new, revised):
+        wanted, kept = ignored
+        is_loaded = former.is_loaded or new.is_loaded
+        reason = "it loads the state of its optimizer itself" if is_loaded else "the checkpoint is of release 0.4.0"
+        texts.append(
+            f"the script begins with the learning rate {wanted:.6g}, but the training continues with the "
+            f"saved {kept:.6g}. Nexus cannot tell whether the script has changed it, because {reason}. To "
             "change it, set it in each step"
         )
     return texts
@@ -239,62 +316,112 @@ def list_warnings(former: Settings, new: Settings, revised: SavedRates) -> list[
 # ---- the settings with which the training continues ----
 
 
-def _scale(value: Any, before: float, base: float) -> Any:
-    value = simplify(value)
-    return base if value == before or not before else value * base / before
+def _rescale_rate(saved_rate: Any, old_base: float, new_base: float) -> Any:
+    """Returns the saved learning rate for a new base rate. The decay that the training has applied stays a factor."""
+    saved_rate = simplify(saved_rate)
+    if saved_rate == old_base or not old_base:
+        return new_base
+    return saved_rate * new_base / old_base
 
 
-def _merge_group(former: Settings, new: Settings, then: State, now: State, saved: State) -> State:
-    group, (before, base) = dict(saved), _find_base(then, now)
-    for name in _list_changed(then, now):
-        if name != "lr" and (not new.is_loaded or simplify(saved.get(name, then[name])) == then[name]):
-            group[name] = now[name]
-    if before != base and "lr" in saved and (not _is_unsure(former, new, then) or simplify(saved["lr"]) == before):
-        group["lr"] = _scale(saved["lr"], before, base)
-    return group
+def _merge_group(former: Settings, new: Settings, old_group: State, new_group: State, saved_group: State) -> State:
+    """Returns a saved parameter group with the changes between the former script's group and the new script's."""
+    merged = dict(saved_group)
+    for name in _list_changed_keys(old_group, new_group):
+        if name == "lr":
+            continue
+        # A script that has loaded its optimizer may have loaded this value too. Then the value counts only if the
+        # training has left the setting as it was.
+        if not new.is_loaded or simplify(saved_group.get(name, old_group[name])) == old_group[name]:
+            merged[name] = new_group[name]
+
+    old_base, new_base = _find_base_rates(old_group, new_group)
+    if old_base == new_base or "lr" not in saved_group:
+        return merged
+    if not _is_base_rate_uncertain(former, new, old_group) or simplify(saved_group["lr"]) == old_base:
+        merged["lr"] = _rescale_rate(saved_group["lr"], old_base, new_base)
+    return merged
 
 
-def _merge_added_group(then: State, now: State, saved: State, factor: float) -> State:
-    """A group that the training has added follows the first one."""
-    taken = {name: now[name] for name in _list_changed(then, now) if simplify(saved.get(name)) == then[name]}
-    return {**saved, **taken, **{name: saved[name] * factor for name in _RATES if saved.get(name) and factor != 1}}
+def _merge_added_group(old_first: State, new_first: State, saved_group: State, rate_factor: float) -> State:
+    """Returns a saved parameter group that was added during the training, with the changes of the first group.
+
+    No script begins with such a group, so it has no versions of its own to compare.
+
+    Args:
+        old_first: The first parameter group of the former script.
+        new_first: The first parameter group of the new script.
+        rate_factor: The new base learning rate divided by the former one.
+    """
+    merged = dict(saved_group)
+    for name in _list_changed_keys(old_first, new_first):
+        if simplify(saved_group.get(name)) == old_first[name]:
+            merged[name] = new_first[name]
+    for name in _RATE_KEYS:
+        if saved_group.get(name) and rate_factor != 1:
+            merged[name] = saved_group[name] * rate_factor
+    return merged
 
 
-def _merge_state(then: State, now: State, saved: State, factor: float) -> State:
-    state = dict(saved)
-    for name in (name for name in _list_changed(then, now) if name not in CHANGING and name in saved):
-        if name == "_schedulers" and len(then[name]) == len(now[name]) == len(saved[name]):
-            state[name] = [_merge_state(*versions, factor) for versions in zip(then[name], now[name], saved[name])]
-        elif simplify(saved[name]) == then[name] and now[name] is not None:
-            state[name] = now[name]
+def _merge_scheduler_state(old: State, new: State, saved: State, rate_factor: float) -> State:
+    """Returns the saved state of a scheduler with the changes of the script. The scheduler keeps its progress.
+
+    Args:
+        old: The state with which the scheduler of the former script has begun.
+        new: The state with which the scheduler of the new script begins.
+        rate_factor: The new base learning rate divided by the former one.
+    """
+    merged = dict(saved)
+    for name in _list_changed_keys(old, new):
+        if name in CHANGING or name not in saved:
+            continue
+        if name == "_schedulers" and len(old[name]) == len(new[name]) == len(saved[name]):
+            nested = zip(old[name], new[name], saved[name])
+            merged[name] = [_merge_scheduler_state(*versions, rate_factor) for versions in nested]
+        elif simplify(saved[name]) == old[name] and new[name] is not None:
+            merged[name] = new[name]
         elif name == "base_lrs":
-            state[name] = [rate * factor for rate in saved[name]]
-    if isinstance(saved.get("_last_lr"), list) and factor != 1:
-        state["_last_lr"] = [rate * factor for rate in saved["_last_lr"]]
-    return state
+            merged[name] = [rate * rate_factor for rate in saved[name]]
+    if isinstance(saved.get("_last_lr"), list) and rate_factor != 1:
+        merged["_last_lr"] = [rate * rate_factor for rate in saved["_last_lr"]]
+    return merged
 
 
 def merge(former: Settings, new: Settings, saved: SavedRates) -> SavedRates:
-    """Returns the saved settings with the changes of the script. What the training has done to a rate stays as a
-    factor. The schedulers stay as they are if the script has other ones."""
-    then, now = former.rates or SavedRates(), new.rates or SavedRates()
-    if not (then.groups and now.groups):
+    """Returns the saved parameter groups and scheduler states, with what the script has changed since the former job.
+
+    What the training has done to a learning rate stays as a factor. If the script has other scheduler classes, the
+    saved scheduler states stay as they are.
+    """
+    old_rates = _rates_or_empty(former)
+    new_rates = _rates_or_empty(new)
+    if not (old_rates.groups and new_rates.groups):
         return saved
-    first = then.groups[0], now.groups[0]
-    before, base = _find_base(*first)
-    factor = base / before if before and not _is_unsure(former, new, first[0]) else 1
-    groups = [_merge_group(former, new, *versions) for versions in zip(then.groups, now.groups, saved.groups)]
-    groups += [_merge_added_group(*first, group, factor) for group in saved.groups[len(groups) :]]
-    if not then.kinds == now.kinds == saved.kinds:
+    old_first = old_rates.groups[0]
+    new_first = new_rates.groups[0]
+    old_base, new_base = _find_base_rates(old_first, new_first)
+    if old_base and not _is_base_rate_uncertain(former, new, old_first):
+        rate_factor = new_base / old_base
+    else:
+        rate_factor = 1
+
+    group_versions = zip(old_rates.groups, new_rates.groups, saved.groups)
+    groups = [_merge_group(former, new, *versions) for versions in group_versions]
+    added_groups = saved.groups[len(groups) :]
+    groups += [_merge_added_group(old_first, new_first, group, rate_factor) for group in added_groups]
+
+    has_same_schedulers = old_rates.kinds == new_rates.kinds == saved.kinds
+    if not has_same_schedulers:
         return replace(saved, groups=groups)
-    states = [_merge_state(*versions, factor) for versions in zip(then.states, now.states, saved.states)]
+    state_versions = zip(old_rates.states, new_rates.states, saved.states)
+    states = [_merge_scheduler_state(*versions, rate_factor) for versions in state_versions]
     return SavedRates(groups, saved.kinds, states)
 
 
-def begin_schedule(fresh: SavedRates, saved: SavedRates) -> SavedRates:
-    """Returns the saved settings with the schedulers and the rates with which the script begins."""
-    groups = [
-        {**now, **group, **{name: now[name] for name in (*_RATES, *_MOMENTA) if name in now}}
-        for now, group in zip(fresh.groups, saved.groups)
-    ]
-    return replace(fresh, groups=groups)
+def restart_schedule(initial: SavedRates, saved: SavedRates) -> SavedRates:
+    """Returns the saved settings, but with the schedulers, learning rates and momenta with which the script begins."""
+    groups = []
+    for initial_group, saved_group in zip(initial.groups, saved.groups):
+        scheduled = {name: initial_group[name] for name in (*_RATE_KEYS, *_MOMENTUM_KEYS) if name in initial_group}
+        groups.append({**initial_group, **saved_group, **scheduled})
+    return replace(initial, groups=groups)

@@ -1,7 +1,7 @@
-"""Notes the settings with which a script begins. In a job that resumes another, it lets their changes count.
+"""Records the settings with which a script begins. In a job that resumes another, applies the script's changes.
 
-differences.py compares the settings. Each saved state has those of the script that has trained it, so the changes
-apply once: a later state of this job already has them.
+differences.py compares the settings. Each saved state has the settings of the script that has trained it, so the
+changes apply once: a later state of this job already has them.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import zlib
 from collections.abc import Sequence
 from copy import deepcopy
 from dataclasses import replace
+from enum import Enum, auto
 from pathlib import Path
 from typing import Any
 
@@ -21,27 +22,53 @@ from nexus.torch.core.model import Tensors, sample
 from nexus.torch.core.rank import RESUMED, Refusal, log
 from nexus.torch.core.state import differences, loading
 from nexus.torch.core.state.model_index import read_model
-from nexus.torch.core.state.schedules import count_steps, read_groups, read_rates, replay, write_rates
+from nexus.torch.core.state.schedules import (
+    count_steps,
+    list_param_groups,
+    read_groups,
+    read_rates,
+    replay,
+    write_rates,
+)
 from nexus.torch.core.state.snapshots import SavedRates, SavedTrainState, Settings, State
 from nexus.torch.core.state.train_state import TrainState
 
-_TOLD_MAX = 20
-_STATISTICS = "running_mean", "running_var"
+#: The log names at most so many changed settings.
+_LOGGED_CHANGES_MAX = 20
+#: The buffers of batch normalization. The training changes them, so they are not settings.
+_STATISTICS_BUFFERS = ("running_mean", "running_var")
 
 
-def _unwrap(optimizer: Any) -> Any:
-    return getattr(optimizer, "optimizer", optimizer)  # Accelerate wraps it
+class _RecordingPhase(Enum):
+    """How far a :class:`Revision` is with recording the settings of the script."""
+
+    BEFORE_LOOP = auto()
+    IN_LOOP = auto()  # The loop has begun, but the script may still make schedulers.
+    CLOSED = auto()  # The training has begun.
+
+
+def _unwrap_optimizer(optimizer: Any) -> Any:
+    """Returns the optimizer inside the wrapper of Accelerate, or the optimizer itself if it has no wrapper."""
+    return getattr(optimizer, "optimizer", optimizer)
 
 
 def _has_stepped(optimizer: Any) -> bool:
-    """Adagrad has a state before its first step."""
+    """Returns whether an optimizer has made a step, or has loaded the state of an optimizer that has."""
     states = getattr(optimizer, "state", None)
-    first = next(iter(states.values()), None) if isinstance(states, dict) else None
-    return isinstance(first, dict) and bool(first) and differences.simplify(first.get("step", 1)) != 0
+    if not isinstance(states, dict):
+        return False
+    first_state = next(iter(states.values()), None)
+    if not isinstance(first_state, dict) or not first_state:
+        return False
+    # Adagrad has a state before its first step.
+    return bool(differences.simplify(first_state.get("step", 1)) != 0)
 
 
-def _read_numbers(scheduler: Any) -> State:
-    """Returns the numbers that the functions of a scheduler use, by name. Its state lacks them."""
+def _read_lambda_numbers(scheduler: Any) -> State:
+    """Returns the numbers that the functions of a ``LambdaLR`` use, by name. Its ``state_dict`` lacks them.
+
+    They are the keywords of a ``functools.partial``, global variables, and the variables of a closure.
+    """
     values: State = {}
     for function in getattr(scheduler, "lr_lambdas", ()):
         values.update(getattr(function, "keywords", {}))
@@ -50,206 +77,278 @@ def _read_numbers(scheduler: Any) -> State:
             for name, cell in zip(code.co_freevars, function.__closure__ or ()):
                 try:
                     values[name] = cell.cell_contents
-                except ValueError:  # the script sets it later
+                except ValueError:  # The script sets this variable later.
                     continue
     return {name: value for name, value in values.items() if type(value) in (int, float)}
 
 
 def _has_other_function(scheduler: Any, saved: State) -> bool:
-    """Returns whether a ``LambdaLR`` gives another rate at the saved step than it did."""
+    """Returns whether the script's ``LambdaLR`` gives another rate at the saved step than the saved scheduler did."""
     if not isinstance(scheduler, torch.optim.lr_scheduler.LambdaLR) or count_steps(saved) < 1:
         return False
     try:
-        return any(
-            not math.isclose(float(base) * function(count_steps(saved)), float(last), rel_tol=1e-5)
-            for function, base, last in zip(scheduler.lr_lambdas, saved["base_lrs"], saved["_last_lr"])
-        )
-    except (ArithmeticError, LookupError, ValueError):  # its curve ends earlier now
+        for function, base_rate, saved_rate in zip(scheduler.lr_lambdas, saved["base_lrs"], saved["_last_lr"]):
+            rate = float(base_rate) * function(count_steps(saved))
+            if not math.isclose(rate, float(saved_rate), rel_tol=1e-5):
+                return True
+    except (ArithmeticError, LookupError, ValueError):  # The new curve ends before the saved step.
         return False
+    return False
 
 
 class Revision:
-    """applies: no rank of release 0.4.0 can take part, which would keep the saved settings.
+    """The settings with which a script begins, and the means to apply their changes to the state of a former job.
 
-    A script may set rates and make schedulers until its loop begins. The loop may then set the rate for each step, and
-    begins at another step in a resumed job. So the settings are those at its beginning.
+    A script may set learning rates and make schedulers until its loop begins. The loop may then set the rate for each
+    step, and begins at another step in a resumed job. So the settings that count are those at the start of the loop.
+
+    Args:
+        applies: Whether changes of the script are applied. False if a rank of release 0.4.0 can take part, because that
+            rank would keep the saved settings.
+        is_resumed: This job resumes another job.
     """
 
-    def __init__(self, holders: TrainState, applies: bool = True, is_resumed: bool = bool(RESUMED)):
-        self._holders, self._applies, self._is_resumed = holders, applies, is_resumed
-        self._own = holders.settings = Settings(os.environ.get("NEXUS_JOB_ID", ""))
-        self._fresh = SavedRates()  # as in ``_own``, but with tensors and tables
-        self._is_in_loop = self._is_complete = False
-        self._former: Settings | None = None  # once the log has named the changes
+    def __init__(self, train_state: TrainState, applies: bool = True, is_resumed: bool = bool(RESUMED)):
+        self._train_state = train_state
+        self._applies_changes = applies
+        self._is_resumed = is_resumed
+        self._script_settings = Settings(os.environ.get("NEXUS_JOB_ID", ""))
+        train_state.settings = self._script_settings
+        # As ``_script_settings.rates``, but the scheduler states still have their tensors and long lists.
+        self._initial_rates = SavedRates()
+        self._phase = _RecordingPhase.BEFORE_LOOP
+        # The settings of the former job, once the log has named the changes.
+        self._logged_former: Settings | None = None
 
     # ---- the start of this script ----
 
     def look(self) -> None:
-        """Notes the present settings."""
-        optimizers = list(map(_unwrap, self._holders.optimizers))
-        self._own.is_loaded = any(map(_has_stepped, optimizers))
-        self._own.optimizers = [
-            (type(one).__name__, [len(group["params"]) for group in one.param_groups]) for one in optimizers
-        ]
-        self._note(self._read())
+        """Records the present settings of the optimizers and schedulers as those with which the script begins."""
+        optimizers = list(map(_unwrap_optimizer, self._train_state.optimizers))
+        self._script_settings.is_loaded = any(map(_has_stepped, optimizers))
+        layouts = []
+        for optimizer in optimizers:
+            group_sizes = [len(group["params"]) for group in optimizer.param_groups]
+            layouts.append((type(optimizer).__name__, group_sizes))
+        self._script_settings.optimizers = layouts
+        self._record_initial_rates(self._read_present_rates())
 
     def begin_loop(self) -> None:
-        """The script takes its first batch, or asks where its loop must begin."""
-        if not (self._is_in_loop or self._is_complete):
-            self._is_in_loop = True
-            self._holders.forget()
+        """Records the settings, once, when the script takes its first batch or asks where its loop must begin."""
+        if self._phase is _RecordingPhase.BEFORE_LOOP:
+            self._phase = _RecordingPhase.IN_LOOP
+            self._train_state.forget()
             self.look()
 
     def find_schedulers(self) -> None:
-        """Notes those that the script has made since."""
-        if self._is_complete or self._own.rates and self._list_kinds() == self._fresh.kinds:
+        """Adds the schedulers that the script has made since its settings were recorded to these settings."""
+        if self._phase is _RecordingPhase.CLOSED:
             return
-        if not self._own.rates:
-            return self.look()
-        now = self._read()
-        now.groups[: len(self._fresh.groups)] = [
-            group if "initial_lr" in group else {**group, **earlier}
-            for group, earlier in zip(now.groups, self._fresh.groups)
+        if not self._script_settings.rates:
+            self.look()
+            return
+        if self._list_scheduler_classes() == self._initial_rates.kinds:
+            return
+        rates = self._read_present_rates()
+        # The loop may have set the rate of a group without a scheduler, so such a group keeps its recorded settings.
+        rates.groups[: len(self._initial_rates.groups)] = [
+            group if "initial_lr" in group else {**group, **recorded}
+            for group, recorded in zip(rates.groups, self._initial_rates.groups)
         ]
-        self._note(now)
+        self._record_initial_rates(rates)
 
     def complete(self, searches: bool = True) -> None:
-        """The first step begins. searches: the holders may not know the newest schedulers."""
-        if searches and not self._is_complete:
-            self._holders.forget()
+        """Records the last schedulers and ends the recording of settings, because the first step begins.
+
+        Args:
+            searches: Search the script for schedulers again, because the train state may not know the newest ones.
+        """
+        if searches and self._phase is not _RecordingPhase.CLOSED:
+            self._train_state.forget()
         self.find_schedulers()
         self.close()
 
     def close(self) -> None:
-        """The training has begun, so later settings do not count."""
-        self._is_complete = True
+        """Ends the recording of settings. The training has begun, so later values are not those of the script."""
+        self._phase = _RecordingPhase.CLOSED
 
     def note_length(self, total: float, epochs: float) -> None:
-        """The loop tells its steps and its epochs; 0: it does not."""
-        own, then = self._own, self._former.epochs if self._former else 0
-        if then and epochs not in (0, then) and not own.epochs:
-            log.info("the script has changed %s", differences.describe_change("the number of epochs", then, epochs))
-        own.total, own.epochs = total or own.total, epochs or own.epochs
+        """Records the steps (``total``) and the epochs that the loop plans. 0 means that the loop does not tell.
+
+        If the other changes of a resumed script are already logged, this also logs a changed number of epochs.
+        """
+        settings = self._script_settings
+        former_epochs = self._logged_former.epochs if self._logged_former else 0
+        if former_epochs and epochs not in (0, former_epochs) and not settings.epochs:
+            change = differences.describe_change("the number of epochs", former_epochs, epochs)
+            log.info("the script has changed %s", change)
+        settings.total = total or settings.total
+        settings.epochs = epochs or settings.epochs
 
     def note_buffers(self) -> None:
-        """Call it before the models get a saved state."""
-        buffers = {
-            name: one
-            for model in self._holders.models
-            for name, one in model.named_buffers()
-            if name.rpartition(".")[2] not in _STATISTICS and one.is_floating_point()
-        }
-        rows = sample(buffers.values())
-        self._own.buffers = {name: zlib.crc32(row.numpy().tobytes()) for name, row in zip(buffers, rows)}
+        """Records a checksum of each floating-point buffer, so that a resumed job can warn if its script changes one.
+
+        Call this before the models get a saved state.
+        """
+        buffers = {}
+        for model in self._train_state.models:
+            for name, buffer in model.named_buffers():
+                _, _, attribute = name.rpartition(".")
+                if attribute not in _STATISTICS_BUFFERS and buffer.is_floating_point():
+                    buffers[name] = buffer
+        samples = sample(buffers.values())
+        self._script_settings.buffers = {name: zlib.crc32(row.numpy().tobytes()) for name, row in zip(buffers, samples)}
 
     def note_loader(self, loader: Any) -> None:
-        sizes = (getattr(one, "batch_size", None) for one in (loader, getattr(loader, "batch_sampler", None)))
-        self._own.batch_size = self._own.batch_size or next((size for size in sizes if type(size) is int), 0)
+        """Records the batch size of the first loader that tells it, so that a resumed job can warn of a change."""
+        sources = (loader, getattr(loader, "batch_sampler", None))
+        if not self._script_settings.batch_size:
+            sizes = (getattr(source, "batch_size", None) for source in sources)
+            self._script_settings.batch_size = next((size for size in sizes if type(size) is int), 0)
 
-    def _list_kinds(self) -> list[str]:
-        return [type(one).__name__ for one in self._holders.schedulers]
+    def _list_scheduler_classes(self) -> list[str]:
+        return [type(scheduler).__name__ for scheduler in self._train_state.schedulers]
 
-    def _list_groups(self) -> list[State]:
-        return [group for optimizer in self._holders.optimizers for group in optimizer.param_groups]
+    def _read_present_rates(self) -> SavedRates:
+        """Returns a copy of the present scheduler states, with all comparable settings of the parameter groups."""
+        groups = list(map(differences.select_settings, list_param_groups(self._train_state)))
+        return replace(deepcopy(read_rates(self._train_state)), groups=groups)
 
-    def _read(self) -> SavedRates:
-        groups = list(map(differences.select_settings, self._list_groups()))
-        return replace(deepcopy(read_rates(self._holders)), groups=groups)
-
-    def _note(self, rates: SavedRates) -> None:
-        own, self._fresh = self._own, rates
-        own.rates = replace(rates, states=list(map(differences.simplify, rates.states)))
-        own.functions = list(map(_read_numbers, self._holders.schedulers))
-        own.is_loaded = own.is_loaded or any(count_steps(one) > 1 for one in rates.states)
+    def _record_initial_rates(self, rates: SavedRates) -> None:
+        """Records these parameter groups and scheduler states as those with which the script begins."""
+        self._initial_rates = rates
+        settings = self._script_settings
+        settings.rates = replace(rates, states=list(map(differences.simplify, rates.states)))
+        settings.functions = list(map(_read_lambda_numbers, self._train_state.schedulers))
+        # A scheduler that has stepped more than once before the training has loaded a state.
+        settings.is_loaded = settings.is_loaded or any(count_steps(state) > 1 for state in rates.states)
 
     # ---- a saved state ----
 
     def is_former(self, saved: Settings | None) -> bool:
-        """Returns whether the script of a former job has trained a state with these settings."""
-        return self._is_resumed and (not saved or saved.job != self._own.job)
+        """Returns whether a state with these settings comes from a former job that this job resumes."""
+        return self._is_resumed and (not saved or saved.job != self._script_settings.job)
 
     def is_longer(self, former: Settings, scale: float) -> bool:
-        return differences.is_longer(former, self._own, scale)
+        """Returns whether this script wants to train longer than the former job's script. True if that is unknown.
+
+        Args:
+            scale: The steps of this job for each step of the former job.
+        """
+        return differences.is_longer(former, self._script_settings, scale)
 
     def find_stretch(self, former: Settings | None) -> float:
-        """Returns how many times the former epochs this script has; 0: not known."""
-        return self._own.epochs / former.epochs if former and former.epochs else 0
+        """Returns the epochs of this script divided by those of the former job's script, or 0 if either is unknown."""
+        return self._script_settings.epochs / former.epochs if former and former.epochs else 0
 
     def write(
-        self, held: SavedTrainState, rates: SavedRates | None = None, counts: Sequence[int] | None = None
+        self, saved: SavedTrainState, rates: SavedRates | None = None, counts: Sequence[int] | None = None
     ) -> None:
-        """Gives the holders a saved state. rates: they count before those in the state of a former job.
-        counts: as for ``revise``."""
-        holders, former = self._holders, held.settings
-        is_former, present = self._begin(former), self._read() if counts else None
+        """Restores the train state. If the saved state is of a former job, also applies what the script has changed.
+
+        Args:
+            rates: Learning rates and scheduler states that take precedence over those in the state of a former job.
+            counts: The steps of each scheduler at the size of this job. With None, they keep their saved steps.
+        """
+        former = saved.settings
+        is_former = self._prepare_restore(former)
+        rates_before_restore = self._read_present_rates() if counts else None
         if is_former and rates and not (former and former.rates):
-            held = replace(held, settings=self._guess(rates))
-        holders.write(held)
+            saved = replace(saved, settings=self._guess_former_settings(rates))
+        self._train_state.write(saved)
         if not (is_former or counts):
             return
-        saved = self._read()
+        restored = self._read_present_rates()
         if rates:
-            saved.kinds, saved.states = rates.kinds, rates.states
-            saved.groups[: len(rates.groups)] = [{**one, **other} for one, other in zip(saved.groups, rates.groups)]
-        self._write_changes(self.revise(former, saved, counts, present))
-        if differences.has_other_schedulers(held.settings, holders.settings):
-            self._forget_base()
+            restored.kinds = rates.kinds
+            restored.states = rates.states
+            restored.groups[: len(rates.groups)] = [
+                {**group, **overrides} for group, overrides in zip(restored.groups, rates.groups)
+            ]
+        self._write_changed_settings(self.revise(former, restored, counts, rates_before_restore))
+        if differences.has_other_schedulers(saved.settings, self._train_state.settings):
+            self._drop_restored_initial_lr()
 
-    def write_optimizers(self, held: SavedTrainState, has_thawed: bool) -> bool:
-        """Gives the optimizers the saved moments and settings, and returns whether these fit. Their rates stay."""
-        holders, former = self._holders, held.settings
-        is_former = self.is_former(former) and self._applies
-        if is_former and differences.has_other_optimizers(former, self._own):
+    def write_optimizers(self, saved: SavedTrainState, has_thawed: bool) -> bool:
+        """Restores the moments and the settings of the optimizers, but keeps their present learning rates.
+
+        Returns False and restores nothing if the script of this resumed job has other optimizers.
+
+        Args:
+            has_unfrozen: The training has unfrozen parameters, so the saved optimizers may have more groups.
+        """
+        train_state = self._train_state
+        former = saved.settings
+        applies_changes = self.is_former(former) and self._applies_changes
+        if applies_changes and differences.has_other_optimizers(former, self._script_settings):
             return False
-        rates = SavedRates(read_groups(holders))
-        holders.write_optimizers(held.optimizers or (), has_thawed)
-        if is_former:
-            saved = SavedRates(self._read().groups)
-            merged = differences.merge(former if former and former.rates else self._guess(saved), self._own, saved)
-            self._write_changes(differences.begin_schedule(SavedRates(self._fresh.groups), merged))
-            self._forget_base()
-        write_rates(holders, rates)
+        present_rates = SavedRates(read_groups(train_state))
+        train_state.write_optimizers(saved.optimizers or (), has_thawed)
+        if applies_changes:
+            restored = SavedRates(self._read_present_rates().groups)
+            if not (former and former.rates):
+                former = self._guess_former_settings(restored)
+            merged = differences.merge(former, self._script_settings, restored)
+            self._write_changed_settings(differences.restart_schedule(SavedRates(self._initial_rates.groups), merged))
+            self._drop_restored_initial_lr()
+        write_rates(train_state, present_rates)
         return True
 
-    def _forget_base(self) -> None:
-        """A scheduler that the script makes later would take the rate of the former one."""
-        for group, fresh in zip(self._list_groups(), self._fresh.groups):
-            if "initial_lr" not in fresh:
+    def _drop_restored_initial_lr(self) -> None:
+        """Removes ``initial_lr`` from the parameter groups that have it only from the former job's scheduler.
+
+        A scheduler that the script makes later would otherwise take that value as its base rate.
+        """
+        for group, initial_group in zip(list_param_groups(self._train_state), self._initial_rates.groups):
+            if "initial_lr" not in initial_group:
                 group.pop("initial_lr", None)
 
-    def _write_changes(self, rates: SavedRates) -> None:
-        """A setting that has not changed keeps its object."""
-        groups = [
-            {
-                name: value
-                for name, value in group.items()
-                if name not in present or differences.simplify(value) != differences.simplify(present[name])
-            }
-            for group, present in zip(rates.groups, self._list_groups())
-        ]
-        states = rates.states if rates.kinds == self._list_kinds() else []
-        write_rates(self._holders, SavedRates(groups, rates.kinds, states))
+    def _write_changed_settings(self, rates: SavedRates) -> None:
+        """Gives the optimizers and schedulers these settings. An unchanged setting of a group keeps its object."""
+        changed_groups = []
+        for group, present_group in zip(rates.groups, list_param_groups(self._train_state)):
+            changed = {}
+            for name, value in group.items():
+                is_new = name not in present_group
+                if is_new or differences.simplify(value) != differences.simplify(present_group[name]):
+                    changed[name] = value
+            changed_groups.append(changed)
+        states = rates.states if rates.kinds == self._list_scheduler_classes() else []
+        write_rates(self._train_state, SavedRates(changed_groups, rates.kinds, states))
 
-    def _begin(self, former: Settings | None) -> bool:
-        """Returns whether a state with these settings is that of a former job. The next states of this rank get the
-        settings with which its rates have begun: a restarted script may have loaded a checkpoint of its own."""
+    def _prepare_restore(self, saved: Settings | None) -> bool:
+        """Ends the recording of settings, and returns whether a state with the ``saved`` settings is of a former job.
+
+        Unless this script's changes apply, the next states of this rank keep the saved settings, with which its rates
+        have begun: a restarted script may have loaded a checkpoint of its own, and then begins with other values.
+
+        Raises:
+            Refusal: The former job had another number of optimizers.
+        """
         self.complete()
-        own, is_former = self._own, self.is_former(former)
-        if not is_former and former and former.rates:
-            self._holders.settings = replace(former, job=own.job, epochs=own.epochs or former.epochs)
-        elif is_former and not self._applies:
-            self._holders.settings = replace(former or Settings(), job=own.job)
-        elif is_former and former and former.optimizers and len(former.optimizers) != len(own.optimizers):
+        script = self._script_settings
+        if not self.is_former(saved):
+            if saved and saved.rates:
+                self._train_state.settings = replace(saved, job=script.job, epochs=script.epochs or saved.epochs)
+            return False
+        if not self._applies_changes:
+            self._train_state.settings = replace(saved or Settings(), job=script.job)
+        elif saved and saved.optimizers and len(saved.optimizers) != len(script.optimizers):
             raise Refusal(
-                f"the checkpoint has {len(former.optimizers)} optimizers, and the script has "
-                f"{len(own.optimizers)}: give it as many, or take the model with nexus job model and "
+                f"the checkpoint has {len(saved.optimizers)} optimizers, and the script has "
+                f"{len(script.optimizers)}: give it as many, or take the model with nexus job model and "
                 "submit a new job"
             )
-        return is_former
+        return True
 
-    def _guess(self, saved: SavedRates) -> Settings:
-        """The training may have replaced the first schedulers by the saved ones."""
-        return differences.guess_former(saved, self._fresh.kinds if saved.kinds == self._list_kinds() else saved.kinds)
+    def _guess_former_settings(self, saved: SavedRates) -> Settings:
+        """Guesses the settings with which the former script has begun, for a checkpoint that does not have them."""
+        if saved.kinds == self._list_scheduler_classes():
+            # The training may have replaced its first schedulers by the saved ones, as this script has.
+            scheduler_classes = self._initial_rates.kinds
+        else:
+            scheduler_classes = saved.kinds
+        return differences.guess_former(saved, scheduler_classes)
 
     def revise(
         self,
@@ -258,31 +357,41 @@ class Revision:
         counts: Sequence[int] | None = None,
         present: SavedRates | None = None,
     ) -> SavedRates:
-        """Returns the settings with which this script continues. former: with which the saved ones have begun.
+        """Returns the learning rates, other settings and scheduler states with which this script continues.
 
-        counts: the steps of the schedulers at the size of this job; None: the saved ones.
-        present: those of the script, if the holders have the saved ones already.
+        If the saved ones are of a former job, this applies what the script has changed, and logs the changes once.
+
+        Args:
+            former: The settings with which the script that has saved the state has begun.
+            saved: The saved parameter groups and scheduler states.
+            counts: The steps of each scheduler at the size of this job. With None, they keep their saved steps.
+            present: The rates that the script had before the restore, if the train state has the saved ones already.
         """
-        is_former, present = self._begin(former), present or (self._read() if counts else None)
+        is_former = self._prepare_restore(former)
+        if not present and counts:
+            present = self._read_present_rates()
         if not is_former:
-            return self._replay(saved, present, counts)
-        former = former if former and former.rates else self._guess(saved)
-        functions = [
-            f"the function of {kind}"
-            for kind, one, state in zip(saved.kinds, self._holders.schedulers, saved.states)
-            if not counts and kind == type(one).__name__ and _has_other_function(one, state)
-        ]
-        if self._applies:
-            revised = self._apply(former, saved, counts, present, bool(functions))
+            return self._replay_schedulers(saved, present, counts)
+        if not (former and former.rates):
+            former = self._guess_former_settings(saved)
+
+        changed_functions = []
+        for class_name, scheduler, state in zip(saved.kinds, self._train_state.schedulers, saved.states):
+            if not counts and class_name == type(scheduler).__name__ and _has_other_function(scheduler, state):
+                changed_functions.append(f"the function of {class_name}")
+        if self._applies_changes:
+            revised = self._apply_changes(former, saved, counts, present, has_other_function=bool(changed_functions))
         else:
-            revised = self._replay(saved, present, counts)
-        if not self._former:
-            self._former = former
-            is_named = former.functions not in ([], self._own.functions)
-            self._tell(former, [] if is_named else functions, saved, revised)
+            revised = self._replay_schedulers(saved, present, counts)
+
+        if not self._logged_former:
+            self._logged_former = former
+            # If a number in a function has changed, the log names that number instead of the function.
+            has_changed_numbers = former.functions not in ([], self._script_settings.functions)
+            self._log_changes(former, [] if has_changed_numbers else changed_functions, saved, revised)
         return revised
 
-    def _apply(
+    def _apply_changes(
         self,
         former: Settings,
         saved: SavedRates,
@@ -290,43 +399,63 @@ class Revision:
         present: SavedRates | None,
         has_other_function: bool,
     ) -> SavedRates:
-        own, fresh = self._own, self._fresh
-        merged = differences.merge(former, own, saved)
-        if is_anew := differences.has_other_optimizers(former, own):
-            merged = replace(merged, groups=fresh.groups)
-        if differences.has_other_schedulers(former, own):
-            return differences.begin_schedule(fresh, merged)
-        has_first = (
-            fresh.kinds == saved.kinds
-            and not own.is_loaded
-            and (is_anew or differences.has_first_schedulers(former, saved))
+        """Returns the saved rates of a former job with the changes of this script. :meth:`revise` has the arguments.
+
+        Schedulers of another class begin anew. Schedulers with another curve are stepped from their start to the saved
+        step, if the training has done nothing but step them.
+        """
+        script = self._script_settings
+        initial = self._initial_rates
+        merged = differences.merge(former, script, saved)
+        has_other_optimizers = differences.has_other_optimizers(former, script)
+        if has_other_optimizers:
+            merged = replace(merged, groups=initial.groups)
+        if differences.has_other_schedulers(former, script):
+            return differences.restart_schedule(initial, merged)
+        can_replay_from_start = (
+            initial.kinds == saved.kinds
+            and not script.is_loaded
+            and (has_other_optimizers or differences.has_initial_schedulers(former, saved))
         )
         if counts:
-            return self._replay(merged, fresh if has_first else present, counts)
-        has_changed = is_anew or has_other_function or differences.has_other_curve(former, own)
-        if has_first and has_changed and not self._holders.follow_metrics:
-            return self._replay(merged, fresh, list(map(count_steps, saved.states)))
+            return self._replay_schedulers(merged, initial if can_replay_from_start else present, counts)
+        has_other_curve = has_other_optimizers or has_other_function or differences.has_other_curve(former, script)
+        if can_replay_from_start and has_other_curve and not self._train_state.follow_metrics:
+            return self._replay_schedulers(merged, initial, list(map(count_steps, saved.states)))
         return merged
 
-    def _replay(self, saved: SavedRates, first: SavedRates | None, counts: Sequence[int] | None) -> SavedRates:
-        """Returns the settings that the schedulers of the script give after so many steps."""
-        if not (first and counts and any(counts) and first.kinds == saved.kinds == self._list_kinds()):
+    def _replay_schedulers(
+        self, saved: SavedRates, start: SavedRates | None, counts: Sequence[int] | None
+    ) -> SavedRates:
+        """Returns the saved settings with the rates that the script's schedulers give after ``counts`` steps.
+
+        The schedulers step from the states in ``start``. Returns ``saved`` unchanged if they cannot be replayed.
+        """
+        if not start or not counts or not any(counts):
             return saved
-        if not (moved := replay(self._holders, first, counts)):
+        has_same_schedulers = start.kinds == saved.kinds == self._list_scheduler_classes()
+        if not has_same_schedulers:
             return saved
-        states = [
-            old if hasattr(one, "patience") else new
-            for one, old, new in zip(self._holders.schedulers, saved.states, moved.states)
-        ]
-        return SavedRates([{**old, **new} for old, new in zip(saved.groups, moved.groups)], saved.kinds, states)
+        replayed = replay(self._train_state, start, counts)
+        if not replayed:
+            return saved
+        states = []
+        for scheduler, saved_state, replayed_state in zip(self._train_state.schedulers, saved.states, replayed.states):
+            follows_metric = hasattr(scheduler, "patience")  # As ReduceLROnPlateau, which cannot be replayed.
+            states.append(saved_state if follows_metric else replayed_state)
+        groups = [{**group, **overrides} for group, overrides in zip(saved.groups, replayed.groups)]
+        return SavedRates(groups, saved.kinds, states)
 
     # ---- the log ----
 
-    def _tell(self, former: Settings, functions: list[str], saved: SavedRates, revised: SavedRates) -> None:
-        changes = [*differences.describe_changes(former, self._own), *functions]
-        if len(changes) > _TOLD_MAX:
-            changes[_TOLD_MAX:] = [f"{len(changes) - _TOLD_MAX} more settings"]
-        if not self._applies:
+    def _log_changes(
+        self, former: Settings, changed_functions: list[str], saved: SavedRates, revised: SavedRates
+    ) -> None:
+        """Logs what the script has changed since the former job, and the learning rate that results from it."""
+        changes = [*differences.describe_changes(former, self._script_settings), *changed_functions]
+        if len(changes) > _LOGGED_CHANGES_MAX:
+            changes[_LOGGED_CHANGES_MAX:] = [f"{len(changes) - _LOGGED_CHANGES_MAX} more settings"]
+        if not self._applies_changes:
             if changes:
                 log.warning(
                     "the script has changed %s. But workers of release 0.4.0 may run its ranks, so the "
@@ -336,24 +465,36 @@ class Revision:
             return
         for change in changes:
             log.info("the script has changed %s", change)
-        for text in differences.list_warnings(former, self._own, revised):
+        for text in differences.list_warnings(former, self._script_settings, revised):
             log.warning("%s", text)
-        rates = [differences.simplify(one.groups[0].get("lr")) for one in (revised, saved) if one.groups]
-        if changes and len(set(rates) - {None}) == 2 and rates[0] != self._fresh.groups[0].get("lr"):
-            log.info("so the learning rate continues at %.6g instead of %.6g", *rates)
+        revised_rate = _find_first_rate(revised)
+        saved_rate = _find_first_rate(saved)
+        has_other_rate = revised_rate is not None and saved_rate is not None and revised_rate != saved_rate
+        if changes and has_other_rate and revised_rate != self._initial_rates.groups[0].get("lr"):
+            log.info("so the learning rate continues at %.6g instead of %.6g", revised_rate, saved_rate)
+
+
+def _find_first_rate(rates: SavedRates) -> Any:
+    """Returns the learning rate of the first parameter group as a number, or None if there is no such rate."""
+    return differences.simplify(rates.groups[0].get("lr")) if rates.groups else None
 
 
 def load_model(path: Path, tensors: Tensors) -> None:
-    """Gives the model the values in a checkpoint. Raises :class:`Refusal` if that is of another model."""
+    """Copies the model in a checkpoint into the script's tensors. Raises :class:`Refusal` if it is another model."""
     present = {**tensors.frozen, **tensors.own, **tensors.exchanged}
-    for name, values in (read_model(path, tensors) or {}).items():
+    saved = read_model(path, tensors) or {}
+    for name, values in saved.items():
         if name in present and present[name].shape == values.shape:
             loading.copy(present[name], values)
 
 
 def tell_of_early_end(rank: int, name: str = "run") -> None:
-    """The script of a resumed job has ended on its way to the checkpoint. name: of what it asks."""
-    if not rank:
+    """Warns on rank 0 that the script of a resumed job has ended before it has caught up with the checkpoint.
+
+    Args:
+        name: What the warning calls the object that has the attribute ``replaying``.
+    """
+    if rank == 0:
         log.warning(
             "the script has ended before the place of the checkpoint, so it has trained nothing, and the job "
             "keeps the model of that checkpoint. To train on, give the script more epochs or steps, and guard "

@@ -1,7 +1,8 @@
-"""Reads and writes the learning rates, and moves a schedule to a job of another size.
+"""Reads and writes the learning rates, and converts a schedule to a job of another size.
 
-With twice the ranks an epoch has half the steps. A script that computes its schedule from ``len(loader)`` then makes a curve of half
-the length, and must continue at half the step. One with a constant number of steps must not. The ends of its schedulers tell which.
+With twice the ranks, an epoch has half the steps. A script that computes its schedule from ``len(loader)`` then makes a
+curve of half the length, and must continue at half the step. A script with a constant number of steps must not. The
+last steps of its schedulers tell which case it is.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import warnings
 from collections.abc import Sequence
 from copy import deepcopy
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
@@ -19,109 +20,171 @@ from nexus.torch.core.state.snapshots import SavedRates, SavedSchedule, SavedVar
 from nexus.torch.core.state.state_file import plain
 from nexus.torch.core.state.train_state import TrainState, last_step
 
-_FRAMEWORK_SLACK = 0.1
+#: The relative error that is tolerated in the ratio of two step counts that a framework has told.
+_FRAMEWORK_TOLERANCE = 0.1
+#: The keys of a parameter group that schedulers change.
+_SCHEDULED_KEYS = ("lr", "momentum", "betas")
 
 
 def count_steps(state: dict[str, Any]) -> int:
-    """Returns how often a scheduler has stepped. A chain of schedulers does not count itself."""
-    return int(state.get("last_epoch", max(map(count_steps, state.get("_schedulers", ())), default=0)))
+    """Returns how often a scheduler has stepped, from its ``state_dict``.
+
+    A chain of schedulers does not count its own steps, so it has the highest count of its members.
+    """
+    nested_steps = max(map(count_steps, state.get("_schedulers", ())), default=0)
+    return int(state.get("last_epoch", nested_steps))
 
 
-def _list_groups(holders: TrainState) -> list[dict[str, Any]]:
-    return [group for optimizer in holders.optimizers for group in optimizer.param_groups]
+def list_param_groups(train_state: TrainState) -> list[dict[str, Any]]:
+    """Returns the parameter groups of all optimizers in one list. They are not copied."""
+    groups = []
+    for optimizer in train_state.optimizers:
+        groups.extend(optimizer.param_groups)
+    return groups
 
 
-def read_groups(holders: TrainState) -> list[dict[str, Any]]:
-    """Returns the settings that schedulers change."""
-    names = ("lr", "momentum", "betas")
-    return [plain({name: deepcopy(group[name]) for name in names if name in group}) for group in _list_groups(holders)]
+def read_groups(train_state: TrainState) -> list[dict[str, Any]]:
+    """Returns a copy of the settings that schedulers change, the learning rate and the momentum, for each group."""
+    groups = []
+    for group in list_param_groups(train_state):
+        scheduled = {name: deepcopy(group[name]) for name in _SCHEDULED_KEYS if name in group}
+        groups.append(plain(scheduled))
+    return groups
 
 
-def read_rates(holders: TrainState) -> SavedRates:
-    schedulers = holders.schedulers
-    return SavedRates(
-        read_groups(holders),
-        [type(one).__name__ for one in schedulers],
-        [plain(one.state_dict()) for one in schedulers],
-    )
+def read_rates(train_state: TrainState) -> SavedRates:
+    """Returns the present learning rates and momenta, and the class name and the state of each scheduler."""
+    schedulers = train_state.schedulers
+    groups = read_groups(train_state)
+    class_names = [type(scheduler).__name__ for scheduler in schedulers]
+    states = [plain(scheduler.state_dict()) for scheduler in schedulers]
+    return SavedRates(groups, class_names, states)
 
 
-def write_rates(holders: TrainState, rates: SavedRates) -> None:
-    for scheduler, state in zip(holders.schedulers, rates.states):
+def write_rates(train_state: TrainState, rates: SavedRates) -> None:
+    """Restores the states of the schedulers, and the learning rates and other settings of the parameter groups."""
+    for scheduler, state in zip(train_state.schedulers, rates.states):
         scheduler.load_state_dict(deepcopy(state))
-    for group, saved in zip(_list_groups(holders), rates.groups):
-        for name, value in saved.items():
-            if hasattr(group.get(name), "fill_"):  # a compiled step knows this tensor
+    for group, saved_group in zip(list_param_groups(train_state), rates.groups):
+        for name, value in saved_group.items():
+            if hasattr(group.get(name), "fill_"):
+                # A compiled step refers to this tensor, so it must change in place.
                 group[name].fill_(float(value))
             else:
                 group[name] = value
 
 
-def replay(holders: TrainState, first: SavedRates, counts: Sequence[int]) -> SavedRates | None:
-    """Returns the rates after so many steps of each scheduler, from these first ones. The holders stay as they are.
-    None: a scheduler needs arguments."""
-    schedulers, groups = holders.schedulers, _list_groups(holders)
-    present, settings = deepcopy(read_rates(holders)), [dict(group) for group in groups]
-    inner = [id(one) for scheduler in schedulers for one in getattr(scheduler, "_schedulers", ())]
-    events = sorted(
-        (step / count, number)
-        for number, (one, count) in enumerate(zip(schedulers, counts))
-        if id(one) not in inner and not hasattr(one, "patience")
-        for step in range(count_steps(first.states[number]), min(count, getattr(one, "total_steps", 0) or count))
-    )
+def _order_steps(schedulers: Sequence[Any], start: SavedRates, counts: Sequence[int]) -> list[int]:
+    """Returns the order in which to step schedulers from ``start`` to ``counts`` steps, as indices of schedulers.
+
+    The steps of several schedulers are interleaved evenly, as in a training. A nested scheduler is left out, because
+    its owner steps it. So is a scheduler that follows a metric.
+    """
+    nested_ids: set[int] = set()
+    for scheduler in schedulers:
+        nested_ids.update(map(id, getattr(scheduler, "_schedulers", ())))
+    timed_steps = []
+    for index, (scheduler, count) in enumerate(zip(schedulers, counts)):
+        if id(scheduler) in nested_ids or hasattr(scheduler, "patience"):
+            continue
+        # OneCycleLR refuses a step beyond its total_steps.
+        end = min(count, getattr(scheduler, "total_steps", 0) or count)
+        for step in range(count_steps(start.states[index]), end):
+            timed_steps.append((step / count, index))
+    return [index for _, index in sorted(timed_steps)]
+
+
+def _set_temporary_settings(group: dict[str, Any], settings: dict[str, Any]) -> None:
+    """Gives a parameter group the settings that are not None. Tensors are replaced, so the originals stay intact."""
+    for name, value in settings.items():
+        if value is None:
+            continue
+        if isinstance(group.get(name), torch.Tensor):
+            group[name] = torch.full_like(group[name], value)
+        else:
+            group[name] = value
+
+
+def replay(train_state: TrainState, start: SavedRates, counts: Sequence[int]) -> SavedRates | None:
+    """Returns the rates that the schedulers give when they step from ``start`` until each has its count of steps.
+
+    The optimizers and schedulers are put back as they were. Returns None if the step of a scheduler needs arguments.
+    """
+    schedulers = train_state.schedulers
+    groups = list_param_groups(train_state)
+    original_rates = deepcopy(read_rates(train_state))
+    original_groups = [dict(group) for group in groups]
+    step_order = _order_steps(schedulers, start, counts)
     try:
-        for group, values in zip(groups, first.groups):
-            tensors = {name for name, value in group.items() if isinstance(value, torch.Tensor)}
-            group.update(
-                {
-                    name: torch.full_like(group[name], value) if name in tensors else value
-                    for name, value in values.items()
-                    if value is not None
-                }
-            )
-        write_rates(holders, replace(first, groups=[]))
+        for group, start_group in zip(groups, start.groups):
+            _set_temporary_settings(group, start_group)
+        write_rates(train_state, replace(start, groups=[]))
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # no optimizer has made these steps
-            for _, number in events:
-                schedulers[number].step()
-        return deepcopy(read_rates(holders))
+            warnings.simplefilter("ignore")  # PyTorch warns that no optimizer has made these steps.
+            for index in step_order:
+                schedulers[index].step()
+        return deepcopy(read_rates(train_state))
     except TypeError:
         return None
     finally:
-        for group, values in zip(groups, settings):
+        for group, original_group in zip(groups, original_groups):
             group.clear()
-            group.update(values)
-        write_rates(holders, present)
+            group.update(original_group)
+        write_rates(train_state, original_rates)
 
 
-def _find_end(scheduler: Any) -> int:
-    """Of a function, that is the largest integer that it uses."""
-    values = [last_step(scheduler), *map(_find_end, getattr(scheduler, "_schedulers", ()))]
-    for function in (one for one in getattr(scheduler, "lr_lambdas", ()) if hasattr(one, "__code__")):
-        values += [
-            *(cell.cell_contents for cell in function.__closure__ or ()),
-            *map(function.__globals__.get, function.__code__.co_names),
-            *function.__code__.co_consts,
-        ]
-    return max(value for value in [0, *values] if type(value) is int)
+def _guess_last_step(scheduler: Any) -> int:
+    """Returns the step at which the curve of a scheduler probably ends, or 0 if nothing tells it.
+
+    For a ``LambdaLR``, the guess is the largest integer that its functions use.
+    """
+    candidates = [last_step(scheduler), *map(_guess_last_step, getattr(scheduler, "_schedulers", ()))]
+    for function in getattr(scheduler, "lr_lambdas", ()):
+        if hasattr(function, "__code__"):
+            candidates += [cell.cell_contents for cell in function.__closure__ or ()]
+            candidates += [function.__globals__.get(name) for name in function.__code__.co_names]
+            candidates += function.__code__.co_consts
+    return max(value for value in [0, *candidates] if type(value) is int)
 
 
-def describe(holders: TrainState, width: int, total: float = 0) -> SavedSchedule:
-    return SavedSchedule(
-        width, total, read_rates(holders), list(map(_find_end, holders.schedulers)), holders.read_loss()
-    )
+def describe(train_state: TrainState, width: int, total: float = 0) -> SavedSchedule:
+    """Returns what a job of another size needs to continue the learning rate schedule of this job.
+
+    Args:
+        width: The processes of all ranks together.
+        total: The steps of the training, if a framework has told them.
+    """
+    rates = read_rates(train_state)
+    last_steps = list(map(_guess_last_step, train_state.schedulers))
+    return SavedSchedule(width, total, rates, last_steps, train_state.read_loss())
+
+
+class _ScheduleLength(NamedTuple):
+    """The steps of a schedule in this job and in the former job, and the relative error of their ratio."""
+
+    new: float
+    former: float
+    tolerance: float
 
 
 class Resizing:
-    """saved: of the former job, after so many passes. total: the steps that a framework tells now.
+    """A conversion of the step counts of a former job to this job, which may have another size.
 
-    scale: the steps of this job for each one of that. default: the same, if nothing tells it.
-    ratio: the former processes for each one of now. stretch: the epochs of this job for each one of that; 0: not known.
+    Args:
+        saved: The schedule of the former job.
+        finished_epochs: The epochs that the former job has finished.
+        default: The scale to use if the lengths of the schedules do not tell it.
+        total: The steps that a framework plans for this job, or 0.
+        ratio: The processes of the former job for each process of this job. With 0, it is ``default``.
+        stretch: The epochs of this job for each epoch of the former job, or 0 if that is unknown.
+
+    Attributes:
+        scale: The steps of this job for each step of the former job.
     """
 
     def __init__(
         self,
-        holders: TrainState,
+        train_state: TrainState,
         saved: SavedSchedule,
         passes: int,
         default: float,
@@ -129,49 +192,79 @@ class Resizing:
         ratio: float = 0,
         stretch: float = 0,
     ):
-        holders.forget()
-        self._passes = passes
-        self._counts = list(map(count_steps, saved.rates.states))
+        train_state.forget()
+        self._finished_epochs = passes
+        self._saved_counts = list(map(count_steps, saved.rates.states))
         ratio = ratio or default
-        # The batches of a pass are rounded, so the ratio of two ends is inexact by that slack.
-        ends = [
-            (total, saved.total, _FRAMEWORK_SLACK),
-            *(
-                (_find_end(one), end, (passes + 1) / count * (1 + 1 / ratio))
-                for one, end, count in zip(holders.schedulers, saved.ends, self._counts)
-                if end >= count > passes + 1
-            ),
-        ]
-        scale, slack = next(((now / then, slack) for now, then, slack in ends if now and then), (default, 0))
-        if stretch and total and saved.total:
-            self.scale: float = scale / stretch
-        else:  # any other ratio comes from a new number of epochs
-            self.scale = scale if scale == 1 or abs(scale / ratio - 1) <= slack else default
 
-    def align(self, batches: int, given: int, moved: int) -> None:
-        """Lets the steps fit the position in the open pass, which was rounded: a scheduler may refuse a step beyond its end.
-        batches: of the former job. given, moved: those in that pass, then and now."""
-        if self.scale != 1 and batches:
-            self.scale = (round((batches - given) * self.scale) + moved) / batches
+        lengths = [_ScheduleLength(total, saved.total, _FRAMEWORK_TOLERANCE)]
+        for scheduler, former_end, count in zip(train_state.schedulers, saved.ends, self._saved_counts):
+            if former_end >= count and self._counts_within_epochs(count):
+                # The batches of an epoch are rounded, so the ratio of two lengths is inexact.
+                tolerance = (self._finished_epochs + 1) / count * (1 + 1 / ratio)
+                lengths.append(_ScheduleLength(_guess_last_step(scheduler), former_end, tolerance))
+        known = next((length for length in lengths if length.new and length.former), None)
+        length_ratio = known.new / known.former if known else default
+        tolerance = known.tolerance if known else 0
+
+        self.scale: float
+        if stretch and total and saved.total:
+            self.scale = length_ratio / stretch
+        elif length_ratio == 1 or abs(length_ratio / ratio - 1) <= tolerance:
+            self.scale = length_ratio
+        else:
+            # Any other ratio comes from a new number of epochs, not from the size of the job.
+            self.scale = default
+
+    def _counts_within_epochs(self, count: int) -> bool:
+        """Returns whether a counter has grown more often than once an epoch, so that it depends on the job's size."""
+        return count > self._finished_epochs + 1
+
+    def align(self, former_batches: int, former_in_epoch: int, new_in_epoch: int) -> None:
+        """Adjusts ``scale`` so that the converted steps fit the position in the open epoch, which was rounded.
+
+        A scheduler may refuse a step beyond its end, so the steps must not run ahead of the data.
+
+        Args:
+            former_batches: All batches of the former job.
+            former_in_epoch: Those of them that belong to the open epoch.
+            new_in_epoch: The same position in the open epoch, in batches of this job.
+        """
+        if self.scale != 1 and former_batches:
+            new_before_epoch = round((former_batches - former_in_epoch) * self.scale)
+            self.scale = (new_before_epoch + new_in_epoch) / former_batches
 
     def move_counts(self, back: float = 0) -> list[int] | None:
-        """Returns the steps of each scheduler in this job; None: the saved ones.
-        back: the schedulers that step within passes stay behind by this share of their former steps."""
-        if self.scale == 1 and not back or max(self._counts, default=0) <= self._passes + 1:
+        """Returns the steps of each scheduler, converted to this job, or None if all keep their saved steps.
+
+        A scheduler that steps once an epoch keeps its count.
+
+        Args:
+            back: The other schedulers stay behind by this share of their former steps.
+        """
+        if self.scale == 1 and not back:
             return None
-        return [round(count * (self.scale - back)) if count > self._passes + 1 else count for count in self._counts]
+        if not self._counts_within_epochs(max(self._saved_counts, default=0)):
+            return None
+        factor = self.scale - back
+        return [round(count * factor) if self._counts_within_epochs(count) else count for count in self._saved_counts]
 
     def move_counters(self, variables: SavedVariables, *counts: int) -> None:
-        """Changes the variables of a script that have counted one of these: its steps, and its batches. In the first pass only
-        the name tells them from a count of that pass."""
+        """Converts the saved variables of a script that count steps or batches to the size of this job.
+
+        Args:
+            counts: The steps and the batches of the former job. A variable is a counter if it has grown by about as
+                much.
+        """
         variables.numbers = dict(variables.numbers)
-        for name, first in variables.first.items():
-            if not self._passes and not re.search("step|iter", name.rpartition(":")[2]):
+        for name, initial in variables.first.items():
+            # In the first epoch, only its name tells a counter of all steps from a counter within the epoch.
+            _, _, variable_name = name.rpartition(":")
+            if not self._finished_epochs and not re.search("step|iter", variable_name):
                 continue
             value = variables.numbers.get(name)
-            if (
-                type(value) is int
-                and value - first > self._passes + 1
-                and any(abs(value - first - count) <= 1 for count in counts)
-            ):
-                variables.numbers[name] = first + round((value - first) * self.scale)
+            if type(value) is not int:
+                continue
+            growth = value - initial
+            if self._counts_within_epochs(growth) and any(abs(growth - count) <= 1 for count in counts):
+                variables.numbers[name] = initial + round(growth * self.scale)

@@ -19,102 +19,182 @@ State = dict[str, Any]
 R = TypeVar("R", bound="Record")
 
 
-class _Field(NamedTuple):
+class _StoredField(NamedTuple):
+    """How one field of a :class:`Record` is stored.
+
+    Attributes:
+        is_optional: The default is None, and the key is left out while the field has that value.
+        record_class: The class of the value if it is a nested record, or else None.
+    """
+
     name: str
     key: str
     is_optional: bool
-    kind: Any  # the class of a nested record
+    record_class: Any
 
 
-def _find_fields(record: Any) -> list[_Field]:
-    kinds = {
-        name: next((kind for kind in (hint, *get_args(hint)) if Record in getattr(kind, "__mro__", ())), None)
-        for name, hint in get_type_hints(record).items()
-    }
+def _find_record_class(type_hint: Any) -> Any:
+    """Returns the subclass of :class:`Record` in a type hint such as ``Settings | None``, or None if it has none."""
+    for candidate in (type_hint, *get_args(type_hint)):
+        if Record in getattr(candidate, "__mro__", ()):
+            return candidate
+    return None
+
+
+def _find_fields(record_class: Any) -> list[_StoredField]:
+    """Returns how each field of a subclass of :class:`Record` is stored."""
+    type_hints = get_type_hints(record_class)
     return [
-        _Field(one.name, record.KEYS.get(one.name, one.name.replace("_", " ")), one.default is None, kinds[one.name])
-        for one in fields(record)
+        _StoredField(
+            name=declared.name,
+            key=record_class.KEYS.get(declared.name, declared.name.replace("_", " ")),
+            is_optional=declared.default is None,
+            record_class=_find_record_class(type_hints[declared.name]),
+        )
+        for declared in fields(record_class)
     ]
 
 
-_list_fields: Callable[[Any], list[_Field]] = functools.cache(_find_fields)
+_list_fields: Callable[[Any], list[_StoredField]] = functools.cache(_find_fields)
 
 
 class Record:
-    """The key of a field is in ``KEYS``, or else its name with spaces. A field with the default None is left out while it has
-    that value. Each default is what a release without that key has meant."""
+    """The base class of dataclasses that are saved as dicts with stable keys.
+
+    The key of a field is in ``KEYS``, or else it is the field's name with spaces for underscores. A field with the
+    default None is left out while it has that value. Each default is what a release without that key has meant.
+    """
 
     KEYS: ClassVar[dict[str, str]] = {}
 
     def to_dict(self) -> State:
-        return {
-            one.key: value.to_dict() if isinstance(value, Record) else value
-            for one in _list_fields(type(self))
-            if (value := getattr(self, one.name)) is not None or not one.is_optional
-        }
+        """Returns the record as a dict with its stored keys. Nested records become dicts, and no value is copied."""
+        stored = {}
+        for stored_field in _list_fields(type(self)):
+            value = getattr(self, stored_field.name)
+            if value is None and stored_field.is_optional:
+                continue
+            stored[stored_field.key] = value.to_dict() if isinstance(value, Record) else value
+        return stored
 
     @classmethod
     def from_dict(cls: type[R], stored: State) -> R:
-        """Ignores the keys of later releases."""
-        return cls(
-            **{
-                one.name: one.kind.from_dict(stored[one.key]) if one.kind else stored[one.key]
-                for one in _list_fields(cls)
-                if (stored.get(one.key) if one.kind else one.key in stored)
-            }
-        )
+        """Makes a record from a result of :meth:`to_dict`.
+
+        A missing key gives the field its default. Unknown keys, such as those of later releases, are ignored.
+        """
+        values = {}
+        for name, key, _, record_class in _list_fields(cls):
+            if record_class:
+                if stored.get(key):
+                    values[name] = record_class.from_dict(stored[key])
+            elif key in stored:
+                values[name] = stored[key]
+        return cls(**values)
 
 
 @dataclass
 class SavedUnfrozen(Record):
-    names: list[str]  # of the parameters
-    groups: list[list[list[str]]]  # the names in each group of each optimizer: a script may add them there
+    """The parameters that the script has unfrozen during the training.
+
+    Attributes:
+        names: The names of these parameters.
+        groups: The parameter names in each group of each optimizer. A script may add groups for what it unfreezes.
+    """
+
+    names: list[str]
+    groups: list[list[list[str]]]
 
 
 @dataclass
 class SavedRates(Record):
-    groups: list[State] = field(default_factory=list)  # of the optimizers; some schedulers also change the momentum
-    kinds: list[str] = field(default_factory=list)  # the classes of the schedulers
+    """The learning rates of the optimizers, and the states of their schedulers.
+
+    Attributes:
+        groups: The settings of each parameter group of all optimizers. Some schedulers also change the momentum.
+        scheduler_classes: The class name of each scheduler.
+        states: The ``state_dict`` of each scheduler.
+    """
+
+    KEYS = {"scheduler_classes": "kinds"}
+
+    groups: list[State] = field(default_factory=list)
+    kinds: list[str] = field(default_factory=list)
     states: list[State] = field(default_factory=list)
 
 
 @dataclass
 class Settings(Record):
-    """What a script has made before its training. A job that resumes it compares its own: see differences.py."""
+    """The settings with which a script has begun its training.
+
+    A job that resumes the training compares its own settings with them: see differences.py.
+
+    Attributes:
+        job: The ID of the job that has run the script.
+        rates: The schedulers, and all settings of the parameter groups.
+        optimizers: For each optimizer, its class name and the number of tensors in each of its groups.
+        functions: For each scheduler, the numbers that its ``lr_lambdas`` use.
+        is_loaded: The script has loaded the state of an optimizer or a scheduler.
+        total: The steps of the training, if the loop tells them.
+        epochs: The epochs of the training, if the loop tells them.
+        batch_size: The batch size of the script's first loader, if that loader tells it.
+        buffers: A checksum of each buffer of the models.
+    """
 
     job: str = ""
-    rates: SavedRates | None = None  # with all settings of the groups
-    optimizers: list[tuple[str, list[int]]] = field(default_factory=list)  # the class, and the tensors in each group
-    functions: list[State] = field(default_factory=list)  # the numbers that those of each scheduler use
-    is_loaded: bool = False  # the script has loaded the state of an optimizer or a scheduler
-    total: float = 0  # the steps and the epochs, if the loop tells them
+    rates: SavedRates | None = None
+    optimizers: list[tuple[str, list[int]]] = field(default_factory=list)
+    functions: list[State] = field(default_factory=list)
+    is_loaded: bool = False
+    total: float = 0
     epochs: float = 0
-    batch_size: int = 0  # of its first loader, if that tells it
-    buffers: dict[str, int] = field(default_factory=dict)  # a checksum of each one of the models
+    batch_size: int = 0
+    buffers: dict[str, int] = field(default_factory=dict)
 
 
 @dataclass
 class SavedTrainState(Record):
-    """The state of the :class:`Holders`. Each kind of training saves all of it, or a part."""
+    """The saved form of a :class:`TrainState`. Each kind of training saves all of it, or a part.
 
-    KEYS = {"untrained": "model rest", "found": "schedulers"}
+    Attributes:
+        optimizers: The ``state_dict`` of each optimizer.
+        found: The ``state_dict`` of each object that Nexus has found, and the script has not named.
+        found_classes: The class names of these objects, or None if release 0.1.0 has saved them.
+        also: The ``state_dict`` of each object that the script has passed as ``also=``.
+        named: A result of ``NamedState.read``.
+        untrained: A result of ``UntrainedState.read``.
+        unsaved: Descriptions of what the training changes, and no saved object has.
+        unfrozen: The parameters that the script has unfrozen.
+        libraries: The state of each library that the script uses, by the name of the library.
+        settings: The settings with which the script has begun.
+        averages: For each moving average without ``state_dict``, its class name and its attributes.
+    """
+
+    KEYS = {"untrained": "model rest", "found": "schedulers", "found_classes": "kinds", "unfrozen": "thawed"}
 
     optimizers: list[Any] | None = None
-    found: list[Any] | None = None  # the objects that the script has not named
-    kinds: list[str] | None = None  # their classes; None: release 0.1.0 has saved them
+    found: list[Any] | None = None
+    kinds: list[str] | None = None
     also: list[Any] | None = None
     named: State = field(default_factory=dict)
     untrained: State = field(default_factory=dict)
-    unsaved: list[str] | None = None  # what the training changes, and no holder has
+    unsaved: list[str] | None = None
     thawed: SavedUnfrozen | None = None
     libraries: State | None = None
     settings: Settings | None = None
-    averages: list[tuple[str, State]] | None = None  # those without state_dict: the class, and the attributes
+    averages: list[tuple[str, State]] | None = None
 
 
 @dataclass
 class SavedData(Record):
-    """How the ranks divide the data: see :class:`Data`."""
+    """How the ranks divide the data: see :class:`DividedData`.
+
+    Attributes:
+        division: The first three fields of a ``Division``.
+        by_batch: The ranks get whole batches. Otherwise each rank gets every n-th sample.
+        deals: Whether the batches of streams are dealt out, or None if the ranks have not compared a stream yet.
+        trained: For each of the first batches of a stream, whether the loop has trained on it.
+    """
 
     division: tuple[int, bool, int] | None = None
     fingerprints: Any = ()
@@ -125,31 +205,53 @@ class SavedData(Record):
 
 @dataclass
 class SavedVariables(Record):
-    """The variables of a script with the two lines, by scope and name."""
+    """The variables of a script that uses ``nexus.torch.diloco()``, by scope and name.
+
+    Attributes:
+        numbers: The values of the variables.
+        changed: The variables that the training has changed.
+        in_place: The changed variables that are still the same tensor.
+        first: The values of the integer variables before the training.
+        roles: The roles of numbers that may belong to the process.
+        opened: The file descriptors that the training has opened.
+        modules: The copies of the model.
+        copies: Only the names of these copies, in an epoch record.
+        rates: The learning rates before the training.
+    """
 
     numbers: State = field(default_factory=dict)
-    changed: list[str] = field(default_factory=list)  # by the training
-    in_place: list[str] = field(default_factory=list)  # those of them that are still the same tensor
-    first: dict[str, int] = field(default_factory=dict)  # the integers before the training
-    roles: dict[str, list[str]] = field(default_factory=dict)  # of numbers that may belong to the process
-    opened: list[str] = field(default_factory=list)  # descriptors that the training has opened
+    changed: list[str] = field(default_factory=list)
+    in_place: list[str] = field(default_factory=list)
+    first: dict[str, int] = field(default_factory=dict)
+    roles: dict[str, list[str]] = field(default_factory=dict)
+    opened: list[str] = field(default_factory=list)
     devices: dict[str, str] = field(default_factory=dict)
-    modules: State = field(default_factory=dict)  # copies of the model
-    copies: list[str] | None = None  # in a note: only their names
-    rates: dict[str, float] | None = None  # learning rates before the training
+    modules: State = field(default_factory=dict)
+    copies: list[str] | None = None
+    rates: dict[str, float] | None = None
 
 
 @dataclass
 class SavedScript(Record):
+    """What a restarted rank needs to run its script again up to the saved position.
+
+    Attributes:
+        idle: The epochs that did not train.
+        history: The state after each epoch. Only a rank that has moved gets it.
+        unread: The idle epochs of which the script took no batch.
+    """
+
+    KEYS = {"unread": "spare"}
+
     variables: SavedVariables = field(default_factory=SavedVariables)
-    idle: list[int] = field(default_factory=list)  # passes that did not train
-    history: dict[int, State] = field(default_factory=dict)  # by pass; only for a rank that has moved
-    spare: list[int] | None = None  # the idle passes of which the script took no batch
+    idle: list[int] = field(default_factory=list)
+    history: dict[int, State] = field(default_factory=dict)
+    spare: list[int] | None = None
 
 
 @dataclass
 class SavedStep(Record):
-    """A loop without a loader, just before the step that follows its snapshot."""
+    """The state of a loop without a loader, just before the step that follows its snapshot."""
 
     variables: SavedVariables
     generators: State
@@ -157,43 +259,74 @@ class SavedStep(Record):
 
 @dataclass
 class SavedSchedule(Record):
-    """What a job of another size needs to continue: see schedules.py."""
+    """What a job of another size needs to continue the learning rate schedule: see schedules.py.
 
-    width: int  # the processes of all ranks
-    total: float  # the steps of the training, if a framework has told them
+    Attributes:
+        width: The processes of all ranks together.
+        total: The steps of the training, if a framework has told them.
+        ends: The last step of each scheduler, or 0 if it is unknown.
+        loss: The last loss that the script has reported.
+    """
+
+    width: int
+    total: float
     rates: SavedRates
-    ends: list[int]  # of the schedulers; 0: not known
+    ends: list[int]
     loss: float | None = None
 
 
 @dataclass
 class Snapshot(SavedTrainState, SavedData):
-    """A rank of a fixed job, after an exchange."""
+    """The state of a rank of a fixed job, after an exchange.
 
-    KEYS = {**SavedTrainState.KEYS, "has_unsent": "rest", "is_over": "over"}
+    Attributes:
+        object_states: The states of ``optimizers``, ``found`` and ``also`` in one list. Those three fields are None.
+        own: The tensors that differ from the common ones.
+        has_unsent: The last exchange has left a part of the rank's update in the model.
+        batches: The batches before the last exchange. None means as many as ``steps``.
+        since: The batches since that exchange began.
+        total: The batches of the training, as a scheduler tells them.
+        interval: The state of the sync interval.
+        release: The release with which the training has begun. Releases after 0.4.0 also write 4, because 0.4.0 tests
+            for equality.
+        sums: A checksum of each frozen parameter, as the script has made it.
+        given: The frozen parameters that have got the values of rank 0.
+        position: The fields of a ``Position``.
+        gradients: The accumulated gradients.
+        is_over: The explicit loop has finished.
+        early: The named values that change on the way to a step, as they were before.
+    """
+
+    KEYS = {
+        **SavedTrainState.KEYS,
+        "has_unsent": "rest",
+        "is_over": "over",
+        "object_states": "holders",
+        "interval": "pace",
+    }
 
     # The learner adds these.
-    holders: list[Any] = field(default_factory=list)  # optimizers, found and also, which are None
+    holders: list[Any] = field(default_factory=list)
     generators: State = field(default_factory=dict)
-    own: ByName = field(default_factory=dict)  # the tensors that differ from the common ones
-    has_unsent: bool = False  # the last exchange has left something in the model
-    batches: int | None = None  # before the last exchange; None: as many as steps
-    since: int = 0  # batches since it began
-    total: float = 0.0  # the batches of the training, as a scheduler tells them
+    own: ByName = field(default_factory=dict)
+    has_unsent: bool = False
+    batches: int | None = None
+    since: int = 0
+    total: float = 0.0
     pace: Any = ()
     same_rates: bool = False
-    release: int = 3  # with which the training has begun. Later ones write 4, because 0.4.0 tests for equality.
-    sums: dict[str, int] = field(default_factory=dict)  # these two as in Frozen
+    release: int = 3
+    sums: dict[str, int] = field(default_factory=dict)
     given: list[str] = field(default_factory=list)
     # The driver and a loop over a loader add these.
     steps: int = 0
     schedule: SavedSchedule | None = None
-    position: Any = ()  # the fields of a Position
-    gradients: ByName | None = None  # that are accumulated
-    is_over: bool | None = None  # the explicit loop has finished
+    position: Any = ()
+    gradients: ByName | None = None
+    is_over: bool | None = None
     script: SavedScript | None = None
     # A loop without a loader adds these.
-    early: State | None = None  # named values that change on the way to a step, as they were before
+    early: State | None = None
     at_step: SavedStep | None = None
     # A framework adds these. Release 0.2.0 has the last four keys of its trainers beside the others.
     ended: bool | None = None
@@ -204,45 +337,67 @@ class Snapshot(SavedTrainState, SavedData):
     objects: Any = None
 
     def find_held(self, optimizers: int, also: int) -> SavedTrainState:
-        """Takes ``holders`` apart, for a script that has so many. After its end a trainer may not make its schedulers again."""
-        last = max(len(self.holders) - also, optimizers)
+        """Returns the saved train state, with the one list of object states split into its three fields.
+
+        Args:
+            optimizers: How many optimizers the script has. Their states come first.
+            also: How many objects the script passes as ``also=``. Their states come last.
+        """
+        also_start = max(len(self.holders) - also, optimizers)
         return replace(
             self,
             optimizers=self.holders[:optimizers],
-            found=self.holders[optimizers:last],
-            also=self.holders[last:],
+            found=self.holders[optimizers:also_start],
+            also=self.holders[also_start:],
+            # A trainer that has ended may not make its schedulers again, so none is restored.
             kinds=[] if self.ended else self.kinds,
         )
 
 
 @dataclass
 class SynchronousSnapshot(SavedTrainState, SavedData):
-    """A rank of ``DistributedDataParallel``, after a step."""
+    """The state of a rank of ``DistributedDataParallel``, after a step.
+
+    Attributes:
+        frozen: A checksum of each parameter that ``model`` lacks.
+        gradients: The accumulated gradients.
+        seed: The seed of the order of the data.
+        agreed: The ranks have compared their data.
+        position: The epoch, and its batches so far.
+        details: The other fields of a ``Position``.
+        epochs: Some variables of the script, as they were when the first epoch began.
+        has_old_rank: Only release 0.4.0 reads this field, and takes its absence for True.
+    """
 
     KEYS = {**SavedTrainState.KEYS, "has_old_rank": "old", "is_checkpoint": "checkpoint"}
 
     model: ByName = field(default_factory=dict)
-    frozen: dict[str, int] = field(default_factory=dict)  # a checksum of each parameter that the model lacks
-    gradients: ByName = field(default_factory=dict)  # that are accumulated
+    frozen: dict[str, int] = field(default_factory=dict)
+    gradients: ByName = field(default_factory=dict)
     steps: int = 0
-    seed: int = 0  # of the order of the data
-    agreed: bool = True  # the ranks have compared their data
-    position: tuple[int, int] = (0, 0)  # the pass, and its batches so far
-    details: State = field(default_factory=dict)  # the other fields of a Position
+    seed: int = 0
+    agreed: bool = True
+    position: tuple[int, int] = (0, 0)
+    details: State = field(default_factory=dict)
     script: SavedScript = field(default_factory=SavedScript)
-    epochs: dict[str, int] = field(default_factory=dict)  # some variables, as the first pass began
-    has_old_rank: bool = False  # only release 0.4.0 reads it, and takes its absence for True
+    epochs: dict[str, int] = field(default_factory=dict)
+    has_old_rank: bool = False
     is_checkpoint: bool | None = None
     schedule: SavedSchedule | None = None
 
 
 def reseed(stored: State, offset: int) -> None:
-    """Gives the stored snapshot of another rank generators of its own. offset: is added to the seed of the script."""
-    number = torch.initial_seed() + offset * generators.STRIDE
+    """Replaces the random generators in another rank's stored snapshot, so that this rank draws its own numbers.
+
+    Args:
+        offset: Selects the new seed, which lies so many strides after the seed of the script.
+    """
+    seed = torch.initial_seed() + offset * generators.STRIDE
     for follower in stored.get("followers", ()):
-        follower["seed offset"] = offset  # only it knows its seed
-    with generators.seeded(number):
-        stored["generators"] = generators.get_with_gpu_seed(number)
+        follower["seed offset"] = offset  # Only the follower knows its seed, so it reseeds its state itself.
+    with generators.seeded(seed):
+        stored["generators"] = generators.get_with_gpu_seed(seed)
         if stored.get("at step"):
-            torch.rand(1, device="cpu")  # a loop without a loader draws a batch between the two
-            stored["at step"]["generators"] = generators.get_with_gpu_seed(~number)
+            # A loop without a loader draws a batch between the two saved states, so they must differ.
+            torch.rand(1, device="cpu")
+            stored["at step"]["generators"] = generators.get_with_gpu_seed(~seed)

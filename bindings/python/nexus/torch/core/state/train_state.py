@@ -17,315 +17,397 @@ from nexus.errors import Invalid
 from nexus.torch.core.rank import log
 from nexus.torch.core.state import differences, export, loading
 from nexus.torch.core.state.averages import read_averages, write_averages
-from nexus.torch.core.state.named_state import NamedState, flatten, holds_objects, is_stateful
+from nexus.torch.core.state.named_state import NamedState, flatten, has_only_object_states, is_stateful
 from nexus.torch.core.state.snapshots import SavedTrainState, SavedUnfrozen, Settings
 from nexus.torch.core.state.state_file import complete, convert, plain
 from nexus.torch.core.state.untrained import UntrainedState
 
-#: What schedulers call their length. LinearLR and ConstantLR have total_iters, but mostly only warm up.
-_ENDS = ("total_steps", "T_max", "num_training_steps")
+#: The names that schedulers have for their length. LinearLR and ConstantLR have total_iters, but mostly only warm up.
+_LENGTH_NAMES = ("total_steps", "T_max", "num_training_steps")
+#: How messages tell the user to get a value saved.
 REMEDY = 'name it, as in state={"name": value}'
 
 
-def is_scheduler(thing: Any) -> bool:
-    attributes = getattr(thing, "__dict__", ())
-    return (
-        ("optimizer" in attributes or "optimizers" in attributes and "scheduler" in attributes)  # Accelerate's
-        and not isinstance(thing, (torch.optim.Optimizer, torch.nn.Module))
-    )
+def is_scheduler(value: Any) -> bool:
+    """Returns whether an object looks like a learning rate scheduler of any library, because it keeps an optimizer."""
+    attributes = getattr(value, "__dict__", ())
+    is_accelerate_wrapper = "optimizers" in attributes and "scheduler" in attributes
+    keeps_optimizer = "optimizer" in attributes or is_accelerate_wrapper
+    return keeps_optimizer and not isinstance(value, (torch.optim.Optimizer, torch.nn.Module))
 
 
 def has_only_schedulers(value: Any) -> bool:
-    return bool(things := flatten(value)) and all(map(is_scheduler, things))
+    """Returns whether the value is a scheduler, or a container that is not empty and has only schedulers."""
+    leaves = flatten(value)
+    return bool(leaves) and all(map(is_scheduler, leaves))
 
 
 def last_step(scheduler: Any) -> int | None:
-    """Returns the step at which the curve of a scheduler ends, if the scheduler tells it."""
+    """Returns the step at which the curve of a scheduler ends, if its attributes or its functions tell it."""
     values = dict(vars(scheduler))
     for function in getattr(scheduler, "lr_lambdas", ()):
         values.update(getattr(function, "keywords", {}))
-    return next((values[name] for name in _ENDS if isinstance(values.get(name), int)), None)
+    return next((values[name] for name in _LENGTH_NAMES if isinstance(values.get(name), int)), None)
 
 
-def _find_local(optimizer: Any) -> Any:
-    """Returns the part of a ``ZeroRedundancyOptimizer`` that this process has, or None. Its own state is collective."""
-    inner = getattr(optimizer, "optimizer", optimizer)
+def _find_zero_shard(optimizer: Any) -> Any:
+    """Returns the local optimizer inside a ``ZeroRedundancyOptimizer``, or None for any other optimizer.
+
+    Each process saves that local optimizer, because the state of the whole one needs a collective call.
+    """
+    inner = getattr(optimizer, "optimizer", optimizer)  # Accelerate wraps the optimizer.
     return inner.optim if derives_from(type(inner), "torch.ZeroRedundancyOptimizer") else None
 
 
-def _copy_settings(sources: Any, targets: Any) -> None:
-    for source, target in zip(sources.param_groups, targets.param_groups):
+def _copy_group_settings(source_optimizer: Any, target_optimizer: Any) -> None:
+    """Copies the learning rate and the other settings of each parameter group from one optimizer to another."""
+    for source, target in zip(source_optimizer.param_groups, target_optimizer.param_groups):
         target.update({name: value for name, value in source.items() if name not in ("params", "param_names")})
 
 
 def _read_optimizer(optimizer: Any) -> Any:
-    if local := _find_local(optimizer):
-        _copy_settings(optimizer, local)
-    return (local or optimizer).state_dict()
+    """Returns the ``state_dict`` of an optimizer. Of a ``ZeroRedundancyOptimizer``, it is the part of this process."""
+    if zero_shard := _find_zero_shard(optimizer):
+        _copy_group_settings(optimizer, zero_shard)
+        return zero_shard.state_dict()
+    return optimizer.state_dict()
 
 
-def _make_first_moments(optimizer: Any) -> Any:
-    """The present ones may come from replayed batches, which differ between ranks.
-    Only Adagrad does not make missing ones."""
+def _make_initial_moments(optimizer: Any) -> Any:
+    """Returns the per-parameter state with which an optimizer begins anew, for a saved state without moments.
+
+    The present moments cannot stay: they may come from replayed batches, which differ between ranks. The result is
+    empty, except for Adagrad, which does not create missing moments. Its moments are zeroed in place.
+    """
     if not isinstance(getattr(optimizer, "optimizer", optimizer), torch.optim.Adagrad):
         return {}
     return convert(optimizer.state_dict()["state"], lambda _, tensor: tensor.zero_())
 
 
+def _lacks_moments(optimizer_state: dict[str, Any]) -> bool:
+    """Returns whether the moments were left out of the saved state of an optimizer, as lean.py does."""
+    return optimizer_state.get("state", {}) is None
+
+
 def _write_optimizer(optimizer: Any, state: dict[str, Any]) -> None:
-    local = _find_local(optimizer)
-    target = local or optimizer
-    if state.get("state", {}) is None:  # see lean.py
-        loaded = {**loading.load(state), "state": _make_first_moments(target)}
+    """Restores an optimizer from its saved state. If the state has no moments, they begin anew."""
+    zero_shard = _find_zero_shard(optimizer)
+    target = zero_shard or optimizer
+    if _lacks_moments(state):
+        loaded = {**loading.load(state), "state": _make_initial_moments(target)}
     else:
         loaded = loading.load_optimizer(target, state)
     target.load_state_dict(complete(loaded, target.state_dict()))
-    if local:
-        _copy_settings(local, optimizer)
+    if zero_shard:
+        _copy_group_settings(zero_shard, optimizer)
 
 
 class TrainState:
-    """The objects that have the state.
+    """The stateful objects of a training, such as optimizers and schedulers, with the means to save and restore them.
 
-    also: objects without a name. libraries: those of libraries that the script uses, by the name of the library.
-    settings: with which the script has begun; a :class:`Revision` notes them.
+    This class has only what the script gives to Nexus. A subclass also searches the script for objects.
+
+    Attributes:
+        also: Further stateful objects, which have no name.
+        named: The script's dict ``state``.
+        untrained: What the models have beside their trained weights.
+        libraries: The stateful objects of libraries that the script uses, by the name of the library.
+        processors: Tokenizers and the like, for the model's folder.
+        settings: The settings with which the script has begun. A :class:`Revision` records them.
     """
 
     def __init__(self, optimizers: Sequence[Any] = (), also: Sequence[Any] = (), state: dict[str, Any] | None = None):
         self._peak_rate = 0.0
-        for thing in also:
-            if not is_stateful(thing):
+        for stateful in also:
+            if not is_stateful(stateful):
                 raise Invalid(
                     f"also: expected objects with state_dict and load_state_dict, found a "
-                    f"{type(thing).__name__}; for other values, {REMEDY}"
+                    f"{type(stateful).__name__}; for other values, {REMEDY}"
                 )
-        self.optimizers, self.also = list(optimizers), list(also)
-        self.named, self.untrained = NamedState({} if state is None else state), UntrainedState([])
+        self.optimizers = list(optimizers)
+        self.also = list(also)
+        self.named = NamedState({} if state is None else state)
+        self.untrained = UntrainedState([])
         self.libraries: dict[str, Any] = {}
-        self.processors: list[Any] = []  # tokenizers and the like, for the model's folder
+        self.processors: list[Any] = []
         self.settings: Settings | None = None
         self._loss: Any = None
 
     def take(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
-        self.untrained.models, self.optimizers = list(models), list(optimizers)
+        """Sets the models and the optimizers of the training, and makes this state the source of model exports."""
+        self.untrained.models = list(models)
+        self.optimizers = list(optimizers)
         export.follow(self)
 
     @property
     def models(self) -> Sequence[torch.nn.Module]:
+        """The models that the script trains."""
         return self.untrained.models
 
     @property
     def found(self) -> list[Any]:
-        """Objects that the script has not given to Nexus."""
+        """The stateful objects that the script has not given to Nexus. Only a subclass searches for them."""
         return []
 
     @property
     def averages(self) -> list[Any]:
-        """Moving averages that it has not given either, and that have no ``state_dict``."""
+        """The script's moving averages that have no ``state_dict``. Only a subclass searches for them."""
         return []
 
     @property
     def batch(self) -> int:
-        """A checksum of an early batch, as far as the variables of the script show it; 0: not known."""
+        """A checksum of an early batch, or 0 if it is unknown. Only a subclass finds it, in the script's variables."""
         return 0
 
     def note_loss(self, loss: Any) -> None:
-        """Copies a tensor: the next run of a CUDA graph overwrites its outputs."""
+        """Records the latest loss. A tensor is copied, because the next run of a CUDA graph overwrites its outputs."""
         self._loss = loss.detach().clone() if isinstance(loss, torch.Tensor) else loss
 
     def read_loss(self) -> float | None:
-        """Returns the last one that the script has reported."""
+        """Returns the last loss that the script has reported, or None if it has reported none."""
         return None if self._loss is None else float(self._loss)
 
     @property
     def has_searched(self) -> bool:
-        """Whether ``found`` answers without a search."""
+        """Whether ``found`` can answer without a search of the script. This base class never needs a search."""
         return True
 
     def forget(self) -> None:
-        """The script may have made more of them."""
+        """Makes ``found`` search again, because the script may have made more objects. Only a subclass searches."""
 
     @property
     def kinds(self) -> list[str]:
-        return [type(thing).__name__ for thing in self.found]
+        """The class names of the objects that a search of the script has found."""
+        return [type(stateful).__name__ for stateful in self.found]
 
     @property
     def given(self) -> list[Any]:
-        """The objects that the script has given to Nexus, without the optimizers."""
+        """The stateful objects that the script has given to Nexus with ``also`` or ``state``."""
         return [*self.also, *filter(is_stateful, flatten(self.named.values))]
 
     def list_objects(self) -> list[tuple[str, Any]]:
-        """Returns what may be a moving average of the model, each with its name or that of its class."""
-        unnamed = [(type(thing).__name__, thing) for thing in (*self.given, *self.found, *self.averages)]
-        return [*((str(name), thing) for name, thing in self.named.values.items()), *unnamed]
+        """Returns all values that may be a moving average of the model, each with its name or that of its class."""
+        unnamed = [(type(value).__name__, value) for value in (*self.given, *self.found, *self.averages)]
+        named = [(str(name), value) for name, value in self.named.values.items()]
+        return [*named, *unnamed]
 
     @property
     def schedulers(self) -> list[Any]:
-        things = (
-            getattr(thing, "scheduler", thing) if "optimizer" not in vars(thing) else thing
-            for thing in [*self.found, *self.given]
-            if is_scheduler(thing)
-        )
-        return list({id(thing): thing for thing in things}.values())
+        """The learning rate schedulers among the found and given objects, each once, without Accelerate's wrapper."""
+        by_id = {}
+        for scheduler in filter(is_scheduler, [*self.found, *self.given]):
+            is_wrapper = "optimizer" not in vars(scheduler)
+            unwrapped = getattr(scheduler, "scheduler", scheduler) if is_wrapper else scheduler
+            by_id[id(unwrapped)] = unwrapped
+        return list(by_id.values())
+
+    def _list_learning_rates(self) -> list[float]:
+        """Returns the learning rate of each parameter group of all optimizers, and 0 for a group without a rate."""
+        rates = []
+        for optimizer in self.optimizers:
+            for group in optimizer.param_groups:
+                rates.append(float(group.get("lr") or 0))
+        return rates
 
     @property
     def checksum_of_rates(self) -> int:
-        rates = [f"{float(group.get('lr') or 0):.5g}" for one in self.optimizers for group in one.param_groups]
-        return zlib.crc32(" ".join(rates).encode())
+        """A checksum of the learning rates, rounded to five digits, by which the ranks compare their rates."""
+        text = " ".join(f"{rate:.5g}" for rate in self._list_learning_rates())
+        return zlib.crc32(text.encode())
 
     def read_rate_share(self) -> float:
-        """Returns the learning rate, as a share of the highest one that this method has seen."""
-        rate = sum(float(group.get("lr") or 0) for one in self.optimizers for group in one.param_groups)
+        """Returns the sum of the learning rates, as a share of the highest sum that this method has seen."""
+        rate = sum(self._list_learning_rates())
         self._peak_rate = max(self._peak_rate, rate)
         return rate / self._peak_rate if self._peak_rate else 1.0
 
     @property
     def momentum(self) -> float:
-        """The highest one that the script has given an optimizer. A scheduler does not change it."""
-        settings = [getattr(one, "defaults", {}) for one in self.optimizers]
-        return max((float(one.get("momentum") or (one.get("betas") or [0])[0] or 0) for one in settings), default=0.0)
+        """The highest momentum, or first beta, that the script has given an optimizer. No scheduler changes it."""
+        momenta = []
+        for optimizer in self.optimizers:
+            defaults = getattr(optimizer, "defaults", {})
+            momentum = defaults.get("momentum")
+            if not momentum:
+                betas = defaults.get("betas") or [0]
+                momentum = betas[0] or 0
+            momenta.append(float(momentum))
+        return max(momenta, default=0.0)
 
     @property
     def follow_metrics(self) -> bool:
-        """Whether a scheduler follows a measured value, which may differ between the ranks."""
-        return any(hasattr(thing, "patience") for thing in [*self.found, *self.given])
+        """Whether a scheduler follows a measured value, as ``ReduceLROnPlateau`` does. Ranks may differ in it."""
+        return any(hasattr(stateful, "patience") for stateful in [*self.found, *self.given])
 
     def find_unsaved(self) -> list[str]:
-        """Returns what the training changes, and ``read`` leaves out."""
-        scheduled = any("initial_lr" in group for one in self.optimizers for group in one.param_groups)
-        return ["the scheduler of the optimizer"] if scheduled and not self.schedulers else []
+        """Returns descriptions of what the training changes and :meth:`read` leaves out, for a restart's warning."""
+        for optimizer in self.optimizers:
+            # A scheduler adds this key to the groups of its optimizer.
+            if any("initial_lr" in group for group in optimizer.param_groups):
+                return [] if self.schedulers else ["the scheduler of the optimizer"]
+        return []
 
     # ---- saving and restoring ----
 
     def read_thawed(self) -> SavedUnfrozen | None:
-        if not (thawed := self.untrained.list_thawed()):
+        """Returns the parameters that the script has unfrozen and the optimizers' groups, or None if there are none."""
+        unfrozen = self.untrained.list_unfrozen()
+        if not unfrozen:
             return None
-        names = {id(tensor): name for name, tensor in self.untrained.name_parameters().items()}
-        return SavedUnfrozen(
-            thawed,
-            [
-                [[names.get(id(tensor), "") for tensor in group["params"]] for group in one.param_groups]
-                for one in self.optimizers
-            ],
-        )
+        names_by_id = {id(parameter): name for name, parameter in self.untrained.collect_parameters().items()}
 
-    def write_thawed(self, thawed: SavedUnfrozen | None) -> None:
-        if not thawed:
+        def name_parameters(group: dict[str, Any]) -> list[str]:
+            return [names_by_id.get(id(parameter), "") for parameter in group["params"]]
+
+        groups = [list(map(name_parameters, optimizer.param_groups)) for optimizer in self.optimizers]
+        return SavedUnfrozen(unfrozen, groups)
+
+    def write_thawed(self, unfrozen: SavedUnfrozen | None) -> None:
+        """Unfreezes the same parameters as the saved training, and adds the groups that it has added to optimizers."""
+        if not unfrozen:
             return
-        self.untrained.thaw(thawed.names)
-        tensors = self.untrained.name_parameters()
-        for optimizer, groups in zip(self.optimizers, thawed.groups):
-            for names in groups[len(optimizer.param_groups) :]:
-                optimizer.add_param_group({"params": [tensors[name] for name in names if name]})
+        self.untrained.thaw(unfrozen.names)
+        parameters = self.untrained.collect_parameters()
+        for optimizer, saved_groups in zip(self.optimizers, unfrozen.groups):
+            missing_groups = saved_groups[len(optimizer.param_groups) :]
+            for names in missing_groups:
+                optimizer.add_param_group({"params": [parameters[name] for name in names if name]})
 
-    def _list_saved(self) -> list[Any]:
-        parameters = [one for model in self.models for one in model.parameters()]
+    def _list_saved_objects(self) -> list[Any]:
+        """Returns the parameters and objects that are saved anyway, so a moving average need not save them again."""
+        parameters: list[Any] = []
+        for model in self.models:
+            parameters.extend(model.parameters())
         return [*parameters, *self.optimizers, *self.found, *self.given]
 
     def read_objects(self) -> SavedTrainState:
-        """Returns what a script can see between two passes: not the optimizers."""
-        averages = read_averages(self.averages, self._list_saved()) if self.averages else None
+        """Returns the state that a script can see between two epochs, which does not include the optimizers."""
+        averages = read_averages(self.averages, self._list_saved_objects()) if self.averages else None
         return SavedTrainState(
-            [],
-            [plain(thing.state_dict()) for thing in self.found],
-            self.kinds,
-            [one.state_dict() for one in self.also],
-            self.named.read(),
-            self.untrained.read(),
+            optimizers=[],
+            found=[plain(stateful.state_dict()) for stateful in self.found],
+            kinds=self.kinds,
+            also=[stateful.state_dict() for stateful in self.also],
+            named=self.named.read(),
+            untrained=self.untrained.read(),
             settings=self.settings,
             averages=averages,
         )
 
     def read(self) -> SavedTrainState:
-        """Returns plain values and the tensors themselves."""
+        """Returns the whole train state for a snapshot, as plain values and tensors. The tensors are not copied."""
         return replace(
             self.read_objects(),
             optimizers=list(map(_read_optimizer, self.optimizers)),
             unsaved=self.find_unsaved(),
             thawed=self.read_thawed(),
-            libraries={name: one.state_dict() for name, one in self.libraries.items()},
+            libraries={name: stateful.state_dict() for name, stateful in self.libraries.items()},
         )
 
     def read_common_optimizers(self) -> list[Any] | None:
-        """Returns their states if a rank of any size can take them."""
-        return None if any(map(_find_local, self.optimizers)) else list(map(_read_optimizer, self.optimizers))
+        """Returns the states of the optimizers if a rank with any number of processes can load them, or else None."""
+        if any(map(_find_zero_shard, self.optimizers)):
+            return None
+        return list(map(_read_optimizer, self.optimizers))
 
     def write_optimizers(self, states: Sequence[Any], has_thawed: bool) -> None:
+        """Restores the optimizers from their saved states.
+
+        If the training has unfrozen parameters, an optimizer with another number of groups than its state is skipped:
+        it gets the missing groups later.
+        """
         for optimizer, state in zip(self.optimizers, states):
-            if not has_thawed or len(state["param_groups"]) == len(optimizer.param_groups):  # or it gets them later
+            if not has_thawed or len(state["param_groups"]) == len(optimizer.param_groups):
                 _write_optimizer(optimizer, state)
 
     def match_found(self, count: int, kinds: list[str] | None) -> list[Any]:
-        """Returns the objects for so many saved states of ``found``."""
+        """Returns the script's objects that get the saved states of ``found``. Only a subclass finds such objects.
+
+        The arguments are the number of these states, and the class names of their objects.
+        """
         return []
 
-    def leave_out_replaced(self, held: SavedTrainState) -> SavedTrainState:
-        """The script of a resumed job may have other optimizers and schedulers than the one that has saved a state."""
-        if held.optimizers and differences.has_other_optimizers(held.settings, self.settings):
-            held = replace(held, optimizers=[{**_read_optimizer(one), "state": None} for one in self.optimizers])
-        rates = held.settings.rates if held.settings else None
-        if not (rates and differences.has_other_schedulers(held.settings, self.settings)):
-            return held
-        former, values = rates.kinds, self.named.values
-        found = [(kind, state) for kind, state in zip(held.kinds or (), held.found or ()) if kind not in former]
-        also = [one.state_dict() if is_scheduler(one) else state for one, state in zip(self.also, held.also or ())]
-        others = {
-            name for name in values if any(one is not None and not is_scheduler(one) for one in flatten(values[name]))
-        }
-        named = {
-            name: saved
-            for name, saved in held.named.items()
-            if name in others or not (holds_objects(saved) or has_only_schedulers(values.get(name)))
-        }
+    def leave_out_replaced(self, saved: SavedTrainState) -> SavedTrainState:
+        """Returns a saved state without the states of optimizers and schedulers that the script has replaced.
+
+        The script of a resumed job may have other optimizers and schedulers than the script that has saved the state.
+        """
+        if saved.optimizers and differences.has_other_optimizers(saved.settings, self.settings):
+            without_moments = [{**_read_optimizer(optimizer), "state": None} for optimizer in self.optimizers]
+            saved = replace(saved, optimizers=without_moments)
+        former_rates = saved.settings.rates if saved.settings else None
+        if former_rates and differences.has_other_schedulers(saved.settings, self.settings):
+            return self._leave_out_schedulers(saved, former_rates.kinds)
+        return saved
+
+    def _leave_out_schedulers(self, saved: SavedTrainState, scheduler_classes: list[str]) -> SavedTrainState:
+        """Returns a saved state without the former job's schedulers, so that those of this script begin anew."""
+        found_classes = []
+        found_states = []
+        for class_name, state in zip(saved.kinds or (), saved.found or ()):
+            if class_name not in scheduler_classes:
+                found_classes.append(class_name)
+                found_states.append(state)
+
+        # These states are matched by position, so a scheduler gets its own present state.
+        also = [
+            stateful.state_dict() if is_scheduler(stateful) else state
+            for stateful, state in zip(self.also, saved.also or ())
+        ]
+
+        named = {}
+        for name, state in saved.named.items():
+            present = self.named.values.get(name)
+            has_other_values = any(leaf is not None and not is_scheduler(leaf) for leaf in flatten(present))
+            if has_other_values or not (has_only_object_states(state) or has_only_schedulers(present)):
+                named[name] = state
+
+        has_all_of_also = len(also) == len(saved.also or ())
         return replace(
-            held,
-            kinds=[kind for kind, _ in found],
-            found=[state for _, state in found],
-            named=named,
-            also=also if len(also) == len(held.also or ()) else held.also,
+            saved, kinds=found_classes, found=found_states, named=named, also=also if has_all_of_also else saved.also
         )
 
-    def write(self, held: SavedTrainState) -> None:
-        """Takes a result of ``read``, also one of an earlier release."""
-        held = self.leave_out_replaced(held)
-        found, also = held.found or [], held.also or []
-        if len(also) != len(self.also):
+    def write(self, saved: SavedTrainState) -> None:
+        """Restores all stateful objects from a result of :meth:`read`, which may be of an earlier release."""
+        saved = self.leave_out_replaced(saved)
+        found_states = saved.found or []
+        also_states = saved.also or []
+        if len(also_states) != len(self.also):
             raise Invalid(
-                f"also: the saved state has {len(also)} objects, but the restarted script has {len(self.also)}"
+                f"also: the saved state has {len(also_states)} objects, but the restarted script has {len(self.also)}"
             )
-        things = self.match_found(len(found), held.kinds)
-        self.write_optimizers(held.optimizers or (), bool(held.thawed))
-        libraries = [(self.libraries[name], state) for name, state in (held.libraries or {}).items()]
-        for thing, state in [*zip(things, found), *zip(self.also, also), *libraries]:
-            loading.load_into(thing, state)
-        if held.averages:
-            write_averages(self.averages, self._list_saved(), held.averages)
-        self.named.write(held.named)
-        self.untrained.write(held.untrained)
+        found_objects = self.match_found(len(found_states), saved.kinds)
+        self.write_optimizers(saved.optimizers or (), bool(saved.thawed))
+        libraries = [(self.libraries[name], state) for name, state in (saved.libraries or {}).items()]
+        for stateful, state in [*zip(found_objects, found_states), *zip(self.also, also_states), *libraries]:
+            loading.load_into(stateful, state)
+        if saved.averages:
+            write_averages(self.averages, self._list_saved_objects(), saved.averages)
+        self.named.write(saved.named)
+        self.untrained.write(saved.untrained)
 
 
-def tell_restored(rank: int, held: SavedTrainState, has_generators: bool) -> None:
-    """Logs what a restarted rank has got back, and what it has lost."""
-    has_moments = not any(isinstance(one, dict) and one.get("state", {}) is None for one in held.optimizers or ())
-    parts = {
-        "the optimizer" if has_moments else "the settings of the optimizer": held.optimizers,
-        "the objects of also": held.also,
-        "what the model has beside its trained weights": held.untrained,
-    }
-    names = [
-        "the model",
-        *filter(parts.get, parts),
-        *(held.kinds or ()),
-        *(kind for kind, _ in held.averages or ()),
-        *(f"state[{name!r}]" for name in held.named),
-        *["the random generators"] * has_generators,
-        "the position in the data",
-    ]
-    log.info("rank %d has restored: %s", rank, ", ".join(names))
-    if held.unsaved:
+def tell_restored(rank: int, saved: SavedTrainState, has_generators: bool) -> None:
+    """Logs what a restarted rank has restored, and warns of what it has lost."""
+    restored = ["the model"]
+    if saved.optimizers:
+        lacks_moments = any(isinstance(state, dict) and _lacks_moments(state) for state in saved.optimizers)
+        restored.append("the settings of the optimizer" if lacks_moments else "the optimizer")
+    if saved.also:
+        restored.append("the objects of also")
+    if saved.untrained:
+        restored.append("what the model has beside its trained weights")
+    restored += saved.kinds or ()
+    restored += [class_name for class_name, _ in saved.averages or ()]
+    restored += [f"state[{name!r}]" for name in saved.named]
+    if has_generators:
+        restored.append("the random generators")
+    restored.append("the position in the data")
+    log.info("rank %d has restored: %s", rank, ", ".join(restored))
+    if saved.unsaved:
         log.warning(
             "the training has changed what rank %d has not restored: %s. If the training needs it, %s",
             rank,
-            ", ".join(held.unsaved),
+            ", ".join(saved.unsaved),
             REMEDY,
         )

@@ -1,10 +1,13 @@
-"""The state of models that no optimizer trains and no exchange carries: frozen parameters, buffers that ``state_dict`` leaves
-out, entries that it adds, and extra state. Of the tensors, only those are saved that the training has changed."""
+"""The state of models that no optimizer trains and no exchange carries.
+
+That is frozen parameters, buffers that ``state_dict`` leaves out, entries that it adds, and extra state. Of the
+tensors, only those are saved that the training has changed.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
@@ -13,60 +16,103 @@ from nexus.torch.core.rank import log
 from nexus.torch.core.state import loading
 from nexus.torch.core.state.state_file import complete, plain
 
-_EXTRA = "extra"  # the key of a result of get_extra_state
+#: The key under which a result of ``get_extra_state`` is saved.
+_EXTRA_KEY = "extra"
+
+
+class _ChangeMarker(NamedTuple):
+    """Two cheap signs by which a change of a tensor is noticed.
+
+    Both are needed: a write through ``data`` does not raise the version, and a sample of the values can miss a write.
+    """
+
+    version: int
+    sample: torch.Tensor
+
+    @staticmethod
+    def read(tensor: torch.Tensor) -> _ChangeMarker:
+        """Reads PyTorch's count of in-place writes to a tensor, and the bits of a sample of its values."""
+        version = 0 if tensor.is_inference() else tensor._version
+        return _ChangeMarker(version, sample([tensor]).view(torch.int32))
+
+    def matches(self, other: _ChangeMarker) -> bool:
+        """Returns whether the tensor seems unchanged between the two markers."""
+        return self.version == other.version and torch.equal(self.sample, other.sample)
 
 
 class UntrainedState:
-    """others: modules that no optimizer trains, such as a reference model, by name."""
+    """The state of models that no optimizer trains and no exchange carries, with the means to save and restore it.
+
+    Attributes:
+        others: Modules that no optimizer trains, such as a reference model, by name.
+    """
 
     def __init__(self, models: Sequence[torch.nn.Module]):
         self.models = models
         self.others: dict[str, torch.nn.Module] = {}
-        self._first: dict[str, tuple[int, torch.Tensor]] | None = None  # the count of writes, and a sample
-        self._changed: set[str] = set()
+        self._initial_markers: dict[str, _ChangeMarker] | None = None
+        self._changed_names: set[str] = set()
         self._tensors = Tensors()
-        self._entries: dict[str, tuple[int, bytes]] = {}  # as the script has made them
-        self._given: list[str] = []  # names in ``Tensors.frozen``
+        # A summary of each extra entry of state_dict, as the script has made it.
+        self._initial_summaries: dict[str, tuple[int, bytes]] = {}
+        # The names in ``Tensors.frozen`` of the parameters that have the values of rank 0.
+        self._given_names: list[str] = []
         self._has_warned = False
 
     def watch(self, tensors: Tensors) -> None:
-        """From now on, changes of their extra entries are saved."""
+        """Takes the tensors of the models, and summarizes their extra entries, so that later changes are saved."""
         self._tensors = tensors
-        self._entries = {name: self._summarize(tensor) for name, tensor in self._find_entries().items()}
+        entries = self._find_extra_entries()
+        self._initial_summaries = {name: self._summarize(entry) for name, entry in entries.items()}
 
     def keep(self, given: Sequence[str], saved: dict[str, Any]) -> None:
-        """These frozen parameters have the values of rank 0, which the script cannot make. So they are always saved.
-        saved: a result of ``read`` that has them; empty if the model has them."""
-        self._given = list(given)
-        for name in given if saved else ():
-            loading.copy(self._tensors.frozen[name], saved[f"given {name}"])
+        """Always saves these frozen parameters from now on: they have rank 0's values, which the script cannot make.
+
+        Args:
+            given: The names of the parameters.
+            saved: A result of :meth:`read` from which to restore them, or empty if the model already has the values.
+        """
+        self._given_names = list(given)
+        if saved:
+            for name in given:
+                loading.copy(self._tensors.frozen[name], saved[f"given {name}"])
 
     def list_changed(self) -> list[str]:
-        """Returns the frozen parameters that the training has changed."""
-        self.read()
-        changed = {id(tensor) for name, tensor in self._find_tensors().items() if name in self._changed}
-        return [name for name, tensor in self._tensors.frozen.items() if id(tensor) in changed]
+        """Returns the names of the frozen parameters that the training has changed."""
+        self.read()  # Looks for new changes.
+        changed_ids = {id(tensor) for name, tensor in self._find_tensors().items() if name in self._changed_names}
+        return [name for name, tensor in self._tensors.frozen.items() if id(tensor) in changed_ids]
 
-    def _find_entries(self) -> dict[str, torch.Tensor]:
+    def _find_extra_entries(self) -> dict[str, torch.Tensor]:
+        """Returns the tensors in ``state_dict`` that are neither parameters nor buffers, by their saved keys."""
         return {f"entry {name}": tensor for name, tensor in self._tensors.read_extra(self.models).items()}
 
     @staticmethod
     def _summarize(entry: torch.Tensor) -> tuple[int, bytes]:
-        """Reads all values: ``state_dict`` may make the tensor anew, so its count of writes says nothing."""
+        """Returns a checksum and a sample of an extra entry of ``state_dict``, by which a change is noticed.
+
+        This reads all values: ``state_dict`` may make the tensor anew, so its count of writes says nothing.
+        """
         values = entry.dequantize() if entry.is_quantized else entry.detach()
-        values = values if values.layout == torch.strided else values.to_dense()
+        if values.layout != torch.strided:
+            values = values.to_dense()
         return sum_bytes(values), sample([values]).numpy().tobytes()
 
-    def _write_entries(self, saved: dict[str, Any]) -> None:
-        entries = {name: tensor for name, tensor in self._find_entries().items() if name in saved}
-        self._changed.update(entries)
+    def _write_extra_entries(self, saved: dict[str, Any]) -> None:
+        """Restores the extra entries of ``state_dict`` in place, and warns once if that has no effect on the model."""
+        entries = {name: tensor for name, tensor in self._find_extra_entries().items() if name in saved}
+        self._changed_names.update(entries)
         for name, tensor in entries.items():
             if tensor.shape == saved[name].shape:
                 loading.copy(tensor, saved[name])
-        present = self._find_entries() if entries and not self._has_warned else {}
-        if lost := [
-            name for name in entries if present and self._summarize(present[name]) != self._summarize(saved[name])
-        ]:
+        if not entries or self._has_warned:
+            return
+        # state_dict may have returned copies, so only a second call shows what the model has now.
+        present = self._find_extra_entries()
+        if not present:
+            return
+        lost = [name for name in entries if self._summarize(present[name]) != self._summarize(saved[name])]
+        if lost:
             self._has_warned = True
             log.warning(
                 "the training has changed the %s of state_dict, which cannot be restored: it is a copy, or has "
@@ -75,108 +121,116 @@ class UntrainedState:
             )
 
     def _find_tensors(self, every_parameter: bool = False) -> dict[str, torch.Tensor]:
-        found: dict[str, torch.Tensor] = {}
+        """Returns the untrained tensors by their saved keys.
+
+        These are the frozen parameters that are not exchanged, the non-persistent buffers, and the tensors of the
+        modules in ``others``. With ``every_parameter``, the result has all parameters of the models.
+        """
         shards.reshard()
         tensors = self._tensors
-        frozen = {
-            id(one) for name, one in tensors.frozen.items() if name not in tensors.own
-        }  # also if they have just thawed
-        exchanged = {id(tensors.frozen[name]) for name in tensors.joined}
+        # These count as frozen even if the script has just unfrozen them.
+        frozen_ids = {id(tensor) for name, tensor in tensors.frozen.items() if name not in tensors.own}
+        exchanged_ids = {id(tensors.frozen[name]) for name in tensors.joined}
+        found: dict[str, torch.Tensor] = {}
         for index, model in enumerate(self.models):
             prefix = f"{index}:" if index else ""
-            found.update(
-                {
-                    prefix + name: one
-                    for name, one in model.named_parameters()
-                    if every_parameter or (not one.requires_grad or id(one) in frozen) and id(one) not in exchanged
-                }
-            )
+            for name, parameter in model.named_parameters():
+                is_frozen = not parameter.requires_grad or id(parameter) in frozen_ids
+                if every_parameter or (is_frozen and id(parameter) not in exchanged_ids):
+                    found[prefix + name] = parameter
             for path, module in model.named_modules():
-                found.update(
-                    {
-                        f"{prefix}{path}.{name}": one
-                        for name, one in module.named_buffers(recurse=False)
-                        if name in getattr(module, "_non_persistent_buffers_set", ())
-                    }
-                )
-        known = (
-            {id(one) for model in self.models for one in (*model.parameters(), *model.buffers())}
-            if self.others
-            else set()
-        )
-        known.update(id(one) for name, one in tensors.learned.items() if name in tensors.outside)
-        found.update(
-            {
-                f"{owner}:{name}": one
-                for owner, module in self.others.items()
-                for name, one in (*module.named_parameters(), *module.named_buffers())
-                if id(one) not in known
-            }
-        )
+                for name, buffer in module.named_buffers(recurse=False):
+                    if name in getattr(module, "_non_persistent_buffers_set", ()):
+                        found[f"{prefix}{path}.{name}"] = buffer
+        found.update(self._find_tensors_of_other_modules())
         return found
 
-    def _find_modules(self) -> dict[str, torch.nn.Module]:
-        plain_module = torch.nn.Module.get_extra_state
-        return {
-            f"{index}:{path}": module
-            for index, model in enumerate(self.models)
-            for path, module in model.named_modules()
-            if getattr(type(module), "get_extra_state", plain_module) is not plain_module
-        }
+    def _find_tensors_of_other_modules(self) -> dict[str, torch.Tensor]:
+        """Returns the parameters and buffers of the modules in ``others`` that are neither in a model nor trained."""
+        if not self.others:
+            return {}
+        known_ids: set[int] = set()
+        for model in self.models:
+            known_ids.update(map(id, (*model.parameters(), *model.buffers())))
+        known_ids.update(id(tensor) for name, tensor in self._tensors.learned.items() if name in self._tensors.outside)
+        found = {}
+        for module_name, module in self.others.items():
+            for name, tensor in (*module.named_parameters(), *module.named_buffers()):
+                if id(tensor) not in known_ids:
+                    found[f"{module_name}:{name}"] = tensor
+        return found
 
-    @staticmethod
-    def _look(tensor: torch.Tensor) -> tuple[int, torch.Tensor]:
-        """A write through ``data`` is not counted, and a sample can miss one."""
-        return 0 if tensor.is_inference() else tensor._version, sample([tensor]).view(torch.int32)
+    def _find_modules_with_extra_state(self) -> dict[str, torch.nn.Module]:
+        """Returns the submodules of the models that override ``get_extra_state``, by their saved keys."""
+        default_method = torch.nn.Module.get_extra_state
+        modules = {}
+        for index, model in enumerate(self.models):
+            for path, module in model.named_modules():
+                if getattr(type(module), "get_extra_state", default_method) is not default_method:
+                    modules[f"{index}:{path}"] = module
+        return modules
 
     def begin(self) -> None:
-        """The training has not changed anything yet. Only the first call counts."""
-        if self._first is None:
-            self._first = {name: self._look(tensor) for name, tensor in self._find_tensors().items()}
+        """Records the untrained tensors as unchanged, so that later changes are noticed. Only the first call counts."""
+        if self._initial_markers is None:
+            self._initial_markers = {name: _ChangeMarker.read(tensor) for name, tensor in self._find_tensors().items()}
 
     def read(self) -> dict[str, Any]:
+        """Returns the untrained state that a restarted script cannot make again. The tensors are not copied.
+
+        That is each tensor that the training has ever changed, the frozen parameters from rank 0, and the extra state
+        of modules.
+        """
         self.begin()
-        assert self._first is not None
+        assert self._initial_markers is not None
         tensors = self._find_tensors()
-        for name in tensors.keys() - self._changed:
-            first, now = self._first.get(name), self._look(tensors[name])
-            if not first or first[0] != now[0] or not torch.equal(first[1], now[1]):
-                self._changed.add(name)
-        entries = self._find_entries()
-        self._changed.update(
-            [
-                name
-                for name in entries.keys() - self._changed
-                if self._summarize(entries[name]) != self._entries.get(name)
-            ]
-        )
-        return {
-            **{name: tensor.detach() for name, tensor in {**tensors, **entries}.items() if name in self._changed},
-            **{f"given {name}": self._tensors.frozen[name].detach() for name in self._given},
-            **{name: plain({_EXTRA: module.get_extra_state()}) for name, module in self._find_modules().items()},
-        }
+        for name in tensors.keys() - self._changed_names:
+            initial_marker = self._initial_markers.get(name)
+            marker = _ChangeMarker.read(tensors[name])
+            if initial_marker is None or not initial_marker.matches(marker):
+                self._changed_names.add(name)
+        entries = self._find_extra_entries()
+        for name in entries.keys() - self._changed_names:
+            if self._summarize(entries[name]) != self._initial_summaries.get(name):
+                self._changed_names.add(name)
+
+        state: dict[str, Any] = {}
+        for name, tensor in {**tensors, **entries}.items():
+            if name in self._changed_names:
+                state[name] = tensor.detach()
+        for name in self._given_names:
+            state[f"given {name}"] = self._tensors.frozen[name].detach()
+        for name, module in self._find_modules_with_extra_state().items():
+            state[name] = plain({_EXTRA_KEY: module.get_extra_state()})
+        return state
 
     def write(self, saved: dict[str, Any]) -> None:
+        """Restores the untrained tensors and the extra state of the models from a result of :meth:`read`."""
         self.begin()
-        present = self._find_tensors(every_parameter=True)  # the script may freeze some later
+        present = self._find_tensors(every_parameter=True)  # The script may freeze some parameters later.
         for name, tensor in present.items():
             if isinstance(saved.get(name), torch.Tensor):
-                self._changed.add(name)
-                if tensor.shape != saved[name].shape:  # a cache has grown
+                self._changed_names.add(name)
+                if tensor.shape != saved[name].shape:  # For example, a cache has grown.
                     tensor.data = torch.empty_like(saved[name], device=tensor.device)
                 loading.copy(tensor, saved[name])
-        for name, module in self._find_modules().items():
-            if isinstance(saved.get(name), dict) and _EXTRA in saved[name]:
-                module.set_extra_state(complete(loading.load(saved[name][_EXTRA]), module.get_extra_state()))
-        self._write_entries(saved)
+        for name, module in self._find_modules_with_extra_state().items():
+            if isinstance(saved.get(name), dict) and _EXTRA_KEY in saved[name]:
+                module.set_extra_state(complete(loading.load(saved[name][_EXTRA_KEY]), module.get_extra_state()))
+        self._write_extra_entries(saved)
 
-    def list_thawed(self) -> list[str]:
+    def list_unfrozen(self) -> list[str]:
+        """Returns the names of the parameters that were frozen at the start, and require gradients now."""
         return [name for name, tensor in self._tensors.frozen.items() if tensor.requires_grad]
 
     def thaw(self, names: Sequence[str]) -> None:
-        """Takes a result of ``list_thawed``: a restarted script may not pass the line that has thawed them."""
+        """Unfreezes the parameters in a result of :meth:`list_unfrozen`.
+
+        A restarted script may not pass the line that has unfrozen them.
+        """
         for name in names:
             self._tensors.frozen[name].requires_grad_(True)
 
-    def name_parameters(self) -> dict[str, torch.Tensor]:
+    def collect_parameters(self) -> dict[str, torch.Tensor]:
+        """Returns the trained and the frozen parameters, by name."""
         return {**self._tensors.learned, **self._tensors.frozen}
