@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from dataclasses import dataclass, field, replace
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from nexus.elastic import Coordinator, Status
 from nexus.group import Group
@@ -14,29 +14,47 @@ from nexus.torch.core.rank import job_ends
 from nexus.torch.core.state import GroupCheckpoint, ModelIndex, Parts, Record, SavedTrainState, State
 from nexus.torch.elastic.late_parameters import LateParameters, SavedLots
 
-#: So many ranks write the final checkpoint, beside the leader: the script of any one may still test the model.
+#: So many ranks write the final checkpoint, beside the leader: the script of any single rank may still test the model.
 _FINAL_WRITERS = 3
-#: They wait for its copy at most so long. A minute after the end of rank 0, they are stopped.
-_FINAL_S = 30.0
+#: These ranks wait at most so long for the copy of the checkpoint. A minute after the end of rank 0, they are stopped.
+_FINAL_COPY_WAIT_S = 30.0
 
 
 @dataclass
 class ElasticCheckpoint(Record):
-    model: int = 0  # these two as in Timeline
-    shapes: int | None = None
-    position: bytes | None = None  # of the coordinator
+    """The content of a checkpoint of an elastic job.
+
+    Attributes:
+        model_hash: The hash of the model that the coordinator has got.
+        shapes_hash: The same hash without the values of the frozen parameters.
+        position: The coordinator's encoded position of the group.
+        base: The common values of the trained parameters, in one flat tensor.
+        buffers: The common values of the exchanged buffers, in one flat tensor.
+        late: The frozen parameters that are on the aggregators.
+        time: When the checkpoint was made, as a Unix time.
+        state: What the train state has beside the model.
+        local_buffers: The buffers that are not exchanged.
+        momentum: The momentum of the outer optimizer. It is saved only if the job ends.
+        is_changed: Whether the checkpoint has weights that the script has set, which the aggregators lack.
+    """
+
+    KEYS = {"model_hash": "model", "shapes_hash": "shapes", "local_buffers": "own"}
+
+    model_hash: int = 0
+    shapes_hash: int | None = None
+    position: bytes | None = None
     base: Any = None
     buffers: Any = None
     late: SavedLots = field(default_factory=SavedLots)
     time: float = 0.0
     state: SavedTrainState | None = None
-    own: ByName = field(default_factory=dict)  # buffers that are not exchanged
-    momentum: Any = None  # of the outer optimizer, if the job ends
-    is_changed: bool | None = None  # it has weights that the script has set, so the aggregators lack them
+    local_buffers: ByName = field(default_factory=dict)
+    momentum: Any = None
+    is_changed: bool | None = None
 
 
 class StateSource(Protocol):
-    """What only the learner knows."""
+    """The parts of a checkpoint that only the learner knows."""
 
     def read_joint_state(self) -> dict[str, Any]:
         """Returns what the checkpoints contain beside the model and the position."""
@@ -48,8 +66,28 @@ class StateSource(Protocol):
         """Whether the model differs from the base only by what the script has set."""
 
 
+class _ExchangeId(NamedTuple):
+    """The fields of the coordinator's status that tell one exchange from the next."""
+
+    timeline: int
+    cycle: int
+    merged: bool
+
+    @staticmethod
+    def from_status(status: Status) -> _ExchangeId:
+        return _ExchangeId(status.timeline, status.cycle, status.merged)
+
+
 class CheckpointWriter:
-    """model and shapes: as in Timeline. saved: the progress of the last checkpoint."""
+    """Decides when this rank writes a checkpoint of the group, and writes it.
+
+    Args:
+        model_hash: See :class:`ElasticCheckpoint`.
+        shapes_hash: See :class:`ElasticCheckpoint`.
+
+    Attributes:
+        saved_progress: The progress of the group at the last checkpoint.
+    """
 
     def __init__(
         self,
@@ -57,101 +95,150 @@ class CheckpointWriter:
         coordinator: Coordinator,
         fragments: Fragments,
         late: LateParameters,
-        model: int,
-        shapes: int,
+        model_hash: int,
+        shapes_hash: int,
         tensors: Tensors,
         source: StateSource,
     ):
-        self._group, self._coordinator, self._fragments, self._late = group, coordinator, fragments, late
-        self._model, self._shapes, self._tensors, self._source = model, shapes, tensors, source
-        self.saved = 0
-        self._noted: tuple[int, int, bool] | None = None  # timeline, cycle and ``merged`` at the last note
-        self.checkpoint = GroupCheckpoint(group, self._index)
+        self._group = group
+        self._coordinator = coordinator
+        self._fragments = fragments
+        self._late = late
+        self._model_hash = model_hash
+        self._shapes_hash = shapes_hash
+        self._tensors = tensors
+        self._source = source
+        self.saved_progress = 0
+        self._recorded_exchange: _ExchangeId | None = None  # the last exchange of which the worker was told
+        self.checkpoint = GroupCheckpoint(group, self._make_model_index)
 
-    def _is_unsaved(self, status: Status) -> bool:
-        """Returns whether this rank writes the checkpoints, and the group has trained since the last one."""
-        return status.is_leader and status.progress > self.saved
+    def _has_progress_to_save(self, status: Status) -> bool:
+        """Returns whether this rank writes the checkpoints, and the group has trained since the last checkpoint."""
+        return status.is_leader and status.progress > self.saved_progress
 
-    def _find_parts(self, timeline: int) -> Parts:
+    def _locate_on_aggregators(self, timeline: int) -> Parts:
+        """Returns, for each array of common values, the names and sizes of its fragments on the aggregators."""
         arrays = [(lot.base, lot.trained) for lot in (self._fragments, *self._late.thawed)]
         arrays.append((self._fragments.buffers.base, [self._fragments.buffers]))
-        counted = [(array, {one.name: len(one.base) for one in ones}) for array, ones in arrays if len(array)]
-        return Parts(counted, timeline)
+        located = []
+        for array, fragments in arrays:
+            if len(array):
+                sizes = {fragment.name: len(fragment.base) for fragment in fragments}
+                located.append((array, sizes))
+        return Parts(located, timeline)
 
-    def _note_exchange(self, status: Status) -> None:
-        self._noted = status.timeline, status.cycle, status.merged
-        self.checkpoint.note_exchange(self._find_parts(status.timeline), status.progress, self._source.read_loss())
+    def _record_exchange(self, status: Status) -> None:
+        """Tells the worker which model the aggregators have, so that it can save that model if this rank is killed."""
+        self._recorded_exchange = _ExchangeId.from_status(status)
+        parts = self._locate_on_aggregators(status.timeline)
+        self.checkpoint.note_exchange(parts, status.progress, self._source.read_loss())
 
-    def _follow(self, status: Status) -> None:
-        """The leader notes each cycle for its worker."""
-        if status.is_leader and self._noted != (status.timeline, status.cycle, status.merged):
-            self._note_exchange(status)
-        elif not status.is_leader and self._noted:
-            self._noted = None
+    def _update_recorded_exchange(self, status: Status) -> None:
+        """Records each new cycle for the worker while this rank leads the group, and withdraws the record after."""
+        if status.is_leader:
+            if self._recorded_exchange != (status.timeline, status.cycle, status.merged):
+                self._record_exchange(status)
+        elif self._recorded_exchange:
+            self._recorded_exchange = None
             self.checkpoint.forget_exchange()
 
     def is_due(self, status: Status, is_last: bool = False) -> bool:
-        """Call it after each batch and each closing cycle."""
-        self._follow(status)
-        return self._is_unsaved(status) and (self.checkpoint.is_due() or is_last) and bool(self._coordinator.state())
+        """Returns whether this rank must write a checkpoint now.
+
+        Call it after each batch and each closing cycle, because it also keeps the worker informed of the exchanges.
+
+        Args:
+            is_last: The rank is about to stop, so the interval between checkpoints does not matter.
+        """
+        self._update_recorded_exchange(status)
+        if not self._has_progress_to_save(status):
+            return False
+        return (self.checkpoint.is_due() or is_last) and bool(self._coordinator.state())
 
     def save(self, status: Status, waits: bool = False) -> None:
-        """Begins to write a checkpoint. No merge may be on its way, and later ones start when the base is copied. The
-        position is so old that the base has all its batches."""
-        if self._is_unsaved(status) and (position := self._coordinator.state()):
-            fragments, self.saved = self._fragments, status.progress
-            steady = [fragments.base, fragments.buffers.base, *(lot.base for lot in self._late.thawed)]
-            kept = momentum.read(self._group, fragments, lambda one: one.name, status.timeline) if job_ends() else None
+        """Begins to write a checkpoint, if this rank is the leader and has progress to save.
+
+        No merge may be in flight, and later merges start when the base is copied. The coordinator hands out a position
+        that is so old that the base has all its batches.
+
+        Args:
+            waits: Return only when the checkpoint is written. That is always so when the job ends.
+        """
+        if self._has_progress_to_save(status) and (position := self._coordinator.state()):
+            fragments = self._fragments
+            self.saved_progress = status.progress
+            # These tensors do not change until the background thread has copied them.
+            steady_tensors = [fragments.base, fragments.buffers.base, *(lot.base for lot in self._late.thawed)]
+            outer_momentum = None
+            if job_ends():
+                outer_momentum = momentum.read(self._group, fragments, lambda fragment: fragment.name, status.timeline)
+            if outer_momentum is not None:
+                steady_tensors.append(outer_momentum)
             self.checkpoint.start(
                 status.progress,
-                self._describe(position, kept).to_dict(),
-                steady if kept is None else [*steady, kept],
+                self._make_checkpoint(position, outer_momentum).to_dict(),
+                steady_tensors,
                 fragments.background,
             )
-            self._note_exchange(self._coordinator.status())
+            self._record_exchange(self._coordinator.status())
         if waits or job_ends():
             self.checkpoint.wait()
 
     def finish(self, status: Status) -> None:
-        """Leaves the rounds, and keeps the final model for the case that rank 0 and the aggregators are lost.
+        """Leaves the rounds, and saves the final model for the case that rank 0 and the aggregators are lost.
 
-        No merge may be on its way. Rank 0 does not wait for the copy. If rank 0 succeeds, no rank needs the copy.
+        No merge may be in flight. Rank 0 does not wait for the copy: if rank 0 succeeds, no rank needs the copy.
         """
         rank = self._group.rank
-        self._coordinator.train(False)
-        if (rank < _FINAL_WRITERS or status.is_leader) and status.progress and (position := self._coordinator.state()):
-            # A checkpoint from the last cycle has the same progress, but an older position.
-            final, progress = self._describe(position), status.progress + 1
-            if not rank and self._source.has_final_weights and self._take_changes(final):
-                progress += 1  # it counts before the files of other ranks
-            self.checkpoint.write_final(progress, final.to_dict(), _FINAL_S if rank else 0)
+        self._coordinator.train(on=False)
+        is_writer = rank < _FINAL_WRITERS or status.is_leader
+        if not is_writer or not status.progress:
+            return
+        position = self._coordinator.state()
+        if not position:
+            return
+        final = self._make_checkpoint(position)
+        # A checkpoint from the last cycle has the same progress, but an older position.
+        progress = status.progress + 1
+        if rank == 0 and self._source.has_final_weights and self._add_script_weights(final):
+            progress += 1  # so this file takes precedence over the files of other ranks
+        wait_seconds = 0 if rank == 0 else _FINAL_COPY_WAIT_S
+        self.checkpoint.write_final(progress, final.to_dict(), wait_seconds)
 
-    def _take_changes(self, final: ElasticCheckpoint) -> bool:
-        """Gives it the weights that the script has set. Returns whether there are any."""
+    def _add_script_weights(self, final: ElasticCheckpoint) -> bool:
+        """Puts the weights that the script has set into the final checkpoint. Returns whether there are any."""
         lots = self._late.lots
-        if changed := final_weights.read_changed([self._fragments, *lots.values()]):
-            final.base, final.buffers = changed[0]
-            final.late.lots = {number: weights.parameters for number, weights in zip(lots, changed[1:])}
-            final.is_changed = True
-        return bool(changed)
+        changed = final_weights.read_changed([self._fragments, *lots.values()])
+        if not changed:
+            return False
+        main_weights, *lot_weights = changed
+        final.base, final.buffers = main_weights
+        final.late.lots = {number: weights.parameters for number, weights in zip(lots, lot_weights)}
+        final.is_changed = True
+        return True
 
-    def _describe(self, position: bytes, kept: Any = None) -> ElasticCheckpoint:
+    def _make_checkpoint(self, position: bytes, outer_momentum: Any = None) -> ElasticCheckpoint:
+        """Collects the content of a checkpoint. The tensors of the base are not copied."""
         return ElasticCheckpoint(
-            self._model,
-            self._shapes,
-            position,
-            self._fragments.base,
-            self._fragments.buffers.base,
-            self._late.describe(),
-            time.time(),
-            SavedTrainState.from_dict(self._source.read_joint_state()),
-            dict(self._tensors.own),
-            kept,
+            model_hash=self._model_hash,
+            shapes_hash=self._shapes_hash,
+            position=position,
+            base=self._fragments.base,
+            buffers=self._fragments.buffers.base,
+            late=self._late.to_saved(),
+            time=time.time(),
+            state=SavedTrainState.from_dict(self._source.read_joint_state()),
+            local_buffers=dict(self._tensors.own),
+            momentum=outer_momentum,
         )
 
-    def _index(self, stored: State) -> ModelIndex:
-        found, status = ElasticCheckpoint.from_dict(stored), self._coordinator.status()
-        lean = replace(found, momentum=None, state=found.state and replace(found.state, optimizers=None))
+    def _make_model_index(self, stored: State) -> ModelIndex:
+        """Returns the index of the model's tensors in a checkpoint, from which the masters serve the model."""
+        saved = ElasticCheckpoint.from_dict(stored)
+        status = self._coordinator.status()
+        # A lean copy of the checkpoint leaves out the states of the inner and the outer optimizers.
+        lean_state = replace(saved.state, optimizers=None) if saved.state else None
+        lean = replace(saved, momentum=None, state=lean_state)
         index = ModelIndex(
             self._tensors,
             "elastic",
@@ -159,13 +246,12 @@ class CheckpointWriter:
             status.progress,
             self._source.read_loss(),
             lean.to_dict(),
-            Parts() if found.is_changed else self._find_parts(status.timeline),
+            Parts() if saved.is_changed else self._locate_on_aggregators(status.timeline),
         )
-        for tensors, base in (
-            (self._tensors.trained, found.base),
-            (self._tensors.averaged, found.buffers),
-            *((lot.trained[0].tensors, found.late.lots[number]) for number, lot in self._late.lots.items()),
-        ):
+        bases = [(self._tensors.trained, saved.base), (self._tensors.averaged, saved.buffers)]
+        for number, lot in self._late.lots.items():
+            bases.append((lot.trained[0].tensors, saved.late.lots[number]))
+        for tensors, base in bases:
             index.add_base(tensors, base)
-        index.add(found.own, found.state.untrained if found.state else {})
+        index.add(saved.local_buffers, saved.state.untrained if saved.state else {})
         return index

@@ -1,7 +1,9 @@
-"""Deals out a stream that is equal on the ranks of an elastic job. It may have no known end, so the coordinator has no leases.
+"""Divides a stream that is equal on all ranks of an elastic job.
 
-Each rank reads all of it, and *claims* its next batches with a note. Of the notes with one number the coordinator keeps the first.
-A note says how far the stream is taken, and repeats the open claims, because a later one may replace it before all have seen it.
+The stream may have no known end, so the coordinator gives no leases. Each rank reads the whole stream, and *claims* its
+next batches in an epoch record. If several ranks offer the next record, the coordinator keeps the first offer. A record
+says how far the stream is taken. It also repeats the open claims of other ranks, because a later record may replace a
+record before all ranks have seen it.
 """
 
 from __future__ import annotations
@@ -10,69 +12,103 @@ import statistics
 import time
 from collections.abc import Callable
 
+from nexus.elastic import Status
 from nexus.torch.core.rank import replica
 from nexus.torch.elastic.epoch_record import EpochRecord
-from nexus.torch.elastic.member import Member
+from nexus.torch.elastic.member import GroupMember
 
-#: A claim has the batches of so many seconds, and at most so many.
-_SECONDS, _BATCHES_MAX = 1.0, 32
+#: A claim has the batches that a rank trains in this time, but at most ``_CLAIM_BATCHES_MAX``.
+_CLAIM_S = 1.0
+_CLAIM_BATCHES_MAX = 32
+#: At the end of the stream, a rank waits for the other ranks as long as so many claims take.
+_END_WAIT_CLAIMS = 5
 
 
 class StreamClaims:
-    """Those of one pass. write: offers a note with these batches and claims, and waits for the next note."""
+    """The claims by which this rank reserves batches of a shared stream during one epoch.
 
-    def __init__(self, member: Member, number: int, write: Callable[[int, dict[int, int]], None]):
-        self._learner, self._tally, self._rank, self._number, self._write = (
-            member.learner,
-            member.tally,
-            member.rank,
-            number,
-            write,
-        )
-        self._until = 0  # the end of this rank's claim
+    Args:
+        write_record: Offers an epoch record, and waits for the next record, which may be that of another rank. Its
+            arguments are the number of batches that are taken, and the first batch of each rank's open claim.
+    """
 
-    @property
-    def _note(self) -> EpochRecord:
-        note = self._learner.note or EpochRecord()
-        return note if note.number >= self._number else EpochRecord(self._number, claims={})
+    def __init__(self, member: GroupMember, epoch: int, write_record: Callable[[int, dict[int, int]], None]):
+        self._learner = member.learner
+        self._counter = member.counter
+        self._rank = member.rank
+        self._epoch = epoch
+        self._write_record = write_record
+        self._claim_end = 0  # the first batch after this rank's claim
 
     @property
-    def _is_over(self) -> bool:
-        return self._note.number + self._note.ended > self._number
+    def _record(self) -> EpochRecord:
+        """The newest epoch record, or a record without any claim if the newest record is of an earlier epoch."""
+        record = self._learner.record or EpochRecord()
+        return record if record.number >= self._epoch else EpochRecord(self._epoch, claims={})
 
-    def _find_free(self, own: int) -> int:
-        """Returns the first batch that no rank has taken. The writer of a note without claims trains on until it sees one."""
-        note = self._note
-        return note.given + (
-            max((self._learner.status.progress - note.progress) // replica.size - own, 0) if note.claims is None else 0
-        )
+    @property
+    def _is_epoch_over(self) -> bool:
+        return self._record.is_past(self._epoch)
 
-    def _list_others(self) -> dict[int, int]:
-        return {rank: first for rank, first in (self._note.claims or {}).items() if rank != self._rank}
+    def _find_first_free_batch(self, trained_unclaimed: int) -> int:
+        """Returns the index of the first batch of the stream that no rank has taken.
 
-    def _measure(self) -> float:
-        return replica.lead("a step", lambda: statistics.median(self._tally.seconds or [_SECONDS]))
+        Args:
+            trained_unclaimed: The batches that this rank has trained without a claim.
+        """
+        record = self._record
+        if record.claims is not None:
+            return record.batches_given
+        # The writer of a record without claims trains on until it sees a claim. The group's progress shows how far.
+        trained_since = (self._learner.status.progress - record.progress) // replica.size
+        return record.batches_given + max(trained_since - trained_unclaimed, 0)
 
-    def take(self, place: int, count: int = 1, own: int = 0) -> bool:
-        """Returns whether this rank has so many batches from a place on. own: those that it has trained without a claim."""
-        while place >= self._until and not self._is_over and self._find_free(own) <= place:
-            period = self._tally.period
-            size = max(min(int(_SECONDS / self._measure()), _BATCHES_MAX) // period * period, period, count)
-            self._write(place + size, {**self._list_others(), self._rank: place})
-            if (self._note.claims or {}).get(self._rank) == place and self._note.number == self._number:
-                self._until = place + size
-        return place < self._until
+    def _claims_of_other_ranks(self) -> dict[int, int]:
+        """Returns the first batch of each other rank's open claim, by rank."""
+        claims = self._record.claims or {}
+        return {rank: first_batch for rank, first_batch in claims.items() if rank != self._rank}
+
+    def _median_batch_seconds(self) -> float:
+        """Returns the usual time of a batch. All processes of the rank get the value of process 0."""
+        return replica.lead("a step", lambda: statistics.median(self._counter.batch_seconds or [_CLAIM_S]))
+
+    def _choose_claim_size(self, min_batches: int) -> int:
+        """Returns the batches for the next claim: about a second of work, rounded down to whole optimizer steps."""
+        batches_per_update = self._counter.period
+        size = min(int(_CLAIM_S / self._median_batch_seconds()), _CLAIM_BATCHES_MAX)
+        rounded_size = size // batches_per_update * batches_per_update
+        return max(rounded_size, batches_per_update, min_batches)
+
+    def claim(self, batch_index: int, min_batches: int = 1, trained_unclaimed: int = 0) -> bool:
+        """Returns whether a batch of the stream belongs to this rank. If the batch is free, tries to claim it first.
+
+        Args:
+            batch_index: The index of the batch in the stream.
+            min_batches: A new claim has at least so many batches.
+            trained_unclaimed: The batches that this rank has trained without a claim.
+        """
+        while batch_index >= self._claim_end:
+            if self._is_epoch_over or self._find_first_free_batch(trained_unclaimed) > batch_index:
+                return False
+            claim_end = batch_index + self._choose_claim_size(min_batches)
+            self._write_record(claim_end, {**self._claims_of_other_ranks(), self._rank: batch_index})
+            record = self._record
+            is_granted = (record.claims or {}).get(self._rank) == batch_index and record.number == self._epoch
+            if is_granted:
+                self._claim_end = claim_end
+        return True
 
     def finish(self) -> None:
-        """The stream has ended. Waits until the other ranks have trained their claims, or have not for long."""
-        while self._rank in (self._note.claims or {}) and not self._is_over:
-            self._write(self._note.given, self._list_others())
-        deadline = time.monotonic() + 5 * max(_SECONDS, self._measure() * self._tally.period)
-        self._learner.wait_until(
-            lambda _: (
-                self._is_over
-                or not self._list_others()
-                or replica.lead("the claims", lambda: time.monotonic() > deadline)
-            ),
-            "other ranks have the last batches of the stream",
-        )
+        """Withdraws this rank's claim at the end of the stream, and waits a while for the other ranks' claims."""
+        while self._rank in (self._record.claims or {}) and not self._is_epoch_over:
+            self._write_record(self._record.batches_given, self._claims_of_other_ranks())
+        began = time.monotonic()
+        claim_seconds = max(_CLAIM_S, self._median_batch_seconds() * self._counter.period)
+        deadline = began + _END_WAIT_CLAIMS * claim_seconds
+
+        def may_stop_waiting(_: Status) -> bool:
+            if self._is_epoch_over or not self._claims_of_other_ranks():
+                return True
+            return replica.lead("the claims", lambda: time.monotonic() > deadline)
+
+        self._learner.wait_until(may_stop_waiting, "other ranks have the last batches of the stream")

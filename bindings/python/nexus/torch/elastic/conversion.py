@@ -1,101 +1,164 @@
-"""Lets an elastic job continue a fixed one. Its founder turns the snapshot into the note that such a job would have had."""
+"""Lets an elastic job continue a fixed job.
+
+The creator of the timeline turns the fixed job's snapshot into the epoch record that an elastic job would have had.
+"""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from nexus.torch.core.data import Position
 from nexus.torch.core.state import Record, SavedVariables, Snapshot, TrainState
 from nexus.torch.core.state.revision import Revision
 from nexus.torch.core.state.schedules import Resizing
-from nexus.torch.elastic.batches import NO_ORDER, LeasedBatches, StreamBatches
-from nexus.torch.elastic.epoch_record import EpochRecord
+from nexus.torch.elastic.batches import UNKNOWN_ORDER, LeasedBatches, StreamBatches
+from nexus.torch.elastic.epoch_record import NO_RANK, EpochRecord
 
 
 @dataclass
 class CheckpointToConvert(Record):
+    """The parts of a fixed job's checkpoint that an elastic job reads."""
+
     state: Snapshot
-    result: object = None  # only such a one has it
-    momentum: object = None
+    result: object = None  # only the checkpoint of a fixed job has this key
+    momentum: object = None  # of the outer optimizer
 
 
 @dataclass
-class _Framework(Record):
+class _SavedTrainerPosition(Record):
+    """The part of a trainer's saved position that an elastic job reads."""
+
     epoch: int = 0
 
 
+class Conversion(NamedTuple):
+    """The point at which an elastic job continues a fixed job.
+
+    Attributes:
+        record: The record of the open epoch.
+        units: The units of that epoch, or 0 if the loop has no leases.
+        done_units: How many of these units the fixed job has trained.
+    """
+
+    record: EpochRecord
+    units: int
+    done_units: int
+
+
 def _find_position(saved: Snapshot) -> Position:
-    """The two lines save at the end of a pass before the script's code for that, and the class after it."""
+    """Returns the position in the data at which the training continues. Epochs that did not train are not counted.
+
+    A script with ``nexus.torch.diloco()`` saves before its own code for the end of an epoch, so it continues in that
+    epoch. A script with the ``DiLoCo`` class saves after that code, so it continues with the next epoch.
+    """
     position = Position(*saved.position)
     position = replace(position, number=position.number - position.unused)
-    return Position(position.number + 1) if position.ended and not saved.script or position.number < 0 else position
+    has_left_epoch = position.ended and not saved.script
+    is_before_first_epoch = position.number < 0
+    if has_left_epoch or is_before_first_epoch:
+        return Position(position.number + 1)
+    return position
 
 
-def find_first_pass(saved: Snapshot, total: float) -> int:
-    """Returns one with which the loop may begin."""
+def find_first_epoch(saved: Snapshot, total_steps: float) -> int:
+    """Returns an epoch with which the loop may begin when it continues the snapshot of a fixed job.
+
+    Args:
+        total_steps: The steps of the whole training, if a trainer tells them.
+    """
     if saved.position:
         return _find_position(saved).number
-    return _Framework.from_dict(saved.framework or {}).epoch if saved.schedule and saved.schedule.total != total else 0
+    if saved.schedule and saved.schedule.total != total_steps:
+        return _SavedTrainerPosition.from_dict(saved.framework or {}).epoch
+    return 0
+
+
+def _convert_variables(saved: Snapshot) -> SavedVariables:
+    """Returns the script's variables in the small form of an epoch record.
+
+    That form has only the numbers that the training has changed, and only the names of copies of the model.
+    """
+    if saved.script:
+        variables = saved.script.variables
+    elif saved.at_step:
+        variables = saved.at_step.variables
+    else:
+        variables = SavedVariables()
+    changed_numbers = {name: variables.numbers[name] for name in variables.changed}
+    return replace(variables, numbers=changed_numbers, modules={}, copies=list(variables.modules))
 
 
 def convert(
     saved: Snapshot,
-    holders: TrainState,
+    train_state: TrainState,
     batches: LeasedBatches | StreamBatches | None,
-    total: float,
+    total_steps: float,
     revision: Revision,
-) -> tuple[EpochRecord, int]:
-    """Returns the note of the open pass, and how many of its units are done. batches: None if the loop has no leases."""
+) -> Conversion:
+    """Turns the snapshot of a fixed job into the position, learning rates and variables of an elastic job.
+
+    A fixed job counts the batches of one process, and an elastic job counts those of all processes together.
+
+    Args:
+        batches: The data of the epoch, or None if the loop has no leases.
+        total_steps: The steps of the whole training, if a trainer tells them.
+    """
     assert saved.schedule
-    width, count = saved.schedule.width, (saved.batches or 0) + saved.since
+    former_processes = saved.schedule.width
+    batches_per_process = (saved.batches or 0) + saved.since
     position = _find_position(saved) if saved.position else Position(0)
-    is_shared = batches is not None or bool(saved.deals)
+    is_data_shared = batches is not None or bool(saved.deals)
+    data_scale = former_processes if is_data_shared else 1
     resizing = Resizing(
-        holders,
+        train_state,
         saved.schedule,
         position.number,
-        width if is_shared else 1,
-        total,
-        width,
+        data_scale,
+        total_steps,
+        former_processes,
         revision.find_stretch(saved.settings),
     )
-    number, progress, given = (
-        position.number,
-        count * width,
-        (position.given - position.pending) * (width if is_shared else 1),
-    )
-    if saved.framework is not None and batches:
-        progress = round(count * resizing.scale)
-        number, given = divmod(progress, len(batches))
-    done = min(len(batches) if position.ended else given, len(batches), progress) if batches else 0
-    variables = next((one.variables for one in (saved.script, saved.at_step) if one), SavedVariables())
-    variables = replace(
-        variables,
-        numbers={name: variables.numbers[name] for name in variables.changed},
-        modules={},
-        copies=list(variables.modules),
-    )
-    rates, settings = saved.schedule.rates, saved.settings
-    counts = resizing.move_counts(done / max(count, 1))
-    if counts and holders.schedulers:  # otherwise each rank revises the rates when it takes them
-        rates, settings = revision.revise(settings, rates, counts), holders.settings
-    note = EpochRecord(
-        number,
-        progress - done,
-        saved.steps,
-        rates,
-        variables,
-        order=NO_ORDER,
-        given=given,
-        ended=position.ended,
-        rank=-1,
-        has_more=True,
-        thawed=saved.thawed,
+
+    if saved.framework is not None and batches:  # a trainer's position follows from its step
+        progress = round(batches_per_process * resizing.scale)
+        epoch, batches_given = divmod(progress, len(batches))
+    else:
+        progress = batches_per_process * former_processes
+        epoch = position.number
+        batches_given = (position.given - position.pending) * data_scale
+    units = len(batches) if batches else 0
+    done_units = 0
+    if units:
+        reached_units = units if position.ended else batches_given
+        done_units = min(reached_units, units, progress)
+
+    variables = _convert_variables(saved)
+    rates = saved.schedule.rates
+    settings = saved.settings
+    scheduler_steps = resizing.move_counts(done_units / max(batches_per_process, 1))
+    if scheduler_steps and train_state.schedulers:  # otherwise each rank revises the rates when it takes them
+        rates = revision.revise(settings, rates, scheduler_steps)
+        settings = train_state.settings
+
+    record = EpochRecord(
+        number=epoch,
+        progress=progress - done_units,
+        steps=saved.steps,
+        rates=rates,
+        variables=variables,
+        order_checksum=UNKNOWN_ORDER,
+        batches_given=batches_given,
+        has_ended=position.ended,
+        rank=NO_RANK,
+        has_large_state=True,
+        unfrozen=saved.thawed,
         claims={} if saved.deals else None,
         settings=settings,
     )
     if batches:
-        note.data, note.fingerprint = batches.identity, batches.fingerprint
-        if batches.fingerprint and saved.fingerprints:
-            note.fingerprint = [len(batches), *saved.fingerprints[0]]
-    return note, done
+        record.data_checksum = batches.identity
+        record.fingerprint = batches.fingerprint
+        if batches.fingerprint and saved.fingerprints:  # the ranks compare their data with that of the fixed job
+            record.fingerprint = [units, *saved.fingerprints[0]]
+    return Conversion(record, units, done_units)

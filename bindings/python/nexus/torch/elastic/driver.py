@@ -1,11 +1,11 @@
-"""The driver of an elastic job. It opens the passes of a rank, and lets its schedulers follow the group."""
+"""The driver of an elastic job. It opens the epochs of a rank, and lets the rank's schedulers follow the group."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
 from contextlib import ExitStack
 from itertools import repeat
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
@@ -18,11 +18,11 @@ from nexus.torch.core.state import SavedVariables, Snapshot, TrainState
 from nexus.torch.core.state.revision import tell_of_early_end
 from nexus.torch.elastic import conversion
 from nexus.torch.elastic.batches import LeasedBatches, StreamBatches, Unit, divide_units
-from nexus.torch.elastic.epoch_record import EpochRecord
+from nexus.torch.elastic.epoch_record import NO_RANK, EpochRecord
 from nexus.torch.elastic.epochs import Epoch, GroupEpoch
 from nexus.torch.elastic.first_step import FirstStep
 from nexus.torch.elastic.learner import ElasticLearner
-from nexus.torch.elastic.member import Member
+from nexus.torch.elastic.member import GroupMember
 from nexus.torch.elastic.rates import Rates
 from nexus.torch.elastic.step_counter import StepCounter
 from nexus.torch.elastic.stop import StopSignal
@@ -35,44 +35,71 @@ _UNSEEN_STEPS = (
 )
 
 
+class GroupEntry(NamedTuple):
+    """What a rank finds when it takes the parameters of the group."""
+
+    has_model_changed: bool
+    newest_record: EpochRecord | None
+    newest_epoch: int
+
+
+class _PreparedLoader(NamedTuple):
+    """The data that ``ElasticDriver.lease`` has prepared, and the arguments for which it can be used again."""
+
+    arguments: tuple[Any, ...]
+    batches: LeasedBatches | StreamBatches
+
+
 class ElasticLoop(driver.Loop):
-    """The loop of a framework. A rank that comes late begins in the newest pass."""
+    """The hooks that an elastic driver calls in the training loop above it.
+
+    This base class serves a framework, which can begin anywhere: a rank that comes late begins in the newest epoch.
+    """
 
     _driver: ElasticDriver
 
     def start(self) -> None:
-        """A handler of SIGTERM that the framework has set since calls that of the driver, and must not delay it."""
+        """Moves this rank to the newest epoch of the group.
+
+        The driver's handler of SIGTERM is not installed again. A handler that the framework has set meanwhile calls
+        the driver's handler, and must not delay the signal.
+        """
         self._driver.skip_to_newest()
 
     def finish(self) -> None:
         self._driver.skip_to_end()
 
     def note_scheduler(self, scheduler: Any) -> None:
-        """The rates follow this one from now on."""
+        """Is called for each scheduler that follows the progress of the group from now on."""
 
     def note_step(self) -> None:
-        """An optimizer has made a step."""
+        """Is called after an optimizer has made a step."""
 
     def note_merge(self) -> None:
-        """The script wants the common model, and may not train on."""
+        """Is called when the script asks for the common model, after which it may not train on."""
 
-    def arrive(self, note: EpochRecord | None) -> None:
-        """The script is where the group is. note: whose state it gets."""
+    def arrive(self, record: EpochRecord | None) -> None:
+        """Is called when the script has caught up with the group, with the record whose state the script gets."""
 
 
 class ElasticDriver(driver.JobDriver):
-    """seed: of the order of the data, if this rank founds the timeline."""
+    """Turns the calls of ``DiLoCo`` into the epochs, steps and merges of a rank in an elastic job.
+
+    Attributes:
+        seed: The seed of the order of the data. It counts only if this rank creates the timeline.
+    """
 
     is_elastic = True
     loop: ElasticLoop
-    _learner: ElasticLearner  # these two from ``attach`` on
-    _member: Member
+    # These two exist from ``attach`` on.
+    _learner: ElasticLearner
+    _member: GroupMember
 
     def __init__(
         self,
         group: Group,
         options: start.Options,
-        holders: TrainState,
+        train_state: TrainState,
         make_loop: Callable[[ElasticDriver], ElasticLoop],
     ):
         if options.buffers != "mean":
@@ -80,75 +107,80 @@ class ElasticDriver(driver.JobDriver):
                 'with gang.elastic a rank can be replaced at any time, so it cannot keep buffers="local": '
                 "remove one of the two"
             )
-        self._script_seed, self.seed = torch.initial_seed(), replica.lead("the seed", start.draw_order_seed)
+        self._script_seed = torch.initial_seed()
+        self.seed = replica.lead("the seed", start.draw_order_seed)
         self.tally = StepCounter()
-        self._leased: tuple[Any, LeasedBatches | StreamBatches] | None = (
-            None  # the arguments of the last ``lease``, and their data
-        )
-        self._batches_of_pass: LeasedBatches | StreamBatches | None = None  # the last result of ``prepare``
-        self._epoch: Epoch | None = None  # its result
-        self._step = ExitStack()  # ends the present step of a framework
-        super().__init__(group, options, holders, make_loop)
-        self.rates = Rates(holders, self.tally, lambda: self._learner.status.progress, self.loop.note_scheduler)
+        self._prepared_loader: _PreparedLoader | None = None  # of the last call of ``lease``
+        self._leased_epoch: Epoch | None = None  # the last result of ``lease``
+        self._epoch_batches: LeasedBatches | StreamBatches | None = None  # the last result of ``prepare``
+        self._step_context = ExitStack()  # closing it ends the current step of a framework
+        super().__init__(group, options, train_state, make_loop)
+        self.rates = Rates(train_state, self.tally, lambda: self._learner.status.progress, self.loop.note_scheduler)
         self.stop_signal = StopSignal(self._prepare_stop)
-        replica.is_stopping = lambda: self.stop_signal.has_come or group.stopping
+        replica.is_stopping = lambda: self.stop_signal.has_arrived or group.stopping
 
     def _join(self) -> None:
+        """Connects this rank to the coordinator, and registers what must run when the script exits."""
         self._learner = ElasticLearner(self.group, self._options, self.holders, self)
-        self._member = Member(
+        self._member = GroupMember(
             self._learner,
             self.tally,
             self.rates,
             self.holders,
             self.rank,
-            self.attempt > 0,
-            self._arrive,
-            self.revision,
+            is_restarted=self.attempt > 0,
+            on_caught_up=self._on_caught_up,
+            revision=self.revision,
         )
         if RESUMED:
-            self._learner.show_checkpoint()
+            self._learner.load_checkpoint_weights()
         start.seed_attempt(self._script_seed, self.rank, self.attempt)
         ending.call_at_exit(
             self.group,
             lambda: self._end_script(self._finish_at_exit),
-            lambda: self._learner.is_unmerged or self.tally.has_batch,
+            lambda: self._learner.has_unmerged_batches or self.tally.has_batch,
         )
         if replica.size == 1:
             ending.call_at_any_exit(self._learner.drain_after_error)
 
     def _prepare_stop(self) -> bool:
-        """The stop signal has come. Returns whether the rank may end at once, or has work for its next step."""
+        """Returns whether the rank may end at once after the stop signal. False: its next step has work to do first.
+
+        The leader of the group saves a last checkpoint here, if that is safe inside a signal handler.
+        """
         if not self.is_attached:
             return True
-        if self._learner.is_unmerged:
+        if self._learner.has_unmerged_batches:
             return False
         if not self._learner.status.is_leader or self.is_finished:
             return True
         if activity.is_exchanging or replica.size > 1:
+            # Saving is not possible here. If the whole job ends, the checkpoint is worth waiting for the next step.
             return not job_ends()
-        self._learner.save_last()
+        self._learner.save_last_checkpoint()
         return True
 
-    def note_entry(self) -> None:
+    def on_timeline_entered(self) -> None:
+        """Prepares the training after the model has got the group's parameters. A late rank warms up its optimizer."""
         if torch.initial_seed() == self._script_seed:  # the script has seeded the generators again
             start.seed_attempt(self._script_seed, self.rank, self.attempt)
-        if progress := self._learner.status.progress:
-            self.rates.warm_up(int(self._total))
-            log.info(
-                "rank %d joins after %d batches of the group%s",
-                self.rank,
-                progress,
-                ", with a new optimizer that warms up" * (not RESUMED or self.group.attempt > 0),
-            )
+        progress = self._learner.status.progress
+        if not progress:
+            return
+        self.rates.warm_up(int(self._total))
+        has_new_optimizer = not RESUMED or self.group.attempt > 0
+        remark = ", with a new optimizer that warms up" if has_new_optimizer else ""
+        log.info("rank %d joins after %d batches of the group%s", self.rank, progress, remark)
 
-    def _arrive(self, note: EpochRecord | None) -> None:
-        self.loop.arrive(note)
-        if self.returning:
+    def _on_caught_up(self, record: EpochRecord | None) -> None:
+        """Tells the loop that the script is where the group is."""
+        self.loop.arrive(record)
+        if self.returning:  # a file that the script has saved on its way does not have the current model
             self._saved_model.note_change()
 
     @property
     def has_entered(self) -> bool:
-        """Whether the model is that of the group."""
+        """Whether the model has got the parameters of the group."""
         return self.is_attached and self._learner.timeline > 0
 
     @property
@@ -164,193 +196,255 @@ class ElasticDriver(driver.JobDriver):
 
     @property
     def progress(self) -> int:
+        """The batches that all ranks together have trained."""
         return self._learner.status.progress if self.has_entered else 0
 
     @property
     def script_progress(self) -> int:
-        """The same for a script that repeats the finished epochs."""
-        return self._member.replayed if self.returning else self.progress
+        """The group's progress; but while the script replays finished epochs, the progress at the replayed epoch."""
+        return self._member.replayed_progress if self.returning else self.progress
 
     @property
     def version(self) -> int:
+        """The version of the common model: the number of cycles that the group has opened."""
         return self._learner.status.cycle if self.has_entered else 0
 
     @property
     def returning(self) -> bool:
-        return self.is_attached and self._member.returning
+        """Whether the script of a new or restarted rank is still on its way to where the group is."""
+        return self.is_attached and self._member.is_catching_up
 
     @property
     def is_void(self) -> bool:
-        return self.returning or self.tally.has_batch and self.tally.is_void
+        """Whether the current batch does not count, so that the model will not keep its step."""
+        return self.returning or (self.tally.has_batch and self.tally.is_void)
 
     @property
     def total(self) -> int | None:
+        """The batches of the whole training, if a framework or a scheduler tells them."""
         return int(self._total) or self.rates.total
 
     def report(self, values: dict[str, float]) -> None:
-        if not (self.returning if self.loop.is_framework else self.is_void):  # a framework also tests in a void batch
+        """Sends metrics to the job, unless they come from a replayed or void batch."""
+        # A framework also tests the model in a void batch, and these results count.
+        is_ignored = self.returning if self.loop.is_framework else self.is_void
+        if not is_ignored:
             self.group.report(self.progress, **values)
 
     def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
         return self._learner.find_common(tensor)
 
     def _outlive_signal(self) -> None:
+        """Keeps SIGTERM from ending the process, because the script watches ``run.stopping`` and ends by itself."""
         self.stop_signal.leave_to_script()
 
-    # ---- passes ----
+    # ---- epochs ----
 
     def divide(self, loader: Any, is_first: bool, together: int) -> None:
+        """Lets the loader give all the data. An elastic job divides the data by leases, not into fixed shares."""
         self.revision.note_loader(loader)
         make_whole(loader)
 
     def prepare(self, loader: Any, size: int = 1, limit: int | None = None) -> LeasedBatches | StreamBatches | None:
-        """Returns the data of a loader, or of a number of batches, in units of a size. None: a stream has no known end."""
+        """Wraps a loader so that its batches can be leased. Returns None for a stream without a known end.
+
+        Args:
+            loader: A loader, or the number of batches of a loop that draws its batches itself.
+            size: The batches in a unit of a lease.
+            limit: The most batches that an epoch may have.
+        """
         if isinstance(loader, int):
-            self._batches_of_pass = StreamBatches(repeat(None), size, loader)
-            return self._batches_of_pass
+            self._epoch_batches = StreamBatches(repeat(None), size, loader)
+            return self._epoch_batches
         self.revision.note_loader(loader)
         division.require_whole(loader, self.rank, self.world)
         length = limit or loaders.find_length(loader)
-        self._batches_of_pass = (
-            LeasedBatches(loader, self.world, size, length)
-            if loaders.can_divide(loader)
-            else StreamBatches(loader, size, length)
-            if length
-            else None
-        )
-        return self._batches_of_pass
+        if loaders.can_divide(loader):
+            self._epoch_batches = LeasedBatches(loader, self.world, size, length)
+        elif length:
+            self._epoch_batches = StreamBatches(loader, size, length)
+        else:
+            self._epoch_batches = None
+        return self._epoch_batches
 
-    def convert(self, saved: Snapshot) -> tuple[EpochRecord, int, int]:
-        note, done = conversion.convert(saved, self.holders, self._batches_of_pass, self._total, self.revision)
-        return note, len(self._batches_of_pass or ()), done
+    def convert_snapshot(self, saved: Snapshot) -> conversion.Conversion:
+        """Returns the point at which this job continues the snapshot of a fixed job."""
+        return conversion.convert(saved, self.holders, self._epoch_batches, self._total, self.revision)
 
     @activity.exchanging
-    def lease(self, loader: Any, number: int, size: int, limit: int | None) -> Epoch:
-        if not self._leased or self._leased[0] != (loader, size, limit, loaders.find_length(loader)):
-            if (batches := self.prepare(loader, size, limit)) is None:
-                raise Refusal(
-                    "with gang.elastic the ranks must know where a stream ends: give its dataset a length, or set a limit"
-                )
-            self._leased = (loader, size, limit, loaders.find_length(loader)), batches
-        if self._epoch is not None:
-            self._epoch.close()
-        self.rates.search()
-        self.epoch, self._epoch = number, Epoch(self._member, self._leased[1], number, size, self._step)
-        return self._epoch
+    def lease(self, loader: Any, epoch: int, size: int, limit: int | None) -> Epoch:
+        """Closes the former epoch of a framework, and opens an epoch whose batches the coordinator leases.
 
-    def make_pass(self, batches: LeasedBatches | StreamBatches, number: int, *for_replay: Any) -> GroupEpoch:
-        return GroupEpoch(self._member, batches, number, *for_replay)
+        ``size`` and ``limit`` are as for :meth:`prepare`, which runs again only if the loader or they have changed.
+        """
+
+        def describe_arguments() -> tuple[Any, ...]:
+            return loader, size, limit, loaders.find_length(loader)
+
+        if not self._prepared_loader or self._prepared_loader.arguments != describe_arguments():
+            batches = self.prepare(loader, size, limit)
+            if batches is None:
+                raise Refusal(
+                    "with gang.elastic the ranks must know where a stream ends: give its dataset a length, "
+                    "or set a limit"
+                )
+            self._prepared_loader = _PreparedLoader(describe_arguments(), batches)
+        if self._leased_epoch is not None:
+            self._leased_epoch.close()
+        self.rates.search()
+        self._leased_epoch = Epoch(self._member, self._prepared_loader.batches, epoch, size, self._step_context)
+        self.epoch = epoch
+        return self._leased_epoch
+
+    def make_pass(
+        self,
+        batches: LeasedBatches | StreamBatches,
+        epoch: int,
+        variables: SavedVariables | None = None,
+        on_replayed: Callable[[EpochRecord], None] = lambda _: None,
+    ) -> GroupEpoch:
+        """Returns an epoch with leases that is not open yet. :class:`GroupEpoch` describes the arguments."""
+        return GroupEpoch(self._member, batches, epoch, variables, on_replayed)
 
     def make_first_step(self) -> FirstStep:
+        """Returns a check that warns if two ranks draw the same batches."""
         return FirstStep(self.group, self.holders, lambda: self._learner.timeline)
 
     def make_free_passes(
-        self, read_variables: Callable[[], SavedVariables], on_repeated: Callable[[EpochRecord], None]
+        self, read_variables: Callable[[], SavedVariables], on_replayed: Callable[[EpochRecord], None]
     ) -> UnleasedEpochs:
-        return UnleasedEpochs(self._member, self.make_first_step(), read_variables, on_repeated)
+        """Returns the epochs of a loop without leases. :class:`UnleasedEpochs` describes the arguments."""
+        return UnleasedEpochs(self._member, self.make_first_step(), read_variables, on_replayed)
 
     def preview(
-        self, batches: LeasedBatches | StreamBatches, number: int
+        self, batches: LeasedBatches | StreamBatches, epoch: int
     ) -> Generator[tuple[Unit, list[Any]], None, None]:
-        """Yields the units of a whole pass, without leases."""
+        """Yields the units of a whole epoch without leases, for an iteration that may only test or look at the data."""
         status = self._learner.status
         batches.seed = status.seed if status.timeline else self.seed
-        return batches.load(divide_units(number, len(batches)))
+        return batches.load(divide_units(epoch, len(batches)))
 
-    def enter(self) -> tuple[bool, EpochRecord | None, int]:
-        """Gives the model the parameters of the group. Returns whether it has changed, the newest note, and the newest pass."""
-        changed, status = self._learner.enter(), self._learner.update()
-        return changed, self._learner.note, max(status.passes, status.note_pass, 0)
+    def enter(self) -> GroupEntry:
+        """Gives the model the parameters of the group, and returns where the group is."""
+        has_model_changed = self._learner.enter_timeline()
+        status = self._learner.update()
+        newest_epoch = max(status.passes, status.note_pass, 0)
+        return GroupEntry(has_model_changed, self._learner.record, newest_epoch)
 
     def skip_to_newest(self) -> None:
-        fixed = self._learner.peek()
-        self.epoch = conversion.find_first_pass(fixed, self._total) if fixed else self._member.skip_to_newest()
+        """Sets ``epoch`` to the newest epoch of the group, or to that of the fixed job which this job continues."""
+        fixed_snapshot = self._learner.peek_fixed_position()
+        if fixed_snapshot:
+            self.epoch = conversion.find_first_epoch(fixed_snapshot, self._total)
+        else:
+            self.epoch = self._member.skip_to_newest_epoch()
 
     def skip_to_end(self) -> None:
-        if self._epoch is not None:
-            self._epoch.close()
-        if self.returning:  # the training was over before this rank came
-            self._member.arrive(self._learner.note)
-            self._learner.settle(request=True)
+        """Closes the last epoch. If the training was over before this rank came, the rank gets the final state."""
+        if self._leased_epoch is not None:
+            self._leased_epoch.close()
+        if self.returning:
+            self._member.finish_catching_up(self._learner.record)
+            self._learner.merge_all(request_cycle=True)
 
     # ---- steps ----
 
     @activity.exchanging
     def begin_step(self) -> None:
-        self._step.close()
+        """Prepares the rank for an optimizer step. In a framework, the schedulers follow the group during the step."""
+        self._step_context.close()
         self.tally.begin_step(self.returning)
         if not self.tally.is_void:
             activity.begin_steps()
         self._learner.before_step()
         if self.loop.is_framework:
-            self._step.enter_context(self.rates.following())
+            self._step_context.enter_context(self.rates.step_with_group())
 
     @activity.exchanging
     def step(self, is_last: bool = True) -> None:
-        if self._learner.after_step(is_last, self.loop.is_guessed):
+        """Counts and reports the step that an optimizer has just made.
+
+        Args:
+            is_last: The optimizer is the last of the script's optimizers.
+        """
+        has_trained = self._learner.after_step(is_last, is_known_update=self.loop.is_guessed)
+        if has_trained:
             self._saved_model.note_change()
             self._schedule.step()
             if is_last:
                 self._report_step(self.progress)
         self.loop.note_step()
-        self._step.close()
+        self._step_context.close()
 
     def end_batch(self) -> None:
         self._learner.end_batch()
 
     def merge(self, may_lag: bool = False) -> None:
+        """Gives the model the common parameters.
+
+        Args:
+            may_lag: The parameters of the last rounds may suffice, although they lack the newest steps.
+        """
         self.raise_postponed()
-        if self.loop.is_framework:  # it merges before it tests or saves the model
+        if self.loop.is_framework:  # a framework merges before it tests or saves the model
             activity.end_steps()
-        if self.is_attached:
-            if not (may_lag or self.is_finished):
-                self.loop.note_merge()
-            self._learner.merge(may_lag)
+        if not self.is_attached:
+            return
+        if not may_lag and not self.is_finished:
+            self.loop.note_merge()
+        self._learner.merge(may_lag)
 
     # ---- the end ----
 
     def finish(self) -> None:
+        """Ends the training of this rank: merges its last steps, and leaves the group."""
         self.loop.finish()
         self.merge()
-        self._leave()
+        self._leave_group()
 
     @property
     def _has_loaded(self) -> bool:
-        return self._learner.has_loaded
+        return self._learner.has_loaded_weights
 
     def _finish_at_exit(self) -> int:
-        if (
-            replica.lead("the signal", lambda: self.stop_signal.has_come) and not self.is_finished
-        ):  # exit code 0 would end all ranks
+        """Merges and leaves the group when the script exits. Returns the number of trained parameters."""
+        has_signal = replica.lead("the signal", lambda: self.stop_signal.has_arrived)
+        if has_signal and not self.is_finished:  # exit code 0 would end all ranks
             raise Invalid(
                 f"the script of rank {self.rank} has ended after SIGTERM, so the training does not count as finished"
             )
         self._learner.merge_at_exit()
-        self._leave()
+        self._leave_group()
         self._learner.coordinator.close()
         return self._learner.count_parameters()
 
-    def _ends_early(self) -> bool:
-        """Returns whether the script has fewer epochs than a former job has trained."""
-        if not (RESUMED and self.returning):
+    def _ends_before_resumed_position(self) -> bool:
+        """Returns whether the script has fewer epochs than the job that it resumes has already trained."""
+        if not RESUMED or not self.returning:
             return False
         self._learner.update()
-        note = self._learner.note
-        return not note or note.rank < 0 or self.revision.is_former(note.settings)
+        record = self._learner.record
+        return not record or record.rank == NO_RANK or self.revision.is_former(record.settings)
 
-    def _leave(self) -> None:
+    def _leave_group(self) -> None:
+        """Ends this rank's part in the training, unless it has ended already or the rank is being stopped.
+
+        Raises an error if Nexus has missed the script's steps, or if the script has ended before it caught up.
+        """
         if self.is_finished or replica.has_to_stop():
             return
-        if ends_early := self._ends_early():
-            if self.has_entered and self._learner.note:
-                self._member.load(self._learner.note)  # for the final checkpoint
-                self._learner.settle(request=True)
+        ends_early = self._ends_before_resumed_position()
+        if ends_early:
+            if self.has_entered and self._learner.record:
+                self._member.load_state(self._learner.record)  # for the final checkpoint
+                self._learner.merge_all(request_cycle=True)
             tell_of_early_end(self.rank)
-        status = self._learner.stop()
+        status = self._learner.stop_training()
         activity.note_end()
         if not status.progress and self._learner.has_trained_unseen():
             raise Refusal(_UNSEEN_STEPS)
         if self.returning and status.progress and not ends_early:
             raise ending.explain_unfinished_return(self.rank)
-        if self._learner.leave(status):
+        has_group_model = self._learner.leave(status)
+        if has_group_model:
             self._schedule.end()

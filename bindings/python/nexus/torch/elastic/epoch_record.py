@@ -1,4 +1,4 @@
-"""What the first rank in a pass tells the other ranks. The coordinator keeps the newest note."""
+"""What the first rank in an epoch tells the other ranks. The coordinator keeps the newest record, as its "note"."""
 
 from __future__ import annotations
 
@@ -10,39 +10,78 @@ from nexus.torch.core.state import Record, SavedRates, SavedUnfrozen, SavedVaria
 from nexus.torch.core.state.snapshots import Settings
 
 _BYTES_MAX = 64 << 10
+#: The ``rank`` of a record that was converted from the snapshot of a fixed job.
+NO_RANK = -1
 
 
 @dataclass
 class EpochRecord(Record):
-    KEYS = {"has_more": "has_more"}
+    """The small state that a rank needs to join the group in an epoch: counts, learning rates and script variables.
 
-    number: int = 0  # of the pass
-    progress: int = 0  # of the group, when the note was written
-    steps: int = 0  # of the rank that has written it
+    Attributes:
+        number: The epoch.
+        progress: The progress of the group when the record was written.
+        steps: The steps of the rank that has written the record.
+        rates: The learning rates, and the states of the schedulers.
+        variables: The variables of the script.
+        data_checksum: A checksum of the data.
+        order_checksum: A checksum of the order of the data in this epoch; for a stream, of the first batch.
+        batches_given: In a loop without leases, the batches that the writer has got in this epoch. If the ranks share
+            a stream, the batches that are taken.
+        has_ended: In a loop without leases, whether the writer has finished this epoch.
+        rank: In a loop without leases, the writer.
+        refusal: If not empty, the reason why no rank may train on.
+        named_state: The small values of the named state.
+        has_large_state: Whether the checkpoints have more state, which is too large for a record.
+        unsaved: The names of what the training changes, and no joining rank can get.
+        fingerprint: The fingerprint of the data. A rank that finds no fingerprint compares ``data_checksum``.
+        unfrozen: The parameters that the script has unfrozen.
+        claims: If the ranks share a stream, the first batch of the latest claim of each rank.
+        settings: The settings with which the script that has made ``rates`` has begun.
+    """
+
+    KEYS = {
+        "data_checksum": "data",
+        "order_checksum": "order",
+        "batches_given": "given",
+        "has_ended": "ended",
+        "named_state": "named",
+        "has_large_state": "has_more",
+        "unfrozen": "thawed",
+    }
+
+    number: int = 0
+    progress: int = 0
+    steps: int = 0
     rates: SavedRates = field(default_factory=SavedRates)
-    variables: SavedVariables | None = None  # of the script
-    data: int = 0  # a checksum of the data
-    order: int = 0  # and of its order in this pass; for a stream, of the first batch
-    given: int = 0  # without leases: the batches of the rank in this pass
-    ended: bool = False  # without leases: it has finished this pass
+    variables: SavedVariables | None = None
+    data_checksum: int = 0
+    order_checksum: int = 0
+    batches_given: int = 0
+    has_ended: bool = False
     rank: int = 0
-    refusal: str = ""  # why no rank may train on
-    named: State = field(default_factory=dict)  # the small values of the named state
-    has_more: bool = False  # the checkpoints have more state, which is too large for a note
-    unsaved: list[str] = field(default_factory=list)  # what the training changes, and no rank can get
-    fingerprint: list[int] = field(default_factory=list)  # of the data; a rank that finds none compares ``data``
-    thawed: SavedUnfrozen | None = None
-    claims: dict[int, int] | None = None  # if the ranks share a stream: the first batch that each has taken last
-    settings: Settings | None = None  # with which the script of the rates has begun
+    refusal: str = ""
+    named_state: State = field(default_factory=dict)
+    has_large_state: bool = False
+    unsaved: list[str] = field(default_factory=list)
+    fingerprint: list[int] = field(default_factory=list)
+    unfrozen: SavedUnfrozen | None = None
+    claims: dict[int, int] | None = None
+    settings: Settings | None = None
+
+    def is_past(self, epoch: int) -> bool:
+        """Returns whether the writer of this record has finished the given epoch."""
+        return self.number > epoch or (self.number == epoch and self.has_ended)
 
     def encode(self) -> bytes:
+        """Returns the compressed record. If it is too large for the coordinator, optional parts are dropped in turn."""
         data = zlib.compress(pack(self.to_dict()))
         if len(data) <= _BYTES_MAX:
             return data
         if self.variables:
             return replace(self, variables=None).encode()
-        if self.named:
-            return replace(self, named={}, has_more=True).encode()
+        if self.named_state:
+            return replace(self, named_state={}, has_large_state=True).encode()
         if self.settings and self.settings.rates:
             return replace(self, settings=Settings(self.settings.job)).encode()
         raise Refusal(
@@ -52,8 +91,8 @@ class EpochRecord(Record):
 
     @staticmethod
     def decode(data: bytes) -> EpochRecord:
-        """Raises :class:`Refusal` if the note is a refusal."""
-        note = EpochRecord.from_dict(unpack(zlib.decompress(data)))
-        if note.refusal:
-            raise Refusal(note.refusal)
-        return note
+        """Reverses :meth:`encode`. Raises :class:`Refusal` if the writer has used the record to fail all ranks."""
+        record = EpochRecord.from_dict(unpack(zlib.decompress(data)))
+        if record.refusal:
+            raise Refusal(record.refusal)
+        return record

@@ -1,7 +1,7 @@
-"""A pass of the group over data with leases, as one rank sees it.
+"""An epoch of the group over data with leases, as one rank sees it.
 
-A pass that the group has finished gives one void batch, because scripts use the variables of their loop after it. So a
-rank that comes late soon reaches the open pass.
+An epoch that the group has finished gives one void batch, because scripts use the variables of their loop after the
+loop. So a rank that comes late soon reaches the open epoch.
 """
 
 from __future__ import annotations
@@ -15,151 +15,202 @@ from nexus.torch.core.data import GIVE_ALL, DifferenceKind
 from nexus.torch.core.model import drop_gradients
 from nexus.torch.core.rank import activity, log, replica
 from nexus.torch.core.state import SavedVariables
-from nexus.torch.elastic.batches import NO_ORDER, LeasedBatches, Leases, StreamBatches, Unit
+from nexus.torch.elastic.batches import UNKNOWN_ORDER, LeasedBatches, Leases, StreamBatches, Unit
 from nexus.torch.elastic.epoch_record import EpochRecord
-from nexus.torch.elastic.member import Member
+from nexus.torch.elastic.member import GroupMember
 
+#: A rank fills an epoch with void steps up to this number of steps, to learn how the script calls its schedulers.
 _VOID_STEPS_MAX = 3
+#: A rank warns of a different order of the data only in so many first epochs.
+_ORDER_WARNING_EPOCHS = 2
 
 
 class GroupEpoch:
-    """variables: of the script, as the pass begins. origin: the progress at that time.
-    on_repeated: is called if the script has ended it on its way to where the group is.
+    """One epoch that all ranks train together. It gives this rank the batches that the coordinator leases to it.
+
+    Args:
+        number: The number of the epoch, from 0.
+        variables: The variables of the script at the beginning of the epoch.
+        on_replayed: Is called with the newest epoch record if the script ends this epoch while it is catching up.
+
+    Attributes:
+        origin: The progress of the group at the beginning of the epoch.
+        is_closed: Whether this rank has ended the epoch.
     """
 
     def __init__(
         self,
-        member: Member,
+        member: GroupMember,
         batches: LeasedBatches | StreamBatches,
         number: int,
         variables: SavedVariables | None = None,
-        on_repeated: Callable[[EpochRecord], None] = lambda _: None,
+        on_replayed: Callable[[EpochRecord], None] = lambda _: None,
     ):
-        self._member, self._learner, self._tally, self._rates = member, member.learner, member.tally, member.rates
-        self._batches, self.number, self._variables, self._on_repeated = batches, number, variables, on_repeated
-        self._leases = Leases(member.learner.coordinator, number, self._skip)
-        self._timeline = 0  # in which it was opened
-        self._done: set[int] = set()  # units that the loop has trained before it had their leases
-        self._steps = self.origin = 0
-        self._own: EpochRecord | None = None
-        self._is_settled = self.is_closed = False
+        self._member = member
+        self._learner = member.learner
+        self._counter = member.counter
+        self._rates = member.rates
+        self._batches = batches
+        self.number = number
+        self._variables = variables
+        self._on_replayed = on_replayed
+        self._leases = Leases(member.learner.coordinator, number, self._count_if_trained)
+        self._timeline = 0  # the timeline in which the epoch was opened
+        self._trained_before_lease: set[int] = set()  # the positions of units that the loop has trained in advance
+        self._steps_made = 0  # by this rank in this epoch, void steps included
+        self.origin = 0
+        self._proposed_record: EpochRecord | None = None  # it counts only if this rank is the first in the epoch
+        self._has_merged_at_end = False
+        self.is_closed = False
 
     @property
     def is_over(self) -> bool:
+        """Whether the group has ended this epoch, or has begun a later epoch."""
         status = self._learner.status
         return max(status.passes, status.note_pass) > self.number
 
     @property
     def progress(self) -> int:
-        """The progress of the group, as far as it belongs to this pass or earlier ones."""
+        """The progress of the group, as far as it belongs to this epoch or to earlier epochs."""
         learner = self._learner
-        if learner.note and learner.note.number == self.number + 1:
-            return learner.note.progress
+        if learner.record and learner.record.number == self.number + 1:
+            return learner.record.progress
         return min(learner.status.progress, self.origin + len(self._batches))
 
     @activity.exchanging
     def open(self) -> bool:
-        """Enters the pass. Returns whether the model or the data have changed with that."""
-        learner, batches = self._learner, self._batches
-        if learner.timeline and not self._member.returning:
-            learner.check_weights()
-        changed = learner.enter()
+        """Enters the epoch, or enters it again in a new timeline.
+
+        Returns:
+            Whether that has changed the model or the order of the data.
+        """
+        learner = self._learner
+        batches = self._batches
+        if learner.timeline and not self._member.is_catching_up:
+            learner.check_weights_unchanged()
+        has_changed = learner.enter_timeline()
         while self._timeline != learner.timeline:
             status = learner.update()
             if max(status.passes, status.note_pass) < self.number:
-                learner.require_timeline(0)
+                learner.require_timeline(0)  # raises: the group has returned to an epoch that the script has left
             self._timeline = learner.timeline
-            changed, batches.seed = changed or batches.seed != status.seed, status.seed
-            self._leases, self._done, self._is_settled = (
-                Leases(learner.coordinator, self.number, self._skip),
-                set(),
-                False,
-            )
+            if batches.seed != status.seed:
+                has_changed = True
+            batches.seed = status.seed
+            self._leases = Leases(learner.coordinator, self.number, self._count_if_trained)
+            self._trained_before_lease = set()
+            self._has_merged_at_end = False
             if status.note_pass <= self.number:
-                self._begin()
+                self._begin_at_coordinator()
         self.origin = self.number * len(batches)
-        if learner.note and learner.note.number == self.number:
-            self._follow(learner.note)
-        elif self._member.returning:
-            self._member.replay(min(self.origin, learner.note.progress if learner.note else 0))
-        return changed
+        if learner.record and learner.record.number == self.number:
+            self._adopt_record(learner.record)
+        elif self._member.is_catching_up:
+            recorded_progress = learner.record.progress if learner.record else 0
+            self._member.replay_epoch(min(self.origin, recorded_progress))
+        return has_changed
 
-    def _begin(self) -> None:
-        learner, batches = self._learner, self._batches
-        if not self._own:
-            self._rates.search()
-            order = zlib.crc32(repr(batches.order(self.number)).encode())
-            if (
-                isinstance(batches, StreamBatches)
-                and not self.number
-                and len(set(replica.gather("the stream", order))) > 1
-            ):
+    def _make_record(self) -> EpochRecord:
+        """Returns the epoch record that the group gets if this rank is the first to begin the epoch."""
+        batches = self._batches
+        self._rates.search()
+        order_checksum = zlib.crc32(repr(batches.order(self.number)).encode())
+        if isinstance(batches, StreamBatches) and self.number == 0:
+            process_checksums = set(replica.gather("the stream", order_checksum))
+            if len(process_checksums) > 1:
                 log.warning(
-                    "the processes of rank %d read different streams, so an epoch misses samples: give each process all "
-                    "the data, because Nexus divides it",
+                    "the processes of rank %d read different streams, so an epoch misses samples: give each process "
+                    "all the data, because Nexus divides it",
                     self._member.rank,
                 )
-            self._own = self._member.make_note(
-                self.number,
-                learner.status.progress,
-                variables=self._variables,
-                data=batches.identity,
-                fingerprint=batches.fingerprint,
-                order=order,
-            )
-        if not self.is_over:
-            learner.catch_up()
-            learner.coordinator.begin_pass(self.number, len(batches), self._own.encode())
-            learner.wait_until(
-                lambda status: status.note_pass >= self.number, "the coordinator has not begun the epoch"
-            )
+        return self._member.make_record(
+            self.number,
+            self._learner.status.progress,
+            variables=self._variables,
+            data_checksum=batches.identity,
+            fingerprint=batches.fingerprint,
+            order_checksum=order_checksum,
+        )
 
-    def _compare_data(self, note: EpochRecord) -> None:
-        learner, found = self._learner, self._batches.compare(note.data, note.fingerprint)
-        if not found:
+    def _begin_at_coordinator(self) -> None:
+        """Proposes this rank's epoch record, and waits until the coordinator has begun the epoch with any record."""
+        learner = self._learner
+        if not self._proposed_record:
+            self._proposed_record = self._make_record()
+        if self.is_over:
             return
-        text = found.explain(f"rank {self._member.rank}", "the ranks before it")
-        if found.kind is DifferenceKind.OTHER:
-            learner.refuse(f"{text}. With gang.elastic any rank must be able to train any batch: {GIVE_ALL}")
-        elif found.kind is not DifferenceKind.ORDER:
-            learner.refuse(text)
-        elif self.number < 2 or self._member.returning:
+        learner.join_rounds_with_fresh_base()
+        learner.coordinator.begin_pass(self.number, len(self._batches), self._proposed_record.encode())
+        learner.wait_until(lambda status: status.note_pass >= self.number, "the coordinator has not begun the epoch")
+
+    def _check_same_data(self, record: EpochRecord) -> None:
+        """Fails on all ranks if this rank has other data than the record describes. Another order gives a warning."""
+        difference = self._batches.compare(record.data_checksum, record.fingerprint)
+        if not difference:
+            return
+        text = difference.explain(f"rank {self._member.rank}", "the ranks before it")
+        if difference.kind is DifferenceKind.OTHER:
+            self._learner.fail_all_ranks(
+                f"{text}. With gang.elastic any rank must be able to train any batch: {GIVE_ALL}"
+            )
+        elif difference.kind is not DifferenceKind.ORDER:
+            self._learner.fail_all_ranks(text)
+        elif self.number < _ORDER_WARNING_EPOCHS or self._member.is_catching_up:
             log.warning("%s", text)
 
-    def _follow(self, note: EpochRecord) -> None:
-        self.origin = note.progress
-        self._compare_data(note)
-        self._member.arrive(note if self._member.returning else None)
-        self._member.take_rates(note)
-        self._rates.follow(note.progress)
-        if self._own and self._own.order != note.order != NO_ORDER and self.number < 2:
+    def _adopt_record(self, record: EpochRecord) -> None:
+        """Takes the progress and the learning rates from the group's record of this epoch, and checks the data.
+
+        A rank that was catching up has reached the group here, and also gets the script's state from the record.
+        """
+        self.origin = record.progress
+        self._check_same_data(record)
+        self._member.finish_catching_up(record if self._member.is_catching_up else None)
+        self._member.load_rates(record)
+        self._rates.follow(record.progress)
+        proposed = self._proposed_record
+        if not proposed or record.order_checksum == UNKNOWN_ORDER:
+            return
+        if proposed.order_checksum != record.order_checksum and self.number < _ORDER_WARNING_EPOCHS:
             log.warning(
                 "the %s gives rank %d another order than other ranks, so an epoch repeats some samples and "
-                "misses others: let it draw from the generators of torch, numpy or random, and not keep what it has shuffled",
+                "misses others: let it draw from the generators of torch, numpy or random, and not keep what it has "
+                "shuffled",
                 "sampler" if isinstance(self._batches, LeasedBatches) else "stream",
                 self._member.rank,
             )
 
-    def keep(self, given: int, unchanged: bool) -> None:
-        """The loop makes a step with the first batches of the order, for which it has no lease. The step counts if
-        this rank gets the first lease. Otherwise it stays void."""
-        self._tally.begin_batch(None, void=True)
-        if unchanged and self._wait_for_lease() and self._leases.units[0][1:] == (self.number, 0):
-            self._done = set(range(given * replica.size))
-            while self._leases.fill() and self._skip(self._leases.units[0]):
-                self._leases.units.popleft()
-        self._steps += 1
+    def keep(self, batches_given: int, is_unchanged: bool) -> None:
+        """Accounts for a step that the loop makes with the first batches of the epoch, before it has any lease.
 
-    def _skip(self, unit: Unit) -> bool:
-        lease, origin, index = unit
-        if is_done := origin == self.number and index in self._done:
-            self._tally.count([lease])
-        return is_done
+        The step counts if this rank gets the first lease of the epoch. Otherwise the step stays void.
+
+        Args:
+            batches_given: The batches that each process has given the loop for this step.
+            is_unchanged: Opening the epoch has changed neither the model nor the order, so the gradients are valid.
+        """
+        self._counter.begin_batch(leases=None, void=True)
+        if is_unchanged and self._wait_for_lease():
+            first_unit = self._leases.units[0]
+            if first_unit.epoch == self.number and first_unit.position == 0:
+                self._trained_before_lease = set(range(batches_given * replica.size))
+                while self._leases.fill() and self._count_if_trained(self._leases.units[0]):
+                    self._leases.units.popleft()
+        self._steps_made += 1
+
+    def _count_if_trained(self, unit: Unit) -> bool:
+        """Returns whether the loop has trained a unit before its lease came, and if so, counts it as trained."""
+        is_trained = unit.epoch == self.number and unit.position in self._trained_before_lease
+        if is_trained:
+            self._counter.make_valid([unit.lease])
+        return is_trained
 
     def _wait_for_lease(self) -> bool:
+        """Waits until this rank has a leased unit. Returns False if the epoch is over instead."""
         learner = self._learner
         while not self.is_over and not self._leases.fill():
-            learner.report_trained()  # accumulated gradients: the pass cannot end without their batches
+            # The epoch cannot end without the batches whose gradients are only accumulated so far.
+            learner.report_trained()
             learner.wait_until(
                 lambda _: self.is_over or self._leases.fill(), "other ranks have the last batches of the epoch"
             )
@@ -168,111 +219,143 @@ class GroupEpoch:
         return not self.is_over
 
     def give(self) -> Generator[list[Any], None, None]:
-        """Yields the batches of each unit that this rank trains, and closes the pass."""
-        learner, batches = self._learner, self._batches
+        """Yields the batches of each unit that this rank trains, then void batches if needed, and ends the epoch."""
+        learner = self._learner
+        batches = self._batches
         while self._wait_for_lease():
             activity.begin_steps()
-            with closing(batches.load(self._leases)) as units:
-                for _, whole in units:
-                    self._tally.begin_batch(self._leases.steps.popleft())
-                    yield whole
+            with closing(batches.load(self._leases)) as loaded:
+                for _, unit_batches in loaded:
+                    self._counter.begin_batch(self._leases.steps.popleft())
+                    yield unit_batches
                     self._end_batch()
                     if self.is_over or self._timeline != learner.timeline:
                         break
-                    self._leases.fill(
-                        batches.depth * replica.size
-                    )  # if the sampler has ended, the next one begins with enough
+                    # If the sampler has ended, the next sampler begins with enough units for the loader's workers.
+                    self._leases.fill(batches.prefetched_units * replica.size)
             if self._timeline != learner.timeline:
                 self.open()
-        if not self._member.returning:
-            self._settle()
-        if self._needs_void():
-            with closing(batches.load((None, self.number, index) for index in range(len(batches)))) as units:
-                for _, whole in units:
-                    self._tally.begin_batch(None, void=True)
-                    yield whole
+        if not self._member.is_catching_up:
+            self._end_at_coordinator_and_merge()
+
+        if self._needs_void_batch():
+            void_units = (Unit(lease=None, epoch=self.number, position=position) for position in range(len(batches)))
+            with closing(batches.load(void_units)) as loaded:
+                for _, unit_batches in loaded:
+                    self._counter.begin_batch(leases=None, void=True)
+                    yield unit_batches
                     self._end_batch()
-                    if self._member.returning or not self._needs_void():
+                    if self._member.is_catching_up or not self._needs_void_batch():
                         break
-            drop_gradients(self._member.holders.optimizers)
+            drop_gradients(self._member.train_state.optimizers)
         self.end()
 
     def _end_batch(self) -> None:
-        self._steps += self._tally.has_stepped
+        """Counts the step of the finished batch, if it had one, and lets the learner serve the open rounds."""
+        if self._counter.has_stepped:
+            self._steps_made += 1
         self._learner.end_batch()
 
-    def _needs_void(self) -> bool:
-        """This rank may be the first in the next pass. Then its schedulers count, so it must know how they are called."""
-        return (
-            not self._steps
-            or not self._member.returning
-            and self._steps < _VOID_STEPS_MAX
-            and not self._rates.knows_periods
-        )
+    def _needs_void_batch(self) -> bool:
+        """Returns whether the loop must get another batch that does not count, although the epoch is over."""
+        if self._steps_made == 0:  # scripts use the variables of their loop after the loop
+            return True
+        if self._member.is_catching_up:
+            return False
+        # This rank may be the first in the next epoch. Then the state of its schedulers counts for all ranks, so it
+        # must have seen how often the script steps them.
+        return self._steps_made < _VOID_STEPS_MAX and not self._rates.knows_periods
 
-    def _settle(self) -> None:
+    def _end_at_coordinator_and_merge(self) -> None:
+        """Ends the epoch for all ranks, waits for that, and gives the model the common parameters. Does so once."""
         learner = self._learner
         activity.end_steps()
-        if not self._is_settled:
-            learner.report_trained()
-            if not self.is_over:
-                learner.coordinator.end_pass(self.number)
-            learner.wait_until(lambda _: self.is_over, "the coordinator has not ended the epoch")
-            learner.require_timeline(self._timeline)
-            learner.show_common(request=False, may_lag=True)
-            self._is_settled = True
+        if self._has_merged_at_end:
+            return
+        learner.report_trained()
+        if not self.is_over:
+            learner.coordinator.end_pass(self.number)
+        learner.wait_until(lambda _: self.is_over, "the coordinator has not ended the epoch")
+        learner.require_timeline(self._timeline)
+        learner.use_common_model(request_cycle=False, may_lag=True)
+        self._has_merged_at_end = True
 
     @activity.exchanging
     def end(self) -> None:
-        """Ends the pass for all ranks, unless it is over. The model becomes the common one."""
+        """Ends the epoch for all ranks, unless it is over. The model gets the common parameters."""
         learner = self._learner
         if self.is_closed:
             return
         self.is_closed = True
-        self._tally.leave_batch()
+        self._counter.leave_batch()
         self._batches.end_pass()
-        if self._member.returning:
-            drop_gradients(self._member.holders.optimizers)
+        if self._member.is_catching_up:
+            drop_gradients(self._member.train_state.optimizers)
         else:
-            self._settle()
-        learner.write_model()
+            self._end_at_coordinator_and_merge()
+        learner.reset_model_to_base()
         self._rates.release(self.progress)
-        if self._member.returning and learner.note:
-            self._on_repeated(learner.note)
+        if self._member.is_catching_up and learner.record:
+            self._on_replayed(learner.record)
 
 
 class Epoch(GroupEpoch):
-    """The steps of one rank in an epoch of the group. ``len`` counts those of all ranks.
+    """The steps of one rank in an epoch of the group, for a framework. ``len`` counts the steps of all ranks.
+
     A lease counts steps here, so the progress is the step of the framework.
 
-    origin: the progress at its beginning. joined: the progress at which this rank has begun to take part; None: earlier.
-    is_over: the group has ended the epoch. is_closed: this rank has followed it there, so that ``progress`` is final.
+    Attributes:
+        origin: The progress at the beginning of the epoch.
+        joined: The progress at which this rank has begun to take part, or None if that was not in this epoch.
+        is_over: Whether the group has ended the epoch.
+        is_closed: Whether this rank has ended the epoch too, so that ``progress`` is final.
     """
 
-    def __init__(self, member: Member, batches: LeasedBatches | StreamBatches, number: int, size: int, step: ExitStack):
+    def __init__(
+        self,
+        member: GroupMember,
+        batches: LeasedBatches | StreamBatches,
+        number: int,
+        batches_per_step: int,
+        step_context: ExitStack,
+    ):
         super().__init__(member, batches, number)
-        self._size, self._length, self._step, self._has_left = size, len(batches), step, False
-        is_new = member.returning or not member.tally.batches
+        self._batches_per_step = batches_per_step
+        self._length = len(batches)
+        self._step_context = step_context
+        self._has_left_alone = False
+        is_new_rank = member.is_catching_up or not member.counter.batches
         self.open()
-        self.joined = member.learner.status.progress if is_new and not member.returning else None
-        self._units = self.give()
+        joins_here = is_new_rank and not member.is_catching_up
+        self.joined = member.learner.status.progress if joins_here else None
+        self._step_batches = self.give()
 
     def __len__(self) -> int:
         return self._length
 
     def next_step(self) -> list[Any]:
-        """Returns the batches of the next step, or none if the epoch is over. The last step of the data may have fewer,
-        but need not be the last one of this rank. Its batches are repeated, because frameworks count them."""
-        return (next(self._units, []) * self._size)[: self._size]
+        """Returns the batches of the next step, or an empty list if the epoch is over.
+
+        The last step of the data may have too few batches, but need not be the last step of this rank. Its batches are
+        repeated up to the usual number, because frameworks count batches to find the end of a step.
+        """
+        batches: list[Any] = next(self._step_batches, [])
+        repeated = batches * self._batches_per_step
+        return repeated[: self._batches_per_step]
 
     def close(self, for_all: bool = True) -> None:
-        """The model becomes the common one. for_all: the other ranks leave the epoch too."""
-        self._step.close()
-        self._units.close()
-        self._tally.take_pending()
-        self._has_left = self._has_left or not for_all
-        if not self._has_left or self.is_over:
-            self.end()
-        else:
-            self._tally.leave_batch()
+        """Leaves the epoch, and gives the model the common parameters.
+
+        Args:
+            for_all: The other ranks leave the epoch too. Otherwise they train on, also after later calls.
+        """
+        self._step_context.close()
+        self._step_batches.close()
+        self._counter.take_pending()
+        if not for_all:
+            self._has_left_alone = True
+        if self._has_left_alone and not self.is_over:
+            self._counter.leave_batch()
             self._learner.merge()
+        else:
+            self.end()

@@ -1,4 +1,4 @@
-"""The first model on its way to the aggregators, while this rank trains."""
+"""The first model on its way to the aggregators, while this rank already trains."""
 
 from __future__ import annotations
 
@@ -11,61 +11,70 @@ from nexus._call import Call
 from nexus.errors import Error
 from nexus.torch.core.exchange import Fragments, first_model, momentum
 
-#: A rank that has the whole model waits so long for the aggregators to get it.
+#: A rank that has the whole model waits so long for the aggregators to get it, before it begins to train.
 _PATIENCE_S = 0.5
 
 
 class FirstOffer:
-    """The calls that give the trained parameters to the aggregators. Until they have ended, no fragment can leave.
+    """The upload of the first values of the trained parameters to the aggregators, which may run in the background.
 
-    Other ranks may merge before that, and then the calls read a newer base. So the offer keeps the first model in a
-    file, as a push keeps what it has sent.
+    Until its calls have ended, no fragment can be pushed. Other ranks may merge before that, and then the calls read a
+    newer base. So the upload keeps the first model in a file, as a push keeps what it has sent.
     """
 
     def __init__(self, fragments: Fragments):
         self._fragments = fragments
         self._calls: Sequence[Call[int]] = ()
-        self._first: torch.Tensor | None = None
+        self._first_weights: torch.Tensor | None = None
 
     @property
     def is_open(self) -> bool:
-        return self._first is not None
+        """Whether an upload runs in the background, or has a result that the model has not got yet."""
+        return self._first_weights is not None
 
     def begin(self, calls: Sequence[Call[int]], known: first_model.Known | None) -> None:
-        """Waits for the calls, unless the model has all their values and they take long."""
+        """Waits for the calls that transfer the base, or leaves them in the background if the rank can train already.
+
+        The rank can train if its model has all values of the first model. It still waits if the calls end quickly.
+
+        Args:
+            known: For each fragment, which blocks of the first model this rank has.
+        """
         assert not self.is_open
-        has_all = known is not None and all(all(blocks) for blocks in known.values())
-        if has_all and not first_model.wait_for_all(calls, _PATIENCE_S) and self._keep_model():
+        has_whole_model = known is not None and all(all(blocks) for blocks in known.values())
+        if has_whole_model and not first_model.wait_for_all(calls, _PATIENCE_S) and self._copy_weights_to_file():
             self._calls = calls
         else:
             first_model.wait_for_all(calls)
 
-    def _keep_model(self) -> bool:
-        """Returns False if the disk has no room."""
+    def _copy_weights_to_file(self) -> bool:
+        """Keeps the model's current weights in a mapped file. Returns False if the disk has no room."""
         try:
-            self._first = momentum.map_array(len(self._fragments.base))
+            self._first_weights = momentum.map_array(len(self._fragments.base))
         except OSError:
             return False
         for fragment, values in self._fragments.read_each():
-            self._first[fragment.start : fragment.start + len(values)] = values
+            self._first_weights[fragment.start : fragment.start + len(values)] = values
         return True
 
     def wait(self, seconds: float | None = None) -> bool:
-        """Returns whether the calls have ended. Raises their error."""
+        """Waits for the upload, and returns whether it has ended in time. Raises the error of a failed call."""
         return first_model.wait_for_all(self._calls, seconds)
 
     def collect(self) -> None:
-        """If the calls have ended, the model gets what the base has gained."""
-        if self._first is None or not self.wait(0):
+        """Completes an upload that has ended: adds to the model what other ranks have merged into the base since."""
+        if self._first_weights is None or not self.wait(seconds=0):
             return
         for fragment in self._fragments.trained:
-            first = self._first[fragment.start : fragment.start + len(fragment.base)]
-            self._fragments.apply(fragment, self._fragments.lend(fragment).copy_(first))
+            first_values = self._first_weights[fragment.start : fragment.start + len(fragment.base)]
+            self._fragments.apply(fragment, self._fragments.lend(fragment).copy_(first_values))
         self._fragments.background.wait()
-        self._calls, self._first = (), None
+        self._calls = ()
+        self._first_weights = None
 
     def abandon(self) -> None:
-        """Waits for the calls, and leaves the model as it is."""
+        """Waits for the upload, ignores its errors, and leaves the model as it is."""
         with suppress(Error):
             self.wait()
-        self._calls, self._first = (), None
+        self._calls = ()
+        self._first_weights = None

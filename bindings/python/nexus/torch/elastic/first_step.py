@@ -1,7 +1,7 @@
 """Warns if two ranks train on the same batches, in a loop that draws its batches itself.
 
-Each rank makes *marks*: checksums of its first step. The aggregators keep those of the first rank that gets there, and the
-other ranks compare theirs with them, however late they come.
+Each rank computes checksums of its first step. The aggregators keep the checksums of the first rank that gets there,
+and the other ranks compare their own checksums with these, however late they come.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
@@ -19,86 +19,148 @@ from nexus.torch.core.model import as_real, sample
 from nexus.torch.core.rank import log, replica
 from nexus.torch.core.state import TrainState
 
-_NAME = "first step"
+#: The name of the checksums on the aggregators.
+_TABLE_NAME = "first step"
+#: A checksum of 32 bits travels in two halves, because float32 cannot hold it exactly.
+_HALF_RANGE = 2**16
 
 
-def _mark(tensors: Iterable[torch.Tensor]) -> int:
-    """Returns 0 if the values tell nothing about a batch: all are zero, or some are not finite."""
-    values = [as_real(one._values() if one.is_sparse else one.detach()) for one in tensors]
-    sums = [
-        one.new_zeros((), dtype=torch.float32) for one in values
-    ]  # a sample may miss the few rows that a batch changes
-    for total, one in zip(
-        sums, values
-    ):  # a new result between two conversions would keep malloc from reusing their memory
-        total += one.sum(dtype=torch.float32)
-    table = sample([*values, *sums])
-    return zlib.crc32(table.numpy().tobytes()) if table.any() and table.isfinite().all() else 0
+class _GeneratorState(NamedTuple):
+    """A random generator in the named state.
+
+    Attributes:
+        state: The current state, as a text that can be compared.
+        seed_checksum: A checksum of the state that the script has given the generator at the start.
+    """
+
+    state: str
+    seed_checksum: int
 
 
-def _find_generators(saved: Any) -> Iterator[tuple[Any, int]]:
-    """Yields for each generator in a named state its state, and the checksum of the state that the script has given it."""
-    kind, value, *more = saved if isinstance(saved, tuple) else (None, None)
-    if kind == "generator":
-        yield repr(value), more[0]
-    elif kind in ("dict", "list", "tuple", "deque"):
-        for part in value.values() if kind == "dict" else value:
-            yield from _find_generators(part)
+def _checksum_tensors(tensors: Iterable[torch.Tensor]) -> int:
+    """Returns a checksum of a sample of the tensors and of their sums.
+
+    Returns 0 if the values tell nothing about a batch: all are zero, or some are not finite.
+    """
+    values = [as_real(tensor._values() if tensor.is_sparse else tensor.detach()) for tensor in tensors]
+    # A sample alone may miss the few rows that a batch changes. The sums are allocated in advance, because a new
+    # result between two conversions to float32 would keep malloc from reusing the memory of the conversions.
+    sums = [tensor.new_zeros((), dtype=torch.float32) for tensor in values]
+    for total, tensor in zip(sums, values):
+        total += tensor.sum(dtype=torch.float32)
+    sampled = sample([*values, *sums])
+    if not sampled.any() or not sampled.isfinite().all():
+        return 0
+    return zlib.crc32(sampled.numpy().tobytes())
+
+
+def _find_generators(saved: Any) -> Iterator[_GeneratorState]:
+    """Yields the random generators in a saved value of the named state, also those inside containers.
+
+    A saved value is a tuple of a tag for its type, its content, and for a generator the checksum of its first state.
+    """
+    if not isinstance(saved, tuple):
+        return
+    tag, content, *extras = saved
+    if tag == "generator":
+        yield _GeneratorState(state=repr(content), seed_checksum=extras[0])
+    elif tag in ("dict", "list", "tuple", "deque"):
+        items = content.values() if tag == "dict" else content
+        for item in items:
+            yield from _find_generators(item)
 
 
 class FirstStep:
-    """A loop that knows its batch calls ``compare``. Any other calls ``before_batch`` and ``after_step``."""
+    """A check that warns if this rank makes its first step with the same batch as another rank.
 
-    def __init__(self, group: Group, holders: TrainState, timeline: Callable[[], int]):
-        self._group, self._holders, self._timeline, self._is_done = group, holders, timeline, False
-        self._weights = 0
-        self._generators: list[tuple[Any, int]] = []
+    A loop that has a checksum of its batch calls ``compare``. Any other loop calls ``before_batch`` and ``after_step``,
+    which recognize the batch by its effects.
 
-    def _list_weights(self) -> list[torch.Tensor]:
-        return [one for model in self._holders.models for one in model.parameters() if one.requires_grad]
+    Args:
+        get_timeline: Returns the current timeline of the model.
+    """
 
-    def _list_generators(self) -> list[tuple[Any, int]]:
-        return list(_find_generators(("dict", self._holders.named.read())))
+    def __init__(self, group: Group, train_state: TrainState, get_timeline: Callable[[], int]):
+        self._group = group
+        self._train_state = train_state
+        self._get_timeline = get_timeline
+        self._has_compared = False
+        self._weights_checksum_before = 0
+        self._generators_before: list[_GeneratorState] = []
+
+    def _list_trained_weights(self) -> list[torch.Tensor]:
+        weights: list[torch.Tensor] = []
+        for model in self._train_state.models:
+            weights.extend(parameter for parameter in model.parameters() if parameter.requires_grad)
+        return weights
+
+    def _list_generators(self) -> list[_GeneratorState]:
+        """Returns the current states of all random generators in the named state."""
+        return list(_find_generators(("dict", self._train_state.named.read())))
 
     def _list_gradients(self) -> list[torch.Tensor]:
-        """Includes the state of the optimizers, because the script may have cleared the gradients."""
-        states = [state for optimizer in self._holders.optimizers for state in getattr(optimizer, "state", {}).values()]
-        values = [
-            *(one.grad for one in self._list_weights()),
-            *(value for state in states if isinstance(state, dict) for value in state.values()),
-        ]
-        return [one for one in values if isinstance(one, torch.Tensor) and one.dim() and one.is_floating_point()]
+        """Returns the gradients, and the tensors in the optimizers' state: the script may have cleared the former."""
+        values = [weight.grad for weight in self._list_trained_weights()]
+        for optimizer in self._train_state.optimizers:
+            for state in getattr(optimizer, "state", {}).values():
+                if isinstance(state, dict):
+                    values.extend(state.values())
+        tensors = [value for value in values if isinstance(value, torch.Tensor)]
+        return [tensor for tensor in tensors if tensor.dim() > 0 and tensor.is_floating_point()]
 
     def before_batch(self) -> None:
-        if not self._is_done:
-            self._weights, self._generators = _mark(self._list_weights()), self._list_generators()
+        """Remembers the weights and the random generators, so that ``after_step`` sees what the first batch changes."""
+        if not self._has_compared:
+            self._weights_checksum_before = _checksum_tensors(self._list_trained_weights())
+            self._generators_before = self._list_generators()
 
     def after_step(self) -> None:
-        """Equal batches have equal effects only on equal weights, and without dropout. Named generators with equal seeds
-        show them in any case."""
-        if self._is_done:
-            return
-        learned = _mark(self._list_gradients() or self._list_weights())
-        seeds = [seed for state, seed in self._list_generators() if (state, seed) not in self._generators]
-        self.compare(0, learned if learned != self._weights else 0, zlib.crc32(repr(seeds).encode()) if seeds else 0)
+        """Compares the effects of the first step with those on another rank, to find out if the batches were equal.
 
-    def compare(self, batch: int, learned: int = 0, generators: int = 0) -> None:
-        """Only the first call counts. Each mark has 32 bits; 0: not known."""
-        group, marks = self._group, (batch, learned, generators)
-        is_done, self._is_done = self._is_done, True
-        if is_done or replica.process:
+        Equal batches give equal gradients only on equal weights, and without dropout. Named generators that were used
+        and have equal seeds reveal equal batches in any case.
+        """
+        if self._has_compared:
             return
-        first = torch.tensor(
-            [divmod(number, 2**16) for number in (group.rank, *marks)], dtype=torch.float32, device="cpu"
-        )
+        effect_checksum = _checksum_tensors(self._list_gradients() or self._list_trained_weights())
+        if effect_checksum == self._weights_checksum_before:  # unchanged weights tell nothing about the batch
+            effect_checksum = 0
+        used_generators = [
+            generator for generator in self._list_generators() if generator not in self._generators_before
+        ]
+        seeds = [generator.seed_checksum for generator in used_generators]
+        seeds_checksum = zlib.crc32(repr(seeds).encode()) if seeds else 0
+        self.compare(batch_checksum=0, effect_checksum=effect_checksum, seeds_checksum=seeds_checksum)
+
+    def compare(self, batch_checksum: int, effect_checksum: int = 0, seeds_checksum: int = 0) -> None:
+        """Warns if a checksum equals that of the first rank that has made this call. Only the first call counts.
+
+        Each checksum has 32 bits, and 0 means that it is not known.
+
+        Args:
+            batch_checksum: A checksum of the batch itself.
+            effect_checksum: A checksum of the gradients, or of the weights after the step.
+            seeds_checksum: A checksum of the seeds of the named generators that the step has used.
+        """
+        if self._has_compared:
+            return
+        self._has_compared = True
+        if replica.process != 0:
+            return
+        group = self._group
+        checksums = (batch_checksum, effect_checksum, seeds_checksum)
+        halves = [divmod(number, _HALF_RANGE) for number in (group.rank, *checksums)]
+        table = torch.tensor(halves, dtype=torch.float32, device="cpu")
+        # The first rank creates the table on the aggregators. On later ranks the call overwrites ``table`` with it.
         with suppress(Error):  # the next merge meets the same failure, and handles it
-            group.base(first, name=_NAME, timeline=self._timeline())
-        group.release_base(_NAME)
-        rank, *others = (int(high) * 2**16 + int(low) for high, low in first.tolist())
-        if rank != group.rank and any(mark == other != 0 for mark, other in zip(marks, others)):
+            group.base(table, name=_TABLE_NAME, timeline=self._get_timeline())
+        group.release_base(_TABLE_NAME)
+        first_rank, *first_checksums = (int(high) * _HALF_RANGE + int(low) for high, low in table.tolist())
+        has_match = any(ours != 0 and ours == theirs for ours, theirs in zip(checksums, first_checksums))
+        if first_rank != group.rank and has_match:
             log.warning(
                 "ranks %d and %d train on the same batches: draw them with the generators of torch, numpy or random, "
                 "or give the script's generator a seed that depends on run.rank and run.attempt",
-                rank,
+                first_rank,
                 group.rank,
             )

@@ -1,4 +1,4 @@
-"""Asks the policy for each cycle of an elastic job, and proposes its choice to the coordinator."""
+"""Asks the policy for the sync interval of each cycle of an elastic job, and proposes it to the coordinator."""
 
 from __future__ import annotations
 
@@ -14,89 +14,126 @@ from nexus.torch.core.state import TrainState
 from nexus.torch.elastic.merger import Merger
 from nexus.torch.elastic.step_counter import StepCounter
 
-_FIRST_RESULTS = 1  # until a rank has more results, it corrects its proposal after each batch
+#: Until a rank has finished more rounds than this, it corrects its proposal after each batch.
+_MEASURING_ROUNDS = 1
+#: The assumed time of a step, until a step is measured.
 _UNKNOWN_STEP_S = 0.2
 
 
 class IntervalProposer:
-    """The proposals of this rank. total: returns the batches of the whole training, if they are known."""
+    """Makes this rank's proposals for the sync interval and the outer optimizer. The leader's proposal counts.
+
+    Args:
+        get_total: Returns the batches of the whole training, if they are known.
+
+    Attributes:
+        measurements: What the last proposal was based on.
+    """
 
     def __init__(
         self,
-        wishes: Overrides,
+        overrides: Overrides,
         coordinator: Coordinator,
         merger: Merger,
-        tally: StepCounter,
-        holders: TrainState,
-        total: Callable[[], int | None],
+        counter: StepCounter,
+        train_state: TrainState,
+        get_total: Callable[[], int | None],
     ):
-        self._wishes, self._coordinator, self._merger = wishes, coordinator, merger
-        self._tally, self._holders, self._total = tally, holders, total
-        self._log = ChoiceLog(wishes)
-        self.situation: Measurements | None = None  # of the last proposal
-        self._cycle = -1  # of the last proposal
-        self._last_batches = 0  # of the group: rounds so near to the end are empty
-        self._has_skipped = False
-        self._lag_batches = 0  # of the group; see ``policy.may_lag``
-        self._seen: tuple[int, list[int]] = 0, list(merger.sends)  # when the script last had a common model
+        self._overrides = overrides
+        self._coordinator = coordinator
+        self._merger = merger
+        self._counter = counter
+        self._train_state = train_state
+        self._get_total = get_total
+        self._choice_log = ChoiceLog(overrides)
+        self.measurements: Measurements | None = None
+        self._proposed_cycle = -1
+        self._final_batches = 0  # within so many batches of the group from the end, rounds send no data
+        self._has_logged_skip = False
+        self._max_lag_batches = 0  # in batches of the group; see ``policy.may_lag``
+        # The progress and the merger's counts when the script last had a common model.
+        self._progress_at_last_test = 0
+        self._send_counts_at_last_test = list(merger.send_counts)
 
-    def forget(self) -> None:
-        """A timeline begins."""
-        self._cycle, self._last_batches = -1, 0
+    def reset(self) -> None:
+        """Forgets the last proposal, because a new timeline begins."""
+        self._proposed_cycle = -1
+        self._final_batches = 0
 
-    def _is_at_end(self, status: Status) -> bool:
-        return self._last_batches > 0 and abs((self._total() or 0) - status.progress) < self._last_batches
+    def _count_remaining_batches(self, status: Status) -> int:
+        """Returns the batches until the end of the training. An unknown length counts as 0."""
+        return (self._get_total() or 0) - status.progress
+
+    def _is_near_end(self, status: Status) -> bool:
+        """Returns whether the training ends so soon that the policy skips the exchanges before the final one."""
+        return self._final_batches > 0 and abs(self._count_remaining_batches(status)) < self._final_batches
 
     def may_lag(self, status: Status) -> bool:
-        """Whether the model of the last rounds suffices for a test."""
-        progress, sends = self._seen
-        is_new = all(now > then for now, then in zip(self._merger.sends, sends))
-        rest = (self._total() or 0) - status.progress
-        return is_new and policy.may_lag(self._lag_batches, status.progress - progress, rest)
+        """Returns whether the script may test the common model of the last rounds, which saves a further exchange.
 
-    def note_test(self, status: Status) -> None:
-        """The script has got a common model."""
-        self._seen = status.progress, list(self._merger.sends)
+        That model must be new to the script in each fragment, and the policy must accept the steps that it lacks.
+        """
+        counts = zip(self._merger.send_counts, self._send_counts_at_last_test)
+        is_new_model = all(current > at_last_test for current, at_last_test in counts)
+        remaining_batches = self._count_remaining_batches(status)
+        batches_since_test = status.progress - self._progress_at_last_test
+        return is_new_model and policy.may_lag(self._max_lag_batches, batches_since_test, remaining_batches)
 
-    def _describe(self, status: Status) -> Measurements:
+    def record_test(self, status: Status) -> None:
+        """Remembers for :meth:`may_lag` that the script has just got a common model, for example to test it."""
+        self._progress_at_last_test = status.progress
+        self._send_counts_at_last_test = list(self._merger.send_counts)
+
+    def _collect_measurements(self, status: Status) -> Measurements:
+        """Returns the input of the policy. The policy counts the steps of one process, not the batches of the group."""
         ranks = max(status.ranks, 1)
         processes = ranks * replica.size
-        return self._merger.add_costs(
-            Measurements(
-                ranks,
-                0,
-                len(self._merger.sends),
-                is_elastic=True,
-                steps=status.progress / processes,
-                total=(self._total() or 0) / processes,
-                step_seconds=statistics.median(self._tally.seconds or [_UNKNOWN_STEP_S]),
-                rate_share=self._holders.read_rate_share(),
-                period=self._tally.period,
-                inner_momentum=self._holders.momentum,
-            )
+        measurements = Measurements(
+            ranks,
+            0,  # the merger adds the size of the model
+            len(self._merger.send_counts),
+            is_elastic=True,
+            steps=status.progress / processes,
+            total=(self._get_total() or 0) / processes,
+            step_seconds=statistics.median(self._counter.batch_seconds or [_UNKNOWN_STEP_S]),
+            rate_share=self._train_state.read_rate_share(),
+            period=self._counter.period,
+            inner_momentum=self._train_state.momentum,
         )
+        return self._merger.add_costs(measurements)
 
     def propose(self, status: Status) -> None:
-        """Does that once in a cycle."""
-        is_measuring = not self._wishes.every and (not status.cycle or self._merger.results <= _FIRST_RESULTS)
-        if status.cycle == self._cycle and not is_measuring or self._is_at_end(status):
+        """Proposes the policy's sync interval, outer learning rate and outer momentum to the coordinator.
+
+        It does so once in a cycle, and at each call while the first measurements are still coming in.
+        """
+        chooses_interval = not self._overrides.every
+        is_measuring = chooses_interval and (not status.cycle or self._merger.finished_rounds <= _MEASURING_ROUNDS)
+        is_new_cycle = status.cycle != self._proposed_cycle
+        if not is_new_cycle and not is_measuring:
             return
-        situation = self.situation = self._describe(status)
-        choice = self._merger.choose(situation)
-        if status.cycle != self._cycle:  # the rate at the last exchange counts
-            self._cycle, self._last_batches = status.cycle, choice.last_steps * situation.ranks * replica.size
-        self._lag_batches = choice.lag_steps * situation.ranks * replica.size
+        if self._is_near_end(status):
+            return
+        measurements = self._collect_measurements(status)
+        self.measurements = measurements
+        choice = self._merger.choose(measurements)
+        if is_new_cycle:  # the rate at the last exchange counts
+            self._proposed_cycle = status.cycle
+            self._final_batches = choice.last_steps * measurements.ranks * replica.size
+        self._max_lag_batches = choice.lag_steps * measurements.ranks * replica.size
         # In longer cycles, a result that is one step late costs less than the wait for a slower rank.
-        waits = self._wishes.every is None and not choice.overlap and choice.every < STEADY_STEPS
-        self._coordinator.propose(elastic.Pace(choice.every, waits, choice.outer_lr, choice.outer_momentum))
-        tells = status.is_leader and len(self._tally.seconds) >= policy.WARM_UP_STEPS
-        if tells and (line := self._log.describe(replace(choice, overlap=0 if waits else 1), situation)):
-            log.info("%s", line)
+        ranks_wait = self._overrides.every is None and not choice.overlap and choice.every < STEADY_STEPS
+        self._coordinator.propose(elastic.Pace(choice.every, ranks_wait, choice.outer_lr, choice.outer_momentum))
+
+        if status.is_leader and len(self._counter.batch_seconds) >= policy.WARM_UP_STEPS:
+            effective_choice = replace(choice, overlap=0 if ranks_wait else 1)
+            if line := self._choice_log.describe(effective_choice, measurements):
+                log.info("%s", line)
 
     def start_rounds(self, status: Status) -> None:
-        """Sends the fragments of the open rounds."""
-        is_at_end = self._is_at_end(status)
-        if is_at_end and status.is_leader and not self._has_skipped:
-            self._has_skipped = True
+        """Sends the fragments of the open rounds. Near the end of the training, these rounds carry no data."""
+        is_near_end = self._is_near_end(status)
+        if is_near_end and status.is_leader and not self._has_logged_skip:
+            self._has_logged_skip = True
             advice.tell_of_skipped_exchange()
-        self._merger.start(is_at_end)
+        self._merger.start(is_empty=is_near_end)

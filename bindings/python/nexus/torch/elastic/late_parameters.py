@@ -1,8 +1,11 @@
-"""Frozen parameters that travel after all: because they have thawed, or because a script has made other values for them.
+"""Frozen parameters that must go to the aggregators after all.
 
-They come in *lots*. A table on the aggregators has a row for each frozen parameter: the checksum of the group's values, its
-lot, and whether it has thawed. A rank changes the table by creating it with a higher timeline, which only one rank can do.
-So that number counts the changes, and the aggregators refuse a rank that asks for an older table.
+That happens when a script unfreezes them, or when the script of a rank has made other values for them than the group
+has. Parameters that are added together form a *lot*. A table on the aggregators has a row for each frozen parameter:
+the checksum of the group's values, the lot, and whether the parameter is unfrozen.
+
+A rank changes the table by creating it with a higher timeline, which only one rank can do. So that number is the
+version of the table, and the aggregators refuse a rank that asks for an older version.
 """
 
 from __future__ import annotations
@@ -24,205 +27,296 @@ from nexus.torch.core.model import SEED, Tensors, name_some
 from nexus.torch.core.rank import Refusal, log, patience_s
 from nexus.torch.core.state import Record
 
-_POLL_S = 2.0
-#: A rank waits so long for a lot while no other one trains. The founder may test the model before its first step.
-_ALONE_S, _FOUNDER_S = 8.0, 60.0
+_POLL_INTERVAL_S = 2.0
+#: A rank waits so long for a lot while no other rank trains.
+_WAIT_ALONE_S = 8.0
+#: The same before the first batch: the creator of the timeline may test the model before its first step.
+_WAIT_FOR_CREATOR_S = 60.0
+_CHECKSUM_BYTES = 16
+_TABLE_COLUMNS = 3
+_NO_LOT = 0
 
 
 @dataclass(frozen=True)
 class _Row:
+    """The row of one frozen parameter in the table. Tables and checkpoints have the fields in this order."""
+
     checksum: int
-    lot: int = 0
-    has_thawed: int = 0
+    lot: int = _NO_LOT
+    is_unfrozen: int = 0
 
 
 @dataclass
 class SavedLots(Record):
+    """The table of frozen parameters and the values of each lot, as a checkpoint has them."""
+
+    KEYS = {"table_version": "changes"}
+
     rows: list[tuple[int, ...]] = field(default_factory=list)
-    changes: int = 0
+    table_version: int = 0
     lots: dict[int, torch.Tensor] = field(default_factory=dict)
 
 
 def agree_on_checksum(group: Group, checksum: int) -> int:
-    """Returns the checksum of the frozen parameters of the first rank. Ranks meet the coordinator with it."""
-    words = torch.tensor(list(checksum.to_bytes(16, "little")), dtype=torch.float32, device="cpu")
-    group.base(words, name="frozen checksum", timeline=1)
-    return int.from_bytes(bytes(words.int().tolist()), "little")
+    """Returns the checksum of the frozen parameters of the first rank that has made this call.
+
+    All ranks give that checksum to the coordinator, so it also accepts a rank whose frozen values differ.
+    """
+    checksum_bytes = list(checksum.to_bytes(_CHECKSUM_BYTES, "little"))
+    shared_bytes = torch.tensor(checksum_bytes, dtype=torch.float32, device="cpu")
+    group.base(shared_bytes, name="frozen checksum", timeline=1)
+    return int.from_bytes(bytes(shared_bytes.int().tolist()), "little")
 
 
 class LateParameters:
-    """sums: of the values that the script has made. main: the fragments of the trained parameters."""
+    """Keeps this rank's frozen parameters equal to those of the group, and tracks which of them are unfrozen.
 
-    def __init__(self, group: Group, coordinator: Coordinator, tensors: Tensors, sums: dict[str, int], main: Fragments):
-        self._group, self._coordinator, self._tensors, self._sums, self._main = (
-            group,
-            coordinator,
-            tensors,
-            dict(sums),
-            main,
-        )
+    Args:
+        checksums: For each frozen parameter, the checksum of the values that the script has made.
+        main_fragments: The fragments of the trained parameters.
+    """
+
+    def __init__(
+        self,
+        group: Group,
+        coordinator: Coordinator,
+        tensors: Tensors,
+        checksums: dict[str, int],
+        main_fragments: Fragments,
+    ):
+        self._group = group
+        self._coordinator = coordinator
+        self._tensors = tensors
+        self._local_checksums = dict(checksums)
+        self._main_fragments = main_fragments
         self._rows: dict[str, _Row] = {}
         self._lots: dict[int, Fragments] = {}
-        self._table = torch.zeros(len(sums), 3, dtype=torch.float32, device="cpu")
-        self._timeline = self._changes = 0
-        self._poll: Call[Any] | None = None
-        self._due = 0.0
+        self._table = torch.zeros(len(checksums), _TABLE_COLUMNS, dtype=torch.float32, device="cpu")
+        self._timeline = 0
+        self._table_version = 0
+        self._poll: Call[Any] | None = None  # a read of the table in the background
+        self._next_poll_time = 0.0
 
     @property
     def thawed(self) -> list[Fragments]:
-        """The lots that are merged."""
-        numbers = {row.lot for row in self._rows.values() if row.has_thawed}
+        """The lots that have an unfrozen parameter. They are merged in the rounds."""
+        numbers = {row.lot for row in self._rows.values() if row.is_unfrozen}
         return [lot for number, lot in self._lots.items() if number in numbers]
 
     @property
-    def joined(self) -> set[str]:
-        return {name for lot in self.thawed for name in lot.trained[0].tensors}
+    def merged_names(self) -> set[str]:
+        """The names of the formerly frozen parameters that are merged in the rounds."""
+        names: set[str] = set()
+        for lot in self.thawed:
+            names.update(lot.trained[0].tensors)
+        return names
 
     # ---- the table ----
 
-    def _start_reading(self) -> Call[Any]:
-        """If the aggregators have no table with this number of changes, they take that of this rank."""
+    def _start_table_read(self) -> Call[Any]:
+        """Starts to read this rank's version of the table from the aggregators.
+
+        If they lack that version, they take the rows of this rank. If they have a newer version, the call fails with
+        :class:`Conflict`.
+        """
         name = f"frozen table {self._timeline}"
         self._group.release_base(name)
         self._table.copy_(torch.tensor([astuple(row) for row in self._rows.values()], device="cpu"))
-        call: Call[Any] = self._group.base(self._table, name=name, timeline=self._changes + 1, async_op=True)
+        call: Call[Any] = self._group.base(self._table, name=name, timeline=self._table_version + 1, async_op=True)
         return call
 
-    def _end_poll(self) -> bool:
-        """Returns whether the table has changed."""
-        poll, self._poll = self._poll, None
-        with suppress(Error):  # the next merge meets the same failure, and handles it
-            try:
-                if poll:
-                    poll.wait()
-            except Conflict:
-                return True
+    def _finish_poll(self) -> bool:
+        """Waits for the background read of the table, if any. Returns whether another rank has changed the table."""
+        poll = self._poll
+        self._poll = None
+        if not poll:
+            return False
+        try:
+            poll.wait()
+        except Conflict:
+            return True
+        except Error:
+            pass  # the next merge meets the same failure, and handles it
         return False
 
-    def _read(self) -> None:
-        self._end_poll()
+    def _read_newest_table(self) -> None:
+        """Replaces this rank's rows with the newest table, by trying higher versions until the aggregators agree."""
+        self._finish_poll()
         while True:
             try:
-                self._start_reading().wait()
+                self._start_table_read().wait()
                 break
             except Conflict:
-                self._changes += 1
-        self._rows = {name: _Row(*row) for name, row in zip(self._sums, self._table.int().tolist())}
+                self._table_version += 1
+        self._rows = {name: _Row(*row) for name, row in zip(self._local_checksums, self._table.int().tolist())}
 
-    def _add(self, names: Iterable[str], has_thawed: bool) -> None:
-        """Gives parameters a lot."""
-        while missing := [
-            name for name in names if not self._rows[name].lot or self._rows[name].has_thawed < has_thawed
-        ]:
-            self._changes += 1
-            self._rows.update(
-                {
-                    name: replace(self._rows[name], lot=self._rows[name].lot or self._changes, has_thawed=has_thawed)
-                    for name in missing
-                }
-            )
-            self._read()
+    def _add_to_table(self, names: Iterable[str], is_unfrozen: bool) -> None:
+        """Puts those of the parameters that have no lot into a new lot, and marks them all as unfrozen if asked to.
+
+        If another rank changes the table first, this rank tries again on top of that change.
+        """
+
+        def needs_change(row: _Row) -> bool:
+            return row.lot == _NO_LOT or (is_unfrozen and not row.is_unfrozen)
+
+        while missing := [name for name in names if needs_change(self._rows[name])]:
+            self._table_version += 1
+            for name in missing:
+                row = self._rows[name]
+                lot = self._table_version if row.lot == _NO_LOT else row.lot
+                self._rows[name] = replace(row, lot=lot, is_unfrozen=is_unfrozen)
+            self._read_newest_table()
 
     # ---- the lots ----
 
-    def _list(self, number: int) -> list[str]:
-        return [name for name, row in self._rows.items() if row.lot == number]
+    def _list_names_in_lot(self, lot_number: int) -> list[str]:
+        return [name for name, row in self._rows.items() if row.lot == lot_number]
 
-    def _transfer(self, lot: Fragments, create: bool) -> None:
+    def _transfer_lot(self, lot: Fragments, create: bool) -> None:
+        """Reads the base of a lot from the aggregators. With ``create``, uploads this rank's base if they have none."""
         for fragment in lot.trained:
             self._group.base(fragment.base, name=fragment.name, timeline=self._timeline, create=create)
 
-    def _await(self, lot: Fragments, names: list[str]) -> bool:
-        """Reads a lot that a rank which trains must create. Returns False if none does. The limits begin anew
-        whenever the aggregators have more of it."""
-        began = accompanied = time.monotonic()
-        most = 0  # bytes that a try has got
-        alone_s = _ALONE_S if self._coordinator.status().progress else _FOUNDER_S
-        while time.monotonic() < min(accompanied + alone_s, began + patience_s()):
-            pulled = self._group.traffic[1]
-            with suppress(NotFound):  # after 5 s
-                self._transfer(lot, create=False)
+    def _count_received_bytes(self) -> int:
+        """Returns the bytes that this rank has received from the aggregators so far."""
+        _, received = self._group.traffic
+        return received
+
+    def _wait_for_lot(self, lot: Fragments, names: list[str]) -> bool:
+        """Reads a lot as soon as a training rank has uploaded it. Returns False if no rank does so in time.
+
+        The wait ends early if no other rank trains. Both time limits begin anew whenever the aggregators have more of
+        the lot.
+        """
+        began = time.monotonic()
+        last_saw_ranks = began
+        most_bytes = 0  # the most that one try has received
+        alone_limit_s = _WAIT_ALONE_S if self._coordinator.status().progress else _WAIT_FOR_CREATOR_S
+        while time.monotonic() < min(last_saw_ranks + alone_limit_s, began + patience_s()):
+            received_before = self._count_received_bytes()
+            with suppress(NotFound):  # it is raised after 5 s
+                self._transfer_lot(lot, create=False)
                 return True
-            if (got := self._group.traffic[1] - pulled) > most:
-                most = got
-                began = accompanied = time.monotonic()
-            accompanied = time.monotonic() if self._coordinator.status().ranks else accompanied
+            received_bytes = self._count_received_bytes() - received_before
+            if received_bytes > most_bytes:
+                most_bytes = received_bytes
+                began = time.monotonic()
+                last_saw_ranks = began
+            if self._coordinator.status().ranks:
+                last_saw_ranks = time.monotonic()
             log.info("rank %d waits until another one sends the frozen %s", self._group.rank, name_some(names))
         return False
 
-    def _give_up(self, names: list[str]) -> None:
-        if any(self._rows[name].has_thawed for name in names):
+    def _report_lost_values(self, names: list[str]) -> None:
+        """Raises or warns, because no rank has the group's values of these frozen parameters any more.
+
+        The training goes on with this rank's values only if none of the parameters was trained, and they make up at
+        most half of the frozen elements.
+        """
+        if any(self._rows[name].is_unfrozen for name in names):
             raise NotFound(f"the aggregators have lost {name_some(names)}")
         text = (
-            f"the script of rank {self._group.rank} has made other values for the frozen {name_some(names)} than the training "
-            "had, and no rank has those any more"
+            f"the script of rank {self._group.rank} has made other values for the frozen {name_some(names)} than the "
+            "training had, and no rank has those any more"
         )
-        if 2 * count_elements(self._tensors.select_frozen(names)) > count_elements(self._tensors.frozen):
+        lost_elements = count_elements(self._tensors.select_frozen(names))
+        if 2 * lost_elements > count_elements(self._tensors.frozen):
             raise Refusal(f"{text}: {SEED}")
         log.warning("%s. If the model uses them, it has changed: %s", text, SEED)
 
-    def _take_lots(self, is_entering: bool, saved: dict[int, torch.Tensor] | None = None) -> None:
-        """Gives the model the lots that are new to this rank. saved: those of the checkpoint, if this rank is the founder."""
-        for number in sorted({row.lot for row in self._rows.values()} - {0, *self._lots}):
-            names = self._list(number)
-            lot = Fragments(self._tensors.select_frozen(names), {}, f"late {number}", self._main)
-            lacks = is_entering and any(
-                self._rows[name].has_thawed or self._rows[name].checksum != self._sums[name] for name in names
-            )
-            if saved and number in saved:
-                lot.base.copy_(saved[number])
-            elif lacks and (saved is not None or not self._await(lot, names)):
-                self._give_up(names)
-                lot.set_parameters(lot.trained[0].tensors)  # a failed read may have changed the base
-            self._transfer(lot, create=True)
+    def _differs_from_group(self, name: str) -> bool:
+        """Returns whether the group has trained a frozen parameter, or has other values for it than this rank."""
+        row = self._rows[name]
+        return bool(row.is_unfrozen) or row.checksum != self._local_checksums[name]
+
+    def _load_new_lots(self, is_entering: bool, saved_lots: dict[int, torch.Tensor] | None = None) -> None:
+        """Gives the model the lots of the table that are new to this rank, and uploads those that the aggregators lack.
+
+        Args:
+            is_entering: The rank enters a timeline, so its model may lack the group's values.
+            saved_lots: The lots of the checkpoint, if this rank creates the timeline.
+        """
+        new_numbers = {row.lot for row in self._rows.values()} - {_NO_LOT, *self._lots}
+        for number in sorted(new_numbers):
+            names = self._list_names_in_lot(number)
+            lot = Fragments(self._tensors.select_frozen(names), {}, f"late {number}", self._main_fragments)
+            lacks_values = is_entering and any(self._differs_from_group(name) for name in names)
+            if saved_lots and number in saved_lots:
+                lot.base.copy_(saved_lots[number])
+            elif lacks_values:
+                is_creator = saved_lots is not None  # then there is no other rank to wait for
+                if is_creator or not self._wait_for_lot(lot, names):
+                    self._report_lost_values(names)
+                    lot.set_parameters(lot.trained[0].tensors)  # a failed read may have changed the base
+            self._transfer_lot(lot, create=True)
             self._lots[number] = lot
             lot.write_model()
-            self._sums.update({name: self._rows[name].checksum for name in names})
+            for name in names:
+                self._local_checksums[name] = self._rows[name].checksum
 
     # ---- for the other parts of a rank ----
 
-    def enter(self, timeline: int, checkpoint: SavedLots | None = None) -> None:
-        """Gives the model the frozen parameters of the group. checkpoint: a result of ``describe``, or an empty one, if this
-        rank founds the timeline. Raises :class:`NotFound` if thawed ones are lost."""
-        if not self._sums:
+    def enter_timeline(self, timeline: int, checkpoint: SavedLots | None = None) -> None:
+        """Gives the model the frozen parameters of the group. Raises :class:`NotFound` if unfrozen values are lost.
+
+        Args:
+            checkpoint: Is given only if this rank creates the timeline: a result of :meth:`to_saved`, or an empty
+                :class:`SavedLots`.
+        """
+        if not self._local_checksums:
             return
         self.abandon()
-        self._timeline, self._changes = timeline, checkpoint.changes if checkpoint else 0
-        rows = checkpoint and checkpoint.rows or [(total,) for total in self._sums.values()]
-        self._rows = {name: _Row(*row) for name, row in zip(self._sums, rows)}
-        self._read()
-        self._add([name for name, row in self._rows.items() if row.checksum != self._sums[name]], False)
-        self._take_lots(True, checkpoint.lots if checkpoint else None)
+        self._timeline = timeline
+        self._table_version = checkpoint.table_version if checkpoint else 0
+        if checkpoint and checkpoint.rows:
+            self._rows = {name: _Row(*row) for name, row in zip(self._local_checksums, checkpoint.rows)}
+        else:
+            self._rows = {name: _Row(checksum) for name, checksum in self._local_checksums.items()}
+        self._read_newest_table()
+        differing = [name for name, row in self._rows.items() if row.checksum != self._local_checksums[name]]
+        self._add_to_table(differing, is_unfrozen=False)
+        self._load_new_lots(is_entering=True, saved_lots=checkpoint.lots if checkpoint else None)
 
-    def thaw(self, names: list[str]) -> None:
-        self._add(names, True)
-        self._take_lots(False)
+    def unfreeze(self, names: list[str]) -> None:
+        """Tells the group that the script trains these frozen parameters, so that all ranks merge them from now on."""
+        self._add_to_table(names, is_unfrozen=True)
+        self._load_new_lots(is_entering=False)
 
-    def follow(self, waits: bool) -> None:
-        """Takes the lots that other ranks have added. Without ``waits``, it asks only now and then, in the background."""
-        if not self._sums:
+    def refresh(self, waits: bool) -> None:
+        """Takes the lots that other ranks have added.
+
+        Args:
+            waits: Read the table now. Otherwise the table is polled in the background, at intervals.
+        """
+        if not self._local_checksums:
             return
-        if waits or self._poll and self._poll.done() and self._end_poll():
-            self._read()
-            self._take_lots(False)
-        elif not self._poll and time.monotonic() >= self._due:
-            self._poll, self._due = self._start_reading(), time.monotonic() + _POLL_S
+        must_read = waits
+        if not waits and self._poll and self._poll.done():
+            must_read = self._finish_poll()
+        if must_read:
+            self._read_newest_table()
+            self._load_new_lots(is_entering=False)
+        elif not self._poll and time.monotonic() >= self._next_poll_time:
+            self._poll = self._start_table_read()
+            self._next_poll_time = time.monotonic() + _POLL_INTERVAL_S
 
     @property
     def lots(self) -> dict[int, Fragments]:
         """All lots, by their numbers."""
         return self._lots
 
-    def describe(self) -> SavedLots:
+    def to_saved(self) -> SavedLots:
+        """Returns the table and the base of each lot, for a checkpoint. The tensors are not copied."""
         return SavedLots(
-            [astuple(row) for row in self._rows.values()],
-            self._changes,
-            {number: lot.base for number, lot in self._lots.items()},
+            rows=[astuple(row) for row in self._rows.values()],
+            table_version=self._table_version,
+            lots={number: lot.base for number, lot in self._lots.items()},
         )
 
     def abandon(self) -> None:
-        """Ends the calls of a timeline that is over."""
-        self._end_poll()
-        for fragment in (fragment for lot in self._lots.values() for fragment in lot.trained):
-            self._group.release_base(fragment.name)
+        """Ends the calls and drops the lots of a timeline that is over."""
+        self._finish_poll()
+        for lot in self._lots.values():
+            for fragment in lot.trained:
+                self._group.release_base(fragment.name)
         self._lots = {}

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
 from itertools import groupby
-from typing import NoReturn, Protocol
+from typing import NamedTuple, NoReturn, Protocol
 
 import torch
 
@@ -35,23 +35,37 @@ from nexus.torch.core.start import Options
 from nexus.torch.core.state import JointState, SavedTrainState, Snapshot, TrainState, has_only_schedulers, loading
 from nexus.torch.core.state.revision import load_model
 from nexus.torch.elastic.checkpoints import ElasticCheckpoint
-from nexus.torch.elastic.conversion import CheckpointToConvert
+from nexus.torch.elastic.conversion import CheckpointToConvert, Conversion
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.first_offer import FirstOffer
 from nexus.torch.elastic.interval import IntervalProposer
 from nexus.torch.elastic.late_parameters import LateParameters, agree_on_checksum
-from nexus.torch.elastic.merger import ATTRIBUTES, Merger
+from nexus.torch.elastic.merger import MIRRORED_ATTRIBUTES, Merger
 from nexus.torch.elastic.step_counter import StepCounter
 from nexus.torch.elastic.stop import StopSignal
-from nexus.torch.elastic.timeline import Timeline, Waiting, is_fixed
+from nexus.torch.elastic.timeline import LoggedWait, Timeline, is_fixed_checkpoint
 
-_AGE_MAX = 2  # cycles
-#: Calls of the coordinator that only the leader of a replica makes.
-_STATEMENTS = ("train", "propose", "begin_pass", "end_pass", "trained", "request_cycle", "close")
+#: A rank whose base is older than so many cycles fetches a new base before it begins to train.
+_BASE_AGE_MAX_CYCLES = 2
+#: The calls of the coordinator that have no result. Only the leader of a replica makes them.
+_LEADER_ONLY_CALLS = ("train", "propose", "begin_pass", "end_pass", "trained", "request_cycle", "close")
+#: A rank tries so long to tell the other ranks of its refusal.
+_REFUSAL_TIMEOUT_S = 10
+_REFUSAL_POLL_S = 0.1
+#: float32 holds all integers below this number exactly.
+_FLOAT32_EXACT_RANGE = 2**24
 
 
-def _hash(facts: list[int]) -> int:
-    return int.from_bytes(hashlib.sha256(repr(facts).encode()).digest()[:8], "little")
+def _hash_to_64_bits(numbers: list[int]) -> int:
+    return int.from_bytes(hashlib.sha256(repr(numbers).encode()).digest()[:8], "little")
+
+
+class _LeaderParts(NamedTuple):
+    """The parts of a learner that exist only in process 0 of a rank. Other processes call them through mirrors."""
+
+    coordinator: Coordinator
+    merger: Merger
+    timeline: Timeline
 
 
 class ElasticLearnerOwner(Protocol):
@@ -59,63 +73,91 @@ class ElasticLearnerOwner(Protocol):
 
     tally: StepCounter
     stop_signal: StopSignal
-    seed: int  # of the order of the data, if this rank founds the timeline
+    seed: int  # of the order of the data, if this rank creates the timeline
 
     @property
     def total(self) -> int | None:
         """The batches of the whole training, if they are known."""
 
-    def convert(self, saved: Snapshot) -> tuple[EpochRecord, int, int]:
-        """As that of a :class:`Source`."""
+    def convert_snapshot(self, saved: Snapshot) -> Conversion:
+        """Returns the point at which this job continues the snapshot of a fixed job."""
 
-    def note_entry(self) -> None:
-        """The model has got the parameters of the group."""
+    def on_timeline_entered(self) -> None:
+        """Is called when the model has got the parameters of the group."""
 
 
 class ElasticLearner:
-    """The constructor meets the coordinator. The model stays as it is until ``enter``, so the script may still load weights."""
+    """Keeps the model of one rank in step with the group: it joins a timeline, merges in rounds, and saves checkpoints.
 
-    def __init__(self, group: Group, options: Options, holders: TrainState, owner: ElasticLearnerOwner):
-        self._group, self._wishes, self._holders = group, options.find_wishes(group), holders
-        self._owner, self._tally, self._stop_signal = owner, owner.tally, owner.stop_signal
-        tensors = self._tensors = Tensors.find(holders.models, 2, True, holders.optimizers)
+    The constructor connects to the coordinator. The model stays as it is until ``enter_timeline``, so the script may
+    still load weights.
+
+    Attributes:
+        status: The coordinator's status, as last seen.
+        record: The newest epoch record, as last seen.
+        has_unmerged_batches: Whether this rank has trained batches that the group lacks.
+        is_finished: Whether the training is over for this rank, so that the script may do anything with its model.
+    """
+
+    def __init__(self, group: Group, options: Options, train_state: TrainState, owner: ElasticLearnerOwner):
+        self._group = group
+        self._overrides = options.find_wishes(group)
+        self._train_state = train_state
+        self._owner = owner
+        self._counter = owner.tally
+        self._stop_signal = owner.stop_signal
+
+        # Other ranks may join at any time, so even a single rank treats its tensors as one of several.
+        tensors = Tensors.find(train_state.models, world=2, average_buffers=True, optimizers=train_state.optimizers)
+        self._tensors = tensors
         tensors.spare_masks()
-        holders.untrained.watch(tensors)
-        self._loads, self._undoing = Loads(holders.models), Undoing(tensors.trained)
+        train_state.untrained.watch(tensors)
+        self._weight_loads = Loads(train_state.models)  # true if the script has called load_state_dict
+        self._undo_detector = Undoing(tensors.trained)
         copies.follow(tensors)
-        state = JointState("state", lambda: self.read_state().to_dict(), has_followers=False)
-        self.read_joint_state, self.read_loss, self.convert = state.read, holders.read_loss, owner.convert
-        parts = cache(self._meet)
-        self.coordinator = replica.mirror("coordinator", lambda: parts()[0], silent=_STATEMENTS)
-        self._merger = replica.mirror("merger", lambda: parts()[1], ATTRIBUTES, ("find",))
-        self._timeline = replica.mirror("timeline", lambda: parts()[2])
-        self.status = self.coordinator.status()  # as last seen
-        self.note: EpochRecord | None = None  # the newest one in it
-        self._note_of = (0, -1)  # timeline and pass
-        self._entered = 0  # the cycle in which this rank has last done that
-        self._pace = IntervalProposer(
-            self._wishes, self.coordinator, self._merger, self._tally, holders, lambda: owner.total
-        )
-        self._common: torch.Tensor | None = None  # a sample of the weights, as the last pass has left them
-        self._made = sample(tensors.trained.values())  # the same before the training
-        self._trained = 0  # batches since this rank started
-        self._writes = Writes()
-        self._trains = self._is_drained = False  # it takes part in the rounds; it has sent all because it must stop
-        self._is_last = False  # the job ends, so a checkpoint also has the optimizers, for a job that resumes it
-        self.is_unmerged = False  # the model has batches that the group lacks
-        self._lags = False  # these batches are set aside, and the model is the base
-        self.is_finished = False  # the script may do with its model what it wants
 
-    def _meet(self) -> tuple[Coordinator, Merger, Timeline]:
+        # These three attributes make the learner a TimelineSource.
+        joint_state = JointState("state", lambda: self.read_state().to_dict(), has_followers=False)
+        self.read_joint_state = joint_state.read
+        self.read_loss = train_state.read_loss
+        self.convert_snapshot = owner.convert_snapshot
+
+        get_parts = cache(self._connect)
+        self.coordinator = replica.mirror("coordinator", lambda: get_parts().coordinator, silent=_LEADER_ONLY_CALLS)
+        self._merger = replica.mirror("merger", lambda: get_parts().merger, MIRRORED_ATTRIBUTES, silent=("find_base",))
+        self._timeline = replica.mirror("timeline", lambda: get_parts().timeline)
+
+        self.status = self.coordinator.status()
+        self.record: EpochRecord | None = None
+        self._record_key = (0, -1)  # the timeline and the coordinator's number of ``record``
+        self._entry_cycle = 0  # the cycle in which this rank has last entered a timeline
+        self._proposer = IntervalProposer(
+            self._overrides, self.coordinator, self._merger, self._counter, train_state, lambda: owner.total
+        )
+        self._common_sample: torch.Tensor | None = None  # of the weights, while the model should equal the base
+        self._initial_sample = sample(tensors.trained.values())  # of the weights before the training
+        self._trained_batches = 0  # since this rank started
+        self._weight_writes = Writes()
+        self._is_in_rounds = False
+        self._is_drained = False  # the rank has sent everything, because it must stop
+        self._saves_optimizers = False  # the job ends, so checkpoints have the optimizers for a job that resumes it
+        self.has_unmerged_batches = False
+        self._is_lagging = False  # the unmerged batches are set aside, and the model is the base
+        self.is_finished = False
+
+    def _connect(self) -> _LeaderParts:
+        """Connects to the coordinator, which checks that all ranks have one model, and makes the leader's parts."""
         layout = BufferLayout(self._tensors)
         self._group.announce_model(len(layout.fragments.base), merges=True)
-        facts = [*map(same_model.checksum, self._holders.models), len(layout.fragments.base)]
-        frozen, sums = self._tensors.describe_frozen()
-        model = _hash([*facts, agree_on_checksum(self._group, frozen) if sums else frozen])
+        shapes = [*map(same_model.checksum, self._train_state.models), len(layout.fragments.base)]
+        frozen_checksum, parameter_checksums = self._tensors.describe_frozen()
+        if parameter_checksums:
+            frozen_checksum = agree_on_checksum(self._group, frozen_checksum)
+        model_hash = _hash_to_64_bits([*shapes, frozen_checksum])
         try:
             coordinator = Coordinator(
                 self._group,
-                model=model,
+                model=model_hash,
                 seed=self._owner.seed,
                 fragments=len(layout.fragments.trained),
                 width=replica.size,
@@ -127,82 +169,111 @@ class ElasticLearner:
                 f"{error}. Compare the sizes and types of the tensors on the ranks. If parameters are frozen, "
                 "call torch.manual_seed before the model is made"
             ) from None
-        late = LateParameters(self._group, coordinator, self._tensors, sums, layout.fragments)
-        # With ``every`` the ranks do not wait, and exchange as often as the link permits.
-        watch = LinkWatch(Overrides(), lambda: self._pace.situation if self.status.is_leader else None)
-        offer = FirstOffer(layout.fragments)
-        merger = Merger(self._group, coordinator, layout.fragments, late, self._wishes, watch, offer)
-        timeline = Timeline(self._group, coordinator, layout, late, model, _hash(facts), self._tensors, self, offer)
-        return coordinator, merger, timeline
+        late = LateParameters(self._group, coordinator, self._tensors, parameter_checksums, layout.fragments)
+        # The watch gets no overrides: with ``every`` the ranks do not wait, and exchange as often as the link permits.
+        link_watch = LinkWatch(Overrides(), lambda: self._proposer.measurements if self.status.is_leader else None)
+        upload = FirstOffer(layout.fragments)
+        merger = Merger(self._group, coordinator, layout.fragments, late, self._overrides, link_watch, upload)
+        shapes_hash = _hash_to_64_bits(shapes)
+        timeline = Timeline(
+            self._group, coordinator, layout, late, model_hash, shapes_hash, self._tensors, self, upload
+        )
+        return _LeaderParts(coordinator, merger, timeline)
+
+    def _sample_weights(self) -> torch.Tensor:
+        """Returns a few values of each trained parameter, which are enough to notice a change of the weights."""
+        return sample(self._tensors.trained.values())
 
     @property
     def timeline(self) -> int:
-        """The timeline of the model; 0: it is still that of the script."""
+        """The timeline of the model, or 0 while the model still has the weights that the script has made."""
         return self._merger.timeline
 
-    def peek(self) -> Snapshot | None:
-        """Returns the position of a fixed job that this rank will continue. It cannot enter before it has its data."""
-        return self._timeline.peek() if RESUMED and not self.timeline else None
+    def peek_fixed_position(self) -> Snapshot | None:
+        """Returns the saved position of a fixed job that this rank will continue, without entering a timeline.
 
-    def show_checkpoint(self) -> None:
-        """Gives the model the values of the newest checkpoint, for the script. The rank enters only with its data."""
-        if path := self._timeline.find_newest():
+        The loop needs the position first, because the rank cannot enter before the loop has given it the data.
+        """
+        if not RESUMED or self.timeline:
+            return None
+        return self._timeline.peek_fixed_position()
+
+    def load_checkpoint_weights(self) -> None:
+        """Gives the model the weights of the newest checkpoint, so that a resumed script sees them before it trains.
+
+        The rank enters a timeline only later, when it has its data.
+        """
+        if path := self._timeline.find_newest_checkpoint():
             load_model(path, self._tensors)
-            self._made = sample(self._tensors.trained.values())
+            self._initial_sample = self._sample_weights()
 
     @activity.exchanging
-    def enter(self) -> bool:
-        """Gives the model the parameters of the group, unless it has them. Returns whether that has changed it."""
+    def enter_timeline(self) -> bool:
+        """Gives the model the parameters of the group, unless it has them. Returns whether the weights have changed."""
         if self.timeline:
             return False
-        self._tensors.refresh(self._holders.models, self._holders.optimizers)
-        before = sample(self._tensors.trained.values())
-        self._entered = self.coordinator.status().cycle
-        self._merger.enter(self._timeline.enter())
-        self.status, self._trains, self.is_unmerged = self.coordinator.status(), False, False
-        self._pace.forget()
-        self._tally.take_pending()
-        self._write_base()
-        self._owner.note_entry()
-        return replica.lead("enter", lambda: not torch.equal(before, sample(self._tensors.trained.values())))
+        self._tensors.refresh(self._train_state.models, self._train_state.optimizers)
+        sample_before = self._sample_weights()
+        self._entry_cycle = self.coordinator.status().cycle
+        self._merger.enter_timeline(self._timeline.enter())
+        self.status = self.coordinator.status()
+        self._is_in_rounds = False
+        self.has_unmerged_batches = False
+        self._proposer.reset()
+        self._counter.take_pending()
+        self._copy_base_to_model()
+        self._owner.on_timeline_entered()
+        return replica.lead("enter", lambda: not torch.equal(sample_before, self._sample_weights()))
 
-    def train(self) -> None:
-        """From now on this rank takes part in the rounds."""
-        if not self._trains:
-            self.update()
-            self._trains = True
-            self.coordinator.train(True)
-            self._pace.propose(self.status)
+    def _join_rounds(self) -> None:
+        """Tells the coordinator that this rank takes part in the rounds from now on, unless it does already."""
+        if self._is_in_rounds:
+            return
+        self.update()
+        self._is_in_rounds = True
+        self.coordinator.train(on=True)
+        self._proposer.propose(self.status)
 
-    def catch_up(self) -> None:
-        """The same, for a rank that will train now. Its base has aged while it was read, and while the script replayed
-        passes, so the aggregators might reject what it learns first."""
-        if not self._trains and self.update().cycle > self._entered + _AGE_MAX:
-            self.settle(request=True)
-        self.train()
+    def join_rounds_with_fresh_base(self) -> None:
+        """Lets a rank that is about to train take part in the rounds, and first renews its base if that is old.
+
+        The base has aged while it was read, and while the script replayed epochs. So the aggregators might reject what
+        the rank learns first.
+        """
+        if not self._is_in_rounds and self.update().cycle > self._entry_cycle + _BASE_AGE_MAX_CYCLES:
+            self.merge_all(request_cycle=True)
+        self._join_rounds()
 
     def update(self) -> Status:
-        """Asks the coordinator. If there is a newer timeline, the model gets its parameters."""
-        status = self.status = self.coordinator.status()
+        """Refreshes ``status`` and ``record`` from the coordinator, and returns the status.
+
+        If the group has a newer timeline, the model gets the parameters of that timeline.
+        """
+        status = self.coordinator.status()
+        self.status = status
         if self.timeline and status.timeline != self.timeline:
-            self._enter_again()
+            self._switch_timeline()
             return self.update()
-        if self._note_of != (status.timeline, status.note_pass):
-            self._note_of, self.note = (
-                (status.timeline, status.note_pass),
-                EpochRecord.decode(status.note) if status.note else None,
-            )
+        record_key = (status.timeline, status.note_pass)
+        if self._record_key != record_key:
+            # If decode raises a refusal, the key stays as it is, so that each later call raises too.
+            self.record = EpochRecord.decode(status.note) if status.note else None
+            self._record_key = record_key
         return status
 
-    def _enter_again(self) -> None:
+    def _switch_timeline(self) -> None:
+        """Discards this rank's model and current batch, and enters the timeline that the group has restored."""
         log.warning("the group returns to a checkpoint, so rank %d gives up its model", self._group.rank)
-        self._end_lag(gives_back=False)
+        self._end_lag(restore_local=False)
         self._merger.abandon()
-        self.enter()
-        self._tally.make_void()
+        self.enter_timeline()
+        self._counter.make_void()
 
     def require_timeline(self, timeline: int) -> None:
-        """Raises :class:`Unavailable` if there is a newer one. The script cannot go back, but the next attempt can."""
+        """Raises :class:`Unavailable` if the model is no longer in the given timeline.
+
+        The script cannot go back to the group's checkpoint, but the next attempt of the rank can.
+        """
         if self.timeline != timeline:
             self.is_finished = True
             raise Unavailable(
@@ -212,126 +283,159 @@ class ElasticLearner:
 
     @activity.exchanging
     def wait_until(self, condition: Callable[[Status], bool], reason: str) -> None:
-        """Merges until the condition holds, or the timeline changes."""
-        wait, timeline = Waiting(self.coordinator, self._group.rank, reason), self.timeline
-        self._tally.stop_clock()
+        """Serves the rounds until the condition holds, or the timeline changes. A long wait logs the reason."""
+        wait = LoggedWait(self.coordinator, self._group.rank, reason)
+        timeline = self.timeline
+        self._counter.stop_clock()
         while not condition(self.update()) and self.timeline == timeline:
-            self.serve()
-            self._pause(wait)
+            self.serve_rounds()
+            self._wait_briefly(wait)
 
-    def refuse(self, reason: str) -> NoReturn:
-        """Fails on all ranks: those that stay would end with a wrong model."""
-        replica.lead("a refusal", lambda: self._refuse(reason))
+    def fail_all_ranks(self, reason: str) -> NoReturn:
+        """Raises :class:`Refusal` on this rank and all others, because ranks that stay would end with a wrong model."""
+        replica.lead("a refusal", lambda: self._publish_refusal(reason))
         raise AssertionError
 
-    def _refuse(self, reason: str) -> None:
-        self.train()
-        number, deadline = -1, time.monotonic() + 10
-        with suppress(Refusal):  # update raises it when the group has the note
+    def _publish_refusal(self, reason: str) -> None:
+        """Offers epoch records with the refusal until the group has one, or time runs out. Then raises the refusal."""
+        self._join_rounds()
+        offered_number = -1
+        deadline = time.monotonic() + _REFUSAL_TIMEOUT_S
+        with suppress(Refusal):  # reading the status raises it when the group has the record
             while time.monotonic() < deadline:
-                if self.update().note_pass >= number:  # at first, or the note of another rank has come first
-                    number = self.status.note_pass + 1
-                    self.coordinator.begin_pass(number, 0, EpochRecord(refusal=reason).encode())
-                self.coordinator.wait(0.1)
+                # This holds at first, and again if the record of another rank has taken the offered number.
+                if self.update().note_pass >= offered_number:
+                    offered_number = self.status.note_pass + 1
+                    self.coordinator.begin_pass(offered_number, 0, EpochRecord(refusal=reason).encode())
+                self.coordinator.wait(_REFUSAL_POLL_S)
         raise Refusal(reason)
 
     # ---- the state ----
 
     def read_state(self) -> SavedTrainState:
-        """Returns what checkpoints have beside the model. Schedulers travel in notes, because each rank takes them at each pass."""
-        named, self._tensors.joined = self._holders.named, self._merger.joined
+        """Returns what checkpoints have beside the model.
+
+        Schedulers are left out. They travel in the epoch records, because each rank takes them at each epoch.
+        """
+        named = self._train_state.named
+        self._tensors.joined = self._merger.merged_frozen_names
         return SavedTrainState(
             named={name: saved for name, saved in named.read().items() if not has_only_schedulers(named.values[name])},
-            untrained=self._holders.untrained.read(),
-            settings=self._holders.settings,
-            optimizers=self._holders.read_common_optimizers() if self._is_last else None,
+            untrained=self._train_state.untrained.read(),
+            settings=self._train_state.settings,
+            optimizers=self._train_state.read_common_optimizers() if self._saves_optimizers else None,
         )
 
     @property
-    def has_loaded(self) -> bool:
-        """Whether the script has loaded weights since the model was the common one."""
-        return bool(self._loads)
+    def has_loaded_weights(self) -> bool:
+        """Whether the script has loaded weights since the model last got the common parameters."""
+        return bool(self._weight_loads)
 
     @property
     def has_final_weights(self) -> bool:
-        return not self.is_unmerged or self.has_loaded
+        """Whether the model differs from the base only by what the script has set, and not by unmerged steps."""
+        return not self.has_unmerged_batches or self.has_loaded_weights
 
-    def fetch_state(self, note: EpochRecord) -> SavedTrainState | None:
-        """Returns that of the newest checkpoint, if the note may lack a part of it."""
-        # The note of the first pass cannot know yet whether the training changes frozen parameters.
-        may_have_more = note.has_more or not note.number and (self._tensors.frozen or self._holders.untrained.others)
-        if not self.status.progress or not (may_have_more or RESUMED and not self._group.attempt):
+    def _may_lack_state(self, record: EpochRecord) -> bool:
+        """Returns whether the checkpoint may have train state that an epoch record lacks."""
+        if record.has_large_state:
+            return True
+        # The record of the first epoch cannot know yet whether the training changes frozen parameters.
+        if record.number == 0 and (self._tensors.frozen or self._train_state.untrained.others):
+            return True
+        # The last checkpoint of a former job also has the optimizers.
+        return bool(RESUMED) and self._group.attempt == 0
+
+    def fetch_checkpoint_state(self, record: EpochRecord) -> SavedTrainState | None:
+        """Returns the train state in the newest checkpoint, or None if there is none or the record has everything."""
+        if not self.status.progress or not self._may_lack_state(record):
             return None
-        stored = loading.mark(self._timeline.read_newest())
-        if not is_fixed(stored):
+        stored = loading.mark(self._timeline.read_newest_checkpoint())
+        if not is_fixed_checkpoint(stored):
             return ElasticCheckpoint.from_dict(stored).state
-        saved = CheckpointToConvert.from_dict(stored).state
+        snapshot = CheckpointToConvert.from_dict(stored).state
+        optimizer_states = snapshot.holders[: len(self._train_state.optimizers)]
         return SavedTrainState(
-            saved.holders[: len(self._holders.optimizers)],
-            named=saved.named,
-            untrained=saved.untrained,
-            settings=saved.settings,
+            optimizer_states, named=snapshot.named, untrained=snapshot.untrained, settings=snapshot.settings
         )
 
     def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
+        """Returns the values that the ranks have in common for a tensor of the model, or None if there are none."""
         if not self.timeline:
             return None
         if replica.size == 1:  # otherwise the script may call this in one process only
-            self._land()
-        return self._merger.find(tensor)
+            self._wait_for_merges()
+        return self._merger.find_base(tensor)
 
     # ---- steps ----
 
     def before_step(self) -> None:
-        if not self._tally.is_void and self._loads and self.timeline:
-            self._refuse_weights()
-        if not self._tally.is_void:
+        """Prepares the model for an optimizer step, and begins to exchange parameters that the script has unfrozen."""
+        if not self._counter.is_void:
+            if self._weight_loads and self.timeline:
+                self._refuse_changed_weights()
             self._end_lag()
-        self._tensors.joined = self._merger.joined
-        if self.timeline and (thawed := self._tensors.find_thawed(self._holders.optimizers)):
-            self._guard(lambda: self._merger.thaw(thawed))
-            log.info("parameters have thawed: rank %d exchanges %d more tensors", self._group.rank, len(thawed))
-        self._holders.untrained.begin()
-        self._undoing.before_step()
-        self._writes.begin(self._holders.optimizers)
+        self._tensors.joined = self._merger.merged_frozen_names
+        if self.timeline and (unfrozen := self._tensors.find_thawed(self._train_state.optimizers)):
+            self._call_or_switch_timeline(lambda: self._merger.unfreeze(unfrozen))
+            log.info("parameters have thawed: rank %d exchanges %d more tensors", self._group.rank, len(unfrozen))
+        self._train_state.untrained.begin()
+        self._undo_detector.before_step()
+        self._weight_writes.begin(self._train_state.optimizers)
 
-    def after_step(self, is_last: bool, is_update: bool) -> bool:
-        """Returns whether the step has changed the group's model. is_last: of the optimizers. is_update: the loop knows
-        that the step has done more than accumulate gradients."""
-        trains = not self._tally.is_void and self.timeline > 0
-        self._tally.end_step(trains and is_last, is_update or self._writes.has_written)
-        if trains:
-            self.report_trained()
-            self.status, self._common = self.coordinator.status(), None
-            if is_last and self._undoing.after_step():
-                self.refuse(UNDONE)
-        return trains
+    def after_step(self, is_last_optimizer: bool, is_known_update: bool) -> bool:
+        """Counts an optimizer step, and reports its batches. Returns whether the step counts for the group's model.
+
+        Args:
+            is_last_optimizer: No other optimizer follows in this step.
+            is_known_update: The loop knows that the step has done more than accumulate gradients.
+        """
+        is_training = not self._counter.is_void and self.timeline > 0
+        self._counter.end_step(
+            counts=is_training and is_last_optimizer, has_written=is_known_update or self._weight_writes.has_written
+        )
+        if not is_training:
+            return False
+        self.report_trained()
+        self.status = self.coordinator.status()
+        self._common_sample = None
+        if is_last_optimizer:
+            has_undone_exchange = self._undo_detector.after_step()
+            if has_undone_exchange:
+                self.fail_all_ranks(UNDONE)
+        return True
 
     @activity.exchanging
     def end_batch(self) -> None:
-        """The loop has finished a batch, with its steps and schedulers."""
-        if self._tally.end_batch():
+        """Ends a batch, after its optimizers and schedulers have stepped. If it has trained, serves the open rounds."""
+        has_changed_model = self._counter.end_batch()
+        if has_changed_model:
             self._merger.count_step()
-            self.serve()
-        self._tally.start_clock()
+            self.serve_rounds()
+        self._counter.start_clock()
 
     def report_trained(self) -> None:
-        pending = self._tally.take_pending()
+        """Tells the coordinator, lease by lease, which batches this rank has trained since its last report."""
+        pending = self._counter.take_pending()
         for lease, batches in groupby(pending):
             self.coordinator.trained(lease, len(list(batches)))
-        self._trained, self.is_unmerged = self._trained + len(pending), self.is_unmerged or bool(pending)
+        self._trained_batches += len(pending)
+        if pending:
+            self.has_unmerged_batches = True
 
-    def check_weights(self) -> None:
-        """A pass begins. Raises :class:`Invalid` if the script has changed the model since the last one."""
-        self._tensors.refresh(self._holders.models, self._holders.optimizers)
-        if self._common is not None:
-            common = self._common
-            if replica.lead("the weights", lambda: bool(differ(common, sample(self._tensors.trained.values())).any())):
-                self._refuse_weights()
-            self._loads.clear()  # it has loaded the same weights again
+    def check_weights_unchanged(self) -> None:
+        """Fails on all ranks if the script has changed the weights since the last epoch. Call it as an epoch begins."""
+        self._tensors.refresh(self._train_state.models, self._train_state.optimizers)
+        if self._common_sample is None:
+            return
+        common_sample = self._common_sample
+        has_changed = replica.lead("the weights", lambda: bool(differ(common_sample, self._sample_weights()).any()))
+        if has_changed:
+            self._refuse_changed_weights()
+        self._weight_loads.clear()  # if the script has loaded weights, they were the same
 
-    def _refuse_weights(self) -> NoReturn:
-        self.refuse(
+    def _refuse_changed_weights(self) -> NoReturn:
+        self.fail_all_ranks(
             "the script has loaded or set weights during the training. With gang.elastic the aggregators have the "
             "model, and a rank that joins would not repeat the change: set weights before the first batch, and "
             "test other weights in a copy of the model; or remove gang.elastic"
@@ -339,166 +443,213 @@ class ElasticLearner:
 
     # ---- rounds ----
 
-    def _guard(self, action: Callable[[], None]) -> None:
+    def _call_or_switch_timeline(self, action: Callable[[], None]) -> None:
+        """Runs an action. If it fails because the aggregators have another timeline, enters that timeline."""
         try:
             action()
-        except (Conflict, NotFound):  # the aggregators have another timeline
-            self._enter_again()
+        except (Conflict, NotFound):
+            self._switch_timeline()
 
     @activity.exchanging
-    def serve(self) -> None:
-        """Takes results, and sends the fragments of open rounds. It waits only if a round says so."""
+    def serve_rounds(self) -> None:
+        """Applies the results of merges, and sends the fragments of open rounds. It waits only if a round says so.
+
+        If the rank must stop, it sends everything that it has learned.
+        """
         self._end_lag()
-        if self._trains:
-            self._guard(self._serve)
+        if self._is_in_rounds:
+            self._call_or_switch_timeline(self._advance_rounds)
         if replica.has_to_stop() and not self._is_drained:
             self._drain()
 
-    def _serve(self) -> None:
-        merger, timeline = self._merger, self._timeline
+    def _advance_rounds(self) -> None:
+        """Applies finished merges, saves a due checkpoint, starts new merges, and waits for urgent results."""
+        merger = self._merger
         merger.collect()
         status = self.update()
-        if timeline.is_due(status):
+        if self._timeline.is_checkpoint_due(status):
             if not merger.is_idle:
-                return  # the base must stand still
-            timeline.save(status)
-        self._pace.propose(self.status)
-        cycle_end = sum(merger.sends) + len(merger.sends)  # faster ranks may open rounds without end
-        self._pace.start_rounds(self.status)
-        wait = Waiting(self.coordinator, self._group.rank, "its exchange is on its way")
+                return  # the base must not change while it is saved, so no further merge starts until then
+            self._timeline.save(status)
+        self._proposer.propose(self.status)
+        # Faster ranks may open rounds without end, so the wait below starts no more of them after one cycle.
+        sends_after_one_cycle = sum(merger.send_counts) + len(merger.send_counts)
+        self._proposer.start_rounds(self.status)
+        wait = LoggedWait(self.coordinator, self._group.rank, "its exchange is on its way")
         while merger.must_wait:
-            self._pause(wait)
+            self._wait_briefly(wait)
             merger.collect()
-            if sum(merger.sends) < cycle_end:
-                self._pace.start_rounds(self.status)
+            if sum(merger.send_counts) < sends_after_one_cycle:
+                self._proposer.start_rounds(self.status)
 
-    def _pause(self, wait: Waiting) -> None:
+    def _wait_briefly(self, wait: LoggedWait) -> None:
+        """Waits a moment for a merge in flight, or else for news from the coordinator."""
         if self._merger.is_idle:
-            wait()
+            wait.poll_coordinator()
         else:
-            self._merger.wait()
-            wait.tell(self.status)
+            self._merger.wait_briefly()
+            wait.log_if_overdue(self.status)
 
-    def _land(self) -> None:
-        """Waits for the merges that are on their way."""
+    def _wait_for_merges(self) -> None:
+        """Waits for all merges in flight, and applies their results to the model."""
         while not self._merger.is_idle:
-            self._merger.wait()
-            self._guard(self._merger.collect)
+            self._merger.wait_briefly()
+            self._call_or_switch_timeline(self._merger.collect)
 
     @activity.exchanging
-    def show_common(self, request: bool, may_lag: bool) -> None:
-        """Gives the model common parameters. may_lag: those of the last rounds may suffice. Open rounds then wait for
-        the next step. request: as for ``settle``."""
-        if may_lag and not self._lags and self.is_unmerged and not self._loads:
-            self._land()
-            if not replica.has_to_stop() and replica.lead("a test", lambda: self._pace.may_lag(self.status)):
-                self._lags = self._merger.show_common()
-            if self._lags:
-                self._write_base()
-                self._tally.stop_clock()
-            if self._lags and self.status.is_leader and not replica.process:
-                advice.tell_of_lag()
-        if not (may_lag and self._lags):
-            self.settle(request)
-        self._pace.note_test(self.status)
+    def use_common_model(self, request_cycle: bool, may_lag: bool) -> None:
+        """Gives the model the common parameters, for example so that the script can test or save them.
 
-    def _end_lag(self, gives_back: bool = True) -> None:
-        if self._lags:
-            self._lags, self._common = False, None
-            self._merger.end_lag(gives_back)
-
-    @activity.exchanging
-    def settle(self, request: bool) -> None:
-        """Merges all that this rank has trained, and gives the model the common parameters.
-
-        request: opens a cycle for that. A rank that has not taken part always does: its base may be old.
+        Args:
+            request_cycle: See :meth:`merge_all`.
+            may_lag: The parameters of the last rounds may suffice, without this rank's newest steps. Open rounds then
+                wait for the next step.
         """
-        if self._loads and self.is_unmerged:
-            self._refuse_weights()
+        if may_lag and not self._is_lagging and self.has_unmerged_batches and not self._weight_loads:
+            self._try_to_begin_lag()
+        if not (may_lag and self._is_lagging):
+            self.merge_all(request_cycle)
+        self._proposer.record_test(self.status)
+
+    def _try_to_begin_lag(self) -> None:
+        """Sets the unmerged steps aside and gives the model the base, if the policy allows that instead of a merge."""
+        self._wait_for_merges()
+        if not replica.has_to_stop() and replica.lead("a test", lambda: self._proposer.may_lag(self.status)):
+            self._is_lagging = self._merger.begin_lag()
+        if not self._is_lagging:
+            return
+        self._copy_base_to_model()
+        self._counter.stop_clock()
+        if self.status.is_leader and replica.process == 0:
+            advice.tell_of_lag()
+
+    def _end_lag(self, restore_local: bool = True) -> None:
+        """Ends the time in which the model is the base, and this rank's unmerged steps are set aside.
+
+        Args:
+            restore_local: The model gets these steps back. Otherwise they are dropped.
+        """
+        if self._is_lagging:
+            self._is_lagging = False
+            self._common_sample = None
+            self._merger.end_lag(restore_local)
+
+    @activity.exchanging
+    def merge_all(self, request_cycle: bool) -> None:
+        """Merges all that this rank has trained, gives the model the common parameters, and saves a due checkpoint.
+
+        Args:
+            request_cycle: Ask the coordinator to open a cycle for that. A rank that has not taken part in the rounds
+                always asks, because its base may be old.
+        """
+        if self._weight_loads and self.has_unmerged_batches:
+            self._refuse_changed_weights()
         self._end_lag()
         if self._tensors.frozen:
-            self._guard(self._merger.follow_late)
-        if request or not self._trains:
-            self.train()
+            self._call_or_switch_timeline(self._merger.refresh_late_parameters)
+        if request_cycle or not self._is_in_rounds:
+            self._join_rounds()
             self.coordinator.request_cycle()
-        merger, timeline, before = self._merger, self.timeline, list(self._merger.sends)
-        wait = Waiting(self.coordinator, self._group.rank, "the last changes of the model are on their way")
-        while not self.update().merged and self.timeline == timeline:
-            is_between_passes = 0 <= self.status.note_pass < self.status.passes
-            if not is_between_passes and all(now > then for now, then in zip(merger.sends, before)):
-                break  # all fragments are sent, and other ranks may open rounds faster than this link takes them
-            self._guard(lambda: self._pace.start_rounds(self.status))
-            self._pause(wait)
-            self._guard(merger.collect)
-        self.write_model()
+        timeline = self.timeline
+        self._serve_until_merged(timeline)
+        self.reset_model_to_base()
         self.require_timeline(timeline)
-        self.is_unmerged = False
-        self._tally.stop_clock()
-        self._is_last = replica.lead("the end of the job", job_ends)
-        is_stopping = self._is_last or replica.has_to_stop()
-        if self._timeline.is_due(self.update(), is_stopping):
+        self.has_unmerged_batches = False
+        self._counter.stop_clock()
+
+        is_job_ending = replica.lead("the end of the job", job_ends)
+        self._saves_optimizers = is_job_ending
+        is_stopping = is_job_ending or replica.has_to_stop()
+        if self._timeline.is_checkpoint_due(self.update(), is_last=is_stopping):
             self._timeline.save(self.status, waits=is_stopping)
         if not self._is_drained:
-            self._stop_signal.obey()
+            self._stop_signal.exit_if_fatal()
+
+    def _serve_until_merged(self, timeline: int) -> None:
+        """Takes part in rounds until all batches of this rank are merged or on their way, or the timeline changes."""
+        merger = self._merger
+        send_counts_before = list(merger.send_counts)
+        wait = LoggedWait(self.coordinator, self._group.rank, "the last changes of the model are on their way")
+        while not self.update().merged and self.timeline == timeline:
+            is_between_epochs = 0 <= self.status.note_pass < self.status.passes
+            has_sent_all = all(current > before for current, before in zip(merger.send_counts, send_counts_before))
+            if has_sent_all and not is_between_epochs:
+                break  # other ranks may open rounds faster than this link takes them
+            self._call_or_switch_timeline(lambda: self._proposer.start_rounds(self.status))
+            self._wait_briefly(wait)
+            self._call_or_switch_timeline(merger.collect)
 
     @activity.exchanging
-    def write_model(self) -> None:
-        self._land()
-        self._write_base()
+    def reset_model_to_base(self) -> None:
+        """Waits for the merges in flight, and overwrites the model with the common parameters."""
+        self._wait_for_merges()
+        self._copy_base_to_model()
 
-    def _write_base(self) -> None:
+    def _copy_base_to_model(self) -> None:
+        """Overwrites the model with the base, and samples the weights to notice later changes by the script."""
         self._merger.write_model()
-        self._loads.clear()
-        self._common = sample(self._tensors.trained.values())
+        self._weight_loads.clear()
+        self._common_sample = self._sample_weights()
 
     # ---- the end ----
 
     def _drain(self) -> None:
-        """The rank must stop. It sends all fragments, and the leader saves the position."""
+        """Stops the rank in order: sends all that it has learned, lets the leader save, and exits after SIGTERM."""
         self._is_drained = True
-        if self.is_unmerged and not self._loads:
-            self.settle(request=True)
+        if self.has_unmerged_batches and not self._weight_loads:
+            self.merge_all(request_cycle=True)
             log.info("rank %d stops, and has sent all that it has learned", self._group.rank)
             self._timeline.save(self.status, waits=True)
         elif self.timeline and not self.is_finished:
-            self._land()
-            self._is_last = replica.lead("the end of the job", job_ends)
+            self._wait_for_merges()
+            self._saves_optimizers = replica.lead("the end of the job", job_ends)
             self._timeline.save(self.status, waits=True)
         if self._stop_signal.is_fatal:
             self.coordinator.close()
-            self._stop_signal.obey()
+            self._stop_signal.exit_if_fatal()
 
-    def save_last(self) -> None:
-        """The rank ends, and its script may be anywhere. The leader saves the base, unless a merge writes into it."""
-        if self.timeline and not self.is_finished and self._merger.is_idle:
-            with suppress(*SAVE_ERRORS):
-                self._is_last = job_ends() and not self.is_unmerged  # otherwise an optimizer may be in its step
-                self._timeline.save(self.coordinator.status(), waits=True)
+    def save_last_checkpoint(self) -> None:
+        """Lets the leader save the base before the rank ends, unless a merge writes into the base.
+
+        The script may be anywhere, even in a step. Errors of saving are ignored.
+        """
+        if not self.timeline or self.is_finished or not self._merger.is_idle:
+            return
+        with suppress(*SAVE_ERRORS):
+            # With unmerged batches, an optimizer may be in the middle of its step.
+            self._saves_optimizers = job_ends() and not self.has_unmerged_batches
+            self._timeline.save(self.coordinator.status(), waits=True)
 
     def drain_after_error(self) -> None:
-        """The stop signal also ends the workers of a loader, and that ends the script with an exception."""
+        """Rescues this rank's work at the exit, if the script has failed or has been stopped.
+
+        The stop signal also ends the workers of a loader, and that ends the script with an exception.
+        """
         if replica.has_to_stop() and not self.is_finished:
             with suppress(Error):
                 self._drain()
         elif has_failed():
-            self.save_last()
+            self.save_last_checkpoint()
 
     def merge(self, may_lag: bool = False) -> None:
-        if self._lags and self._loads and not may_lag:  # the script has chosen its final model
-            self._give_up_batches()
-        if self.is_unmerged and not self.is_finished:
-            self.show_common(request=True, may_lag=may_lag)
+        """Gives the model the common parameters, if this rank has unmerged batches. See :meth:`use_common_model`."""
+        if self._is_lagging and self._weight_loads and not may_lag:  # the script has chosen its final model
+            self._drop_unmerged_batches()
+        if self.has_unmerged_batches and not self.is_finished:
+            self.use_common_model(request_cycle=True, may_lag=may_lag)
 
-    def _give_up_batches(self) -> None:
-        self._end_lag(gives_back=False)
-        self.is_unmerged = False
-        if not self._group.rank and not replica.process:
+    def _drop_unmerged_batches(self) -> None:
+        """Drops the steps that were set aside for a test, because the script has ended its training after that test."""
+        self._end_lag(restore_local=False)
+        self.has_unmerged_batches = False
+        if self._group.rank == 0 and replica.process == 0:
             advice.tell_of_lagging_end()
 
     def merge_at_exit(self) -> None:
-        if self._lags:
-            self._give_up_batches()
-        if self.is_unmerged and not self.is_finished and not self._loads:
+        """Merges the batches that are left when the script exits, and warns that its saved model was not merged."""
+        if self._is_lagging:
+            self._drop_unmerged_batches()
+        if self.has_unmerged_batches and not self.is_finished and not self._weight_loads:
             log.warning(
                 "the script has ended between two exchanges, so the model that it has saved lacks the last steps "
                 "of other ranks: call run.merge() before the model is saved"
@@ -506,53 +657,75 @@ class ElasticLearner:
             self.merge()
 
     def count_parameters(self) -> int:
+        """Returns the number of elements in the trained parameters."""
         return count_elements(self._tensors.trained)
 
-    def _compare_frozen(self) -> None:
-        """The aggregators keep the checksum of the first rank that ends."""
+    def _warn_if_frozen_parameters_differ(self) -> None:
+        """Warns if the training has changed frozen parameters, and they differ from those of the first rank that ends.
+
+        The aggregators keep the checksum of that rank.
+        """
+        changed_names = self._train_state.untrained.list_changed()
 
         def compare() -> None:
-            own = self._tensors.describe_frozen()[0] % 2**24
-            first = torch.tensor([own], dtype=torch.float32, device="cpu")
+            if not changed_names:
+                return
+            frozen_checksum, _ = self._tensors.describe_frozen()
+            local_checksum = frozen_checksum % _FLOAT32_EXACT_RANGE
+            first_checksum = torch.tensor([local_checksum], dtype=torch.float32, device="cpu")
             with suppress(Error):
-                self._group.base(first, name="frozen at the end", timeline=self.timeline)
-            if int(first) != own:
-                log.warning("%s", explain_drift(changed))
+                self._group.base(first_checksum, name="frozen at the end", timeline=self.timeline)
+            if int(first_checksum) != local_checksum:
+                log.warning("%s", explain_drift(changed_names))
 
-        changed = self._holders.untrained.list_changed()
-        replica.lead("the frozen parameters", lambda: compare() if changed else None)
+        replica.lead("the frozen parameters", compare)
 
     def has_trained_unseen(self) -> bool:
-        """Returns whether the weights have changed although the rank has never entered, and has loaded none."""
+        """Returns whether the script has trained without Nexus noticing any step.
 
-        def compare() -> bool:
+        That is so if the weights have changed, although the rank has neither entered a timeline nor loaded weights.
+        """
+
+        def have_weights_changed() -> bool:
             trained = list(self._tensors.trained.values())
-            rows = zip(self._made, sample(trained), trained)  # the script may have converted the model to 16 bits
-            return any(not torch.equal(made.to(as_real(tensor).dtype).float(), now) for made, now, tensor in rows)
+            for initial, current, tensor in zip(self._initial_sample, sample(trained), trained):
+                # The script may have converted the model to 16 bits, which is no training.
+                rounded_initial = initial.to(as_real(tensor).dtype).float()
+                if not torch.equal(rounded_initial, current):
+                    return True
+            return False
 
-        return not self.timeline and not self.has_loaded and replica.lead("unseen steps", compare)
+        if self.timeline or self.has_loaded_weights:
+            return False
+        return replica.lead("unseen steps", have_weights_changed)
 
-    def stop(self) -> Status:
-        """Ends the training of this rank. Raises the refusal of another one."""
-        self.is_finished, self.status = True, self.coordinator.status()
+    def stop_training(self) -> Status:
+        """Marks the training of this rank as finished, and returns the last status. Raises another rank's refusal."""
+        self.status = self.coordinator.status()
+        self.is_finished = True
         if self.status.note:
-            EpochRecord.decode(self.status.note)
+            EpochRecord.decode(self.status.note)  # raises if the record is a refusal
         return self.status
 
     def leave(self, status: Status) -> bool:
-        """Leaves the rounds. status: the result of ``stop``. Returns whether this rank has the model of the group."""
-        self._land()
-        if has_model := self.timeline == status.timeline != 0:
-            self._compare_frozen()
-            self._is_last = True  # a job may train on from the final model
+        """Leaves the rounds, and writes the final checkpoint. Returns whether this rank has the model of the group.
+
+        Args:
+            status: The result of :meth:`stop_training`.
+        """
+        self._wait_for_merges()
+        has_group_model = status.timeline != 0 and self.timeline == status.timeline
+        if has_group_model:
+            self._warn_if_frozen_parameters_differ()
+            self._saves_optimizers = True  # a later job may train on from the final model
             self._timeline.finish(status)
         log.info(
             "the group has trained %d batches, and rank %d has trained %d since it started. %d batches were trained "
             "twice, and %d were dropped",
             status.progress,
             self._group.rank,
-            self._trained,
+            self._trained_batches,
             status.repeated,
             status.dropped,
         )
-        return has_model
+        return has_group_model

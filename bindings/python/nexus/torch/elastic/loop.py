@@ -16,16 +16,21 @@ from nexus.torch.elastic.first_step import FirstStep
 
 
 class ElasticEpochLoop(ElasticLoop, EpochLoop):
-    """A restarted rank finds out only in the last pass that the training is over."""
+    """The loop behind ``run.epochs`` and ``run.batches`` in an elastic job.
 
-    _pass: GroupEpoch | None = None
-    _first: FirstStep | None = None  # if the loop draws its batches itself
+    A restarted rank finds out only in the last epoch that the training is over.
+    """
+
+    _group_epoch: GroupEpoch | None = None
+    _duplicate_check: FirstStep | None = None  # only if the loop draws its batches itself
 
     def open(self, data: Any) -> tuple[LeasedBatches | StreamBatches, int]:
-        if isinstance(data, int):
-            self._first = self._first or self._driver.make_first_step()
+        """Prepares a loader, or a number of batches, for leases. Returns that data, and its batches in an epoch."""
+        if isinstance(data, int) and not self._duplicate_check:
+            self._duplicate_check = self._driver.make_first_step()
         data = loaders.as_loader(data)
-        if (batches := self._driver.prepare(division.borrow(data) if loaders.can_divide(data) else data)) is None:
+        batches = self._driver.prepare(division.borrow(data) if loaders.can_divide(data) else data)
+        if batches is None:
             raise Refusal(
                 "with gang.elastic the ranks must know where a stream ends: give its dataset a length, or read it "
                 "in a loop over run.batches(count)"
@@ -33,33 +38,38 @@ class ElasticEpochLoop(ElasticLoop, EpochLoop):
         return batches, len(batches)
 
     def start(self) -> None:
+        """Takes over SIGTERM again, and lets the loop begin in the newest epoch of the group."""
         self._driver.stop_signal.install()
         super().start()
         self.epoch = self._driver.epoch
 
     def end_epoch(self, number: int) -> None:
-        if self._pass:
-            self._pass.end()
+        """Ends the group's epoch too, in case that the script has left its loop over the batches early."""
+        if self._group_epoch:
+            self._group_epoch.end()
         super().end_epoch(number)
 
     def give(self, batches: LeasedBatches | StreamBatches, length: int | None) -> Generator[Any, None, None]:
+        """Opens the current epoch, and yields the batches that are leased to this rank. Each batch begins a step."""
         driver = self._driver
         driver.rates.search()
-        self._pass = driver.make_pass(batches, self.epoch)
-        self._pass.open()
-        with closing(self._pass.give()) as units:
+        self._group_epoch = driver.make_pass(batches, self.epoch)
+        self._group_epoch.open()
+        with closing(self._group_epoch.give()) as units:
             for (batch,) in units:
-                if self._first:
-                    self._first.before_batch()
+                if self._duplicate_check:
+                    self._duplicate_check.before_batch()
                 driver.begin_step()
-                with driver.rates.following():
+                with driver.rates.step_with_group():
                     yield batch
 
     def note_step(self) -> None:
-        if self._first and not self._driver.is_void:
-            self._first.after_step()
+        """Checks after the first real step that this rank does not draw the same batches as another rank."""
+        if self._duplicate_check and not self._driver.is_void:
+            self._duplicate_check.after_step()
 
     def finish(self) -> None:
-        if self._pass:
-            self._pass.end()
+        """Ends the open epoch, if any, and the training."""
+        if self._group_epoch:
+            self._group_epoch.end()
         super().finish()

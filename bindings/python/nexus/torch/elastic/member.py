@@ -1,4 +1,4 @@
-"""Brings a rank that comes late to where the group is, and writes the notes that other such ranks need."""
+"""Brings a rank that comes late to where the group is, and makes the epoch records that other late ranks need."""
 
 from __future__ import annotations
 
@@ -15,105 +15,140 @@ from nexus.torch.elastic.learner import ElasticLearner
 from nexus.torch.elastic.rates import Rates
 from nexus.torch.elastic.step_counter import StepCounter
 
-_NOTED_BYTES_MAX = 16 << 10  # of a named value
+#: A value of the named state goes into an epoch record only up to this size.
+_RECORDED_VALUE_BYTES_MAX = 16 << 10
 
 
-class Member:
-    """A rank as the passes of the group see it: its learner, its counts, its rates, and how far it has come.
+def _fits_in_record(saved: Any) -> bool:
+    """Returns whether a value of the named state is small enough for an epoch record, and has no distributed tensor."""
+    if count_bytes(saved) > _RECORDED_VALUE_BYTES_MAX:
+        return False
+    return not any(map(shards.is_distributed, flatten(saved)))
 
-    returning: until the script is where the group is. replayed: the progress at the pass in which it is meanwhile.
-    on_arrival: is called first, with the note whose state the script gets.
+
+class GroupMember:
+    """This rank as the group's epochs see it: its learner, step counter and learning rates, and how far it has come.
+
+    Args:
+        on_caught_up: Is called when the script reaches the group, with the record whose state it is about to get.
+
+    Attributes:
+        is_catching_up: True until the script is where the group is.
+        replayed_progress: While the script catches up, the progress at the epoch that it replays.
     """
 
     def __init__(
         self,
         learner: ElasticLearner,
-        tally: StepCounter,
+        counter: StepCounter,
         rates: Rates,
-        holders: TrainState,
+        train_state: TrainState,
         rank: int,
         is_restarted: bool,
-        on_arrival: Callable[[EpochRecord | None], None],
+        on_caught_up: Callable[[EpochRecord | None], None],
         revision: Revision,
     ):
-        self.learner, self.tally, self.rates, self.holders, self.rank = learner, tally, rates, holders, rank
-        self.returning, self.replayed = is_restarted or learner.status.note_pass > 0, 0
-        self._on_arrival, self._revision = on_arrival, revision
-        self._fetched: list[SavedTrainState | None] = []  # the state in the checkpoint, once it is asked for
+        self.learner = learner
+        self.counter = counter
+        self.rates = rates
+        self.train_state = train_state
+        self.rank = rank
+        self.is_catching_up = is_restarted or learner.status.note_pass > 0
+        self.replayed_progress = 0
+        self._on_caught_up = on_caught_up
+        self._revision = revision
+        # The state in the checkpoint is fetched at most once while the rank catches up.
+        self._has_fetched_state = False
+        self._checkpoint_state: SavedTrainState | None = None
 
-    def make_note(self, number: int, progress: int, **fields: Any) -> EpochRecord:
-        held = self.learner.read_state()
-        small = {
-            name: saved
-            for name, saved in held.named.items()
-            if count_bytes(saved) <= _NOTED_BYTES_MAX and not any(map(shards.is_distributed, flatten(saved)))
-        }
+    def make_record(self, epoch: int, progress: int, **fields: Any) -> EpochRecord:
+        """Returns an epoch record with this rank's steps, learning rates and small state, and with further fields."""
+        state = self.learner.read_state()
+        small_values = {name: saved for name, saved in state.named.items() if _fits_in_record(saved)}
         return EpochRecord(
-            number,
-            progress,
-            self.tally.steps,
-            self.rates.read(),
-            named=small,
-            unsaved=self.holders.find_unsaved(),
-            thawed=self.holders.read_thawed(),
-            has_more=len(small) < len(held.named) or bool(held.untrained),
-            settings=self.holders.settings,
+            number=epoch,
+            progress=progress,
+            steps=self.counter.steps,
+            rates=self.rates.read(),
+            named_state=small_values,
+            unsaved=self.train_state.find_unsaved(),
+            unfrozen=self.train_state.read_thawed(),
+            has_large_state=len(small_values) < len(state.named) or bool(state.untrained),
+            settings=self.train_state.settings,
             **fields,
         )
 
-    def take_rates(self, note: EpochRecord) -> None:
-        """Those in the note of a former job get the changes of the script."""
-        self.rates.write(self._revision.revise(note.settings, note.rates))
+    def load_rates(self, record: EpochRecord) -> None:
+        """Gives the optimizers and schedulers the learning rates and states of an epoch record.
 
-    def load(self, note: EpochRecord) -> SavedTrainState:
-        """Gives the script the named state, and what its model has beside the trained weights."""
-        self._fetched = self._fetched or [self.learner.fetch_state(note)]
-        large = self._fetched[0] or SavedTrainState()
-        held = replace(large, named={**large.named, **note.named})
-        self.tally.set_steps(note.steps)
-        self.holders.named.write(held.named)
-        self.holders.untrained.write(held.untrained)
-        return held
+        If the record is of a former job, the changes that the script has made since are applied to them first.
+        """
+        self.rates.write(self._revision.revise(record.settings, record.rates))
 
-    def skip_to_newest(self) -> int:
-        """Gives a loop that can begin anywhere the state of the newest pass. Returns its number."""
-        self.learner.enter()
-        progress, note = self.learner.update().progress, self.learner.note
-        self.returning = bool(note and progress)
-        if not (note and progress):
+    def load_state(self, record: EpochRecord) -> SavedTrainState:
+        """Gives the script the step count, the named state, and what its model has beside the trained weights.
+
+        Small values come from the record, and large values from the newest checkpoint. Returns the combined state.
+        """
+        if not self._has_fetched_state:
+            self._checkpoint_state = self.learner.fetch_checkpoint_state(record)
+            self._has_fetched_state = True
+        checkpoint_state = self._checkpoint_state or SavedTrainState()
+        state = replace(checkpoint_state, named={**checkpoint_state.named, **record.named_state})
+        self.counter.set_steps(record.steps)
+        self.train_state.named.write(state.named)
+        self.train_state.untrained.write(state.untrained)
+        return state
+
+    def skip_to_newest_epoch(self) -> int:
+        """Gives a loop that can begin anywhere the model and the state of the newest epoch. Returns that epoch."""
+        self.learner.enter_timeline()
+        progress = self.learner.update().progress
+        record = self.learner.record
+        if not record or not progress:
+            self.is_catching_up = False
             return 0
-        self.load(note)  # and again at the first batch: the note follows the beginning of the epoch
-        self.take_rates(note)
-        return note.number
+        self.is_catching_up = True
+        # The state is loaded again at the first batch, because the record was made after the epoch had begun.
+        self.load_state(record)
+        self.load_rates(record)
+        return record.number
 
-    def replay(self, progress: int) -> None:
-        """The script repeats a pass that the group has finished."""
-        self.replayed = progress
+    def replay_epoch(self, progress: int) -> None:
+        """Records that the script replays an epoch which the group has finished, and which began at ``progress``."""
+        self.replayed_progress = progress
+        # Counted from the group's current progress, the schedulers have nothing to make up for in this epoch.
         self.rates.follow(self.learner.status.progress)
 
-    def arrive(self, note: EpochRecord | None) -> None:
-        """The script is where the group is. note: whose state it gets; the pass then gives it the rates."""
-        self._on_arrival(note)
-        self.returning = False
-        if not note:
+    def finish_catching_up(self, record: EpochRecord | None) -> None:
+        """Marks the script as being where the group is, and restores its state.
+
+        Args:
+            record: The record whose state the script gets, or None if it keeps its state. The learning rates are not
+                loaded here: the epoch does that.
+        """
+        self._on_caught_up(record)
+        self.is_catching_up = False
+        if not record:
             return
-        self.holders.write_thawed(note.thawed)
-        held = self.load(note)
-        has_optimizers = held.optimizers and self.holders.read_common_optimizers()
-        if has_optimizers and self._revision.write_optimizers(held, bool(note.thawed)):
+        self.train_state.write_thawed(record.unfrozen)
+        state = self.load_state(record)
+        can_restore_optimizers = state.optimizers and self.train_state.read_common_optimizers()
+        if can_restore_optimizers and self._revision.write_optimizers(state, bool(record.unfrozen)):
             self.rates.end_warm_up()
         if self.learner.status.progress:
-            tell_restored(
-                self.rank,
-                replace(
-                    held,
-                    kinds=[type(one).__name__ for one in self.rates.schedulers],
-                    unsaved=[*note.unsaved, *["the objects of also"] * bool(self.holders.also)],
-                ),
-                has_generators=False,
+            self._log_restored_state(record, state)
+        self._has_fetched_state = False
+        self._checkpoint_state = None
+
+    def _log_restored_state(self, record: EpochRecord, state: SavedTrainState) -> None:
+        """Tells the user which state this rank has got from the group, and which state it lacks."""
+        scheduler_classes = [type(scheduler).__name__ for scheduler in self.rates.schedulers]
+        unsaved = list(record.unsaved)
+        if self.train_state.also:
+            unsaved.append("the objects of also")
+        tell_restored(self.rank, replace(state, kinds=scheduler_classes, unsaved=unsaved), has_generators=False)
+        if record.has_large_state and not self._checkpoint_state:
+            log.warning(
+                "the group has no checkpoint yet, so rank %d has not got the large parts of its state", self.rank
             )
-            if note.has_more and not self._fetched[0]:
-                log.warning(
-                    "the group has no checkpoint yet, so rank %d has not got the large parts of its state", self.rank
-                )
-        self._fetched = []

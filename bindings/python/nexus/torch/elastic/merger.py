@@ -31,18 +31,33 @@ from nexus.torch.core.exchange import (
 from nexus.torch.elastic.first_offer import FirstOffer
 from nexus.torch.elastic.late_parameters import LateParameters
 
-BUFFERS = 2  # fragments that travel at the same time
-_AHEAD = 2  # steps that a rank makes before it waits for a result; each step of delay costs some quality
+#: So many fragments travel at the same time. Each needs a buffer.
+_IN_FLIGHT_MAX = 2
+#: A rank makes so many steps before it waits for a result. Each step of delay costs some quality.
+_STEPS_AHEAD = 2
 _FIRST_GRACE_MAX_S = 600.0
-_POLL_S = 0.02  # while this rank waits for a result, it looks for new rounds so often
-#: A rank may be alone in a round, and then its weight does not matter. So it refuses a jump of so many times the bound.
-_EXCESS_MAX = 4.0
-_FIRST_CYCLES = 8  # in these, a model may still be far from its scale
+#: While this rank waits for a result, it looks for new rounds at this interval.
+_POLL_S = 0.02
+#: A rank may be alone in a round, and then a low weight does not protect the model. So the rank refuses to send an
+#: outlier that exceeds the bound by this factor.
+_OUTLIER_EXCESS_MAX = 4.0
+#: In so many first cycles, a model may still be far from its scale.
+_FIRST_CYCLES = 8
+_TIMED_ROUNDS = 5
+_FLOAT32_BYTES = 4
+
+#: The attributes of a merger that all processes of a rank know. Only the leader has the merger itself.
+MIRRORED_ATTRIBUTES = ("timeline", "send_counts", "is_idle", "must_wait", "merged_frozen_names", "finished_rounds")
 
 
 @dataclass
-class _Flight:
-    """A round on its way. pushes: of its fragment, and perhaps of buffers and thawed parameters. steps: since it began."""
+class _RoundInFlight:
+    """A round whose pushes are sent, and whose results the model has not got yet.
+
+    Attributes:
+        pushes: The push of the round's fragment, and perhaps pushes of buffers and of unfrozen parameters.
+        steps: The steps that this rank has made since the round began.
+    """
 
     round: Round
     rule: MergeRule
@@ -50,14 +65,14 @@ class _Flight:
     steps: int = 0
 
 
-#: Those of a merger. All processes of a rank know them, and only the leader has the merger itself.
-ATTRIBUTES = ("timeline", "sends", "is_idle", "must_wait", "joined", "results")
-
-
 class Merger:
-    """Calls change the model, so they belong between two steps.
+    """Pushes the fragments of the model to the aggregators in the open rounds, and applies the results to the model.
 
-    timeline: whose parameters the base has; 0: none. sends: how often each fragment was sent.
+    Its calls change the model, so they belong between two steps.
+
+    Attributes:
+        timeline: The timeline whose parameters the base has, or 0 if there is none.
+        send_counts: How often each fragment was sent.
     """
 
     def __init__(
@@ -66,192 +81,266 @@ class Merger:
         coordinator: Coordinator,
         fragments: Fragments,
         late: LateParameters,
-        wishes: Overrides,
-        watch: LinkWatch,
-        offer: FirstOffer,
+        overrides: Overrides,
+        link_watch: LinkWatch,
+        upload: FirstOffer,
     ):
-        self._late, self.thaw, self.follow_late = late, late.thaw, partial(late.follow, waits=True)
-        self._group, self._coordinator, self._fragments = group, coordinator, fragments
-        self._flights: list[_Flight] = []
-        self._offer = offer
-        self._unsent: UnsentUpdate | None = None
-        self._seconds: deque[float] = deque(maxlen=5)
-        self._wishes, self._watch, self._steps = wishes, watch, 0
-        self._sent_at = [deque([0], maxlen=policy.RECENT_CYCLES + 1) for _ in fragments.trained]  # steps, for each
+        self._group = group
+        self._coordinator = coordinator
+        self._fragments = fragments
+        self._late = late
+        self._overrides = overrides
+        self._link_watch = link_watch
+        self._upload = upload
+        self._in_flight: list[_RoundInFlight] = []
+        self._unsent: UnsentUpdate | None = None  # this rank's own values, while the model is the base
+        self._seconds: deque[float] = deque(maxlen=_TIMED_ROUNDS)  # the durations of the last rounds
+        self._steps = 0
+        # For each fragment, the values of ``_steps`` at its last sends.
+        self._steps_at_sends = [deque([0], maxlen=policy.RECENT_CYCLES + 1) for _ in fragments.trained]
         self.timeline = 0
-        self._slow_seconds = 0.0  # of an exchange; 0: the link is not slow
-        self._codec = wishes.codec
-        self._rate = 0  # the last known one of the link. A link that is not full has no rate.
-        self.sends = [0] * len(fragments.trained)
+        self._slow_exchange_seconds = 0.0  # the estimated time of an exchange, or 0 if the link is not slow
+        self._codec = overrides.codec
+        self._link_rate = 0  # the last known rate: a link that is not full has no rate
+        self.send_counts = [0] * len(fragments.trained)
 
     @property
-    def joined(self) -> set[str]:
-        """The frozen parameters that are merged, because some have thawed."""
-        return self._late.joined
+    def merged_frozen_names(self) -> set[str]:
+        """The names of the formerly frozen parameters that are merged, because a script has unfrozen their lot."""
+        return self._late.merged_names
 
-    def enter(self, timeline: int) -> None:
+    def unfreeze(self, names: list[str]) -> None:
+        """Includes these frozen parameters in the rounds of all ranks from now on."""
+        self._late.unfreeze(names)
+
+    def refresh_late_parameters(self) -> None:
+        """Asks the aggregators now for frozen parameters that other ranks have unfrozen or need, and takes them on."""
+        self._late.refresh(waits=True)
+
+    def enter_timeline(self, timeline: int) -> None:
+        """Records the timeline whose parameters the base has just got, and measures the link to the aggregators."""
         self.timeline = timeline
-        self._rate = self._group.measure_link(4 * len(self._fragments.base))
+        self._link_rate = self._group.measure_link(_FLOAT32_BYTES * len(self._fragments.base))
 
     @property
     def is_idle(self) -> bool:
-        """Whether no call changes the base."""
-        return not self._flights and not self._offer.is_open
+        """Whether no merge and no upload is in flight, so that nothing changes the base."""
+        return not self._in_flight and not self._upload.is_open
 
     @property
     def must_wait(self) -> bool:
-        """Whether a result is needed now. A model with more fragments than buffers would delay the other fragments."""
-        ahead = _AHEAD if len(self.sends) <= BUFFERS else 0
-        return any(flight.round.waits and flight.steps >= ahead for flight in self._flights)
+        """Whether the rank must wait for the result of a round before it makes another step."""
+        # With more fragments than buffers, steps ahead would delay the fragments that wait for a buffer.
+        steps_ahead = _STEPS_AHEAD if len(self.send_counts) <= _IN_FLIGHT_MAX else 0
+        return any(flight.round.waits and flight.steps >= steps_ahead for flight in self._in_flight)
 
     def count_step(self) -> None:
+        """Counts a step of this rank, also for each round that is in flight."""
         self._steps += 1
-        for flight in self._flights:
+        for flight in self._in_flight:
             flight.steps += 1
 
     @property
-    def results(self) -> int:
+    def finished_rounds(self) -> int:
         """How many rounds this rank has ended."""
-        return sum(self.sends) - len(self._flights)
+        return sum(self.send_counts) - len(self._in_flight)
 
-    def add_costs(self, situation: Measurements) -> Measurements:
-        """Adds what this rank has measured. The quickest recent round has waited least for other ranks, and the first
-        round opens connections."""
-        self._rate = self._group.link_rate or self._rate
+    def _estimate_exchange_seconds(self) -> float:
+        """Returns the measured time for an exchange of all fragments, or 0 if that is not known yet."""
+        if len(self._seconds) <= 1:  # the first round also opens connections
+            return 0.0
+        # The quickest recent round has waited least for other ranks.
+        return min(self._seconds) * len(self.send_counts)
+
+    def add_costs(self, measurements: Measurements) -> Measurements:
+        """Returns the policy's input, completed with the size of the model and the measured costs of an exchange."""
+        self._link_rate = self._group.link_rate or self._link_rate
         return replace(
-            situation,
+            measurements,
             elements=sum(len(lot.base) for lot in (self._fragments, *self._late.thawed)),
-            step_seconds=policy.estimate_step(situation.step_seconds, self._steps),
-            link_rate=self._rate,
+            step_seconds=policy.estimate_step(measurements.step_seconds, self._steps),
+            link_rate=self._link_rate,
             cores=len(os.sched_getaffinity(0)),
-            exchange_seconds=min(self._seconds) * len(self.sends) if len(self._seconds) > 1 else 0.0,
+            exchange_seconds=self._estimate_exchange_seconds(),
         )
 
-    def choose(self, situation: Measurements) -> Choice:
-        """Asks the policy. The next rounds get its codec. 2 bits stay: at each change of the codec, the aggregators
-        drop the changes that they keep for a rank that catches up."""
-        wishes = replace(self._wishes, overlap=None, codec="int2" if self._codec == "int2" else self._wishes.codec)
-        choice = policy.choose(wishes, situation)
+    def choose(self, measurements: Measurements) -> Choice:
+        """Returns the policy's choice of sync interval and codec, and uses that codec for the next rounds."""
+        # Once chosen, 2 bits stay: at each change of the codec, the aggregators drop the changes that they keep for a
+        # rank that catches up.
+        codec = "int2" if self._codec == "int2" else self._overrides.codec
+        overrides = replace(self._overrides, overlap=None, codec=codec)
+        choice = policy.choose(overrides, measurements)
         self._codec = choice.codec
-        seconds = policy.estimate_cost(wishes, situation) * situation.step_seconds
-        self._slow_seconds = seconds if situation.is_slow else 0
+        exchange_seconds = policy.estimate_cost(overrides, measurements) * measurements.step_seconds
+        self._slow_exchange_seconds = exchange_seconds if measurements.is_slow else 0
         return choice
 
     def start(self, is_empty: bool = False) -> None:
-        """Sends the fragments of open rounds, as far as buffers are free. is_empty: the rounds get no bytes."""
-        if self._offer.is_open:
+        """Sends the fragments of open rounds, as far as buffers are free.
+
+        Args:
+            is_empty: The pushes have the weight 0, so they carry no data.
+        """
+        if self._upload.is_open:
             return
-        while len(self._flights) < BUFFERS and (round := self._coordinator.next_round()):
-            parts = [(self._fragments, self._fragments.trained[round.fragment])]
-            if round.fragment == len(self.sends) - 1:
-                parts.append((self._fragments, self._fragments.buffers))
-            parts += [
-                (lot, fragment)
-                for lot in self._late.thawed
-                for fragment in lot.trained[round.fragment :: len(self.sends)]
-            ]
-            pushes = [
-                Push(owner, fragment, partial(self._check, fragment)) for owner, fragment in parts if len(fragment.base)
-            ]  # all parameters may have been frozen at the start
-            weight, rule = self._coordinator.send(round), self._make_rule(round)
-            self._flights.append(_Flight(round, rule, pushes))
-            self.sends = [count + (number == round.fragment) for number, count in enumerate(self.sends)]
-            # The coordinator knows how long a push takes only after the first one.
-            grace = round.grace if self._seconds else max(round.grace, min(self._slow_seconds, _FIRST_GRACE_MAX_S))
-            for push in pushes:
-                push.start(
-                    self._group,
-                    push.fragment.name,
-                    rule,
-                    0 if is_empty else weight,
-                    timeline=self.timeline,
-                    round=round.number,
-                    grace=grace,
-                    expected=round.expected,
-                )
+        while len(self._in_flight) < _IN_FLIGHT_MAX and (round := self._coordinator.next_round()):
+            self._start_round(round, is_empty)
 
-    def _check(self, fragment: Fragment, sent: torch.Tensor) -> outliers.Outlier | None:
-        jump = outliers.check(self._fragments, fragment, sent, self._group.rank)
-        if jump and jump.excess > _EXCESS_MAX:
-            is_plausible = fragment is self._fragments.buffers or self._coordinator.status().cycle < _FIRST_CYCLES
-            if not (is_plausible and self._group.attempt):  # a jump that comes again after a restart is no accident
-                raise jump.refusal()
-        return jump
+    def _make_pushes(self, fragment_index: int) -> list[Push]:
+        """Returns the pushes for a round of one fragment.
 
-    def _make_rule(self, round: Round) -> MergeRule:
-        """The first push of a round sets its rule. A cycle that is short for one rank is short for all."""
-        sent_at = self._sent_at[round.fragment]
-        *recent, steps = (later - earlier for earlier, later in pairwise([*sent_at, self._steps]))
-        sent_at.append(self._steps)
-        return MergeRule(
-            *policy.fit_to_cycle(self._wishes, round.learning_rate, round.momentum, steps, recent), self._codec
-        )
+        The buffers travel with the last fragment, and unfrozen parameters are spread over the rounds of all fragments.
+        """
+        fragment_count = len(self.send_counts)
+        parts = [(self._fragments, self._fragments.trained[fragment_index])]
+        if fragment_index == fragment_count - 1:
+            parts.append((self._fragments, self._fragments.buffers))
+        for lot in self._late.thawed:
+            parts.extend((lot, fragment) for fragment in lot.trained[fragment_index::fragment_count])
+        # A fragment is empty if there are no buffers, or if all parameters were frozen at the start.
+        return [
+            Push(owner, fragment, partial(self._check_for_outlier, fragment))
+            for owner, fragment in parts
+            if len(fragment.base)
+        ]
 
-    def collect(self) -> None:
-        """Gives the model the results that have arrived."""
-        self._offer.collect()
-        self._late.follow(waits=False)
-        for flight in [one for one in self._flights if all(push.done() for push in one.pushes)]:
-            results = [push.wait() for push in flight.pushes]
-            for push in flight.pushes:
-                push.check_result(flight.rule)
-            self._rate = self._group.link_rate or self._rate
-            if flight.pushes:
-                began, ended = flight.pushes[0].span
-                self._seconds.append(ended - began)
-                self._watch.note_arrival(ended - began)
-            self._flights.remove(flight)
-            for push in flight.pushes:
-                push.fragments.apply(push.fragment, push.sent)
-            self._coordinator.sent(
-                flight.round, not any(one.rejected for one in results), any(one.late for one in results)
+    def _start_round(self, round: Round, is_empty: bool) -> None:
+        """Starts the pushes of one round, weighted by the batches that were trained since the fragment's last push."""
+        pushes = self._make_pushes(round.fragment)
+        weight = self._coordinator.send(round)
+        rule = self._make_rule(round)
+        self._in_flight.append(_RoundInFlight(round, rule, pushes))
+        send_counts = list(self.send_counts)  # the replica's mirror holds the former list
+        send_counts[round.fragment] += 1
+        self.send_counts = send_counts
+        grace = round.grace
+        if not self._seconds:  # the coordinator knows how long a push takes only after the first push
+            grace = max(grace, min(self._slow_exchange_seconds, _FIRST_GRACE_MAX_S))
+        for push in pushes:
+            push.start(
+                self._group,
+                push.fragment.name,
+                rule,
+                0 if is_empty else weight,
+                timeline=self.timeline,
+                round=round.number,
+                grace=grace,
+                expected=round.expected,
             )
 
-    def wait(self) -> None:
-        """Waits a moment for the oldest result."""
+    def _check_for_outlier(self, fragment: Fragment, sent: torch.Tensor) -> outliers.Outlier | None:
+        """Returns the outlier in the values that are about to be sent, if any. Raises if it is too large to send."""
+        outlier = outliers.check(self._fragments, fragment, sent, self._group.rank)
+        if outlier and outlier.excess > _OUTLIER_EXCESS_MAX:
+            is_plausible = fragment is self._fragments.buffers or self._coordinator.status().cycle < _FIRST_CYCLES
+            # A plausible outlier that comes again after a restart is no accident, so it is sent.
+            if not is_plausible or not self._group.attempt:
+                raise outlier.refusal()
+        return outlier
+
+    def _make_rule(self, round: Round) -> MergeRule:
+        """Returns the outer rate, momentum and codec for a round, fitted to the length of the cycle. Records the send.
+
+        The first push of a round sets the rule for all ranks. A cycle that is short for one rank is short for all.
+        """
+        steps_at_sends = self._steps_at_sends[round.fragment]
+        cycle_lengths = [later - earlier for earlier, later in pairwise([*steps_at_sends, self._steps])]
+        *recent_lengths, current_length = cycle_lengths
+        steps_at_sends.append(self._steps)
+        outer_lr, outer_momentum = policy.fit_to_cycle(
+            self._overrides, round.learning_rate, round.momentum, current_length, recent_lengths
+        )
+        return MergeRule(outer_lr, outer_momentum, self._codec)
+
+    def collect(self) -> None:
+        """Gives the model the results that have arrived, without waiting for further results."""
+        self._upload.collect()
+        self._late.refresh(waits=False)
+        arrived = [flight for flight in self._in_flight if all(push.done() for push in flight.pushes)]
+        for flight in arrived:
+            self._finish_round(flight)
+
+    def _finish_round(self, flight: _RoundInFlight) -> None:
+        """Checks and times a round whose pushes are done, applies its results, and reports it to the coordinator."""
+        results = [push.wait() for push in flight.pushes]
+        for push in flight.pushes:
+            push.check_result(flight.rule)
+        self._link_rate = self._group.link_rate or self._link_rate
+        if flight.pushes:
+            began, ended = flight.pushes[0].span
+            self._seconds.append(ended - began)
+            self._link_watch.note_arrival(ended - began)
+        self._in_flight.remove(flight)
+        for push in flight.pushes:
+            push.fragments.apply(push.fragment, push.sent)
+        is_accepted = not any(result.rejected for result in results)
+        is_late = any(result.late for result in results)
+        self._coordinator.sent(flight.round, is_accepted, is_late)
+
+    def wait_briefly(self) -> None:
+        """Waits a moment for the upload of the first model, and for the oldest round in flight."""
         with suppress(Error):  # collect raises it
-            self._offer.wait(_POLL_S)
-        for push in self._flights[0].pushes if self._flights else ():
-            with suppress(TimeoutError):  # if the call itself has failed so, collect raises that
+            self._upload.wait(_POLL_S)
+        if not self._in_flight:
+            return
+        for push in self._in_flight[0].pushes:
+            with suppress(TimeoutError):  # if the call itself has timed out, collect raises that
                 push.wait(_POLL_S)
 
-    def find(self, tensor: torch.Tensor) -> torch.Tensor | None:
-        """Waits until nothing writes into the base, and returns that of a tensor. The model stays as it is."""
-        self._offer.wait()
-        for push in (push for flight in self._flights for push in flight.pushes):
-            push.wait()
-        found = (fragments.find(tensor) for fragments in (self._fragments, *self._late.thawed))
-        return next((base for base in found if base is not None), None)
+    def find_base(self, tensor: torch.Tensor) -> torch.Tensor | None:
+        """Returns the common values of a tensor of the model, or None if the tensor is not exchanged.
+
+        It first waits until nothing writes into the base. The model stays as it is.
+        """
+        self._upload.wait()
+        for flight in self._in_flight:
+            for push in flight.pushes:
+                push.wait()
+        for fragments in (self._fragments, *self._late.thawed):
+            base = fragments.find(tensor)
+            if base is not None:
+                return base
+        return None
 
     def write_model(self) -> None:
-        """While the first model travels, the trained parameters have its values already."""
-        for fragment in [self._fragments.buffers] if self._offer.is_open else list(self._fragments):
+        """Overwrites the parameters and buffers of the model with the base."""
+        # While the first model is uploaded, the trained parameters have its values already.
+        written = [self._fragments.buffers] if self._upload.is_open else list(self._fragments)
+        for fragment in written:
             self._fragments.write(fragment, fragment.base)
-        for fragments in self._late.thawed:
-            fragments.write_model()
+        for lot in self._late.thawed:
+            lot.write_model()
 
-    def show_common(self) -> bool:
-        """Gives the model the base until ``end_lag``. Returns False if the disk has no room for the rank's own values.
-        No merge may be on its way."""
-        lots = self._fragments, *self._late.thawed
+    def begin_lag(self) -> bool:
+        """Sets this rank's own values aside on disk, and gives the model the base until :meth:`end_lag`.
+
+        No merge may be in flight. Returns False if the disk has no room.
+        """
+        common_values: list[CommonValues] = []
         with suppress(OSError):
-            self._unsent = UnsentUpdate([CommonValues(lot, one, one.base) for lot in lots for one in lot])
+            for lot in (self._fragments, *self._late.thawed):
+                common_values.extend(CommonValues(lot, fragment, fragment.base) for fragment in lot)
+            self._unsent = UnsentUpdate(common_values)
         return self._unsent is not None
 
-    def end_lag(self, gives_back: bool) -> None:
-        if self._unsent and gives_back:
+    def end_lag(self, restore_local: bool) -> None:
+        """Drops the values that :meth:`begin_lag` has set aside. With ``restore_local``, the model gets them back."""
+        if self._unsent and restore_local:
             self._unsent.give_back()
         self._unsent = None
 
     def abandon(self) -> None:
-        """Ends the calls of a timeline that is over."""
-        self._offer.abandon()
+        """Waits for the calls of a timeline that is over, discards their results, and releases its base."""
+        self._upload.abandon()
         self._fragments.background.wait()
-        for push in (push for flight in self._flights for push in flight.pushes):
-            with suppress(Error):
-                push.wait()
-            push.fragments.release(push.fragment, push.sent)
+        for flight in self._in_flight:
+            for push in flight.pushes:
+                with suppress(Error):
+                    push.wait()
+                push.fragments.release(push.fragment, push.sent)
         for fragment in self._fragments:
             self._group.release_base(fragment.name)
         self._late.abandon()
-        self._flights, self.timeline = [], 0
+        self._in_flight = []
+        self.timeline = 0

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 from nexus.torch.core.rank import log, replica
@@ -15,229 +15,347 @@ from nexus.torch.core.state import SavedRates, TrainState, last_step
 from nexus.torch.core.state.schedules import count_steps, read_rates, write_rates
 from nexus.torch.elastic.step_counter import StepCounter
 
-#: The rate of a rank whose optimizer begins anew rises over so many steps, but at most over this share of the training.
-WARM_UP_STEPS, WARM_UP_SHARE = 30, 0.1
+#: The learning rate of a rank whose optimizer begins anew rises over so many steps.
+WARM_UP_STEPS = 30
+#: The warm-up takes at most this share of the training.
+WARM_UP_SHARE = 0.1
+#: The group may pass the end of a schedule without a warning by so many steps, plus a tenth of the schedule.
+_TOLERATED_EXTRA_STEPS = 10
+#: The best metrics of two ranks' plateau schedulers count as equal within this relative tolerance.
+_METRIC_TOLERANCE = 0.01
+#: A rank warns when these metrics have differed so often.
+_DISAGREEMENTS_TO_WARN = 2
 
 
 @dataclass
-class _Calls:
-    """How a script calls a scheduler."""
+class _SchedulerCalls:
+    """How a script calls ``step()`` of one scheduler.
 
-    gaps: Counter[int] = field(default_factory=Counter)  # batches between two calls of one pass
-    last: int | None = None  # this rank's batches at the last call of this pass
-    progress: int = 0  # of the group, at that call
-    own: int = 0  # calls of this pass that belong to a batch that is trained for the first time
-    done: int = 0  # steps of the scheduler in this pass
+    Attributes:
+        gaps: How often each number of batches lay between two calls of one epoch.
+        batches_at_last_call: This rank's count of batches at the last call, or None before the first call of the epoch.
+        progress_at_last_call: The progress of the group at that call.
+        counted_calls: The calls of this epoch that belong to a batch that is trained for the first time.
+        steps_done: The steps that the scheduler has really made in this epoch.
+    """
+
+    gaps: Counter[int] = field(default_factory=Counter)
+    batches_at_last_call: int | None = None
+    progress_at_last_call: int = 0
+    counted_calls: int = 0
+    steps_done: int = 0
 
     @property
     def period(self) -> int | None:
-        """The usual gap. Others come from skipped steps, and from the end of a pass."""
-        return max((count, gap) for gap, count in self.gaps.items())[1] if self.gaps else None
+        """The most frequent number of batches between two calls. Others come from skipped steps and ends of epochs."""
+        if not self.gaps:
+            return None
+        return max(self.gaps, key=lambda gap: (self.gaps[gap], gap))
+
+
+class _WatchedScheduler(NamedTuple):
+    """A scheduler whose steps during a batch are counted, and then undone.
+
+    Attributes:
+        saved_state: Its ``state_dict`` before the batch.
+        start_step: The step from which it runs during the batch.
+    """
+
+    scheduler: Any
+    saved_state: dict[str, Any]
+    start_step: int
+
+    @property
+    def is_rewound(self) -> bool:
+        """Whether the scheduler starts before its saved step, because it has reached the end of its schedule."""
+        return self.start_step < count_steps(self.saved_state)
+
+
+class _LoweredRate(NamedTuple):
+    """The learning rate of a parameter group that the warm-up has lowered for one step."""
+
+    optimizer: Any
+    param_group: dict[str, Any]
+    script_rate: Any
+    lowered_rate: Any
+
+
+def _is_plateau_scheduler(scheduler: Any) -> bool:
+    """Returns whether a scheduler follows a metric instead of a step count, as ``ReduceLROnPlateau`` does."""
+    return hasattr(scheduler, "patience")
 
 
 class Rates:
-    """The schedulers of a script. A call of ``step()`` within a pass advances its scheduler to the group's progress.
-    Calls with arguments, and calls between passes, run as written.
+    """Keeps the schedulers of a script at the progress of the whole group, and warms up new optimizers.
 
-    position: the progress that the schedulers have followed to. on_found: gets each scheduler.
+    A call of ``step()`` within an epoch advances its scheduler to the group's progress. Calls with arguments, and calls
+    between epochs, run as the script has written them.
+
+    Args:
+        get_progress: Returns the batches that the group has trained.
+        on_found: Is called with each scheduler that is found.
+
+    Attributes:
+        scheduler_progress: The progress of the group to which the schedulers have been advanced.
     """
 
     def __init__(
         self,
-        holders: TrainState,
-        tally: StepCounter,
-        progress: Callable[[], int],
+        train_state: TrainState,
+        counter: StepCounter,
+        get_progress: Callable[[], int],
         on_found: Callable[[Any], None] = lambda _: None,
     ):
-        self._holders, self._tally, self._progress, self._on_found = holders, tally, progress, on_found
-        self._calls: WeakKeyDictionary[Any, _Calls] = WeakKeyDictionary()
-        self._origin: int | None = None  # the progress at which this pass began; None: schedulers run as written
-        self._is_stepping = self._has_warned = False
-        self._disagreements = -1  # a rank that comes late has other values at first
-        self._warm_steps: dict[int, int] = {}  # by optimizer
-        self._told_total = 0
-        self._rates: list[
-            tuple[Any, ...]
-        ] = []  # in the warm-up: optimizer, group, the rate of the script, the lower one
-        self.position = 0
+        self._train_state = train_state
+        self._counter = counter
+        self._get_progress = get_progress
+        self._on_found = on_found
+        self._calls: WeakKeyDictionary[Any, _SchedulerCalls] = WeakKeyDictionary()
+        self._epoch_origin: int | None = None  # the progress at which the epoch began; None between epochs
+        self._is_advancing = False  # this object steps a scheduler, and not the script
+        self._has_warned_of_end = False
+        self._has_compared_metrics = False
+        self._metric_disagreements = 0
+        self._warm_up_steps_done: dict[int, int] = {}  # by the id of the optimizer
+        self._framework_total = 0  # the batches of the whole training, if a framework tells them
+        self._lowered_rates: list[_LoweredRate] = []
+        self.scheduler_progress = 0
 
     # ---- schedulers ----
 
     @property
     def schedulers(self) -> list[Any]:
-        return self._holders.schedulers
+        return self._train_state.schedulers
 
     @property
     def total(self) -> int | None:
-        """The batches of the whole training, if a scheduler that steps within passes tells them."""
-        return (
-            max(
-                ((last_step(scheduler) or 0) * (calls.period or 0) for scheduler, calls in self._calls.items()),
-                default=0,
-            )
-            or None
-        )
+        """The batches of the whole training, if a scheduler that steps within epochs tells them."""
+        totals = [(last_step(scheduler) or 0) * (calls.period or 0) for scheduler, calls in self._calls.items()]
+        return max(totals, default=0) or None
 
     @property
     def knows_periods(self) -> bool:
-        return all(calls.gaps for calls in self._calls.values() if calls.last is not None)
+        """Whether the batches between two calls are known for each scheduler that the script has stepped this epoch."""
+        return all(calls.gaps for calls in self._calls.values() if calls.batches_at_last_call is not None)
 
     def search(self) -> None:
-        """Takes the schedulers that the script has now."""
-        self._holders.forget()
+        """Looks for the schedulers that the script has now, and begins to track the new ones."""
+        self._train_state.forget()
         for scheduler in self.schedulers:
-            self._calls.setdefault(scheduler, _Calls())
+            self._calls.setdefault(scheduler, _SchedulerCalls())
             self._on_found(scheduler)
 
     def follows(self, scheduler: Any) -> bool:
-        """Returns whether a call of its ``step()`` belongs to the script, and to a pass."""
-        return not self._is_stepping and self._origin is not None and scheduler in self._calls
+        """Returns whether a call of the scheduler's ``step()`` must be replaced by :meth:`step`.
+
+        That is so if the scheduler is tracked, and the script itself makes the call within an epoch.
+        """
+        return not self._is_advancing and self._epoch_origin is not None and scheduler in self._calls
 
     def step(self, scheduler: Any) -> None:
-        """Takes the place of such a call."""
+        """Replaces the script's call of ``scheduler.step()``: advances the scheduler to the progress of the group."""
         calls = self._calls[scheduler]
-        if calls.last is not None and calls.last < self._tally.batches:
-            calls.gaps[self._tally.batches - calls.last] += 1
-        progress = self._progress()
-        is_repeat = (
-            calls.last != self._tally.batches and progress == calls.progress
-        )  # of batches that were counted before
-        calls.last, calls.progress = self._tally.batches, progress
-        calls.own += not self._tally.is_void and not is_repeat
+        batches = self._counter.batches
+        if calls.batches_at_last_call is not None and calls.batches_at_last_call < batches:
+            calls.gaps[batches - calls.batches_at_last_call] += 1
+        progress = self._get_progress()
+        # New batches that add no progress were already counted, when another rank trained them.
+        is_repeat = calls.batches_at_last_call != batches and progress == calls.progress_at_last_call
+        calls.batches_at_last_call = batches
+        calls.progress_at_last_call = progress
+        if not self._counter.is_void and not is_repeat:
+            calls.counted_calls += 1
         self._advance(scheduler, calls, progress)
 
-    def _advance(self, scheduler: Any, calls: _Calls, progress: int) -> None:
-        assert self._origin is not None
-        target = max(calls.own, (progress - self._origin) // calls.period if calls.period else 0)
-        end = last_step(scheduler)
-        self._is_stepping = True  # it may call other schedulers
-        try:
-            while calls.done < target:
-                is_past_end = end is not None and getattr(scheduler, "last_epoch", 0) >= end
-                if is_past_end and (
-                    calls.done >= calls.own or hasattr(scheduler, "total_steps")
-                ):  # OneCycleLR would fail
-                    self._warn_of_end(scheduler, target - calls.done, end or 0)
-                    break
-                scheduler.step()
-                calls.done += 1
-        finally:
-            self._is_stepping, self.position = False, self._origin + calls.done * (calls.period or 1)
+    def _advance(self, scheduler: Any, calls: _SchedulerCalls, progress: int) -> None:
+        """Steps a scheduler as often as one machine would have done up to this progress of the group.
 
-    def _warn_of_end(self, scheduler: Any, beyond: int, end: int) -> None:
-        if beyond > 10 + end // 10 and not self._has_warned:
-            self._has_warned = True
+        The scheduler makes at least the steps that this rank's script has asked for. Only these steps may lead past the
+        end of the schedule.
+        """
+        assert self._epoch_origin is not None
+        group_steps = (progress - self._epoch_origin) // calls.period if calls.period else 0
+        target_steps = max(calls.counted_calls, group_steps)
+        end_step = last_step(scheduler)
+        self._is_advancing = True  # the scheduler may step other schedulers
+        try:
+            while calls.steps_done < target_steps:
+                if end_step is not None and getattr(scheduler, "last_epoch", 0) >= end_step:
+                    has_made_script_steps = calls.steps_done >= calls.counted_calls
+                    fails_past_end = hasattr(scheduler, "total_steps")  # OneCycleLR
+                    if has_made_script_steps or fails_past_end:
+                        self._warn_if_far_past_end(scheduler, target_steps - calls.steps_done, end_step)
+                        break
+                scheduler.step()
+                calls.steps_done += 1
+        finally:
+            self._is_advancing = False
+            self.scheduler_progress = self._epoch_origin + calls.steps_done * (calls.period or 1)
+
+    def _warn_if_far_past_end(self, scheduler: Any, extra_steps: int, end_step: int) -> None:
+        """Warns once if the group has trained many more steps than the schedule has."""
+        if extra_steps > _TOLERATED_EXTRA_STEPS + end_step // 10 and not self._has_warned_of_end:
+            self._has_warned_of_end = True
             log.warning(
                 "the ranks together have passed the %d steps of the %s. In an elastic job it must count the steps of "
-                "all processes of all ranks, and a loop that ends after a number of steps must compare that with run.progress",
-                end,
+                "all processes of all ranks, and a loop that ends after a number of steps must compare that with "
+                "run.progress",
+                end_step,
                 type(scheduler).__name__,
             )
 
     def follow(self, origin: int) -> None:
-        """A pass begins. origin: the progress to which the present state of the schedulers belongs."""
-        self._origin = self.position = origin
+        """Begins an epoch, in which the schedulers follow the group.
+
+        Args:
+            origin: The progress to which the current state of the schedulers belongs.
+        """
+        self._epoch_origin = origin
+        self.scheduler_progress = origin
         for calls in self._calls.values():
-            calls.last, calls.own, calls.done, calls.progress = None, 0, 0, origin
+            calls.batches_at_last_call = None
+            calls.progress_at_last_call = origin
+            calls.counted_calls = 0
+            calls.steps_done = 0
 
     def release(self, progress: int) -> None:
-        """The pass has ended at this progress."""
-        if self._origin is not None:
+        """Ends an epoch: advances the schedulers that were stepped in it to its final progress, and lets them go."""
+        if self._epoch_origin is not None:
             for scheduler, calls in list(self._calls.items()):
-                if calls.last is not None:
+                if calls.batches_at_last_call is not None:
                     self._advance(scheduler, calls, progress)
-        self._origin = None
+        self._epoch_origin = None
 
     @contextmanager
-    def following(self) -> Iterator[None]:
-        """Surrounds a step of a loop whose schedulers run as written. Takes back their steps, and makes those of the group."""
-        before = self.read()
-        schedulers = [
-            (one, state)
-            for one, state in zip(self.schedulers, before.states)
-            if self.follows(one) and not hasattr(one, "patience")
-        ]
-        starts = [min(count_steps(state), (last_step(one) or 2**63) - 1) for one, state in schedulers]
-        for (scheduler, state), start in zip(schedulers, starts):
-            if start < count_steps(state):  # at its end, OneCycleLR refuses a step
-                scheduler.load_state_dict({**state, "last_epoch": start})
-        for optimizer in self._holders.optimizers:
+    def step_with_group(self) -> Iterator[None]:
+        """Surrounds a training step in a loop whose calls of ``scheduler.step()`` are not intercepted.
+
+        The warm-up lowers the learning rates during the step. Afterwards, the steps that the script has made with its
+        schedulers are undone, and the schedulers advance to the progress of the group instead.
+        """
+        rates_before = self.read()
+        watched = self._watch_schedulers(rates_before)
+        for optimizer in self._train_state.optimizers:
             self.lower(optimizer)
         try:
             yield
         finally:
-            calls = [count_steps(one.state_dict()) - start for (one, _), start in zip(schedulers, starts)]
-            self.raise_again(self._tally.has_stepped)
-            for (scheduler, state), count, start in zip(schedulers, calls, starts):
-                if count > 0 or start < count_steps(state):
-                    scheduler.load_state_dict(state)
-            if any(count > 0 for count in calls):
-                write_rates(self._holders, SavedRates(before.groups))
-            for (scheduler, _), count in zip(schedulers, calls):
-                for _ in range(count):
-                    self.step(scheduler)
+            call_counts = [count_steps(entry.scheduler.state_dict()) - entry.start_step for entry in watched]
+            self.raise_again(self._counter.has_stepped)
+            for entry, call_count in zip(watched, call_counts):
+                if call_count > 0 or entry.is_rewound:
+                    entry.scheduler.load_state_dict(entry.saved_state)
+            if any(call_count > 0 for call_count in call_counts):
+                write_rates(self._train_state, SavedRates(rates_before.groups))
+            for entry, call_count in zip(watched, call_counts):
+                for _ in range(call_count):
+                    self.step(entry.scheduler)
+
+    def _watch_schedulers(self, saved: SavedRates) -> list[_WatchedScheduler]:
+        """Returns the schedulers that follow the group, each with its saved state.
+
+        A scheduler at the end of its schedule is set back to the step before, because OneCycleLR refuses a step there.
+        """
+        watched = []
+        for scheduler, state in zip(self.schedulers, saved.states):
+            if not self.follows(scheduler) or _is_plateau_scheduler(scheduler):
+                continue
+            start_step = count_steps(state)
+            if end_step := last_step(scheduler):
+                start_step = min(start_step, end_step - 1)
+            watched.append(_WatchedScheduler(scheduler, state, start_step))
+        for entry in watched:
+            if entry.is_rewound:
+                entry.scheduler.load_state_dict({**entry.saved_state, "last_epoch": entry.start_step})
+        return watched
 
     # ---- what ranks tell each other ----
 
     def read(self) -> SavedRates:
-        return read_rates(self._holders)
+        """Returns the learning rates of the optimizers and the states of the schedulers."""
+        return read_rates(self._train_state)
 
-    def write(self, state: SavedRates) -> None:
-        """Takes what ``read`` has returned on another rank."""
-        kinds = [type(scheduler).__name__ for scheduler in self.schedulers]
-        if kinds == state.kinds:
-            self._compare_metrics(state.states)
-        else:
+    def write(self, saved: SavedRates) -> None:
+        """Loads the learning rates and scheduler states that :meth:`read` has returned on another rank.
+
+        If that rank has other classes of schedulers, this rank warns, and takes only the learning rates.
+        """
+        scheduler_classes = [type(scheduler).__name__ for scheduler in self.schedulers]
+        if scheduler_classes == saved.kinds:
+            self._warn_if_metrics_differ(saved.states)
+            write_rates(self._train_state, saved)
+            return
+        log.warning(
+            "this rank has the schedulers %s, and another one has %s, so their learning rates may differ: "
+            "make the schedulers before the training loop",
+            scheduler_classes,
+            saved.kinds,
+        )
+        write_rates(self._train_state, SavedRates(saved.groups))
+
+    def _warn_if_metrics_differ(self, other_states: list[dict[str, Any]]) -> None:
+        """Warns once if this rank's plateau schedulers repeatedly have another best metric than another rank's."""
+        differing = []
+        for scheduler, other_state in zip(self.schedulers, other_states):
+            if not (_is_plateau_scheduler(scheduler) and hasattr(scheduler, "best") and "best" in other_state):
+                continue
+            if not math.isclose(scheduler.best, other_state["best"], rel_tol=_METRIC_TOLERANCE):
+                differing.append((scheduler.best, other_state["best"]))
+        if not self._has_compared_metrics:  # a rank that comes late has other values at first
+            self._has_compared_metrics = True
+            return
+        if not differing:
+            return
+        self._metric_disagreements += 1
+        if self._metric_disagreements == _DISAGREEMENTS_TO_WARN:
+            local_best, other_best = differing[0]
             log.warning(
-                "this rank has the schedulers %s, and another one has %s, so their learning rates may differ: "
-                "make the schedulers before the training loop",
-                kinds,
-                state.kinds,
+                "the ranks give their scheduler different values, such as %.4g and %.4g, and the rate follows "
+                "one of them. A rank trains only some batches of an epoch, so its sum divided by len(loader) "
+                "depends on its speed: give the scheduler the result of a test of the model",
+                local_best,
+                other_best,
             )
-        write_rates(self._holders, state if kinds == state.kinds else SavedRates(state.groups))
-
-    def _compare_metrics(self, states: list[dict[str, Any]]) -> None:
-        pairs = [
-            (one.best, saved["best"])
-            for one, saved in zip(self.schedulers, states)
-            if hasattr(one, "patience") and hasattr(one, "best") and "best" in saved
-        ]
-        others = [pair for pair in pairs if not math.isclose(*pair, rel_tol=0.01)]
-        if others or self._disagreements < 0:
-            self._disagreements += 1
-            if self._disagreements == 2:
-                log.warning(
-                    "the ranks give their scheduler different values, such as %.4g and %.4g, and the rate follows "
-                    "one of them. A rank trains only some batches of an epoch, so its sum divided by len(loader) "
-                    "depends on its speed: give the scheduler the result of a test of the model",
-                    *others[0],
-                )
 
     # ---- the warm-up ----
 
     def warm_up(self, total: int = 0) -> None:
-        """The optimizers know nothing of the trained model, so their first steps would damage it. total: the batches of the
-        whole training, if a framework tells them."""
-        self._told_total = total
-        self._warm_steps = {id(optimizer): 0 for optimizer in self._holders.optimizers}
+        """Begins a warm-up of the learning rates: new optimizers would damage a trained model in their first steps.
+
+        Args:
+            total: The batches of the whole training, if a framework tells them.
+        """
+        self._framework_total = total
+        self._warm_up_steps_done = {id(optimizer): 0 for optimizer in self._train_state.optimizers}
 
     def end_warm_up(self) -> None:
-        self._warm_steps = {}
+        """Cancels the warm-up, for optimizers that have got a saved state after all."""
+        self._warm_up_steps_done = {}
 
     def lower(self, optimizer: Any) -> None:
-        """Gives the optimizer the rates for its next step."""
-        steps = self._warm_steps.get(id(optimizer), WARM_UP_STEPS) + 1
-        if steps >= WARM_UP_STEPS or self._tally.is_void:
+        """Scales the learning rates of an optimizer down for its next step, if it is in its linear warm-up."""
+        next_step = self._warm_up_steps_done.get(id(optimizer), WARM_UP_STEPS) + 1
+        if next_step >= WARM_UP_STEPS or self._counter.is_void:
             return
-        length = min(WARM_UP_STEPS, WARM_UP_SHARE * (self._told_total or self.total or math.inf) / replica.size)
-        if steps < length:
-            for group in (group for group in optimizer.param_groups if group.get("lr") is not None):
-                rate, group["lr"] = group["lr"], group["lr"] * steps / length
-                self._rates.append((optimizer, group, rate, group["lr"]))
+        total_batches = self._framework_total or self.total or math.inf
+        warm_up_length = min(WARM_UP_STEPS, WARM_UP_SHARE * total_batches / replica.size)
+        if next_step >= warm_up_length:
+            return
+        for group in optimizer.param_groups:
+            script_rate = group.get("lr")
+            if script_rate is not None:
+                group["lr"] = script_rate * next_step / warm_up_length
+                self._lowered_rates.append(_LoweredRate(optimizer, group, script_rate, group["lr"]))
 
     def raise_again(self, has_stepped: bool) -> None:
-        """Returns to the rates of the script, unless it has set others."""
-        for optimizer, group, rate, lowered in self._rates:
-            group["lr"] = rate if group["lr"] is lowered else group["lr"]
-            self._warm_steps[id(optimizer)] += has_stepped and group is optimizer.param_groups[0]
-        self._rates = []
+        """Restores the learning rates that the warm-up has lowered for a step, unless the script has set other rates.
+
+        Args:
+            has_stepped: The optimizers have made the step, so their warm-up advances.
+        """
+        for optimizer, group, script_rate, lowered_rate in self._lowered_rates:
+            if group["lr"] is lowered_rate:
+                group["lr"] = script_rate
+            if has_stepped and group is optimizer.param_groups[0]:  # once for each optimizer
+                self._warm_up_steps_done[id(optimizer)] += 1
+        self._lowered_rates = []

@@ -9,69 +9,112 @@ from collections.abc import Sequence
 from nexus.elastic import Lease
 from nexus.torch.core.rank import replica
 
+_TIMED_BATCHES = 15
+
 
 class StepCounter:
-    """The step of a *void* batch does not count, and the model does not keep it."""
+    """Counts and times the batches and optimizer steps of a rank, and tracks the state of the current batch.
+
+    The step of a *void* batch does not count, and the model does not keep it. A batch is *pending* from its beginning
+    until it is reported to the coordinator, usually after the step that uses its gradients.
+
+    Attributes:
+        batches: The batches that the loop of this process has got.
+        steps: The steps of the rank, as in ``run.steps``.
+        steps_without_batch: The steps that were made outside a batch, since the last batch.
+        has_batch: Whether the loop is inside a batch.
+        has_stepped: Whether an optimizer has stepped since the last batch began.
+        is_void: Whether the current batch or step does not count.
+        batch_seconds: The durations of the last batches.
+        batches_per_update: The batches in the last step that has changed the weights. It is above 1 if the script
+            accumulates gradients.
+    """
 
     def __init__(self) -> None:
-        self.batches = 0  # that the loop of this process has got
-        self.steps = 0  # of the rank, as ``run.steps``
-        self.steps_outside = 0  # steps without a batch, since the last batch
-        self.has_batch = self.has_stepped = self.is_void = False  # the last two: the present batch
-        self.seconds: deque[float] = deque(maxlen=15)  # of the last batches
-        self.period, self._unwritten = (
-            1,
-            0,
-        )  # the batches of the last step that has changed the weights, and those since
-        self._pending: list[Lease | None] = []  # batches whose gradients wait for a step
-        self._began: float | None = None  # None: the rank has done other things since its last batch
+        self.batches = 0
+        self.steps = 0
+        self.steps_outside = 0
+        self.has_batch = False
+        self.has_stepped = False
+        self.is_void = False
+        self.batch_seconds: deque[float] = deque(maxlen=_TIMED_BATCHES)
+        self.period = 1
+        self._batches_since_update = 0
+        self._pending: list[Lease | None] = []  # the lease of each pending batch of each process
+        self._clock_start: float | None = None  # None: the rank has done other things since its last batch
 
     def begin_batch(self, leases: Sequence[Lease | None] | None, void: bool = False) -> None:
-        """The loop of each process gets a batch. leases: of these batches; None if the data has none."""
-        self.batches, self.steps_outside = self.batches + 1, 0
-        self.is_void, self.has_batch, self.has_stepped = void, True, False
+        """Records that the loop of each process of this rank gets a batch.
+
+        Args:
+            leases: The lease of each of these batches, or None if the data has no leases.
+            void: The batch does not count.
+        """
+        self.batches += 1
+        self.steps_outside = 0
+        self.is_void = void
+        self.has_batch = True
+        self.has_stepped = False
         if not void:
             self._pending += leases or [None] * replica.size
 
-    def count(self, leases: Sequence[Lease | None]) -> None:
-        """The present batch trains, although it began as a void one. Its step includes these batches."""
+    def make_valid(self, leases: Sequence[Lease | None]) -> None:
+        """Lets the current batch count, although it may have begun as void. Its step includes these leased batches."""
         self.is_void = False
         self._pending += leases
 
     def make_void(self) -> None:
+        """Marks the current batch as void, if the loop is inside a batch."""
         self.is_void = self.has_batch
 
     def take_pending(self) -> list[Lease | None]:
-        """Returns the batches since the last step, and forgets them."""
-        pending, self._pending = self._pending, []
+        """Returns the lease of each batch that is not reported as trained yet, and forgets these batches."""
+        pending = self._pending
+        self._pending = []
         return pending
 
-    def begin_step(self, is_returning: bool) -> None:
+    def begin_step(self, is_catching_up: bool) -> None:
+        """Counts a step that begins outside any batch. Such a step is void while the rank is catching up."""
         if not self.has_batch:
-            self.is_void, self.steps_outside = is_returning, self.steps_outside + 1
+            self.is_void = is_catching_up
+            self.steps_outside += 1
 
     def end_step(self, counts: bool, has_written: bool = True) -> None:
-        """has_written: the weights have changed. A framework may leave the accumulation of gradients to its script."""
-        self.has_stepped, self.steps = True, self.steps + counts
-        self._unwritten += len(self._pending) // replica.size
-        if self._unwritten and (has_written or len(self._pending) > replica.size):
-            self.period, self._unwritten = self._unwritten, 0
+        """Records an optimizer step, and measures how many batches the script accumulates for one update.
+
+        Args:
+            counts: The step adds to ``steps``.
+            has_written: The step has changed the weights. A framework may leave the accumulation of gradients to its
+                script, and then also reports steps that change nothing.
+        """
+        self.has_stepped = True
+        if counts:
+            self.steps += 1
+        self._batches_since_update += len(self._pending) // replica.size
+        has_several_batches = len(self._pending) > replica.size
+        if self._batches_since_update and (has_written or has_several_batches):
+            self.period = self._batches_since_update
+            self._batches_since_update = 0
 
     def set_steps(self, steps: int) -> None:
         self.steps = steps
 
     def end_batch(self) -> bool:
-        """Returns whether the batch has changed the model."""
-        if self._began is not None and not self.is_void:
-            self.seconds.append(time.monotonic() - self._began)
+        """Ends the current batch, and records its duration. Returns whether the batch has changed the model."""
+        if self._clock_start is not None and not self.is_void:
+            self.batch_seconds.append(time.monotonic() - self._clock_start)
         self.has_batch = False
         return self.has_stepped and not self.is_void
 
     def start_clock(self) -> None:
-        self._began = time.monotonic()
+        """Begins to time the next batch."""
+        self._clock_start = time.monotonic()
 
     def stop_clock(self) -> None:
-        self._began = None
+        """Discards the running measurement, so that a wait or a test does not count as the time of a batch."""
+        self._clock_start = None
 
     def leave_batch(self) -> None:
-        self.has_batch, self._began = False, None
+        """Ends the current batch without timing it, because the loop has left its epoch."""
+        self.has_batch = False
+        self._clock_start = None

@@ -1,6 +1,6 @@
-"""Gives a rank the common parameters: it reads them from the aggregators, or founds a timeline.
+"""Gives a rank the common parameters: it reads them from the aggregators, or creates a timeline.
 
-The founder begins with the newest checkpoint of the group. If there is none, it begins with the model of its script.
+The creator begins with the newest checkpoint of the group. If there is none, it begins with the model of its script.
 """
 
 from __future__ import annotations
@@ -21,51 +21,62 @@ from nexus.torch.core.rank import RESUMED, Refusal, log
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import SavedScript, Snapshot, State, read_model
 from nexus.torch.elastic.checkpoints import CheckpointWriter, ElasticCheckpoint, StateSource
-from nexus.torch.elastic.conversion import CheckpointToConvert
-from nexus.torch.elastic.epoch_record import EpochRecord
+from nexus.torch.elastic.conversion import CheckpointToConvert, Conversion
 from nexus.torch.elastic.first_offer import FirstOffer
 from nexus.torch.elastic.late_parameters import LateParameters, SavedLots
 
-_NOTICE_S = 15.0
-_CHECKSUMS = "checksums"
-#: After so many cycles, the aggregators no longer have the changes that lead from the first model to the newest one.
+_FIRST_LOG_S = 15.0
+_POLL_S = 0.1
+#: The name under which the aggregators have the checksums of the first model's blocks.
+_CHECKSUMS_NAME = "checksums"
+#: After so many cycles, the aggregators no longer have the changes that lead from the first model to the newest model.
 _FIRST_CYCLES = 8
-_NO_MODEL = "the lowest rank has not given the model to the aggregators yet"
+_NO_MODEL_YET = "the lowest rank has not given the model to the aggregators yet"
 
 
 class TimelineSource(StateSource, Protocol):
-    """What only the learner knows."""
+    """What a timeline needs to know, and only the learner knows."""
 
-    def convert(self, saved: Snapshot) -> tuple[EpochRecord, int, int]:
-        """Returns the note with which a fixed training continues, the units of its pass, and those that are done."""
+    def convert_snapshot(self, saved: Snapshot) -> Conversion:
+        """Returns the point at which this job continues the snapshot of a fixed job."""
 
 
-def is_fixed(stored: State) -> bool:
+def is_fixed_checkpoint(stored: State) -> bool:
+    """Returns whether a fixed job has written this checkpoint. That of an elastic job has no key "result"."""
     return "result" in stored
 
 
-class Waiting:
-    """Waits for the coordinator. If that takes long, it says why."""
+class LoggedWait:
+    """One wait of a rank, which logs its reason if it takes long."""
 
     def __init__(self, coordinator: Coordinator, rank: int, reason: str):
-        self._coordinator, self._rank, self._reason = coordinator, rank, reason
-        self._began, self._notice_s = time.monotonic(), _NOTICE_S
+        self._coordinator = coordinator
+        self._rank = rank
+        self._reason = reason
+        self._began = time.monotonic()
+        self._next_log_s = _FIRST_LOG_S
 
-    def __call__(self) -> Status:
-        status = self._coordinator.wait(0.1)
-        self.tell(status)
+    def poll_coordinator(self) -> Status:
+        """Waits a moment for news from the coordinator, and returns its status."""
+        status = self._coordinator.wait(_POLL_S)
+        self.log_if_overdue(status)
         return status
 
-    def tell(self, status: Status) -> None:
-        """Logs the reason after 15 s, and then at doubling times."""
+    def log_if_overdue(self, status: Status) -> None:
+        """Logs why the rank waits after 15 s, and then at doubling times. A reason of the coordinator comes first."""
         seconds = time.monotonic() - self._began
-        if seconds > self._notice_s:
-            self._notice_s *= 2
+        if seconds > self._next_log_s:
+            self._next_log_s *= 2
             log.info("rank %d has waited %d s: %s", self._rank, seconds, status.waits_for or self._reason)
 
 
 class Timeline:
-    """model: the hash that the coordinator has got. shapes: the same without the values of frozen parameters."""
+    """This rank's access to the group's timeline, the history of the common parameters, and to its checkpoints.
+
+    Args:
+        model_hash: The hash of the model that the coordinator has got.
+        shapes_hash: The same hash without the values of the frozen parameters.
+    """
 
     def __init__(
         self,
@@ -73,68 +84,98 @@ class Timeline:
         coordinator: Coordinator,
         layout: BufferLayout,
         late: LateParameters,
-        model: int,
-        shapes: int,
+        model_hash: int,
+        shapes_hash: int,
         tensors: Tensors,
         source: TimelineSource,
-        offer: FirstOffer,
+        upload: FirstOffer,
     ):
-        self._source, self._late, self._shapes, self._tensors = source, late, shapes, tensors
-        self._group, self._coordinator, self._fragments, self._model = group, coordinator, layout.fragments, model
-        self._layout, self._offer = layout, offer
-        self._saver = CheckpointWriter(group, coordinator, layout.fragments, late, model, shapes, tensors, source)
-        self._checkpoint = self._saver.checkpoint
+        self._group = group
+        self._coordinator = coordinator
+        self._layout = layout
+        self._fragments = layout.fragments
+        self._late = late
+        self._model_hash = model_hash
+        self._shapes_hash = shapes_hash
+        self._tensors = tensors
+        self._source = source
+        self._upload = upload
+        self._writer = CheckpointWriter(
+            group, coordinator, layout.fragments, late, model_hash, shapes_hash, tensors, source
+        )
+        self._checkpoint = self._writer.checkpoint
 
-    def peek(self) -> Snapshot | None:
-        """Waits for a timeline or a founder. Returns the position of a fixed job, if this rank will continue that."""
-        wait, status = Waiting(self._coordinator, self._group.rank, _NO_MODEL), self._coordinator.status()
+    def peek_fixed_position(self) -> Snapshot | None:
+        """Returns the position in a fixed job's checkpoint, if this rank will create a timeline from that checkpoint.
+
+        It first waits until a timeline exists, or this rank is chosen to create one.
+        """
+        wait = LoggedWait(self._coordinator, self._group.rank, _NO_MODEL_YET)
+        status = self._coordinator.status()
         while not status.is_founder and not status.timeline:
-            status = wait()
-        stored = self.read_newest() if status.is_founder else {}
-        if not is_fixed(stored):
+            status = wait.poll_coordinator()
+        stored = self.read_newest_checkpoint() if status.is_founder else {}
+        if not is_fixed_checkpoint(stored):
             return None
         saved = CheckpointToConvert.from_dict(stored).state
         return Snapshot(
             position=saved.position,
-            script=saved.script and SavedScript(),
+            script=SavedScript() if saved.script else None,  # only its presence matters
             framework=saved.framework,
             schedule=saved.schedule,
         )
 
     def enter(self) -> int:
-        """Fills the base. Returns the number of its timeline."""
+        """Fills the base with the common parameters, and returns the number of their timeline.
+
+        The rank reads them from the aggregators, or creates a timeline if the coordinator chooses it for that. It tries
+        again until one of the two succeeds.
+        """
         coordinator = self._coordinator
-        wait = Waiting(coordinator, self._group.rank, _NO_MODEL)
+        wait = LoggedWait(coordinator, self._group.rank, _NO_MODEL_YET)
         status = coordinator.status()
         while True:
-            self._offer.abandon()
+            self._upload.abandon()
             try:
                 if status.is_founder:
-                    return self._found()
+                    return self._create_timeline()
                 if status.timeline:
-                    self._read(status)
-                    self._check_entries()
-                    self._late.enter(status.timeline)
-                    self._saver.saved = status.progress
+                    self._download_base(status)
+                    self._check_unexchanged_entries()
+                    self._late.enter_timeline(status.timeline)
+                    self._writer.saved_progress = status.progress
                     return status.timeline
             except NotFound:
                 log.warning("the aggregators have lost the model, and no rank has it")
                 coordinator.report_lost(status.timeline)
             except Conflict:
                 pass  # another rank has begun a newer timeline
-            status = wait()
+            status = wait.poll_coordinator()
 
-    def _compares(self) -> bool:
-        """Returns whether the ranks compare their models. A founder of release 0.4.0 gives no checksums."""
+    def _should_compare_checksums(self) -> bool:
+        """Returns whether the ranks compare their first models, so that blocks which they have need not travel.
+
+        A creator of release 0.4.0 gives no checksums.
+        """
         return self._group.oldest_release >= RELEASE_0_5 and first_model.is_worth_comparing(self._fragments.trained)
 
-    def _take_own_model(self) -> None:
+    def _copy_model_to_base(self) -> None:
+        """Makes this rank's own model its base."""
         for fragment in self._fragments:
             self._group.release_base(fragment.name)
             self._fragments.read(fragment, fragment.base)
 
-    def _start_trained(self, timeline: int, create: bool, known: first_model.Known | None) -> list[Call[int]]:
-        """All fragments travel at once, so all aggregators send or receive."""
+    def _start_parameter_transfers(
+        self, timeline: int, create: bool, known: first_model.Known | None
+    ) -> list[Call[int]]:
+        """Starts to read the base of the trained parameters from the aggregators, and returns the calls.
+
+        All fragments travel at once, so that all aggregators send or receive.
+
+        Args:
+            create: Upload this rank's base where the aggregators have none.
+            known: For each fragment, which blocks of the first model this rank has.
+        """
         return [
             self._group.base(
                 fragment.base,
@@ -149,44 +190,64 @@ class Timeline:
         ]
 
     def _transfer_buffers(self, timeline: int, create: bool) -> None:
+        """Reads the common buffers from the aggregators. With ``create``, uploads this rank's if they have none."""
         buffers = self._fragments.buffers
         if len(buffers.base):
             self._group.base(buffers.base, name=buffers.name, timeline=timeline, create=create)
 
-    def _read(self, status: Status) -> None:
-        trained, known = self._fragments.trained, None
-        if self._compares():
-            known = first_model.know_all(trained, False)
-        if known and status.cycle <= _FIRST_CYCLES:
-            self._take_own_model()
-            with suppress(NotFound):
-                known = first_model.compare(self._group, trained, _CHECKSUMS, status.timeline, create=False)
-        self._layout.read(lambda: self._transfer_buffers(status.timeline, create=False))
-        # After the first cycle, aggregators that have lost the model must not get the first one again.
-        offers = bool(known) and not status.cycle
-        tells = offers and self._group.rank == 1  # the founder trains already
-        with advice.giving_model(self._group, len(self._fragments.base)) if tells else nullcontext():
-            self._offer.begin(self._start_trained(status.timeline, offers, known), known if offers else None)
+    def _download_base(self, status: Status) -> None:
+        """Reads the base of an existing timeline from the aggregators.
 
-    def _create(self, timeline: int, kept: Any, publish: Callable[[], None] | None = None) -> None:
-        """kept: the outer momentum. That of a fixed job in which parameters have thawed has another layout.
-        publish: is given if the base is this rank's model. It is called when other ranks can begin to read."""
+        Early in the training, the rank skips the blocks of the first model that its script has made too. Before the
+        first cycle, it also helps the creator to upload these blocks.
+        """
+        trained = self._fragments.trained
+        known = None
+        if self._should_compare_checksums():
+            known = first_model.know_all(trained, is_known=False)
+        if known and status.cycle <= _FIRST_CYCLES:
+            self._copy_model_to_base()
+            with suppress(NotFound):
+                known = first_model.compare(self._group, trained, _CHECKSUMS_NAME, status.timeline, create=False)
+        self._layout.read(lambda: self._transfer_buffers(status.timeline, create=False))
+        # After the first cycle, aggregators that have lost the model must not get the first model again.
+        helps_upload = bool(known) and status.cycle == 0
+        logs_upload = helps_upload and self._group.rank == 1  # the creator trains already
+        with advice.giving_model(self._group, len(self._fragments.base)) if logs_upload else nullcontext():
+            calls = self._start_parameter_transfers(status.timeline, create=helps_upload, known=known)
+            self._upload.begin(calls, known if helps_upload else None)
+
+    def _upload_base(self, timeline: int, outer_momentum: Any, publish: Callable[[], None] | None = None) -> None:
+        """Gives the aggregators the base of a new timeline.
+
+        Args:
+            outer_momentum: The saved momentum of the outer optimizer, or None.
+            publish: Is given only if the base is this rank's own model; then the upload may go on in the background.
+                It is called as soon as other ranks can begin to read.
+        """
         trained = self._fragments.trained
         self._transfer_buffers(timeline, create=True)
-        known = first_model.compare(self._group, trained, _CHECKSUMS, timeline) if self._compares() else None
+        known = None
+        if self._should_compare_checksums():
+            known = first_model.compare(self._group, trained, _CHECKSUMS_NAME, timeline)
         with advice.giving_model(self._group, len(self._fragments.base)):
-            calls = self._start_trained(timeline, True, known)
+            calls = self._start_parameter_transfers(timeline, create=True, known=known)
             try:
-                if not known:  # readers wait only for what is offered
+                if not known:  # readers wait only for blocks that are announced by checksums
                     first_model.wait_for_all(calls)
                 if publish:
                     publish()
             finally:
-                self._offer.begin(calls, known if publish else None)
-        for fragment in trained if kept is not None and len(kept) == len(self._fragments.base) else ():
-            momentum.give(self._group, self._fragments, fragment, fragment.name, kept, 1, timeline=timeline, round=1)
+                self._upload.begin(calls, known if publish else None)
+        # The momentum of a fixed job in which parameters were unfrozen has another layout, and is dropped.
+        if outer_momentum is not None and len(outer_momentum) == len(self._fragments.base):
+            for fragment in trained:
+                momentum.give(
+                    self._group, self._fragments, fragment, fragment.name, outer_momentum, 1, timeline=timeline, round=1
+                )
 
-    def _check_entries(self) -> None:
+    def _check_unexchanged_entries(self) -> None:
+        """Raises :class:`Refusal` if entries of ``state_dict`` that are never exchanged differ from the group's."""
         if self._layout.has_other_entries:
             raise Refusal(
                 f"rank {self._group.rank} has other values than the group in {self._layout.entries[0]} or a "
@@ -194,91 +255,111 @@ class Timeline:
                 "it as a buffer, or call torch.manual_seed before the model is made"
             )
 
-    def _found(self) -> int:
-        fragments = self._fragments
-        for fragment in fragments:
+    def _create_timeline(self) -> int:
+        """Begins a timeline from the newest checkpoint, or else from the script's model. Returns its number."""
+        for fragment in self._fragments:
             self._group.release_base(fragment.name)
-        self._saver.saved, stored = self._checkpoint.newest() or (0, {})
-        model = read_model(self._checkpoint.path, self._tensors) if stored and RESUMED else None
-        if is_fixed(stored):
-            return self._continue_fixed(CheckpointToConvert.from_dict(stored), model)
-        found = ElasticCheckpoint.from_dict(stored)
+        saved_progress, stored = self._checkpoint.newest() or (0, {})
+        self._writer.saved_progress = saved_progress
+        weights = read_model(self._checkpoint.path, self._tensors) if stored and RESUMED else None
+        if is_fixed_checkpoint(stored):
+            return self._create_from_fixed_job(CheckpointToConvert.from_dict(stored), weights)
         if stored:
-            if found.model != self._model and found.shapes != self._shapes:
-                raise Refusal("the checkpoint of this job is of another model: give the job another checkpoint.dir")
-            fragments.base.copy_(found.base)
-            self._layout.fit(found.buffers)
-            fragments.buffers.base.copy_(found.buffers)
-            self._check_entries()
-        else:
-            self._take_own_model()
-            if self._group.attempt:
-                log.warning("there is no checkpoint yet, so the training begins anew")
-        number = self._coordinator.begin_timeline(found.position)
+            return self._create_from_checkpoint(ElasticCheckpoint.from_dict(stored))
+        return self._create_from_script_model()
 
-        def publish() -> None:
-            self._late.enter(number, found.late)
-            self._coordinator.publish_timeline()
+    def _publish(self, timeline: int, saved_lots: SavedLots) -> None:
+        """Sets up the frozen parameters of a new timeline, and lets the other ranks enter it."""
+        self._late.enter_timeline(timeline, saved_lots)
+        self._coordinator.publish_timeline()
 
-        if not stored:  # other ranks may have the same model, and give their parts
-            self._create(number, None, publish)
-            return number
-        self._create(number, found.momentum)
-        publish()
-        # The number in the file's name also counts batches that were not merged.
+    def _create_from_script_model(self) -> int:
+        """Begins a timeline at the start of the training, with this rank's model. Returns its number."""
+        self._copy_model_to_base()
+        if self._group.attempt:
+            log.warning("there is no checkpoint yet, so the training begins anew")
+        timeline = self._coordinator.begin_timeline(saved=None)
+        # The timeline is published early, because other ranks may have the same model, and upload their parts.
+        self._upload_base(timeline, outer_momentum=None, publish=lambda: self._publish(timeline, SavedLots()))
+        return timeline
+
+    def _create_from_checkpoint(self, checkpoint: ElasticCheckpoint) -> int:
+        """Begins a timeline with the model and the position of an elastic checkpoint. Returns its number."""
+        if checkpoint.model_hash != self._model_hash and checkpoint.shapes_hash != self._shapes_hash:
+            raise Refusal("the checkpoint of this job is of another model: give the job another checkpoint.dir")
+        self._fragments.base.copy_(checkpoint.base)
+        self._layout.fit(checkpoint.buffers)
+        self._fragments.buffers.base.copy_(checkpoint.buffers)
+        self._check_unexchanged_entries()
+        timeline = self._coordinator.begin_timeline(checkpoint.position)
+        self._upload_base(timeline, checkpoint.momentum)
+        self._publish(timeline, checkpoint.late)
+        # The progress comes from the coordinator: the number in the file's name also counts unmerged batches.
         log.warning(
             "the training continues from the checkpoint after batch %d, which is %d s old; the group trains "
             "all later batches again",
             self._coordinator.status().progress,
-            max(time.time() - found.time, 0),
+            max(time.time() - checkpoint.time, 0),
         )
-        return number
+        return timeline
 
-    def _continue_fixed(self, found: CheckpointToConvert, model: ByName | None) -> int:
-        saved = found.state
-        if model is None or not saved.schedule:
+    def _create_from_fixed_job(self, checkpoint: CheckpointToConvert, weights: ByName | None) -> int:
+        """Begins a timeline that continues the checkpoint of a fixed job. Returns its number.
+
+        Args:
+            weights: The tensors of the model in the checkpoint, or None if they could not be read by name.
+        """
+        saved = checkpoint.state
+        if weights is None or not saved.schedule:
             raise Refusal(
-                "the checkpoint is of a fixed job of release 0.3.0 or an earlier one: continue it with the ranks that it had"
+                "the checkpoint is of a fixed job of release 0.3.0 or an earlier one: continue it with the ranks that "
+                "it had"
             )
-        note, units, done = self._source.convert(saved)
-        self._fragments.fill(model)
-        number = self._coordinator.begin_timeline_at(
-            saved.division[0] if saved.division else 0,
-            note.number if units else 0,
-            units,
-            done,
-            note.progress,
-            note.encode(),
+        record, units, done_units = self._source.convert_snapshot(saved)
+        self._fragments.fill(weights)
+        timeline = self._coordinator.begin_timeline_at(
+            seed=saved.division[0] if saved.division else 0,
+            number=record.number if units else 0,
+            batches=units,
+            done=done_units,
+            before=record.progress,
+            note=record.encode(),
         )
-        self._create(number, found.momentum)
-        self._late.enter(number, SavedLots())
-        if thawed := [name for name in self._tensors.frozen if name in model]:
-            lot = Fragments(self._tensors.select_frozen(thawed), {}, "converted", self._fragments)
-            lot.fill(model)
+        self._upload_base(timeline, checkpoint.momentum)
+        self._late.enter_timeline(timeline, SavedLots())
+        # A parameter that is frozen here, but has saved weights, was changed by the fixed job.
+        unfrozen = [name for name in self._tensors.frozen if name in weights]
+        if unfrozen:
+            lot = Fragments(self._tensors.select_frozen(unfrozen), {}, "converted", self._fragments)
+            lot.fill(weights)
             lot.write_model()
-            self._late.thaw(thawed)
+            self._late.unfreeze(unfrozen)
         self._coordinator.publish_timeline()
-        self._saver.saved = note.progress + done
+        self._writer.saved_progress = record.progress + done_units
         log.info(
             "the fixed training continues as an elastic one: its step %d counts as the progress %d",
             saved.steps,
-            self._saver.saved,
+            self._writer.saved_progress,
         )
-        return number
+        return timeline
 
-    def find_newest(self) -> Path | None:
-        """Returns the file of the newest checkpoint."""
+    def find_newest_checkpoint(self) -> Path | None:
+        """Returns the file of the newest checkpoint, or None if there is no checkpoint."""
         return self._checkpoint.path if self._checkpoint.newest() else None
 
-    def read_newest(self) -> dict[str, Any]:
-        """Returns the content of the newest checkpoint, or nothing."""
-        return (self._checkpoint.newest() or (0, {}))[1]
+    def read_newest_checkpoint(self) -> dict[str, Any]:
+        """Returns the content of the newest checkpoint, or an empty dict if there is no checkpoint."""
+        _, stored = self._checkpoint.newest() or (0, {})
+        return stored
 
-    def is_due(self, status: Status, is_last: bool = False) -> bool:
-        return self._saver.is_due(status, is_last)
+    def is_checkpoint_due(self, status: Status, is_last: bool = False) -> bool:
+        """Returns whether this rank must write a checkpoint now. See :meth:`CheckpointWriter.is_due`."""
+        return self._writer.is_due(status, is_last)
 
     def save(self, status: Status, waits: bool = False) -> None:
-        self._saver.save(status, waits)
+        """Begins to write a checkpoint, if this rank leads the group. See :meth:`CheckpointWriter.save`."""
+        self._writer.save(status, waits)
 
     def finish(self, status: Status) -> None:
-        self._saver.finish(status)
+        """Leaves the rounds, and writes the final checkpoint. See :meth:`CheckpointWriter.finish`."""
+        self._writer.finish(status)

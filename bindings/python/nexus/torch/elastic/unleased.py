@@ -1,7 +1,8 @@
-"""The passes of a loop over a stream, or without a loader. There are no leases: the ranks differ in their random numbers.
+"""The epochs of a loop over a stream, or without a loader.
 
-Each rank counts its own steps, as in a fixed job. The furthest rank writes notes. So a rank that joins continues at that step,
-and the first rank that ends a pass ends it for all. Ranks that find their streams equal share them: see claims.py.
+There are no leases: the ranks differ in their random numbers. Each rank counts its own steps, as in a fixed job. The
+furthest rank writes epoch records. So a rank that joins continues at that step, and the first rank that ends an epoch
+ends it for all. Ranks that find their streams equal share the stream: see claims.py.
 """
 
 from __future__ import annotations
@@ -11,217 +12,304 @@ from collections.abc import Callable, Generator, Iterable
 from functools import partial
 from typing import Any
 
-from nexus.elastic import Status
 from nexus.torch.core.data import identify
 from nexus.torch.core.rank import log, replica
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.elastic.claims import StreamClaims
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.first_step import FirstStep
-from nexus.torch.elastic.member import Member
+from nexus.torch.elastic.member import GroupMember
 
-_NOTE_S = 1.0  # the furthest rank says so often where it is
-
-
-def _has_note_after(number: int, status: Status) -> bool:
-    return status.note_pass > number
+#: The furthest rank publishes its position at this interval.
+_RECORD_INTERVAL_S = 1.0
 
 
 class UnleasedEpochs:
-    """read_variables: returns those of the script, for a note. on_repeated: as for a :class:`Pass`."""
+    """Keeps the ranks at the same epoch and step in a loop whose batches the coordinator cannot lease.
+
+    An iteration over the stream becomes an epoch only at its first step, because the script may just test the model.
+
+    Args:
+        read_variables: Returns the variables of the script, for an epoch record.
+        on_replayed: Is called with the newest epoch record if the script ends an epoch while it is catching up.
+
+    Attributes:
+        number: The current epoch.
+        has_begun: Whether the loop has ever made a step.
+        is_in_epoch: Whether the loop has made a step in the current iteration.
+    """
 
     def __init__(
         self,
-        member: Member,
-        first: FirstStep,
+        member: GroupMember,
+        duplicate_check: FirstStep,
         read_variables: Callable[[], SavedVariables],
-        on_repeated: Callable[[EpochRecord], None],
+        on_replayed: Callable[[EpochRecord], None],
     ):
-        self._member, self._learner, self._tally, self._rates = member, member.learner, member.tally, member.rates
-        self._first, self._read_variables, self._on_repeated = first, read_variables, on_repeated
-        self.number = self._timeline = 0
-        self._given = self._skipped = self._first_batch = (
-            0  # batches of the pass; those to leave out; a checksum of the first
-        )
-        self.has_begun = self.is_in_pass = False  # the loop has made a step: ever, and in the present iteration
-        self._follows = False  # the loop and its schedulers count the steps of all ranks
-        self._due = 0.0  # the next note
-        self._start: EpochRecord | None = None  # from which the script has got its position
-        self._claims: StreamClaims | None = None  # of this pass, if the ranks share the stream
-        self._read = self._unclaimed = 0  # batches of the stream; those that this rank has trained before it knew that
+        self._member = member
+        self._learner = member.learner
+        self._counter = member.counter
+        self._rates = member.rates
+        self._duplicate_check = duplicate_check
+        self._read_variables = read_variables
+        self._on_replayed = on_replayed
+        self.number = 0
+        self.has_begun = False
+        self.is_in_pass = False
+        self._timeline = 0  # the timeline of the first step
+        self._batches_read = 0  # from the stream, in this iteration
+        self._batches_given = 0  # to the loop, in this epoch
+        self._batches_to_skip = 0
+        self._first_batch_checksum = 0
+        self._counts_group_steps = False  # the loop and its schedulers count the steps of all ranks
+        self._next_record_time = 0.0
+        self._start_record: EpochRecord | None = None  # the record from which the script has got its position
+        self._claims: StreamClaims | None = None  # of this epoch, if the ranks share the stream
+        self._trained_unclaimed = 0  # the batches that this rank has trained before it knew of the sharing
 
     @property
-    def _is_over(self) -> bool:
-        """Whether a rank has finished this pass."""
-        note = self._learner.note
-        return note is not None and note.number + note.ended > self.number
+    def _is_epoch_over(self) -> bool:
+        """Whether any rank has finished the current epoch."""
+        record = self._learner.record
+        return record is not None and record.is_past(self.number)
 
     def follow_progress(self) -> None:
-        """The script reads ``run.progress``. That counts before its first step."""
-        self._follows = self._follows or not self.has_begun
+        """Lets the schedulers count the steps of all ranks, if the script reads ``run.progress`` before any step."""
+        if not self.has_begun:
+            self._counts_group_steps = True
 
     def enter(self) -> None:
-        """A loop without a loader asks where it must begin."""
-        self._learner.enter()
+        """Gives the script the group's model, step and state, when a loop without a loader asks where to begin."""
+        self._learner.enter_timeline()
         if self._learner.update().progress:
-            self._learner.settle(request=True)  # the loop may be over, and then the script saves this model
-        self._start = self._learner.note
-        self._member.arrive(self._start)
+            # The loop may be over, and then the script saves this model.
+            self._learner.merge_all(request_cycle=True)
+        self._start_record = self._learner.record
+        self._member.finish_catching_up(self._start_record)
 
-    def _begin_pass(self) -> None:
-        learner, is_first, pending = self._learner, not self.has_begun, self._tally.take_pending()
-        if learner.timeline and not self._member.returning:
-            learner.check_weights()
-        changed = learner.enter()
+    def _begin_epoch(self) -> None:
+        """Makes the current iteration an epoch of the group, at its first step.
+
+        That step is void if the model changes now, if the epoch is over, or if another rank has claimed its batches.
+        """
+        learner = self._learner
+        is_first_epoch = not self.has_begun
+        pending = self._counter.take_pending()
+        if learner.timeline and not self._member.is_catching_up:
+            learner.check_weights_unchanged()
+        has_model_changed = learner.enter_timeline()
         learner.update()
-        self.has_begun, self.is_in_pass, self._timeline = True, True, self._timeline or learner.timeline
-        if changed or self._is_over:
-            self._tally.make_void()
+        self.has_begun = True
+        self.is_in_pass = True
+        if not self._timeline:
+            self._timeline = learner.timeline
+        if has_model_changed or self._is_epoch_over:
+            self._counter.make_void()
         else:
-            self._tally.count(pending)
-        if not self._is_over:
-            learner.catch_up()
-            note = self._start or learner.note
-            self._find_sharing()
-            self._continue_at(note if note and note.number == self.number else None, is_first)
-            if self._claims and not self._claims.take(0, self._read):
-                self._tally.take_pending()
-                self._tally.make_void()
+            self._counter.make_valid(pending)
+        if self._is_epoch_over:
+            return
 
-    def _find_sharing(self) -> bool:
-        """Returns whether the ranks share the stream from now on."""
-        note, rank = self._learner.note, self._member.rank
-        if self._claims or not note:
+        learner.join_rounds_with_fresh_base()
+        record = self._start_record or learner.record
+        self._share_stream_if_equal()
+        record_of_epoch = record if record and record.number == self.number else None
+        self._adopt_position(record_of_epoch, is_first_epoch)
+        if self._claims and not self._claims.claim(batch_index=0, min_batches=self._batches_read):
+            self._counter.take_pending()
+            self._counter.make_void()
+
+    def _has_same_first_batch(self, record: EpochRecord) -> bool:
+        """Returns whether the stream of the record's writer is known to begin with the same batch as this stream."""
+        return self._first_batch_checksum != 0 and record.order_checksum == self._first_batch_checksum
+
+    def _share_stream_if_equal(self) -> bool:
+        """Begins to claim batches if other ranks do so, or if another rank turns out to read the same stream.
+
+        Returns whether the sharing has begun with this call.
+        """
+        record = self._learner.record
+        if self._claims or not record:
             return False
-        if note.claims is None and not (
-            note.number == self.number and note.rank != rank and note.order == self._first_batch != 0
-        ):
+        is_shared_already = record.claims is not None
+        is_of_other_rank = record.number == self.number and record.rank != self._member.rank
+        is_same_stream = is_of_other_rank and self._has_same_first_batch(record)
+        if not is_shared_already and not is_same_stream:
             return False
-        if note.claims is None or self._member.returning:
+        if not is_shared_already or self._member.is_catching_up:
             log.info(
                 "the ranks share the stream: each reads all of it, and the schedulers count the batches of all. Those "
                 "that a lost rank has not merged are not trained again"
             )
-        self._claims, self._follows, self._unclaimed = (
-            StreamClaims(self._member, self.number, self._write_claims),
-            True,
-            self._read - 1,
-        )
+        self._claims = StreamClaims(self._member, self.number, self._write_record_and_wait)
+        self._counts_group_steps = True
+        self._trained_unclaimed = self._batches_read - 1
         return True
 
-    def _continue_at(self, note: EpochRecord | None, is_first: bool) -> None:
-        """Takes the position of the furthest rank."""
-        arrives = is_first or self._member.returning
-        self._rates.search()
-        if note:
-            self._member.take_rates(note)
-            if arrives and not self._claims and note.rank == self._member.rank and note.order == self._first_batch != 0:
-                self._skipped = max(
-                    note.given - self._given, 0
-                )  # the stream repeats what an earlier attempt has trained
-            self._tally.set_steps(note.steps)
-            self._given = max(self._given, note.given)
-        self._member.arrive(note if arrives else None)
-        if self._follows:
-            self._rates.follow(
-                note.progress if note else self._learner.status.progress if is_first else self._rates.position
-            )
+    def _adopt_position(self, record: EpochRecord | None, is_first_epoch: bool) -> None:
+        """Takes the step count, position and learning rates of the furthest rank. A joining rank also takes its state.
 
-    def _write_note(self, given: int, claims: dict[int, int] | None, ended: bool = False) -> None:
-        learner, self._due = self._learner, time.monotonic() + _NOTE_S
-        progress = self._rates.position if self._follows and self._rates.schedulers else learner.status.progress
-        note = self._member.make_note(
+        Args:
+            record: The newest record of the current epoch, if there is one.
+            is_first_epoch: This process has made no step before.
+        """
+        is_joining = is_first_epoch or self._member.is_catching_up
+        self._rates.search()
+        if record:
+            self._member.load_rates(record)
+            repeats_own_stream = record.rank == self._member.rank and self._has_same_first_batch(record)
+            if is_joining and not self._claims and repeats_own_stream:
+                # An earlier attempt of this rank has trained these batches.
+                self._batches_to_skip = max(record.batches_given - self._batches_given, 0)
+            self._counter.set_steps(record.steps)
+            self._batches_given = max(self._batches_given, record.batches_given)
+        self._member.finish_catching_up(record if is_joining else None)
+        if not self._counts_group_steps:
+            return
+        if record:
+            origin = record.progress
+        elif is_first_epoch:
+            origin = self._learner.status.progress
+        else:
+            origin = self._rates.scheduler_progress
+        self._rates.follow(origin)
+
+    def _write_record(self, batches_given: int, claims: dict[int, int] | None, has_ended: bool = False) -> None:
+        """Offers the coordinator an epoch record with this rank's position. Another rank's offer may win instead."""
+        learner = self._learner
+        self._next_record_time = time.monotonic() + _RECORD_INTERVAL_S
+        if self._counts_group_steps and self._rates.schedulers:
+            progress = self._rates.scheduler_progress
+        else:
+            progress = learner.status.progress
+        record = self._member.make_record(
             self.number,
             progress,
-            ended=ended,
+            has_ended=has_ended,
             variables=self._read_variables(),
-            order=self._first_batch,
-            given=given,
+            order_checksum=self._first_batch_checksum,
+            batches_given=batches_given,
             rank=self._member.rank,
             claims=claims,
         )
-        learner.coordinator.begin_pass(learner.status.note_pass + 1, 0, note.encode())
+        # For the coordinator, each record begins an epoch of its own, without any batches to lease.
+        learner.coordinator.begin_pass(learner.status.note_pass + 1, 0, record.encode())
 
-    def _write_claims(self, given: int, claims: dict[int, int] | None, ended: bool = False) -> None:
-        self._write_note(given, claims, ended)
+    def _write_record_and_wait(
+        self, batches_given: int, claims: dict[int, int] | None, has_ended: bool = False
+    ) -> None:
+        """Offers an epoch record, and waits until the coordinator has a new record, of this rank or of another."""
+        self._write_record(batches_given, claims, has_ended)
+        former_number = self._learner.status.note_pass
         self._learner.wait_until(
-            partial(_has_note_after, self._learner.status.note_pass), "the coordinator has not taken a note"
+            lambda status: status.note_pass > former_number, "the coordinator has not taken a note"
         )
         self._learner.require_timeline(self._timeline)
 
     def before_step(self, has_loader: bool) -> None:
-        """The first step of an iteration shows that it trains. Without a loader, each step is a batch."""
+        """Begins the epoch at the first step of an iteration, and lets the furthest rank publish its position.
+
+        Args:
+            has_loader: The loop takes its batches from a stream. Otherwise each step counts as a batch.
+        """
         learner = self._learner
-        if not self._tally.has_batch:
+        if not self._counter.has_batch:
             if has_loader:
                 return
-            self._tally.begin_batch(None)
+            self._counter.begin_batch(leases=None)
         if not self.is_in_pass:
-            self._begin_pass()
-        if not has_loader and self._member.holders.batch:
-            self._first.compare(self._member.holders.batch)
+            self._begin_epoch()
+        if not has_loader and self._member.train_state.batch:
+            self._duplicate_check.compare(batch_checksum=self._member.train_state.batch)
         learner.require_timeline(self._timeline)
-        note = learner.note
-        if self._find_sharing() and note:
-            self._member.take_rates(note)
-            self._rates.follow(note.progress)
-        if self._is_ahead and replica.lead("a note", lambda: time.monotonic() >= self._due):
-            self._write_note(self._given, None)
+        record = learner.record
+        if self._share_stream_if_equal() and record:
+            self._member.load_rates(record)
+            self._rates.follow(record.progress)
+        if self._has_position_to_publish and replica.lead("a note", lambda: time.monotonic() >= self._next_record_time):
+            self._write_record(self._batches_given, claims=None)
 
     @property
-    def _is_ahead(self) -> bool:
-        note = self._learner.note
-        is_further = not note or (note.number, note.steps) < (self.number, self._tally.steps)
-        return is_further and not self._claims and not self._is_over
+    def _has_position_to_publish(self) -> bool:
+        """Whether this rank is further than the newest record, in an open epoch whose stream is not shared."""
+        record = self._learner.record
+        is_further = not record or (record.number, record.steps) < (self.number, self._counter.steps)
+        return is_further and not self._claims and not self._is_epoch_over
 
     def note_position(self) -> None:
-        """The loop may have ended. A rank or a job that comes later must not repeat its last steps."""
-        if self.is_in_pass and self._learner.update().timeline == self._timeline and self._is_ahead:
-            self._write_claims(self._given, None)
+        """Publishes this rank's position at once if it is the furthest, because the loop may have ended.
+
+        A rank or a job that comes later must not repeat the last steps.
+        """
+        if self.is_in_pass and self._learner.update().timeline == self._timeline and self._has_position_to_publish:
+            self._write_record_and_wait(self._batches_given, claims=None)
+
+    def _claim_current_batch(self) -> bool:
+        """Returns whether this rank may train the batch that it has just read. In a shared stream it needs a claim."""
+        if not self._claims or not self.is_in_pass:
+            return True
+        return self._claims.claim(self._batches_read - 1, trained_unclaimed=self._trained_unclaimed)
 
     def give(self, batches: Iterable[Any], length: int | None) -> Generator[Any, None, None]:
-        self._given = self._skipped = self._read = 0
+        """Yields the batches of a stream that this rank must train, until the stream or the group's epoch ends.
+
+        Args:
+            length: The batches of an epoch, if the stream tells them. A rank that has joined in the middle of the epoch
+                gives only the rest.
+        """
+        self._batches_given = 0
+        self._batches_to_skip = 0
+        self._batches_read = 0
         for batch in batches:
-            self._read += 1
-            if self._skipped:
-                self._skipped -= 1
+            self._batches_read += 1
+            if self._batches_to_skip:
+                self._batches_to_skip -= 1
                 continue
-            if self._claims and self.is_in_pass and not self._claims.take(self._read - 1, own=self._unclaimed):
-                (self._learner.serve if self._tally.has_stepped else self._learner.update)()
-                if self._is_over:
+            if not self._claim_current_batch():
+                # The rank stays in touch with the group while it skips the batches of other ranks.
+                if self._counter.has_stepped:
+                    self._learner.serve_rounds()
+                else:
+                    self._learner.update()
+                if self._is_epoch_over:
                     return
                 continue
-            if not self._given:
-                self._first_batch = replica.lead("the first batch", partial(identify, batch))
-            self._given += 1
-            self._tally.begin_batch(None)
+            if not self._batches_given:
+                self._first_batch_checksum = replica.lead("the first batch", partial(identify, batch))
+            self._batches_given += 1
+            self._counter.begin_batch(leases=None)
             yield batch
             self._learner.end_batch()
-            if self.is_in_pass and (self._is_over or length and self._given >= length and not self._claims):
+            has_given_all = length and self._batches_given >= length and not self._claims
+            if self.is_in_pass and (self._is_epoch_over or has_given_all):
                 return
         if self._claims and self.is_in_pass:
             self._learner.report_trained()
             self._claims.finish()
 
     def end_pass(self) -> None:
+        """Ends an iteration. If it has trained, ends the epoch for all ranks, and merges the model."""
         learner = self._learner
-        self._tally.leave_batch()
+        self._counter.leave_batch()
         if not self.is_in_pass:
-            self._tally.take_pending()  # the script has tested the model
+            self._counter.take_pending()  # the script has only tested the model with these batches
             return
         self.is_in_pass = False
         learner.report_trained()
-        while learner.update().timeline == self._timeline and not self._is_over:
-            self._write_claims(self._given, {} if self._claims else None, ended=True)
+        while learner.update().timeline == self._timeline and not self._is_epoch_over:
+            claims: dict[int, int] | None = {} if self._claims else None
+            self._write_record_and_wait(self._batches_given, claims, has_ended=True)
         learner.require_timeline(self._timeline)
-        note = learner.note
-        if note and note.number == self.number:
-            self._continue_at(note, False)
-        if self._member.returning and note:
-            learner.write_model()
-            self._on_repeated(note)
+        record = learner.record
+        if record and record.number == self.number:
+            self._adopt_position(record, is_first_epoch=False)
+        if self._member.is_catching_up and record:
+            learner.reset_model_to_base()
+            self._on_replayed(record)
         else:
-            learner.show_common(request=True, may_lag=True)
+            learner.use_common_model(request_cycle=True, may_lag=True)
         self._rates.release(learner.status.progress)
-        self.number, self._due = self.number + 1, 0.0
-        self._claims = self._claims and StreamClaims(self._member, self.number, self._write_claims)
+        self.number += 1
+        self._next_record_time = 0.0
+        if self._claims:
+            self._claims = StreamClaims(self._member, self.number, self._write_record_and_wait)
