@@ -1,4 +1,4 @@
-"""A job with one rank. It exchanges nothing, and needs no log: its steps follow from its snapshot."""
+"""A job with one rank. It exchanges nothing and journals no results, because its steps follow from its snapshot."""
 
 from __future__ import annotations
 
@@ -14,77 +14,102 @@ from nexus.torch.core.rank import job_ends, replica
 from nexus.torch.core.state import Snapshot, State, is_power_of_two
 from nexus.torch.fixed import checkpoints
 from nexus.torch.fixed.checkpoints import FixedCheckpoint
-from nexus.torch.fixed.exchange import Check, Clock, Digest, Exchange
+from nexus.torch.fixed.exchange import Clock, Digest, DigestCheck, Exchange
 from nexus.torch.fixed.journal import CycleResult, Journal
 
 
 class SingleRankExchange(Exchange):
-    def __init__(self, group: Group, store: Journal, tensors: Tensors, wishes: Overrides):
-        self._store, self._checkpoint, self._tensors = store, checkpoints.open_checkpoint(group, tensors), tensors
+    """The exchange of a job with one rank. In place of each exchange, it only checks the weights and saves state."""
+
+    def __init__(self, group: Group, journal: Journal, tensors: Tensors, overrides: Overrides):
         self._group = group
-        self._pace, self._clock = SimpleNamespace(every=wishes.every or STEADY_STEPS, state=None), Clock()
+        self._journal = journal
+        self._tensors = tensors
+        self._checkpoint = checkpoints.open_checkpoint(group, tensors)
+        self._interval = SimpleNamespace(every=overrides.every or STEADY_STEPS, state=None)
+        self._clock = Clock()
         self.seed = start.draw_order_seed()
-        self._finite = outliers.FiniteCheck(tensors.learned, group.rank)
-        self._saved_batches = 0  # in the last checkpoint
-        self._has_final = False
+        self._finite_check = outliers.FiniteCheck(tensors.learned, group.rank)
+        self._batches_in_checkpoint = 0
+        self._has_final_checkpoint = False
 
     @property
     def _wants_checkpoint(self) -> bool:
+        """Whether to write a checkpoint: its time has come, or the job or this rank is about to stop."""
         return self._checkpoint.is_due() or job_ends() or self._group.stopping
 
     @property
     def wants_state(self) -> bool:
-        return self._store.has_time_for_snapshot or self._wants_checkpoint
+        """Whether the learner must call ``save``, because a snapshot or a checkpoint is due."""
+        return self._journal.has_time_for_snapshot or self._wants_checkpoint
 
     def join(self, compare_models: Callable[[], None]) -> State:
-        trail, _ = checkpoints.prefer_newer(
-            self._checkpoint, self._store, self._store.find_trail(), self._group, self._tensors
+        """Returns the newest saved state, from the journal or the checkpoint. Returns {} in a new training."""
+        trail, _ = checkpoints.adopt_checkpoint_if_newer(
+            self._checkpoint, self._journal, self._journal.find_trail(), self._group, self._tensors
         )
-        self.version = trail.first if trail else 0
-        return self._store.read_snapshot(trail.first) if trail else {}
+        if not trail:
+            self.version = 0
+            return {}
+        self.version = trail.first
+        return self._journal.read_snapshot(trail.first)
 
-    def advance(self, batches: int, hurry: bool, applies: bool) -> bool:
-        self._finite.require(self._tensors.learned)
+    def advance(self, batches: int, wait: bool, apply_results: bool) -> bool:
+        """Checks the weights and counts a cycle. Returns True, because without other ranks an exchange ends at once."""
+        self._finite_check.require(self._tensors.learned)
         self.version += 1
-        if is_power_of_two(self.version):  # ever more rarely, because it waits
+        # Comparing the processes of this rank blocks the training, so it happens ever more rarely.
+        if is_power_of_two(self.version):
             copies.compare_processes(self._tensors.learned)
         return True
 
-    def save(self, read: Callable[[], State], can_continue: bool) -> None:
-        if can_continue and self._store.has_time_for_snapshot:
-            self._store.start_snapshot(self.version, read, CycleResult())
-        if can_continue and self.version and self._wants_checkpoint:
-            self._checkpoint.start(self.version, self._read_checkpoint(read))
+    def save(self, read_state: Callable[[], State], can_continue: bool) -> None:
+        """Starts a snapshot and a checkpoint if they are due, and if a restarted loop could continue from here."""
+        if not can_continue:
+            return
+        if self._journal.has_time_for_snapshot:
+            self._journal.start_snapshot(self.version, read_state, CycleResult())
+        if self.version and self._wants_checkpoint:
+            self._checkpoint.start(self.version, self._make_checkpoint(read_state))
 
-    def save_now(self, read: Callable[[], State]) -> None:
+    def save_now(self, read_state: Callable[[], State]) -> None:
+        """Writes a checkpoint at once, because the rank must stop. Does nothing before the first cycle has ended."""
         if self.version:
-            self._finite.require(self._tensors.learned)
-            self._checkpoint.write(self.version, self._read_checkpoint(read))
+            self._finite_check.require(self._tensors.learned)
+            self._checkpoint.write(self.version, self._make_checkpoint(read_state))
 
     def save_last(self, batches: int | None) -> None:
+        """Writes a last checkpoint as the rank ends, unless the newest checkpoint is up to date.
+
+        Args:
+            batches: The number of batches that the model's weights include. If it is None, or if the rank has several
+                processes, the checkpoint gets the newest snapshot without the current weights.
+        """
         self._checkpoint.wait()
-        if self._has_final or batches == self._saved_batches:
+        if self._has_final_checkpoint or batches == self._batches_in_checkpoint:
             return
         if batches is None or replica.size > 1:
-            return checkpoints.write_last(self._checkpoint, self._store, self._tensors, self.version)
-        self._finite.require(self._tensors.learned)
-        checkpoints.write_own_model(self._checkpoint, self._store, self._tensors, self.version, batches)
+            checkpoints.write_last(self._checkpoint, self._journal, self._tensors, self.version)
+            return
+        self._finite_check.require(self._tensors.learned)
+        checkpoints.write_current_model(self._checkpoint, self._journal, self._tensors, self.version, batches)
 
-    def _read_checkpoint(self, read: Callable[[], State]) -> State:
-        state = read()
-        snapshot = Snapshot.from_dict(state)
-        self._saved_batches = (snapshot.batches or 0) + snapshot.since
+    def _make_checkpoint(self, read_state: Callable[[], State]) -> State:
+        """Returns the contents of a checkpoint with the current state, and records how many batches it includes."""
+        state = read_state()
+        self._batches_in_checkpoint = checkpoints.count_batches(Snapshot.from_dict(state))
         return FixedCheckpoint(state, CycleResult()).to_dict()
 
-    def meet(self, signs: Digest, changed: bool, check: Check, read: Callable[[], State], keeps_weights: bool) -> bool:
-        self._finite.require(self._tensors.learned)
-        self._has_final = True
-        self._store.settle()
+    def meet(
+        self, digest: Digest, changed: bool, check: DigestCheck, read_state: Callable[[], State], keeps_weights: bool
+    ) -> bool:
+        """Writes the final checkpoint at the end of the training. Returns True, because no other rank can differ."""
+        self._finite_check.require(self._tensors.learned)
+        self._has_final_checkpoint = True
+        self._journal.settle()
         at_exit = not threading.main_thread().is_alive()
         if self.version or at_exit:
-            self._checkpoint.write_final(
-                self.version + at_exit,
-                FixedCheckpoint(read(), CycleResult(), at_exit=at_exit or None).to_dict(),
-                seconds=0,
-            )
+            cycle = self.version + 1 if at_exit else self.version
+            contents = FixedCheckpoint(read_state(), CycleResult(), at_exit=True if at_exit else None).to_dict()
+            self._checkpoint.write_final(cycle, contents, seconds=0)
         return True

@@ -16,57 +16,76 @@ from nexus.torch.core.state import loading
 from nexus.torch.fixed.journal import CycleResult
 from nexus.torch.fixed.sync_header import SyncHeaders
 
-_PIECE = 1 << 18  # elements
+FLOAT32_BYTES = 4
+_CHECKSUM_PIECE_ELEMENTS = 1 << 18
+#: Stands for the version of a fragment that the aggregators have lost.
+_LOST_VERSION = -1
 
 
 def checksum(values: torch.Tensor) -> int:
-    """Returns 32 bits that are equal for equal numbers on any processor. 0 and -0 are equal."""
-    pieces = torch.split(values, _PIECE)
+    """Returns a 32-bit checksum that is equal for equal numbers on any CPU. 0 and -0 count as equal."""
+    pieces = torch.split(values, _CHECKSUM_PIECE_ELEMENTS)
+    # Adding 0.0 turns -0.0 into 0.0.
     return sum(int((piece + 0.0).view(torch.int32).sum(dtype=torch.int64)) for piece in pieces) % 2**32
 
 
 class BaseParameters:
-    """The base of the fragments, which libnexus keeps equal to the parameters on the aggregators.
+    """A rank's copy of the last common model (the base), which libnexus keeps equal to that on the aggregators.
 
-    version: that the fragments have between two cycles.
-    merged: those that had the result of the last cycle when this rank joined.
+    Attributes:
+        generation: Part of the fragments' names on the aggregators. Each restore begins another generation.
+        version: The version that the fragments have on the aggregators between two cycles.
+        merged: The fragments that already had the result of the last cycle when this rank joined.
+        owes_first_model: All ranks have the first model, and upload it to the aggregators after their first step.
     """
 
     def __init__(self, group: Group, layout: BufferLayout):
-        self._group, self.layout, self.fragments = group, layout, layout.fragments
-        self.generation = self.version = 0
+        self._group = group
+        self.layout = layout
+        self.fragments = layout.fragments
+        self.generation = 0
+        self.version = 0
         self.merged: set[Fragment] = set()
-        self.owes_first_model = False  # all ranks have it, and give it to the aggregators after their first step
-        self._offers: list[Call[int]] = []  # of the first model, while this rank trains
+        self.owes_first_model = False
+        # These calls upload the first model while this rank trains.
+        self._uploads: list[Call[int]] = []
 
     @property
-    def travelling(self) -> list[Fragment]:
-        """The fragments that are not empty."""
+    def nonempty_fragments(self) -> list[Fragment]:
+        """The fragments that have elements. Only these travel to the aggregators."""
         return [fragment for fragment in self.fragments if len(fragment.base)]
 
-    def _name(self, fragment: Fragment) -> str:
+    @property
+    def size_bytes(self) -> int:
+        """The size of the trained parameters as float32, without the buffers."""
+        return FLOAT32_BYTES * len(self.fragments.base)
+
+    def _remote_name(self, fragment: Fragment) -> str:
+        """Returns the name of a fragment on the aggregators. Each generation has its own names."""
         return f"{fragment.name}.{self.generation:x}" if self.generation else fragment.name
 
-    def count_by_name(self, fragments: list[Fragment]) -> dict[str, int]:
-        """Returns the elements of these fragments, by their names on the aggregators."""
-        return {self._name(fragment): len(fragment.base) for fragment in fragments}
+    def count_elements_by_name(self, fragments: list[Fragment]) -> dict[str, int]:
+        """Returns the number of elements of each of these fragments, by its name on the aggregators."""
+        return {self._remote_name(fragment): len(fragment.base) for fragment in fragments}
 
     def checksum(self) -> int:
-        return sum(checksum(fragment.base) for fragment in self.travelling) % 2**32
+        """Returns a 32-bit checksum of the common parameters and buffers, which ranks can compare."""
+        return sum(checksum(fragment.base) for fragment in self.nonempty_fragments) % 2**32
 
     # ---- results ---------------------------------------------------------------------------------------
 
-    def as_result(self, notes: SyncHeaders, seconds: float) -> CycleResult:
-        return CycleResult(self.fragments.base, self.fragments.buffers.base, notes, seconds)
+    def as_result(self, headers: SyncHeaders, seconds: float) -> CycleResult:
+        """Returns the base, without a copy, as the result of a cycle that had these headers and took this long."""
+        return CycleResult(self.fragments.base, self.fragments.buffers.base, headers, seconds)
 
-    def select(self, result: CycleResult, fragment: Fragment) -> torch.Tensor:
-        """Returns the values of a fragment in a result from the disk, and frees those that were read before."""
+    def slice_result(self, result: CycleResult, fragment: Fragment) -> torch.Tensor:
+        """Returns the values of a fragment in a result from the disk, and frees the memory of values read earlier."""
         whole: torch.Tensor = result.buffers if fragment is self.fragments.buffers else result.base
         loading.release(whole)
         return whole[fragment.start : fragment.start + len(fragment.base)]
 
     def load(self, result: CycleResult) -> None:
-        """Takes a result from the disk. The aggregators do not get it."""
+        """Copies a result from the disk into the base. The aggregators do not get these values."""
         self.release()
         self.layout.fit(result.buffers)
         self.layout.fit_level(result.base)
@@ -76,108 +95,143 @@ class BaseParameters:
     # ---- the aggregators -------------------------------------------------------------------------------
 
     @property
-    def is_giving(self) -> bool:
+    def is_uploading(self) -> bool:
         """Whether the first model is still on its way to the aggregators."""
-        return not all(call.done() for call in self._offers)
+        return not all(call.done() for call in self._uploads)
 
-    def settle(self) -> None:
-        """Waits until the aggregators have what this rank gives."""
-        offers, self._offers = self._offers, []
-        first_model.wait_for_all(offers)
+    def wait_for_upload(self) -> None:
+        """Waits until the aggregators have this rank's part of the first model."""
+        uploads = self._uploads
+        self._uploads = []
+        first_model.wait_for_all(uploads)
 
     def release(self) -> None:
-        self.settle()
+        """Detaches the base from the aggregators, so that this rank may overwrite or resize it."""
+        self.wait_for_upload()
         self.owes_first_model = False
-        for fragment in self.travelling:
-            self._group.release_base(self._name(fragment))
+        for fragment in self.nonempty_fragments:
+            self._group.release_base(self._remote_name(fragment))
 
-    def _start_reading(self, generation: int, create: bool, known: first_model.Known | None = None) -> list[Call[int]]:
+    def _start_attaching(
+        self, generation: int, create: bool, known: first_model.Known | None = None
+    ) -> list[Call[int]]:
+        """Starts to read each fragment of a generation from the aggregators. Each returned call yields a version.
+
+        Args:
+            generation: The generation that the base belongs to from here on.
+            create: Create the fragments that the aggregators lack.
+            known: The blocks for which this rank has the right values already.
+        """
         self.release()
         self.generation = generation
         return [
             self._group.base(
                 fragment.base,
-                name=self._name(fragment),
+                name=self._remote_name(fragment),
                 create=create,
                 async_op=True,
                 known=known[fragment] if known else None,
             )
-            for fragment in self.travelling
+            for fragment in self.nonempty_fragments
         ]
 
     def _read_versions(self, generation: int, create: bool) -> dict[Fragment, int]:
-        """The buffers are last, so no call is open if the aggregators refuse their size."""
+        """Reads all fragments from the aggregators into the base, and returns the version of each fragment.
+
+        The buffers come last, so no call is still open if the aggregators refuse the size of the buffers.
+        """
         versions = {}
-        for fragment, call in zip(self.travelling, self._start_reading(generation, create)):
+        for fragment, call in zip(self.nonempty_fragments, self._start_attaching(generation, create)):
             try:
                 versions[fragment] = call.wait()
             except (NotFound, Corrupt):
-                versions[fragment] = -1
+                versions[fragment] = _LOST_VERSION
         return versions
 
     def set_level(self, level: int) -> None:
+        """Resizes the base to include the unfrozen parameters of this level, and announces the new size to the job."""
         if level != self.layout.level:
             self.release()
             self.layout.set_level(level)
             self._group.announce_model(len(self.fragments.base), merges=True)
 
-    def name_growth(self, level: int) -> int:
-        """Returns the generation that follows with this level."""
+    def next_generation(self, level: int) -> int:
+        """Returns the generation that begins when the model grows to this level. All ranks compute the same number."""
         return zlib.crc32(f"{self.generation} {level}".encode())
 
-    def read(self, notes: SyncHeaders) -> bool:
-        """Reads the parameters, during or after the cycle of these notes. Returns False if the aggregators have lost
-        some, or have saved some at another time."""
-        before = notes.first.version
-        self.version = before + bool(notes.training)
-        self.set_level(notes.first.level)
-        read = partial(self._read_versions, notes.first.generation, notes.first.grows)
-        if notes.first.grows:  # the aggregators do not know the size of the buffers yet
-            self.layout.choose(notes.first.is_lean)
-        versions = read() if notes.first.grows else self.layout.read(read)
+    def read(self, headers: SyncHeaders) -> bool:
+        """Reads the parameters from the aggregators, during or after the cycle that has these headers.
+
+        Returns:
+            False if the aggregators have lost fragments, or have fragments from another cycle.
+        """
+        leader_header = headers.leader_header
+        self.version = headers.version_after
+        self.set_level(leader_header.level)
+        read_versions = partial(self._read_versions, leader_header.generation, leader_header.grows)
+        if leader_header.grows:
+            # The aggregators do not know the size of the buffers yet.
+            self.layout.choose(leader_header.is_lean)
+            versions = read_versions()
+        else:
+            versions = self.layout.read(read_versions)
         self.merged = {fragment for fragment, version in versions.items() if version == self.version}
-        if all(before <= version <= self.version for version in versions.values()):
+        if all(leader_header.version <= version <= self.version for version in versions.values()):
             return True
         self.release()
         return False
 
-    def compare(self, generation: int) -> first_model.Known | None:
-        """Returns the blocks in which this base is that of rank 0. None: the model is too small for that."""
-        if not first_model.is_worth_comparing(self.travelling):
+    def compare_with_rank_0(self, generation: int) -> first_model.Known | None:
+        """Returns the blocks in which this base equals that of rank 0, or None if the model is too small to compare."""
+        if not first_model.is_worth_comparing(self.nonempty_fragments):
             return None
-        return first_model.compare(self._group, self.travelling, f"checksums.{generation:x}")
+        return first_model.compare(self._group, self.nonempty_fragments, f"checksums.{generation:x}")
 
     def create(self, generation: int, known: first_model.Known | None) -> dict[Fragment, int]:
-        """Gives the aggregators the blocks that ranks know, and otherwise those of rank 0. They keep what they have of
-        this generation. Returns the versions."""
+        """Creates a generation of the parameters on the aggregators, and returns the version of each fragment.
+
+        The aggregators get each block from a rank that knows it, and otherwise from rank 0. They keep what they have
+        of this generation already.
+        """
         with nullcontext() if self._group.rank else advice.giving_model(self._group, len(self.fragments.base)):
-            versions = [call.wait() for call in self._start_reading(generation, True, known)]
-        return dict(zip(self.travelling, versions))
+            versions = [call.wait() for call in self._start_attaching(generation, create=True, known=known)]
+        return dict(zip(self.nonempty_fragments, versions))
 
-    def defer(self, generation: int) -> None:
-        """Replaces ``create`` if all ranks have the first model. The ranks give that model later, with ``give``."""
+    def defer_upload(self, generation: int) -> None:
+        """Replaces ``create`` if all ranks have the first model. They train first, and call ``start_upload`` later."""
         self.release()
-        self.generation, self.owes_first_model = generation, True
+        self.generation = generation
+        self.owes_first_model = True
 
-    def give(self) -> None:
-        """Begins to give what was deferred. All ranks do that together, so each aggregator finds its nearest one."""
+    def start_upload(self) -> None:
+        """Starts to upload the first model, if that was deferred.
+
+        All ranks do this together, so that each aggregator gets its part from the nearest rank.
+        """
         if self.owes_first_model:
-            self._offers = self._start_reading(self.generation, True, first_model.know_all(self.travelling, True))
+            known = first_model.know_all(self.nonempty_fragments, is_known=True)
+            self._uploads = self._start_attaching(self.generation, create=True, known=known)
 
     def send(self, push: Push, rule: MergeRule, weight: float, measures: bool = False) -> None:
-        self.settle()
-        push.start(self._group, self._name(push.fragment), rule, weight, measures)
+        """Starts to merge a fragment on the aggregators, after they have got the first model.
+
+        Args:
+            push: The fragment and the values to send.
+            rule: The outer optimizer and the codec.
+            weight: The weight of this rank in the mean.
+            measures: Whether the push records how long the merge takes.
+        """
+        self.wait_for_upload()
+        push.start(self._group, self._remote_name(push.fragment), rule, weight, measures)
 
     def read_momentum(self) -> torch.Tensor | None:
-        return momentum.read(self._group, self.fragments, self._name)
+        """Reads the momentum of the outer optimizer from the aggregators."""
+        return momentum.read(self._group, self.fragments, self._remote_name)
 
-    def give_momentum(self, fragment: Fragment, whole: torch.Tensor | None, weight: float) -> None:
-        """The buffers have none, but all fragments need the same version."""
-        momentum.give(
-            self._group,
-            self.fragments,
-            fragment,
-            self._name(fragment),
-            None if fragment is self.fragments.buffers else whole,
-            weight,
-        )
+    def upload_momentum(self, fragment: Fragment, whole_momentum: torch.Tensor | None, weight: float) -> None:
+        """Gives the aggregators one fragment's part of a saved momentum of the outer optimizer.
+
+        The buffers have no momentum. They take part anyway, because all fragments need the same version.
+        """
+        values = None if fragment is self.fragments.buffers else whole_momentum
+        momentum.give(self._group, self.fragments, fragment, self._remote_name(fragment), values, weight)

@@ -1,4 +1,4 @@
-"""Moves the state of a rank between its own files and the checkpoint of the group."""
+"""Moves the state of a rank between its own journal and the checkpoint of the group."""
 
 from __future__ import annotations
 
@@ -23,102 +23,148 @@ from nexus.torch.core.state import (
     shorten,
 )
 from nexus.torch.core.state.joint_state import list_processes
-from nexus.torch.fixed.interval import continue_pace, skip_pace
+from nexus.torch.fixed.interval import add_skipped_batches, make_interval_state
 from nexus.torch.fixed.journal import CycleResult, Journal, Mark, Trail
-from nexus.torch.fixed.sync_header import RecordWithHeaders, SyncHeader, SyncHeaders, repeat
+from nexus.torch.fixed.sync_header import RecordWithHeaders, SyncHeader, SyncHeaders, repeat_header
 from nexus.torch.legacy import snapshots as first_release
 
 
 @dataclass
 class FixedCheckpoint(RecordWithHeaders):
-    NOTES = "end"
+    """The contents of the group's checkpoint in a fixed job.
 
-    state: State  # a stored snapshot
+    Attributes:
+        state: The stored snapshot of the rank that has written the checkpoint.
+        result: The common parameters after the last exchange.
+        end: Only in the final checkpoint: the sync header with which its rank has said that it has finished.
+        at_exit: A single rank has written the checkpoint at its exit. Its script may have given up within a batch, so
+            a restarted rank prefers its own snapshot.
+        momentum: The momentum of the outer optimizer, if the job ends.
+        model: The model of a single rank, if it is newer than ``state``. A restart does not use it.
+        batches: The number of batches that ``model`` includes.
+        is_changed: The result has weights that the script has set, so the aggregators lack them.
+    """
+
+    HEADERS_KEY = "end"
+
+    state: State
     result: CycleResult
-    end: SyncHeaders | None = None  # in the final one: the note with which its rank has said that it has finished
-    at_exit: bool | None = (
-        None  # of a single rank. Its script may have given up within a batch, so a snapshot counts before it.
-    )
-    momentum: Any = None  # of the outer optimizer, if the job ends
-    model: ByName | None = None  # of a single rank, if it is newer than the state. A restart does not use it.
-    batches: int | None = None  # in that model
-    is_changed: bool | None = None  # the result has weights that the script has set, so the aggregators lack them
+    end: SyncHeaders | None = None
+    at_exit: bool | None = None
+    momentum: Any = None
+    model: ByName | None = None
+    batches: int | None = None
+    is_changed: bool | None = None
 
     @property
-    def steady(self) -> list[Any]:
-        """The tensors that the script does not change."""
-        return [one for one in (self.result.base, self.result.buffers, self.momentum) if one is not None]
+    def steady_tensors(self) -> list[Any]:
+        """The tensors that the script does not change, so that the background can copy them while it trains."""
+        return [tensor for tensor in (self.result.base, self.result.buffers, self.momentum) if tensor is not None]
 
 
-def count_progress(notes: SyncHeaders | None, world: int, batches: int = 0) -> int:
-    """Returns ``run.progress`` after an exchange. batches: of a rank, if the notes do not tell them."""
-    said = notes.training.values() if notes else ()
-    return max((note.batches for note in said), default=batches) * world * replica.size
+def count_batches(snapshot: Snapshot) -> int:
+    """Returns the batches that a rank had trained at a snapshot: those before its last exchange, and those since."""
+    return (snapshot.batches or 0) + snapshot.since
 
 
-def _shorten(found: FixedCheckpoint, tensors: Tensors) -> State:
-    """What the rank has learned since its exchange is as large as the model."""
-    state = shorten(found.state)
-    if found.result.size:
-        _drop_unmerged_of_all(state, tensors)
-    return replace(found, state=state, momentum=None).to_dict()
+def count_progress(headers: SyncHeaders | None, world: int, batches: int = 0) -> int:
+    """Returns ``run.progress`` after an exchange: the batches of all ranks and processes together.
+
+    Args:
+        headers: The sync headers of the exchange.
+        world: The number of ranks.
+        batches: The batches of one rank. This counts only if no header is that of a training rank.
+    """
+    training_headers = headers.training.values() if headers else ()
+    batches_per_rank = max((header.batches for header in training_headers), default=batches)
+    return batches_per_rank * world * replica.size
+
+
+def _make_lean_copy(contents: FixedCheckpoint, tensors: Tensors) -> State:
+    """Returns a smaller form of a checkpoint, for copies of it.
+
+    That form also lacks the outer momentum, and what the rank has learned since its last exchange, which is as large
+    as the model.
+    """
+    state = shorten(contents.state)
+    if contents.result.size:
+        _drop_unmerged_of_all_processes(state, tensors)
+    return replace(contents, state=state, momentum=None).to_dict()
 
 
 def open_checkpoint(
     group: Group, tensors: Tensors, find_parts: Callable[[CycleResult], Parts] = lambda _: Parts()
 ) -> GroupCheckpoint:
-    def describe(stored: State) -> ModelIndex:
-        found = FixedCheckpoint.from_dict(stored)
-        snapshot = Snapshot.from_dict(found.state)
-        batches = found.batches or (snapshot.batches or 0) + snapshot.since
-        progress = count_progress(found.result.notes, group.world_size, batches)
-        index = ModelIndex(
-            tensors,
-            "fixed",
-            group.world_size,
-            progress,
-            snapshot.schedule.loss if snapshot.schedule else None,
-            _shorten(found, tensors),
-            Parts() if found.is_changed else find_parts(found.result),
-        )
-        index.add_base(tensors.trained, found.result.base)
-        index.add_base(tensors.averaged, found.result.buffers)
-        index.add(found.model or snapshot.own, snapshot.untrained)
+    """Returns the object that reads and writes the group's checkpoint.
+
+    Args:
+        group: The ranks of the job.
+        tensors: The tensors of the model.
+        find_parts: Returns which fragments on the aggregators have the values of a result.
+    """
+
+    def make_index(stored: State) -> ModelIndex:
+        """Returns the index with which the masters find the model's tensors in this checkpoint."""
+        contents = FixedCheckpoint.from_dict(stored)
+        snapshot = Snapshot.from_dict(contents.state)
+        batches = contents.batches or count_batches(snapshot)
+        progress = count_progress(contents.result.notes, group.world_size, batches)
+        loss = snapshot.schedule.loss if snapshot.schedule else None
+        lean_copy = _make_lean_copy(contents, tensors)
+        parts = Parts() if contents.is_changed else find_parts(contents.result)
+        index = ModelIndex(tensors, "fixed", group.world_size, progress, loss, lean_copy, parts)
+        index.add_base(tensors.trained, contents.result.base)
+        index.add_base(tensors.averaged, contents.result.buffers)
+        index.add(contents.model or snapshot.own, snapshot.untrained)
         return index
 
-    return GroupCheckpoint(group, describe)
+    return GroupCheckpoint(group, make_index)
 
 
 def write_final(
-    checkpoint: GroupCheckpoint, note: SyncHeader, state: State, result: CycleResult, is_changed: bool
+    checkpoint: GroupCheckpoint, header: SyncHeader, state: State, result: CycleResult, is_changed: bool
 ) -> None:
-    """The cycle of the note is the progress, so this file counts before an ordinary one of the last exchange."""
-    final = FixedCheckpoint(state, result, repeat(note, 1), is_changed=is_changed or None)
-    checkpoint.write_final(note.cycle, final.to_dict())
+    """Writes the checkpoint of a finished training, with the header in which this rank says that it has finished.
+
+    The file gets the cycle of that header as its number, so it outranks an ordinary checkpoint of the last exchange.
+    """
+    final = FixedCheckpoint(state, result, repeat_header(header, world=1), is_changed=is_changed or None)
+    checkpoint.write_final(header.cycle, final.to_dict())
 
 
 def _read_newest(checkpoint: GroupCheckpoint) -> tuple[int, FixedCheckpoint | None]:
-    """Returns it with its cycle."""
-    progress, stored = checkpoint.newest() or (0, None)
-    found = FixedCheckpoint.from_dict(loading.mark(stored)) if stored else None
-    return progress - bool(found and found.end), found
+    """Returns the cycle of the last exchange in the newest checkpoint, and its contents. Without one: (0, None)."""
+    number, stored = checkpoint.newest() or (0, None)
+    contents = FixedCheckpoint.from_dict(loading.mark(stored)) if stored else None
+    if contents and contents.end:
+        # The number of a final checkpoint is one above its last exchange.
+        return number - 1, contents
+    return number, contents
 
 
-def take_final(checkpoint: GroupCheckpoint, store: Journal, last: SyncHeaders, rank: int, world: int) -> Trail | None:
-    """Gives this rank the files of one that has finished, if the checkpoint has the final model. last: the last notes."""
-    cycle, found = _read_newest(checkpoint)
-    if not found or not found.end:
+def adopt_final(
+    checkpoint: GroupCheckpoint, journal: Journal, last_headers: SyncHeaders, rank: int, world: int
+) -> Trail | None:
+    """Fills this rank's journal from the final checkpoint, for a rank that was restarted after the training ended.
+
+    Returns:
+        The new contents of the journal, or None if the checkpoint does not have the final model.
+    """
+    cycle, contents = _read_newest(checkpoint)
+    if not contents or not contents.end:
         return None
-    note = found.end.first
-    if last.is_end and note.checksum != last.first.checksum:  # a script has ended too early, and was restarted
+    final_header = contents.end.leader_header
+    if last_headers.is_end and final_header.checksum != last_headers.leader_header.checksum:
+        # The checkpoint is from a script that has ended too early, and was restarted.
         return None
-    trail = adopt(store, cycle, found.state, found.result, rank or None)
-    store.remember("end", Mark(notes=repeat(note, world)))
+    trail = adopt_state(journal, cycle, contents.state, contents.result, reseed_for_rank=rank or None)
+    journal.write_mark("end", Mark(notes=repeat_header(final_header, world)))
     log.info("rank %d has got the final model from the checkpoint", rank)
     return trail
 
 
-def tell_skipped(rank: int, batches: int) -> None:
+def warn_of_skipped_batches(rank: int, batches: int) -> None:
+    """Warns if a rank that continues with another rank's state skips batches of its own data."""
     if batches > 0:
         log.warning(
             "rank %d continues at the position of another rank, so the model lacks up to %d batches of its share "
@@ -128,153 +174,226 @@ def tell_skipped(rank: int, batches: int) -> None:
         )
 
 
-def adopt(store: Journal, cycle: int, state: State, result: CycleResult, rank: int | None) -> Trail:
-    """Replaces the files of this rank by a state from elsewhere. rank: this one, if the state is that of another."""
-    if rank is not None:
-        reseed(state, rank + cycle)
-    store.clear()
-    if not store.write_snapshot(cycle, lambda: state, result):
+def adopt_state(journal: Journal, cycle: int, state: State, result: CycleResult, reseed_for_rank: int | None) -> Trail:
+    """Replaces the journal of this rank by a state from elsewhere. Returns the new contents of the journal.
+
+    Args:
+        journal: The journal of this rank.
+        cycle: The cycle after which the state was saved.
+        state: A stored snapshot.
+        result: The common parameters after that cycle.
+        reseed_for_rank: This rank, if the state comes from another rank. The state then gets its own random generators.
+    """
+    if reseed_for_rank is not None:
+        reseed(state, reseed_for_rank + cycle)
+    journal.clear()
+    if not journal.write_snapshot(cycle, lambda: state, result):
         raise IoError(
-            f"cannot write the state from which this rank continues into {store.folder}: free some space there"
+            f"cannot write the state from which this rank continues into {journal.folder}: free some space there"
         )
-    return Trail(cycle, cycle, 0.0)
+    return Trail(first=cycle, last=cycle, seconds=0.0)
 
 
-def adopt_first_release(store: Journal, group: Group, wishes: Overrides) -> None:
-    """Turns the snapshot of a training of release 0.1.0 into the files of this rank, unless the rank has files."""
-    found = first_release.read(group) if group.attempt and not store.has_snapshot else None
-    if not found:
+def adopt_first_release(journal: Journal, group: Group, overrides: Overrides) -> None:
+    """Converts a snapshot of release 0.1.0 into the journal of a restarted rank, unless the journal has a snapshot."""
+    if not group.attempt or journal.has_snapshot:
         return
-    snapshot = Snapshot.from_dict(found.state)
+    legacy = first_release.read(group)
+    if not legacy:
+        return
+    snapshot = Snapshot.from_dict(legacy.state)
     result = CycleResult()
     if group.world_size > 1:
-        every, overlap = snapshot.pace or (wishes.every or STEADY_STEPS, wishes.overlap or 0)
-        choice = Choice(
-            every,
-            overlap,
-            first_release.OUTER_LR if wishes.outer_lr is None else wishes.outer_lr,
-            first_release.OUTER_MOMENTUM if wishes.outer_momentum is None else wishes.outer_momentum,
-        )
-        snapshot.pace = continue_pace(choice, snapshot.steps if snapshot.batches is None else snapshot.batches)
-        snapshot.division = snapshot.division or (found.seed, False, 0)
-        result = CycleResult(found.base, found.buffers, momentum=found.momentum if found.cycle else None)
-    adopt(store, found.cycle, snapshot.to_dict(), result, None)
+        every, overlap = snapshot.pace or (overrides.every or STEADY_STEPS, overrides.overlap or 0)
+        outer_lr = first_release.OUTER_LR if overrides.outer_lr is None else overrides.outer_lr
+        outer_momentum = first_release.OUTER_MOMENTUM if overrides.outer_momentum is None else overrides.outer_momentum
+        batches = snapshot.steps if snapshot.batches is None else snapshot.batches
+        snapshot.pace = make_interval_state(Choice(every, overlap, outer_lr, outer_momentum), batches)
+        snapshot.division = snapshot.division or (legacy.seed, False, 0)
+        result = CycleResult(legacy.base, legacy.buffers, momentum=legacy.momentum if legacy.cycle else None)
+    adopt_state(journal, legacy.cycle, snapshot.to_dict(), result, reseed_for_rank=None)
     log.info("rank %d has converted its state of release 0.1.0", group.rank)
 
 
 def _drop_unmerged(snapshot: Snapshot, tensors: Tensors) -> None:
-    """The snapshot gets another base than it had."""
-    snapshot.own = {name: one for name, one in snapshot.own.items() if name not in tensors.exchanged}
-    snapshot.pace = skip_pace(snapshot.pace, snapshot.since)
-    snapshot.batches, snapshot.since, snapshot.has_unsent = (snapshot.batches or 0) + snapshot.since, 0, False
+    """Removes from a snapshot what the rank has learned since its last exchange, so that it fits another base.
+
+    The batches since that exchange still count as trained.
+    """
+    snapshot.own = {name: tensor for name, tensor in snapshot.own.items() if name not in tensors.exchanged}
+    snapshot.pace = add_skipped_batches(snapshot.pace, snapshot.since)
+    snapshot.batches = count_batches(snapshot)
+    snapshot.since = 0
+    snapshot.has_unsent = False
 
 
-def _drop_unmerged_of_all(state: State, tensors: Tensors) -> None:
-    """Changes the stored snapshot of each process."""
-    for one in list_processes(state):
-        _drop_unmerged(snapshot := Snapshot.from_dict(one), tensors)
-        one.update(snapshot.to_dict())
+def _drop_unmerged_of_all_processes(state: State, tensors: Tensors) -> None:
+    """Removes the updates since the last exchange from the stored snapshot of each process of a rank, in place."""
+    for process_state in list_processes(state):
+        snapshot = Snapshot.from_dict(process_state)
+        _drop_unmerged(snapshot, tensors)
+        process_state.update(snapshot.to_dict())
 
 
 def write_last(
-    checkpoint: GroupCheckpoint, store: Journal, tensors: Tensors, cycle: int = 0, result: CycleResult | None = None
+    checkpoint: GroupCheckpoint, journal: Journal, tensors: Tensors, cycle: int = 0, result: CycleResult | None = None
 ) -> None:
-    """The rank ends. Writes the newest result, which is this one or that in the log, with the newest snapshot.
-    That snapshot may be older."""
+    """Writes the newest common model into a checkpoint as the rank ends, unless the checkpoint has it already.
+
+    That model is ``result``, which belongs to ``cycle``, or else the last result in the journal. The rest of the state
+    comes from the newest snapshot, which may be older.
+    """
     checkpoint.wait()
-    if checkpoint.written >= cycle > 0:
+    if cycle > 0 and checkpoint.written >= cycle:
         return
-    store.settle()
-    if not (trail := store.find_trail()) or max(cycle if result else 0, trail.last) <= checkpoint.written:
+    journal.settle()
+    trail = journal.find_trail()
+    if not trail:
         return
     if not result or cycle <= trail.last:
-        cycle, result = trail.last, store.read_result(trail.last)
-    state = dict(store.read_snapshot(trail.first))
+        cycle = trail.last
+        result = None
+    if cycle <= checkpoint.written:
+        return
+    result = result or journal.read_result(cycle)
+    state = dict(journal.read_snapshot(trail.first))
     if cycle > trail.first:
-        _drop_unmerged_of_all(state, tensors)
-    if result.size == count_elements(tensors.trained):  # otherwise parameters are joining
+        _drop_unmerged_of_all_processes(state, tensors)
+    # The sizes differ while unfrozen parameters are joining the exchange.
+    if result.size == count_elements(tensors.trained):
         checkpoint.write(cycle, FixedCheckpoint(state, result).to_dict())
 
 
-def write_own_model(checkpoint: GroupCheckpoint, store: Journal, tensors: Tensors, cycle: int, batches: int) -> None:
-    """A single rank ends. Writes its model, which has so many batches, with the newest snapshot. That may be older."""
-    store.settle()
-    if not (trail := store.find_trail()):
+def write_current_model(
+    checkpoint: GroupCheckpoint, journal: Journal, tensors: Tensors, cycle: int, batches: int
+) -> None:
+    """Writes a checkpoint as a single rank ends: its newest snapshot, and its current model if that is newer.
+
+    ``batches`` is the number of batches that the current model includes.
+    """
+    journal.settle()
+    trail = journal.find_trail()
+    if not trail:
         return
-    found = FixedCheckpoint(dict(store.read_snapshot(trail.first)), CycleResult(), at_exit=True)
-    snapshot = Snapshot.from_dict(found.state)
-    if batches > (snapshot.batches or 0) + snapshot.since:
-        found.model, found.batches = {name: tensor.detach() for name, tensor in tensors.own.items()}, batches
-    checkpoint.write(max(cycle, 1), found.to_dict())
+    contents = FixedCheckpoint(dict(journal.read_snapshot(trail.first)), CycleResult(), at_exit=True)
+    if batches > count_batches(Snapshot.from_dict(contents.state)):
+        contents.model = {name: tensor.detach() for name, tensor in tensors.own.items()}
+        contents.batches = batches
+    checkpoint.write(max(cycle, 1), contents.to_dict())
 
 
-def _convert(found: FixedCheckpoint, model: ByName, tensors: Tensors, fragments: Fragments | None) -> None:
-    """One rank has its model in its snapshot, and several have it in the base. fragments: None for one rank."""
-    for one in list_processes(found.state):
-        snapshot = Snapshot.from_dict(one)
+def _convert_between_one_and_several_ranks(
+    contents: FixedCheckpoint, model: ByName, tensors: Tensors, fragments: Fragments | None
+) -> None:
+    """Converts the checkpoint of a single rank for a job with several ranks, or the other way, in place.
+
+    A single rank has its model in its snapshot, and several ranks have it in the base.
+
+    Args:
+        contents: The checkpoint of the former job.
+        model: The model in that checkpoint.
+        tensors: The tensors of this job's model.
+        fragments: The fragments of this job, or None if it has one rank.
+    """
+    for process_state in list_processes(contents.state):
+        snapshot = Snapshot.from_dict(process_state)
         _drop_unmerged(snapshot, tensors)
-        snapshot.own, snapshot.pace = {name: model[name] for name in tensors.own if name in model}, None
+        snapshot.own = {name: model[name] for name in tensors.own if name in model}
+        snapshot.pace = None
         snapshot.given = [name for name in tensors.frozen if name in model]
         snapshot.untrained.update({f"given {name}": model[name] for name in snapshot.given})
-        one.update(snapshot.to_dict())
+        process_state.update(snapshot.to_dict())
     if fragments:
         fragments.fill(model)
-    found.result = CycleResult(fragments.base, fragments.buffers.base) if fragments else CycleResult()
+        contents.result = CycleResult(fragments.base, fragments.buffers.base)
+    else:
+        contents.result = CycleResult()
 
 
-def _keep_frozen(found: FixedCheckpoint, model: ByName, tensors: Tensors) -> None:
-    """The trained weights belong to the frozen ones of the former job, which a script may draw at random."""
-    former = Snapshot.from_dict(found.state)
-    kept = [name for name in former.sums if name in model and name in tensors.frozen and name not in former.given]
-    sums = tensors.describe_frozen()[1] if kept else {}
-    others = [name for name in kept if sums[name] != former.sums[name]]
-    if not others:
+def _keep_former_frozen_values(contents: FixedCheckpoint, model: ByName, tensors: Tensors) -> None:
+    """Adds the former job's frozen parameters to the saved state, where this script has made other values.
+
+    The trained weights fit only the frozen values of the former job, which a script may draw at random.
+    """
+    former = Snapshot.from_dict(contents.state)
+    candidates = [name for name in former.sums if name in model and name in tensors.frozen and name not in former.given]
+    if not candidates:
+        return
+    _, checksums = tensors.describe_frozen()
+    differing = [name for name in candidates if checksums[name] != former.sums[name]]
+    if not differing:
         return
     log.info(
         "the script has made other values for the frozen %s. The model gets the values of the checkpoint",
-        name_some(others),
+        name_some(differing),
     )
-    for one in list_processes(found.state):
-        snapshot = Snapshot.from_dict(one)
-        snapshot.given = [*snapshot.given, *others]
-        snapshot.untrained.update({f"given {name}": model[name] for name in others})
-        one.update(snapshot.to_dict())
+    for process_state in list_processes(contents.state):
+        snapshot = Snapshot.from_dict(process_state)
+        snapshot.given = [*snapshot.given, *differing]
+        snapshot.untrained.update({f"given {name}": model[name] for name in differing})
+        process_state.update(snapshot.to_dict())
 
 
-def prefer_newer(
+def _adapt_former_job(
+    contents: FixedCheckpoint, checkpoint: GroupCheckpoint, group: Group, tensors: Tensors, fragments: Fragments | None
+) -> None:
+    """Adapts the checkpoint of the job that this job resumes to this job's size and frozen parameters, in place."""
+    model = read_model(checkpoint.path, tensors)
+    if model is None:
+        # Without an index of its model the checkpoint cannot be converted. A single rank saves no sync headers.
+        saved_headers = contents.result.notes or SyncHeaders({})
+        expected_count = group.world_size if fragments else 0
+        if len(saved_headers.ranks) != expected_count:
+            raise Refusal(
+                f"the checkpoint of {RESUMED} is of release 0.3.0 or an earlier one: "
+                "resume it with the ranks that it had"
+            )
+    elif model:
+        has_several_ranks = bool(fragments)
+        had_several_ranks = bool(contents.result.size)
+        if has_several_ranks != had_several_ranks:
+            _convert_between_one_and_several_ranks(contents, model, tensors, fragments)
+    if tensors.frozen:
+        _keep_former_frozen_values(contents, read_model(checkpoint.path, tensors, with_constants=True) or {}, tensors)
+
+
+def adopt_checkpoint_if_newer(
     checkpoint: GroupCheckpoint,
-    store: Journal,
+    journal: Journal,
     trail: Trail | None,
     group: Group,
     tensors: Tensors,
     fragments: Fragments | None = None,
 ) -> tuple[Trail | None, Any]:
-    """Takes the checkpoint if it is newer than the files of this rank. Returns the trail, and its outer momentum or None."""
-    cycle, found = _read_newest(checkpoint)
-    if not found or trail and (trail.last >= cycle or found.at_exit):
+    """Replaces this rank's journal, which contains ``trail``, by the group's checkpoint if the checkpoint is newer.
+
+    Returns:
+        What the journal contains afterwards, and the outer momentum of a resumed job's checkpoint or else None.
+    """
+    cycle, contents = _read_newest(checkpoint)
+    if not contents:
+        return trail, None
+    if trail and (trail.last >= cycle or contents.at_exit):
         return trail, None
     if checkpoint.has_newer_base:
-        _drop_unmerged_of_all(found.state, tensors)
-    snapshot, rank = Snapshot.from_dict(found.state), group.rank
-    takes_model = RESUMED and not group.attempt  # a restarted rank trains the later steps again, with the same bits
-    if newer_model := found.model if takes_model else None:
+        _drop_unmerged_of_all_processes(contents.state, tensors)
+    snapshot = Snapshot.from_dict(contents.state)
+    rank = group.rank
+    # A restarted rank does not take the newer model: it trains the later steps again, with the same bits.
+    newer_model = contents.model if RESUMED and not group.attempt else None
+    if newer_model:
         snapshot.own = newer_model
-        found.state.update(snapshot.to_dict())
-    if RESUMED and (model := read_model(checkpoint.path, tensors)) is None:
-        if len((found.result.notes or SyncHeaders({})).ranks) != group.world_size * bool(fragments):
-            raise Refusal(
-                f"the checkpoint of {RESUMED} is of release 0.3.0 or an earlier one: resume it with the ranks that it had"
-            )
-    elif RESUMED and model and bool(fragments) != bool(found.result.size):
-        _convert(found, model, tensors, fragments)
-    if RESUMED and tensors.frozen:
-        _keep_frozen(found, read_model(checkpoint.path, tensors, with_constants=True) or {}, tensors)
+        contents.state.update(snapshot.to_dict())
+    if RESUMED:
+        _adapt_former_job(contents, checkpoint, group, tensors, fragments)
     log.info("rank %d has read the checkpoint of step %d", rank, snapshot.steps)
-    if (checkpoint.has_newer_base or newer_model) and not rank:
+    if (checkpoint.has_newer_base or newer_model) and rank == 0:
         log.warning(
             "the model is newer than the rest of the checkpoint. The data, the schedulers and the optimizers "
             "continue at step %d, so the ranks repeat some steps",
             snapshot.steps,
         )
-    tell_skipped(rank, snapshot.since if rank else 0)
-    return adopt(store, cycle, found.state, found.result, rank or None), found.momentum if RESUMED else None
+    if rank != 0:
+        warn_of_skipped_batches(rank, snapshot.since)
+    new_trail = adopt_state(journal, cycle, contents.state, contents.result, reseed_for_rank=rank or None)
+    return new_trail, (contents.momentum if RESUMED else None)

@@ -1,4 +1,4 @@
-"""What the ranks of a fixed job compare: their models at the start and at the end, and their signs in each exchange."""
+"""What the ranks of a fixed job compare: their models at the start and the end, and their digests in each exchange."""
 
 from __future__ import annotations
 
@@ -14,85 +14,128 @@ from nexus.torch.core.state import REMEDY, TrainState
 from nexus.torch.fixed.exchange import Digest
 from nexus.torch.fixed.frozen import FrozenParameters
 
-_COUNTS = f"If the loop depends on a count or an object that a restarted rank loses, use run.steps, or {REMEDY}"
+_LOST_COUNT_ADVICE = (
+    f"If the loop depends on a count or an object that a restarted rank loses, use run.steps, or {REMEDY}"
+)
+_RATES_CHECKSUM_MODULUS = 64
 
 
 def compare_models(group: Group, models: Sequence[torch.nn.Module], frozen: FrozenParameters) -> None:
-    """Raises :class:`Invalid` on all ranks if their models differ. Gives them the frozen parameters of rank 0."""
-    rows = gather_durable(group, "models", [frozen.checksum, *map(same_model.checksum, models)])
-    _, *layouts = zip(*rows)
-    for model, layout in zip(models, layouts):
-        if len(set(layout)) > 1:
+    """Raises :class:`Invalid` on all ranks if their models differ. Gives all ranks the frozen parameters of rank 0."""
+    checksums_by_rank = gather_durable(group, "models", [frozen.checksum, *map(same_model.checksum, models)])
+    _, *checksums_by_model = zip(*checksums_by_rank)
+    for model, checksums in zip(models, checksums_by_model):
+        if len(set(checksums)) > 1:
             same_model.compare(group, model)
-    frozen.equalize()
+    frozen.broadcast_from_rank_0()
 
 
 class ConsistencyChecks:
-    """same_rates: the ranks had equal learning rates in the last exchange."""
+    """The checks that compare the digests of the ranks, to notice scripts that have diverged.
 
-    def __init__(self, group: Group, holders: TrainState):
-        self._group, self._holders = group, holders
-        self.same_rates = self._expects_same = False  # the second: and this rank was restarted since then
-        self._sent_rates = 0
+    Attributes:
+        same_rates: The ranks had equal learning rates in the last exchange.
+    """
+
+    def __init__(self, group: Group, train_state: TrainState):
+        self._group = group
+        self._train_state = train_state
+        self.same_rates = False
+        # The ranks had equal learning rates in the last exchange, and this rank was restarted since then.
+        self._expects_same_rates = False
+        self._sent_rates_checksum = 0
 
     def restore(self, same_rates: bool) -> None:
-        self.same_rates = self._expects_same = same_rates
+        """Restores ``same_rates`` after a restart. If it is True, the next exchange must find equal rates too."""
+        self.same_rates = same_rates
+        self._expects_same_rates = same_rates
 
-    def make_signs(self, finished: bool, weights: int) -> Digest:
-        self._sent_rates = self._holders.checksum_of_rates % 64
-        return Digest(finished, self._sent_rates, weights)
+    def make_digest(self, finished: bool, weights_checksum: int) -> Digest:
+        """Returns this rank's digest for an exchange, and remembers the checksum of the learning rates in it."""
+        self._sent_rates_checksum = self._train_state.checksum_of_rates % _RATES_CHECKSUM_MODULUS
+        return Digest(finished, self._sent_rates_checksum, weights_checksum)
 
-    def check_exchange(self, signs: dict[int, Digest]) -> None:
-        rank, ended = self._group.rank, [rank for rank, one in signs.items() if one.finished]
-        if ended:
-            if rank not in ended:
+    def check_exchange(self, digests: dict[int, Digest]) -> None:
+        """Raises an error if the ranks have set different weights, or if a restart has changed this rank's rate.
+
+        If the script of another rank has ended, this only warns.
+        """
+        rank = self._group.rank
+        finished_ranks = [other for other, digest in digests.items() if digest.finished]
+        if finished_ranks:
+            if rank not in finished_ranks:
                 log.warning(
-                    "the script of rank %d has ended, but this rank trains on: it waits for a restart", ended[0]
+                    "the script of rank %d has ended, but this rank trains on: it waits for a restart",
+                    finished_ranks[0],
                 )
             return
-        if len({one.weights for one in signs.values()}) > 1:
+        if len({digest.weights for digest in digests.values()}) > 1:
             raise ending.DifferentWeights(
                 "the ranks have loaded or set different weights after the call of diloco. Load the same "
                 "weights on all ranks, or set them before that call: then all ranks get those of rank 0"
             )
-        self.same_rates = len({one.rates for one in signs.values()}) == 1
-        expected, self._expects_same = self._expects_same, False
-        # If this rank repeats an exchange, the result has the note of its earlier attempt, not the one just sent.
-        differs = any(one.rates != self._sent_rates for one in signs.values())
-        if expected and differs and not self._holders.follow_metrics:
-            raise ending.disagree(
-                self._group, f"rank {rank} was restarted, and now has another learning rate than the others. {_COUNTS}"
-            )
-
-    def require_ended(self, signs: dict[int, Digest], steps: int) -> None:
-        """The script may have given up because of a passing fault. If it ends at the same step again, it has not."""
-        for other in (rank for rank, one in signs.items() if not one.finished):
-            text = (
-                f"the script of rank {self._group.rank} has ended at step {steps}, but rank {other} trains on. All ranks must "
-                "train on the same number of batches. So early stopping must follow a test of the common model, not the "
-                f"training loss of a rank. {_COUNTS}"
-            )
-            path = task_path(self._group, f"ended-at-{steps}")
-            is_repeated = path.exists()
-            path.touch()
-            raise ending.Refusal(text) if is_repeated else Invalid(text)
-
-    def check_end(
-        self, signs: list[Digest], is_same: bool, changed: list[str], changed_frozen: list[str], may_differ: bool
-    ) -> None:
-        """is_same: all ranks have the same parameters. changed, changed_frozen: those that the script of this one has changed."""
-        rank, loaded = self._group.rank, {one.weights for one in signs}
-        if not (is_same or may_differ) and not are_close([one.sketch for one in signs]):
-            found = f"rank {rank} has changed {changed[0]}" if changed else "a rank has changed parameters"
+        self.same_rates = len({digest.rates for digest in digests.values()}) == 1
+        expects_same_rates = self._expects_same_rates
+        self._expects_same_rates = False
+        # If this rank repeats an exchange, the digests include that of its earlier attempt, not the digest just made.
+        rates_differ = any(digest.rates != self._sent_rates_checksum for digest in digests.values())
+        if expects_same_rates and rates_differ and not self._train_state.follow_metrics:
             raise ending.disagree(
                 self._group,
-                f"the ranks end with different models: {found} after the last exchange. "
+                f"rank {rank} was restarted, and now has another learning rate than the others. {_LOST_COUNT_ADVICE}",
+            )
+
+    def require_all_finished(self, digests: dict[int, Digest], steps: int) -> None:
+        """Raises an error if another rank still trains, although this rank's script has ended after ``steps`` steps.
+
+        The script may have given up because of a transient fault, so the first error lets the rank restart. If the
+        script ends at the same step again, the error is a ``Refusal``.
+        """
+        training_ranks = [rank for rank, digest in digests.items() if not digest.finished]
+        if not training_ranks:
+            return
+        message = (
+            f"the script of rank {self._group.rank} has ended at step {steps}, but rank {training_ranks[0]} trains on. "
+            "All ranks must train on the same number of batches. So early stopping must follow a test of the common "
+            f"model, not the training loss of a rank. {_LOST_COUNT_ADVICE}"
+        )
+        marker_file = task_path(self._group, f"ended-at-{steps}")
+        has_ended_here_before = marker_file.exists()
+        marker_file.touch()
+        if has_ended_here_before:
+            raise ending.Refusal(message)
+        raise Invalid(message)
+
+    def check_end(
+        self, digests: list[Digest], is_same: bool, changed: list[str], changed_frozen: list[str], may_differ: bool
+    ) -> None:
+        """Raises an error if the ranks end with clearly different models, and warns of lesser differences.
+
+        Args:
+            digests: The final digests of all ranks.
+            is_same: All ranks have the same parameters.
+            changed: The parameters that this rank's script has changed after the last exchange.
+            changed_frozen: The frozen parameters that this rank's script has changed.
+            may_differ: A trainer may have given each rank its own weights, so a difference is no error.
+        """
+        rank = self._group.rank
+        if not is_same and not may_differ and not are_close([digest.sketch for digest in digests]):
+            cause = f"rank {rank} has changed {changed[0]}" if changed else "a rank has changed parameters"
+            raise ending.disagree(
+                self._group,
+                f"the ranks end with different models: {cause} after the last exchange. "
                 "If the script does that on purpose, call run.finish() before",
             )
-        if (not is_same or len(loaded) > 1 and 0 not in loaded) and not rank:
+        if rank != 0:
+            return
+        # A checksum of 0 means that the rank has loaded no weights, or has changed no frozen parameter.
+        loaded_checksums = {digest.weights for digest in digests}
+        have_loaded_different_weights = len(loaded_checksums) > 1 and 0 not in loaded_checksums
+        if not is_same or have_loaded_different_weights:
             log.warning(
                 "the ranks agreed when the training ended, but have different weights now, for example their "
                 "own best or averaged ones"
             )
-        if len({one.frozen for one in signs} - {0}) > 1 and not rank:
+        frozen_checksums = {digest.frozen for digest in digests} - {0}
+        if len(frozen_checksums) > 1:
             log.warning("%s", explain_drift(changed_frozen))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
@@ -28,41 +28,77 @@ from nexus.torch.core.state import (
 from nexus.torch.core.state.revision import tell_of_early_end
 from nexus.torch.core.state.schedules import Resizing
 from nexus.torch.core.state.snapshots import SavedSchedule, Settings
-from nexus.torch.fixed.interval import resize_pace
+from nexus.torch.fixed.checkpoints import count_batches
+from nexus.torch.fixed.interval import resize_interval_state
 from nexus.torch.fixed.learner import FixedLearner
 
 
 class FixedLoop(driver.Loop):
-    """A loop in a fixed job also knows its position in the data."""
+    """The base class of the loops in a fixed job. Such a loop also knows its position in the data.
+
+    Attributes:
+        has_passes: The loop runs in epochs, so the script may evaluate the model or make schedulers after each merge.
+    """
 
     _driver: FixedDriver
-    has_passes = True  # it may test the model or make schedulers after each merge
+    has_passes = True
 
     @property
     def until_epoch_end(self) -> int:
-        """The batches until the next end of an epoch; 0: not known."""
+        """The batches until the next end of an epoch, or 0 if unknown."""
         return 0
 
     @property
     def can_rewind(self) -> bool:
-        """Whether ``describe`` gives the end of the last pass, wherever the script is. Only a resumed job uses that."""
+        """Whether a snapshot gets the position at the end of the last epoch, wherever the script is.
+
+        Only a job that resumes this job uses such a snapshot.
+        """
         return False
 
     def describe(self, snapshot: Snapshot, for_others: bool) -> None:
-        """Adds that position. for_others: a rank that has moved may get the snapshot."""
+        """Adds the loop's position in the data to a snapshot.
+
+        Args:
+            snapshot: The snapshot that the driver is collecting.
+            for_others: A rank that has lost its own state may get this snapshot.
+        """
 
     def offer_saving(self, own: ByName) -> None:
-        """An exchange has ended, and waits for ``save_state``. own: the tensors that differ from the common ones."""
+        """Tells the loop that an exchange has ended, and waits for a call of the driver's ``save_state``.
+
+        Args:
+            own: The model's tensors that differ from the common tensors.
+        """
 
     def arrive(self) -> None:
-        """The script needs its restored state now, although its loop has not begun."""
+        """Tells the loop that the script needs its restored state now, although its loop has not begun."""
+
+
+class _EpochBatches(NamedTuple):
+    """How many batches of an unfinished epoch a rank has got, counted for a former job's size and for this job's."""
+
+    former: int = 0
+    current: int = 0
+
+
+class _InheritedState(NamedTuple):
+    """The unchanged state of the former job that this job resumes, and the number of its exchanges."""
+
+    version: int
+    snapshot: Snapshot
 
 
 class FixedDriver(driver.JobDriver):
-    """saved: the state to which a restarted rank returns; None once it is there."""
+    """The driver of a fixed job: it passes the loop's steps and batches to the learner, and saves and restores state.
+
+    Attributes:
+        saved: The state with which a restarted rank is catching up. None as soon as the rank has that state.
+    """
 
     loop: FixedLoop
-    _learner: FixedLearner  # these two from ``attach`` on
+    # These two exist after ``attach``.
+    _learner: FixedLearner
     _data: DividedData
 
     def __init__(
@@ -70,39 +106,44 @@ class FixedDriver(driver.JobDriver):
     ):
         ending.check_group(group)
         self.saved: Snapshot | None = None
-        self._has_stepped = self._accumulates = False  # the present batch has a step; the last one had none
-        self._has_paused = True  # since a merge, the script may have done other things than steps
-        self._has_saved, self._width = False, group.world_size * replica.size
-        self._former: SavedSchedule | None = None  # of a job of another size, until ``saved`` is converted
-        self._given = 0, 0  # the batches of the open pass, in that job and in this one
-        self._counts: list[int] | None = None  # then: the steps of the schedulers in this job
-        self._scale = 1.0  # and its steps for each former one
-        self._inherited: tuple[int, Snapshot] | None = None  # the version and state of a former job, until a step
+        # The optimizer has stepped in the current batch.
+        self._has_stepped = False
+        # The last batch had no step, so its gradients are accumulated.
+        self._is_accumulating = False
+        # The script may have done other work than steps since the last merge.
+        self._has_paused = True
+        self._has_saved = False
+        # The processes of all ranks.
+        self._process_count = group.world_size * replica.size
+        # This is kept until the first step of this job.
+        self._inherited: _InheritedState | None = None
+
+        # ---- resuming a job of another size ----
+        # The schedule of the former job, until ``saved`` is converted.
+        self._former_schedule: SavedSchedule | None = None
+        self._epoch_batches = _EpochBatches()
+        # The steps of the schedulers, converted to this job.
+        self._scheduler_steps: list[int] | None = None
+        # The steps of this job for each step of the former job.
+        self._step_scale = 1.0
         super().__init__(group, options, holders, make_loop)
 
     def _join(self) -> None:
-        learner = self._learner = FixedLearner(self.group, self._options, self.holders, self)
+        """Makes the learner, joins the other ranks, and finds the saved state from which this rank continues."""
+        learner = FixedLearner(self.group, self._options, self.holders, self)
+        self._learner = learner
         saved = learner.join()
-        data: SavedData | None = saved
+        saved_data: SavedData | None = saved
         if saved and learner.exchange.version and self.revision.is_former(saved.settings):
-            self._inherited = learner.exchange.version, Snapshot.from_dict(saved.to_dict())
-        if saved and saved.schedule and saved.schedule.width != self._width:
-            self._former, data = saved.schedule, resize_data(saved)
-            if saved.position:
-                before = Position(*saved.position)
-                after = before.resize(saved.schedule.width / self._width)
-                saved.position, saved.gradients, self._given = (
-                    after.encode(),
-                    {},
-                    (0, 0) if before.ended else (before.given, after.given),
-                )
-        self._data = DividedData(
-            self.group,
-            saved.division[0] if saved and saved.division else learner.exchange.seed,
-            data,
-            by_batch=not saved or saved.release >= RELEASE_0_4,
-        )
-        self.saved = saved if learner.exchange.version else None  # otherwise the script reaches that state itself
+            self._inherited = _InheritedState(learner.exchange.version, Snapshot.from_dict(saved.to_dict()))
+        if saved and saved.schedule and saved.schedule.width != self._process_count:
+            saved_data = resize_data(saved)
+            self._former_schedule = saved.schedule
+            self._resize_position(saved, saved.schedule.width / self._process_count)
+        seed = saved.division[0] if saved and saved.division else learner.exchange.seed
+        self._data = DividedData(self.group, seed, saved_data, by_batch=not saved or saved.release >= RELEASE_0_4)
+        # The script reaches a state from before the first exchange by itself.
+        self.saved = saved if learner.exchange.version else None
         if self.attempt and not saved:
             log.warning("rank %d was restarted, but finds no saved state: it begins anew", self.rank)
         elif self.attempt and not self.saved:
@@ -110,117 +151,174 @@ class FixedDriver(driver.JobDriver):
         if RESUMED:
             self.load_model()
         ending.call_at_exit(
-            self.group, lambda: self._end_script(self._finish_at_exit), lambda: bool(learner.since or self._has_stepped)
+            self.group,
+            lambda: self._end_script(self._finish_at_exit),
+            lambda: learner.batches_since_exchange > 0 or self._has_stepped,
         )
 
+    def _resize_position(self, saved: Snapshot, ratio: float) -> None:
+        """Converts the position in the data that a job of another size has saved, and drops accumulated gradients.
+
+        ``ratio`` is the number of former processes for each process of this job.
+        """
+        if not saved.position:
+            return
+        former = Position(*saved.position)
+        current = former.resize(ratio)
+        saved.position = current.encode()
+        saved.gradients = {}
+        self._epoch_batches = _EpochBatches() if former.ended else _EpochBatches(former.given, current.given)
+
     def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
+        """Takes the script's models and optimizers. The first call also joins the other ranks.
+
+        ``total`` is the number of steps of the whole training, if a framework tells it.
+        """
         super().attach(models, optimizers, total)
         self._learner.refresh()
         if total:
-            self._resize()
+            self._resize_counts()
 
     @property
     def former_width(self) -> int | None:
-        """The processes of all ranks in the saved state, if they were others."""
-        schedule = self.saved and self.saved.schedule
-        return schedule.width if schedule and schedule.width != self._width else None
+        """The number of processes of all ranks in the saved state, or None unless it differs from this job's number."""
+        schedule = self.saved.schedule if self.saved else None
+        if schedule and schedule.width != self._process_count:
+            return schedule.width
+        return None
 
     @property
     def is_resuming(self) -> bool:
-        """Whether the saved state is that of a former job."""
-        return bool(self.saved and self._inherited)
+        """Whether this rank is catching up with the state of a former job, and not with its own earlier state."""
+        return self.saved is not None and self._inherited is not None
 
     def has_more_to_do(self, has_ended: bool) -> bool:
-        """Returns whether a framework trains on from that state. has_ended: it has finished there, perhaps early."""
-        assert self.saved
-        former = self.saved.settings or Settings(total=self.saved.schedule.total if self.saved.schedule else 0)
-        is_left = not self._total or self.saved.steps < self._total
-        return is_left and (not has_ended or self.revision.is_longer(former, self._scale))
+        """Returns whether a framework that resumes a former job has steps left to train.
 
-    def _resize(self) -> None:
-        """Converts the counts of a job of another size. The script has made its schedulers."""
-        saved, former, self._former = self.saved, self._former, None
-        if not (saved and former):
+        Args:
+            has_ended: The former job has finished its training, perhaps early. Then this job must be longer.
+        """
+        assert self.saved
+        former_total = self.saved.schedule.total if self.saved.schedule else 0
+        former_settings = self.saved.settings or Settings(total=former_total)
+        has_steps_left = not self._total or self.saved.steps < self._total
+        return has_steps_left and (not has_ended or self.revision.is_longer(former_settings, self._step_scale))
+
+    def _resize_counts(self) -> None:
+        """Converts the saved counts of steps and batches, once, if they come from a job of another size.
+
+        The script must have made its schedulers.
+        """
+        saved = self.saved
+        former = self._former_schedule
+        self._former_schedule = None
+        if not saved or not former:
             return
-        ratio, steps, batches = former.width / self._width, saved.steps, (saved.batches or 0) + saved.since
-        has_data = bool(saved.position) or saved.framework is not None
-        resizing = Resizing(
-            self.holders,
-            former,
-            saved.position[0] if saved.position else 0,
-            ratio if has_data else 1,
-            self._total,
-            ratio,
-            self.revision.find_stretch(saved.settings),
-        )
+        ratio = former.width / self._process_count
+        former_steps = saved.steps
+        former_batches = count_batches(saved)
+        has_data_position = bool(saved.position) or saved.framework is not None
+        default_scale = ratio if has_data_position else 1
+        # The first field of a stored position is the number of its epoch.
+        epoch = saved.position[0] if saved.position else 0
+        stretch = self.revision.find_stretch(saved.settings)
+        resizing = Resizing(self.holders, former, epoch, default_scale, self._total, ratio, stretch)
         if saved.position:
-            resizing.align(batches, *self._given)
-        self._counts, self._scale = resizing.move_counts(), resizing.scale
-        saved.steps, saved.same_rates, saved.total = round(steps * resizing.scale), False, 0.0
-        saved.batches = saved.steps if saved.framework is not None else round(batches * ratio) - saved.since
-        saved.pace = resize_pace(saved.pace, saved.batches)
-        for variables in [one.variables for one in (saved.script, saved.at_step) if one]:
-            resizing.move_counters(variables, steps, batches)
-        if not self.rank:
-            log.info(
-                "the number of processes was %d and is %d now, so its step %d counts as step %d%s",
-                former.width,
-                self._width,
-                steps,
-                saved.steps,
-                ". A mean over this epoch may be wrong" * bool(self._given[0])
-                + ". The rest of the epoch has another order"
-                * (bool(self._given[0]) and 1 in (former.width, self._width)),
-            )
+            resizing.align(former_batches, self._epoch_batches.former, self._epoch_batches.current)
+        self._scheduler_steps = resizing.move_counts()
+        self._step_scale = resizing.scale
+        saved.steps = round(former_steps * resizing.scale)
+        saved.same_rates = False
+        saved.total = 0.0
+        if saved.framework is not None:
+            saved.batches = saved.steps
+        else:
+            saved.batches = round(former_batches * ratio) - saved.since
+        saved.pace = resize_interval_state(saved.pace, saved.batches)
+        for script_state in (saved.script, saved.at_step):
+            if script_state:
+                resizing.move_counters(script_state.variables, former_steps, former_batches)
+        if self.rank == 0:
+            self._log_resize(former.width, former_steps, saved.steps)
+
+    def _log_resize(self, former_processes: int, former_steps: int, steps: int) -> None:
+        """Tells the user how the step of a job of another size was converted, and what that does to an open epoch."""
+        caveats = ""
+        if self._epoch_batches.former:
+            caveats += ". A mean over this epoch may be wrong"
+            if former_processes == 1 or self._process_count == 1:
+                caveats += ". The rest of the epoch has another order"
+        log.info(
+            "the number of processes was %d and is %d now, so its step %d counts as step %d%s",
+            former_processes,
+            self._process_count,
+            former_steps,
+            steps,
+            caveats,
+        )
 
     @property
     def version(self) -> int:
+        """The number of exchanges that the model includes."""
         return self._learner.exchange.version if self.is_attached else 0
 
     @property
     def progress(self) -> int:
-        if self.saved and self._former:
-            return ((self.saved.batches or 0) + self.saved.since) * self._former.width
-        if self.saved:  # a loop without a loader begins at the saved step
+        """The batches that all ranks and processes have trained together. While catching up: the saved number."""
+        if self.saved and self._former_schedule:
+            return count_batches(self.saved) * self._former_schedule.width
+        if self.saved:
+            # A loop without a loader begins at the saved step.
             batches = (self.saved.batches or self.steps) + self.saved.since
+        elif self.is_attached:
+            batches = self._learner.batches + self._learner.batches_since_exchange
         else:
-            batches = self._learner.batches + self._learner.since if self.is_attached else 0
+            batches = 0
         return batches * self.world * replica.size
 
     @property
     def returning(self) -> bool:
+        """Whether a restarted rank is still catching up with its saved position."""
         return bool(self.saved)
 
     @property
     def total(self) -> float:
+        """The steps of the whole training if a framework has told them, and otherwise 0."""
         return self._total
 
     @property
     def until_epoch_end(self) -> int:
+        """The batches until the next end of an epoch, or 0 if unknown."""
         return self.loop.until_epoch_end
 
     @property
     def can_rewind(self) -> bool:
+        """Whether a snapshot gets the position at the end of the last epoch, wherever the script is."""
         return self.loop.can_rewind
 
     def report(self, values: dict[str, float]) -> None:
+        """Reports the script's metrics for the current step to the job, unless the rank is catching up."""
         if not self.saved:
             self.group.report(self.steps, **values)
 
     def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
-        return self._learner.exchange.find(tensor)
+        """Returns the values of a tensor that the ranks have in common, or None if the tensor is not exchanged."""
+        return self._learner.exchange.find_common(tensor)
 
     # ---- the data ----
 
     @property
     def divides_data(self) -> bool:
+        """Whether the ranks are known to get different batches."""
         return self._data.is_known
 
     def divide(self, loader: Any, is_first: bool, together: int) -> Share | None:
+        """Divides a loader's data among the ranks. Returns this rank's share, or None if Nexus does not divide it."""
         self.revision.note_loader(loader)
         return self._data.divide(loader, is_first, together, is_seeded=self.loop.is_framework)
 
     def deal(self, loader: Any, together: int, always: bool) -> Stream | None:
+        """Lets a loader over a stream give only this rank's batches. Returns None if Nexus does not deal its data."""
         self.revision.note_loader(loader)
         stream = self._data.deal(loader, together, always)
         if not self.loop.is_framework:
@@ -233,19 +331,22 @@ class FixedDriver(driver.JobDriver):
 
     @activity.exchanging
     def begin_pass(self) -> None:
+        """Prepares for the steps of an epoch, after the script may have evaluated the model or made schedulers."""
         activity.begin_steps()
         self.raise_postponed()
         self.holders.forget()
         self.note_loop()
-        self._resize()
+        self._resize_counts()
         self._learner.exchange.resume()
         self._has_paused = False
 
     @activity.exchanging
     def begin_step(self) -> None:
+        """Prepares for an optimizer step. In a framework's loop, the state is also restored or saved here."""
         activity.begin_steps()
         if self.loop.is_framework:
-            self._learner.end_lag()  # the saved state needs these batches
+            # The saved state needs the updates that were set aside for an evaluation.
+            self._learner.end_lag()
             self.resume()
         self.raise_postponed()
         self.revision.complete(searches=not self.loop.has_passes)
@@ -254,6 +355,11 @@ class FixedDriver(driver.JobDriver):
 
     @activity.exchanging
     def step(self, is_last: bool = True) -> None:
+        """Records that an optimizer has stepped.
+
+        Args:
+            is_last: It is the last of several optimizers. In a framework's loop, its step also ends the batch.
+        """
         self._has_stepped = True
         self._saved_model.note_change()
         if not self.saved:
@@ -265,49 +371,63 @@ class FixedDriver(driver.JobDriver):
 
     @activity.exchanging
     def end_batch(self) -> None:
-        """The loop has finished a batch, with its steps and schedulers."""
-        activity.begin_steps()  # the script may have merged in this batch
+        """Records that the loop has finished a batch, with its steps and schedulers. An exchange may begin or end."""
+        activity.begin_steps()  # The script may have merged in this batch.
+        # The followers of this rank wait for their leader here, and learn whether the rank must stop.
         replica.lead("the next batch", lambda: None)
         if self._data.is_watching:
             self._data.note_batch(self._has_stepped, self.holders.optimizers)
-        version = self.version
+        version_before = self.version
         self._count_batch()
-        self._note_exchange(version)
+        self._handle_ended_exchange(version_before)
 
     def _count_batch(self) -> None:
-        self._steps += self._has_stepped
-        self._accumulates, self._has_stepped = not self._has_stepped, False
+        """Counts a finished batch and its step. Unless the rank is catching up, also passes it to the learner."""
+        if self._has_stepped:
+            self._steps += 1
+        self._is_accumulating = not self._has_stepped
+        self._has_stepped = False
         if self.saved:
             return
-        if not self._accumulates:
-            self._report_step(self._learner.batches + self._learner.since + 1)
+        if not self._is_accumulating:
+            self._report_step(self._learner.batches + self._learner.batches_since_exchange + 1)
         self._learner.count_batch()
 
     @activity.exchanging
     def merge(self, may_lag: bool = False) -> None:
+        """Gives all ranks the same model, for example before an evaluation.
+
+        Args:
+            may_lag: The result of the last exchange may stand in for that model, which saves an exchange.
+        """
         if not self.is_attached:
             return
         if self.loop.has_passes:
             activity.end_steps()
         self.raise_postponed()
         self.loop.arrive()
-        version, self._has_paused = self.version, True
-        if self._has_stepped:  # the loop was left in this batch
+        version_before = self.version
+        self._has_paused = True
+        if self._has_stepped:
+            # The script has left its loop in the middle of this batch.
             self._count_batch()
         if not self.saved:
             self._learner.merge(may_lag)
-        self._note_exchange(version)
+        self._handle_ended_exchange(version_before)
 
-    def _note_exchange(self, before: int) -> None:
-        if self.version > before and self.world > 1:
+    def _handle_ended_exchange(self, version_before: int) -> None:
+        """Records the model's change and lets the loop save the state, if an exchange has ended since that version."""
+        if self.version <= version_before:
+            return
+        if self.world > 1:
             self._saved_model.note_change()
-        if self.version > before and self._learner.is_unsaved:
-            self.loop.offer_saving(self._learner.find_own())
+        if self._learner.is_unsaved:
+            self.loop.offer_saving(self._learner.find_local_tensors())
 
     # ---- saving and restoring ----
 
     def resume(self) -> None:
-        """The loop is at a place at which a restarted one could continue. Restores the state, or saves it if that is due."""
+        """Restores the state, or saves it if that is due. The loop calls this where a restarted loop could continue."""
         if self._has_paused and self.loop.has_passes:
             self.begin_pass()
         self.restore()
@@ -315,68 +435,82 @@ class FixedDriver(driver.JobDriver):
 
     @activity.exchanging
     def save_state(self) -> None:
-        if not (
-            self._accumulates and shards.is_in_use()
-        ):  # FSDP2 may keep accumulated gradients where nobody can read them
-            self._learner.save(
-                True, is_first=not (self._has_saved or self.version or self.steps or self._learner.batches)
-            )
-            self._has_saved = True
+        """Saves the state if that is due. The loop must be at a place where a restarted loop could continue."""
+        if self._is_accumulating and shards.is_in_use():
+            return  # FSDP2 may keep accumulated gradients where nobody can read them.
+        is_first = not (self._has_saved or self.version or self.steps or self._learner.batches)
+        self._learner.save(can_continue=True, is_first=is_first)
+        self._has_saved = True
 
     def read_state(self) -> State:
-        if self._inherited and self._inherited[0] == self.version:  # the next script continues where the former one was
-            return self._inherited[1].to_dict()
-        held = self.holders.read()
+        """Collects a stored snapshot from the train state, the data, the learner and the loop's position."""
+        if self._inherited and self._inherited.version == self.version:
+            # This job has not trained yet, so the next script continues where the former script was.
+            return self._inherited.snapshot.to_dict()
+        train_state = self.holders.read()
+        # A snapshot keeps the states of these three kinds of objects in one list.
         snapshot = Snapshot(
-            **vars(replace(held, optimizers=None, found=None, also=None)),
+            **vars(replace(train_state, optimizers=None, found=None, also=None)),
             **vars(self._data.save()),
             steps=self.steps,
-            holders=[*(held.optimizers or ()), *(held.found or ()), *(held.also or ())],
+            holders=[*(train_state.optimizers or ()), *(train_state.found or ()), *(train_state.also or ())],
             generators=generators.get(),
-            schedule=schedules.describe(self.holders, self._width, self._total),
+            schedule=schedules.describe(self.holders, self._process_count, self._total),
         )
-        self._learner.describe(snapshot)
-        self.loop.describe(snapshot, self._learner.exchange.is_asked and not replica.process)
+        self._learner.fill_snapshot(snapshot)
+        for_others = self._learner.exchange.is_state_requested and replica.process == 0
+        self.loop.describe(snapshot, for_others)
         return snapshot.to_dict()
 
     def load_model(self) -> None:
-        """Gives the model the weights and buffers of the saved state, if there is one."""
+        """Gives the model the weights and buffers of the saved state, if there is a saved state."""
         if self.saved:
             self._learner.load_model(self.saved)
 
     def load(self, saved: Snapshot) -> None:
-        """Gives the script a state. Only ``restore`` thaws parameters, because the script may still do that."""
-        self._resize()
+        """Loads a snapshot into the script's model, stateful objects, gradients and random generators.
+
+        This unfreezes no parameters, because the script may still do that itself. Only ``restore`` unfreezes them.
+        """
+        self._resize_counts()
         self._learner.load_model(saved)
-        self.revision.write(
-            saved.find_held(len(self.holders.optimizers), len(self.holders.also)),
-            saved.schedule.rates if saved.schedule else None,
-            self._counts,
-        )
-        if self._inherited:  # the script may have changed the schedule
+        train_state = saved.find_held(len(self.holders.optimizers), len(self.holders.also))
+        rates = saved.schedule.rates if saved.schedule else None
+        self.revision.write(train_state, rates, self._scheduler_steps)
+        if self._inherited:
+            # The script may have another schedule than the former job had.
             saved = replace(saved, total=0.0, same_rates=False)
         if saved.gradients is not None or not self.loop.is_framework:
             write_gradients(self.holders.optimizers, saved.gradients)
         self._learner.load_counts(saved)
-        self._steps, self._has_stepped = saved.steps, False
+        self._steps = saved.steps
+        self._has_stepped = False
         generators.set(saved.generators)
 
     def restore(self, **changes: Any) -> None:
-        """A restarted script is where it was. Undoes what it did on its way there. changes: of the saved state."""
+        """Ends the catching up of a restarted script: loads the saved state, which undoes what it did on its way.
+
+        Does nothing if the rank is not catching up.
+
+        Args:
+            changes: Fields of the saved snapshot that get other values.
+        """
         if not self.saved:
             return
-        self._resize()
+        self._resize_counts()
         saved = replace(self.saved, **changes)
         self.holders.write_thawed(saved.thawed)
         self.load(saved)
         self.saved = None
         log.info("rank %d continues at step %d", self.rank, self.steps)
-        tell_restored(
-            self.rank, saved.find_held(len(self.holders.optimizers), len(self.holders.also)), has_generators=True
-        )
+        train_state = saved.find_held(len(self.holders.optimizers), len(self.holders.also))
+        tell_restored(self.rank, train_state, has_generators=True)
 
     def drop_saved(self) -> None:
-        """The restarted script has loaded a checkpoint of its own, which is newer than the saved state."""
+        """Discards the saved state, because the restarted script has loaded a newer checkpoint of its own.
+
+        Only a single rank can continue like that. One of several ranks deletes its journal, and fails to start again.
+        """
         assert self.saved
         if self.world > 1:
             shutil.rmtree(task_path(self.group, "state"), ignore_errors=True)
@@ -386,60 +520,75 @@ class FixedDriver(driver.JobDriver):
             )
         log.info("the script resumes by itself, so the state that Nexus has saved is not used")
         self._learner.load_counts(self.saved)
-        self._steps, self.saved, self._inherited = self.saved.steps, None, None
+        self._steps = self.saved.steps
+        self.saved = None
+        self._inherited = None
 
     # ---- the end ----
 
     def finish(self) -> None:
+        """Ends the training for ``run.finish``: merges the last batches, and waits for the other ranks."""
         self.loop.finish()
         self.merge()
-        self._meet()
+        self._end_training()
 
     @property
     def _has_loaded(self) -> bool:
+        """Whether the script has loaded weights since the last exchange."""
         return self._learner.has_loaded
 
     def _finish_at_exit(self) -> int:
+        """Ends the training when the script exits, without a last merge. Returns the number of trained parameters."""
         if not self._learner.has_loaded:
             self.loop.arrive()
-        self._meet()
+        self._end_training()
         return self._learner.count_parameters()
 
-    def _end_early(self, saved: Snapshot) -> None:
-        """The script has fewer epochs than the former job has trained. Its objects may be gone, and are not needed."""
+    def _end_before_former_job(self, saved: Snapshot) -> None:
+        """Takes the model and the counts of the former job, because this script ends after fewer epochs than that job.
+
+        The script's other objects may be gone, and are not needed.
+        """
         self._learner.load_model(replace(saved, since=0, has_unsent=False))
         self._learner.load_counts(saved)
-        self._steps, self._has_stepped, self.saved = saved.steps, False, None
+        self._steps = saved.steps
+        self._has_stepped = False
+        self.saved = None
         tell_of_early_end(self.rank)
 
-    def _meet(self) -> None:
+    def _end_training(self) -> None:
+        """Stops the exchanges, saves the state, and waits for the other ranks. Reports steps that were not merged."""
         learner = self._learner
         if learner.is_over:
             return
         if self.saved and self._inherited:
-            self._end_early(self.saved)
-        has_unmerged = (learner.stop() or self._has_stepped) and self.world > 1
+            self._end_before_former_job(self.saved)
+        has_unmerged_batches = learner.stop()
+        has_unmerged = (has_unmerged_batches or self._has_stepped) and self.world > 1
         if self.saved:
             raise ending.explain_unfinished_return(self.rank)
         self._has_saved = True
         self.save_state()
-        version = self.version
-        learner.meet(self._has_stepped, may_differ=self.loop.is_framework and self.loop.has_passes)
+        exchanges = self.version
+        learner.wait_for_other_ranks(
+            is_in_batch=self._has_stepped, may_differ=self.loop.is_framework and self.loop.has_passes
+        )
         self._schedule.end()
-        if has_unmerged and not version:
+        if has_unmerged and exchanges == 0:
             raise Invalid(
                 f"the script has ended after {self.steps} steps, before the first exchange, so each rank "
                 "has trained alone: call run.merge() before the model is saved"
             )
-        if has_unmerged and not self.rank:
+        if self.rank != 0:
+            return
+        if has_unmerged:
             log.warning(
                 "the script has ended between two exchanges, so the last steps of the ranks were not merged: "
                 "call run.merge() before the model is saved"
             )
-        if not self.rank:
-            log.info(
-                "%d steps and %d exchanges, for which rank 0 waited %.1f s",
-                self.steps,
-                version,
-                learner.exchange.waited_seconds,
-            )
+        log.info(
+            "%d steps and %d exchanges, for which rank 0 waited %.1f s",
+            self.steps,
+            exchanges,
+            learner.exchange.waited_seconds,
+        )

@@ -1,4 +1,4 @@
-"""What a learner needs from the exchange of a fixed job."""
+"""The interface between the learner of a fixed job and its exchange."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
@@ -15,44 +15,81 @@ from nexus.torch.core.state import State
 
 @dataclass
 class Digest:
-    """What the ranks compare in an exchange."""
+    """The checksums and flags that the ranks compare in an exchange, to notice scripts that have diverged.
 
-    finished: bool  # the script has ended
-    rates: int  # a checksum of the learning rates, below 64
-    weights: int  # one of weights that the script has set, below 256; 0: it has set none
-    frozen: int = 0  # at the end: one of the frozen parameters, if the training has changed some
-    sketch: tuple[float, ...] = (0.0,) * 5  # at the end: see ``weights.sketch``
+    Attributes:
+        finished: The script of the rank has ended.
+        rates: A checksum of the learning rates, below 64.
+        weights: A checksum of the weights that the script has set, below 256. 0 if the script has set no weights.
+        frozen: Only at the end: a checksum of the frozen parameters, if the training has changed any of them.
+        sketch: Only at the end: a few numbers that summarize the weights. See ``weights.sketch``.
+    """
+
+    finished: bool
+    rates: int
+    weights: int
+    frozen: int = 0
+    sketch: tuple[float, ...] = (0.0,) * 5
+
+
+class InnerOptimizer(NamedTuple):
+    """What the policy needs to know about the script's own optimizer."""
+
+    batches_per_step: int = 1
+    momentum: float = 0.9
 
 
 @dataclass
 class Cycle:
-    """What a rank has done since the last exchange began."""
+    """A description of what a rank has done since the last exchange began.
 
-    signs: Digest
+    Attributes:
+        digest: What the ranks compare in the exchange.
+        batches: The number of batches in the cycle.
+        is_set: The script has set the weights, so the result must be the plain mean.
+        is_closing: The rank waits for the result, because the script needs the common model next.
+        learned_checksum: Equal on ranks that have learned the same. 0 if the weights have not changed, or if the ranks
+            do not compare them in this cycle.
+        total: The batches of the whole training, or 0 if unknown.
+        until_epoch_end: The batches until the epoch ends, or 0 if unknown.
+        rate_share: The learning rate, as a share of the highest rate so far.
+        level: Which unfrozen parameters must be exchanged. See ``Tensors.list_levels``.
+        inner: The script's own optimizer.
+    """
+
+    digest: Digest
     batches: int
-    is_set: bool  # the script has set the weights, so the result must be the plain mean
-    is_closing: bool  # the rank waits for the result, and the script then needs the common model
-    learned: int = 0  # a checksum of the weights; 0: they have not changed, or are not compared this time
-    total: float = 0.0  # the batches of the whole training; 0: not known
-    until_epoch_end: int = 0  # batches; 0: not known
-    rate_share: float = 1.0  # the learning rate, as a share of the highest one so far
-    level: int = 0  # of the frozen parameters that must be exchanged
-    inner: tuple[int, float] = (1, 0.9)  # the batches of a step, and the momentum of its optimizer
+    is_set: bool
+    is_closing: bool
+    learned_checksum: int = 0
+    total: float = 0.0
+    until_epoch_end: int = 0
+    rate_share: float = 1.0
+    level: int = 0
+    inner: InnerOptimizer = InnerOptimizer()
 
 
 class Clock:
-    """Tells the time in which a rank trains from that in which it waits for exchanges or saves."""
+    """A stopwatch for the training steps of a rank. It leaves out the time that exchanges and saves take.
+
+    A lap lasts from the beginning of one exchange to the beginning of the next exchange.
+    """
 
     def __init__(self) -> None:
         self.waited_seconds = 0.0
-        self._steps_began = self._lap_began = self._read()
-        self._kept = 0.0  # seconds of steps in this lap, before the last test
+        now = self._now()
+        self._steps_began = now
+        self._lap_began = now
+        # The seconds of the steps in this lap that came before the script's last evaluation.
+        self._kept_seconds = 0.0
 
-    def _read(self) -> float:
+    def _now(self) -> float:
+        """Returns the current time on a clock that stands still during pauses."""
         return time.perf_counter() - self.waited_seconds
 
     @contextmanager
     def paused(self) -> Iterator[None]:
+        """Counts the time in the ``with`` block as waiting, and not as training."""
         began = time.perf_counter()
         try:
             yield
@@ -60,30 +97,33 @@ class Clock:
             self.waited_seconds += time.perf_counter() - began
 
     def keep(self) -> None:
-        """A test begins within a lap. The steps before it still count after ``resume``."""
-        self._kept = self.peek()
+        """Remembers the step time so far, because an evaluation begins within a lap. ``resume`` continues from it."""
+        self._kept_seconds = self.peek()
 
     def resume(self) -> None:
-        """What the script has done since the last exchange, or since ``keep``, is no part of a step."""
-        self._steps_began = self._read() - self._kept
+        """Times steps again. The time since the last exchange, or since ``keep``, does not count as step time."""
+        self._steps_began = self._now() - self._kept_seconds
 
     def peek(self) -> float:
-        """Returns the seconds of steps since the last call of ``lap``."""
-        return self._read() - self._steps_began
+        """Returns the seconds that steps have taken since the last call of ``lap``."""
+        return self._now() - self._steps_began
 
     def lap(self) -> tuple[float, float]:
-        """Returns the seconds of steps since the last call, and those of all that the script has done."""
-        now, steps_began, lap_began = self._read(), self._steps_began, self._lap_began
-        self._steps_began = self._lap_began = now
-        self._kept = 0.0
-        return now - steps_began, now - lap_began
+        """Begins a new lap. Returns the seconds of the steps in the old lap, and the seconds of that whole lap."""
+        now = self._now()
+        steps_seconds = now - self._steps_began
+        lap_seconds = now - self._lap_began
+        self._steps_began = now
+        self._lap_began = now
+        self._kept_seconds = 0.0
+        return steps_seconds, lap_seconds
 
 
-#: Gets the signs of the ranks that are not lost, by rank. It may raise an error.
-Check = Callable[[dict[int, Digest]], None]
+#: Checks the digests of the ranks that are not lost, by rank. It raises an error if the ranks have diverged.
+DigestCheck = Callable[[dict[int, Digest]], None]
 
 
-#: Those of an exchange. All processes of a rank know them, and only the leader has the exchange itself.
+#: The attributes of an exchange that all processes of a rank know. Only the leader has the exchange itself.
 ATTRIBUTES = (
     "version",
     "seed",
@@ -92,7 +132,7 @@ ATTRIBUTES = (
     "pace_state",
     "every",
     "waited_seconds",
-    "is_asked",
+    "is_state_requested",
     "wants_state",
     "level",
     "skipped",
@@ -100,103 +140,142 @@ ATTRIBUTES = (
 
 
 class Exchange:
-    """The common parameters, the exchanges that change them, and the saved state of this rank. The defaults are those of one rank."""
+    """The base class that manages the common parameters, the exchanges that change them, and a rank's saved state.
 
-    version = 0  # how many exchanges the parameters include
-    seed: int  # of the order of the data
-    is_common = True  # the last exchange has left the common parameters in the model
-    learned_the_same = False  # all ranks had equal weights before it
-    _pace: Any  # has ``every`` and ``state``
+    The default implementations suit a job with one rank.
+
+    Attributes:
+        version: The number of exchanges that the parameters include.
+        seed: The seed for the order of the data.
+        is_common: The last exchange has left exactly the common parameters in the model.
+        learned_the_same: All ranks had equal weights before the last exchange.
+    """
+
+    version = 0
+    seed: int
+    is_common = True
+    learned_the_same = False
+    _interval: Any  # Has the attributes ``every`` and ``state``.
     _clock: Clock
 
     @property
     def level(self) -> int:
-        """Which frozen parameters have joined; see ``Tensors.list_levels``."""
+        """Which formerly frozen parameters are exchanged too; 0 if there are none. See ``Tensors.list_levels``."""
         return 0
 
     @property
     def every(self) -> int:
-        """The batches between the beginnings of the last exchange and the next one."""
-        return int(self._pace.every)
+        """The number of batches from the beginning of the last exchange to the beginning of the next exchange."""
+        return int(self._interval.every)
 
     @property
     def skipped(self) -> range:
-        """The ranks leave out an exchange that is due after so many batches."""
+        """The numbers of batches since the last exchange at which the ranks leave out an exchange that is due."""
         return range(0)
 
     def skip(self, batches: int) -> None:
-        """The model has given up so many batches, because their exchange is left out."""
+        """Records that the model has given up the updates of these batches, because their exchange is left out."""
 
-    def show_common(self, batches: int, may_lag: bool) -> bool:
-        """The script needs a common model, so many batches after the last exchange has begun. Returns True if the model
-        has got that of the last exchange, until ``end_lag``. Otherwise these batches need an exchange."""
+    def begin_lag(self, batches: int, may_lag: bool) -> bool:
+        """Tries to give the script a common model without a new exchange, by going back to the last exchange's result.
+
+        Args:
+            batches: The batches since the last exchange began.
+            may_lag: Whether the script accepts a model that lacks these batches.
+
+        Returns:
+            True if the model has that result until ``end_lag``. Otherwise the batches need an exchange.
+        """
         return False
 
-    def end_lag(self, gives_back: bool) -> None:
-        """gives_back: the model gets these batches again."""
+    def end_lag(self, restore_updates: bool) -> None:
+        """Ends what ``begin_lag`` began. With ``restore_updates``, the model gets back the updates it has set aside."""
 
     @property
     def pace_state(self) -> Any:
-        """Belongs into the saved state. None: that has none."""
-        return self._pace.state
+        """The state of the sync interval, which belongs into a snapshot. None if the interval has no state."""
+        return self._interval.state
 
     @pace_state.setter
     def pace_state(self, state: Any) -> None:
-        self._pace.state = state or self._pace.state
+        """Restores the sync interval from a snapshot. An empty state changes nothing."""
+        self._interval.state = state or self._interval.state
 
     @property
     def waited_seconds(self) -> float:
+        """The total time for which exchanges and saves have held up the training."""
         return self._clock.waited_seconds
 
     @property
-    def is_asked(self) -> bool:
-        """Whether a rank that has moved waits for the state of this one, or may take it later."""
+    def is_state_requested(self) -> bool:
+        """Whether a rank that has moved to another worker waits for the state of this rank, or may take it later."""
         return False
 
     @property
     def wants_state(self) -> bool:
-        """Whether the last exchange needs a call of ``save``."""
+        """Whether the learner must call ``save`` after the last exchange."""
         return True
 
     def join(self, compare_models: Callable[[], None]) -> State:
-        """Gets the common parameters. Returns the state from which this rank continues; empty at the beginning."""
+        """Gets the common parameters. Returns the state from which this rank continues, or {} in a new training."""
         raise NotImplementedError
 
     def resume(self) -> None:
-        """Steps begin, after the script has done other things."""
+        """Times steps again, after the script has done other work such as an evaluation."""
         self._clock.resume()
 
-    def begin(self, cycle: Cycle, check: Check) -> None:
-        """Begins an exchange."""
+    def begin(self, cycle: Cycle, check: DigestCheck) -> None:
+        """Begins the exchange that ends this cycle. ``check`` gets the digests of the ranks when they arrive."""
 
-    def advance(self, batches: int, hurry: bool, applies: bool) -> bool:
-        """Does what is due so many batches after ``begin``, or with ``hurry`` all. Returns whether the exchange has
-        ended. applies: the model gets the results."""
+    def advance(self, batches: int, wait: bool, apply_results: bool) -> bool:
+        """Does the work of the current exchange that is due. Returns whether the exchange has ended.
+
+        Args:
+            batches: The batches since ``begin``.
+            wait: Do all remaining work, whether it is due or not.
+            apply_results: Write the results into the model.
+        """
         raise NotImplementedError
 
-    def save(self, read: Callable[[], State], can_continue: bool) -> None:
-        """Saves the state after an exchange, and gives it to ranks that have moved. can_continue: a restarted loop
-        could continue at this moment."""
+    def save(self, read_state: Callable[[], State], can_continue: bool) -> None:
+        """Saves this rank's state after an exchange, and gives it to ranks that have lost their own state.
 
-    def save_now(self, read: Callable[[], State]) -> None:
-        """The rank must stop: writes a checkpoint between two exchanges."""
+        Args:
+            read_state: Returns the state.
+            can_continue: Whether a restarted loop could continue from this moment.
+        """
+
+    def save_now(self, read_state: Callable[[], State]) -> None:
+        """Writes a checkpoint between two exchanges, because the rank must stop."""
 
     def save_last(self, batches: int | None) -> None:
-        """The rank ends: writes the newest common model into a checkpoint. The script may be anywhere.
-        batches: the model has the weights after so many; None: that is not sure."""
+        """Writes the newest common model into a checkpoint, because the rank ends. The script may be anywhere.
+
+        Args:
+            batches: The number of batches that the model's weights include, or None if that is uncertain.
+        """
 
     def write_model(self) -> None:
         """Copies the common parameters into the model."""
 
-    def find(self, tensor: torch.Tensor) -> torch.Tensor | None:
-        """Returns the common values of a tensor of the model, or None if it is not exchanged."""
+    def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
+        """Returns the common values of a tensor of the model, or None if the tensor is not exchanged."""
         return None
 
     def find_changes(self) -> list[str]:
         """Returns the names of the parameters that do not have the common values."""
         return []
 
-    def meet(self, signs: Digest, changed: bool, check: Check, read: Callable[[], State], keeps_weights: bool) -> bool:
-        """Waits until the scripts of all ranks have ended. Returns whether they have the same parameters. changed:
-        the model does not have the common ones. keeps_weights: the model's weights are the final ones."""
+    def meet(
+        self, digest: Digest, changed: bool, check: DigestCheck, read_state: Callable[[], State], keeps_weights: bool
+    ) -> bool:
+        """Waits until the scripts of all ranks have ended. Returns whether the ranks have the same parameters.
+
+        Args:
+            digest: The final digest of this rank.
+            changed: The model does not have the common parameters.
+            check: Gets the digests of all ranks.
+            read_state: Returns the state for the final checkpoint.
+            keeps_weights: The model's current weights are the final weights.
+        """
         raise NotImplementedError

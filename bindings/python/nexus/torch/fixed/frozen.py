@@ -1,4 +1,4 @@
-"""The frozen parameters of a fixed job. The ranks begin with those of rank 0, and exchange those that thaw."""
+"""The frozen parameters of a fixed job. The ranks begin with the values of rank 0, and exchange those that unfreeze."""
 
 from __future__ import annotations
 
@@ -14,50 +14,76 @@ from nexus.torch.core.state import Snapshot, UntrainedState
 
 
 class FrozenParameters:
-    """checksum, sums: of all and of each, as the script has made them. level: of those that must be exchanged."""
+    """The bookkeeping that keeps the frozen parameters equal on all ranks, and notices when the script unfreezes some.
+
+    Attributes:
+        checksum: A checksum of all frozen parameters, as the script has made them.
+        checksums: A checksum of each of these parameters, by name.
+        given: The names of the parameters that differed between the ranks, and so have got the values of rank 0.
+        level: Which unfrozen parameters must be exchanged. See ``Tensors.list_levels``.
+    """
 
     def __init__(self, group: Group, tensors: Tensors):
-        self._group, self._tensors = group, tensors
-        self.checksum, self.sums = replica.lead("the frozen parameters", tensors.describe_frozen)
-        self.given: list[str] = []  # those that had other values than on rank 0
+        self._group = group
+        self._tensors = tensors
+        self.checksum, self.checksums = replica.lead("the frozen parameters", tensors.describe_frozen)
+        self.given: list[str] = []
         self.level = 0
 
-    def equalize(self) -> None:
-        """Gives all ranks the values of rank 0. Only the tensors that differ travel."""
-        group = self._group
-        if (
-            not self.sums
-            or len({row[0] for row in gather_durable(group, "frozen", [zlib.crc32(repr(self.sums).encode())])}) == 1
-        ):
+    def broadcast_from_rank_0(self) -> None:
+        """Gives all ranks the frozen values of rank 0. Only the tensors that differ between the ranks travel."""
+        if not self.checksums:
             return
-        rows = gather_durable(group, "each frozen", list(self.sums.values()))
-        self.given = [name for name, sums in zip(self.sums, zip(*rows)) if len(set(sums)) > 1]
+        group = self._group
+        overall_by_rank = gather_durable(group, "frozen", [zlib.crc32(repr(self.checksums).encode())])
+        if len({row[0] for row in overall_by_rank}) == 1:
+            return
+        checksums_by_rank = gather_durable(group, "each frozen", list(self.checksums.values()))
+        checksums_by_tensor = zip(self.checksums, zip(*checksums_by_rank))
+        self.given = [name for name, checksums in checksums_by_tensor if len(set(checksums)) > 1]
         fragments = Fragments(self._tensors.select_frozen(self.given), {}, "frozen")
         for fragment in fragments.trained:
+            # New parameters on the aggregators get the values of rank 0, and all ranks read these.
             group.base(fragment.base, name=fragment.name)
             group.release_base(fragment.name)
         fragments.write_model()
-        if not group.rank:
+        if group.rank == 0:
             log.info("all ranks have got the frozen %s of rank 0", name_some(self.given))
 
-    def keep(self, untrained: UntrainedState, saved: Snapshot | None) -> None:
-        """A restarted script may have made other values than those with which the rank has trained."""
-        self.given = saved.given if saved else replica.lead("the given parameters", lambda: self.given)
-        saved = saved or Snapshot()
+    def keep_across_restarts(self, untrained: UntrainedState, saved: Snapshot | None) -> None:
+        """Makes the values that came from rank 0 part of the saved state, and warns of other values that are lost.
+
+        A restarted script may have made other frozen values than those with which the rank has trained.
+        """
+        if saved:
+            self.given = saved.given
+        else:
+            self.given = replica.lead("the given parameters", lambda: self.given)
+            saved = Snapshot()
         untrained.keep(self.given, saved.untrained)
-        kept = {*self.given, *self._tensors.joined, *saved.untrained, *saved.own}
-        if other := [name for name, total in saved.sums.items() if name not in kept and self.sums.get(name) != total]:
+        restorable = {*self.given, *self._tensors.joined, *saved.untrained, *saved.own}
+        differing = [
+            name
+            for name, saved_checksum in saved.sums.items()
+            if name not in restorable and self.checksums.get(name) != saved_checksum
+        ]
+        if differing:
             log.warning(
-                "rank %d was restarted, and its script has made other values for the frozen %s than the training had. If "
-                "the model uses them, it has changed: %s",
+                "rank %d was restarted, and its script has made other values for the frozen %s than the training had. "
+                "If the model uses them, it has changed: %s",
                 self._group.rank,
-                name_some(other),
+                name_some(differing),
                 SEED,
             )
 
-    def note_thawed(self, optimizers: Sequence[Any]) -> None:
-        """Thawed parameters train on each rank alone, and join with the next exchange."""
-        if not (thawed := self._tensors.select_frozen(self._tensors.find_thawed(optimizers))):
+    def record_unfrozen(self, optimizers: Sequence[Any]) -> None:
+        """Raises ``level`` so that it covers all parameters that the script has unfrozen.
+
+        These parameters train on each rank alone, and join with the next exchange.
+        """
+        unfrozen = self._tensors.select_frozen(self._tensors.find_thawed(optimizers))
+        if not unfrozen:
             return
         levels = enumerate(self._tensors.list_levels())
-        self.level = max(self.level, next(level for level, names in levels if thawed.keys() <= set(names)))
+        needed_level = next(level for level, names in levels if unfrozen.keys() <= set(names))
+        self.level = max(self.level, needed_level)

@@ -1,6 +1,6 @@
-"""Sends the state of one rank to ranks that have lost theirs, from disk to disk.
+"""Sends the state of one rank to ranks that have lost their state, from disk to disk.
 
-If a transfer fails, the lost rank asks again in the next cycle.
+If a handover fails, the lost rank asks again in the next cycle.
 """
 
 from __future__ import annotations
@@ -14,55 +14,73 @@ from nexus.communicator import Communicator
 from nexus.errors import Error
 from nexus.torch.core.rank import log
 
-#: In the state that is sent, for each lost rank: the batches that it skips if its last cycle has counted, and if not.
+#: A key in the state that is sent. Its value has two numbers for each lost rank: the batches that the rank skips if
+#: its last cycle has counted, and the batches that it skips otherwise.
 SKIPPED = "skipped"
 _PIECE_BYTES = 4 << 20
-#: A lost rank waits before the sender begins. If it does not answer in so many seconds, it has given up.
+#: A lost rank is waiting before the sender begins. If it does not answer within this time, it has given up.
 _ANSWER_SECONDS = 20.0
+# The positions of the two ranks in their communicator.
+_SENDER = 0
+_RECEIVER = 1
 
 
-def _pieces(size: int) -> Iterator[memoryview]:
+def _piece_buffers(size: int) -> Iterator[memoryview]:
+    """Yields a buffer for each piece of a file of ``size`` bytes. All of them share the same memory."""
     buffer = memoryview(bytearray(min(size, _PIECE_BYTES)))
     return (buffer[: size - start] for start in range(0, size, _PIECE_BYTES))
 
 
-def _number(value: int = 0) -> torch.Tensor:
+def _number_message(value: int = 0) -> torch.Tensor:
+    """Returns a tensor with one integer, which a communicator can send or receive into."""
     return torch.tensor([value], device="cpu")
 
 
 def send(path: Path | None, sender: int, receivers: Iterable[int], cycle: int, exchange_seconds: float = 0.0) -> None:
-    """Sends a file. None: the receivers must ask again.
+    """Sends a file with this rank's state to each lost rank. A failure only gives a warning.
 
-    exchange_seconds: of the last exchange.
-    The results of a receiver with a slow link may be on their way for so long."""
+    Args:
+        path: The file. None tells the receivers to ask again.
+        sender: This rank.
+        receivers: The lost ranks.
+        cycle: The cycle after which the state was saved.
+        exchange_seconds: The duration of the last exchange. A receiver with a slow link may need that long to get its
+            results, and answers only afterwards.
+    """
     timeout = _ANSWER_SECONDS + exchange_seconds
     for receiver in receivers:
         try:
             with Communicator([sender, receiver], name=f"state after cycle {cycle}", timeout=timeout) as pair:
-                pair.receive(_number(), 1)
+                # The receiver first says that it is ready.
+                pair.receive(_number_message(), _RECEIVER)
                 pair.set_timeout(None)
                 size = path.stat().st_size if path else 0
-                pair.send(_number(size), 1)
+                pair.send(_number_message(size), _RECEIVER)
                 if path:
                     with path.open("rb") as file:
-                        for piece in _pieces(size):
+                        for piece in _piece_buffers(size):
                             file.readinto(piece)
-                            pair.send(piece, 1)
+                            pair.send(piece, _RECEIVER)
         except (Error, OSError) as error:
             log.warning("rank %d has not got the state of rank %d: %s", receiver, sender, error)
 
 
 def receive(path: Path, sender: int, receiver: int, cycle: int) -> bool:
-    """Returns whether the file has arrived. Raises OSError if it cannot be written."""
+    """Receives the state of the rank ``sender`` into a file. Returns whether the state has arrived.
+
+    Raises:
+        OSError: The file cannot be written.
+    """
     try:
         with Communicator([sender, receiver], name=f"state after cycle {cycle}") as pair:
-            size = _number()
-            pair.send(size, 0)
-            pair.receive(size, 0)
+            size = _number_message()
+            # The first message only says that this rank is ready.
+            pair.send(size, _SENDER)
+            pair.receive(size, _SENDER)
             path.parent.mkdir(exist_ok=True)
             with path.open("wb") as file:
-                for piece in _pieces(int(size)):
-                    pair.receive(piece, 0)
+                for piece in _piece_buffers(int(size)):
+                    pair.receive(piece, _SENDER)
                     file.write(piece)
             return bool(size)
     except Error as error:

@@ -1,4 +1,4 @@
-"""Asks the policy for each cycle of a fixed job."""
+"""The sync interval of a fixed job: asks the policy for the length and the settings of each cycle."""
 
 from __future__ import annotations
 
@@ -11,207 +11,284 @@ from nexus.torch import release_0_4
 from nexus.torch.core.exchange import Choice, ChoiceLog, Measurements, Overrides, policy
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import Record
+from nexus.torch.fixed.exchange import InnerOptimizer
 from nexus.torch.fixed.sync_header import SyncHeaders
 from nexus.torch.fixed.transfer import Timing
 
-_SMOOTHED = 5  # cycles
+#: The policy gets the median of the times in this many cycles.
+_SMOOTHED_CYCLES = 5
 
 
 @dataclass
 class _SavedInterval(Record):
+    """The state of a :class:`SyncInterval` in a snapshot. Its tuples are stored, so they are plain tuples."""
+
     choice: tuple[Any, ...]
     batches: int
     times: list[tuple[float, float]]
     recent: list[int] | None = None
     skipped: tuple[int, int] = (0, 0)
     is_slow: bool = False
-    lag: tuple[int, float, int] = (0, 0.0, 0)  # lag_steps, total and seen, as in Pace
+    # The attributes ``_lag_steps``, ``_total_batches`` and ``_last_evaluation``.
+    lag: tuple[int, float, int] = (0, 0.0, 0)
 
 
-def _encode(choice: Choice) -> tuple[Any, ...]:
-    """Release 0.4.0 reads only these fields. The others follow from the next notes."""
+def _encode_choice(choice: Choice) -> tuple[Any, ...]:
+    """Returns the fields of a choice that are saved.
+
+    Release 0.4.0 reads only these fields. The other fields follow from the next sync headers.
+    """
     return choice.every, choice.overlap, choice.outer_lr, choice.outer_momentum
 
 
-def continue_pace(choice: Choice, batches: int) -> dict[str, Any]:
-    """Returns the state with which a training goes on after so many batches. It measures its times anew."""
-    return _SavedInterval(_encode(choice), batches, []).to_dict()
+def make_interval_state(choice: Choice, batches: int) -> dict[str, Any]:
+    """Returns the saved state of a sync interval that continues after ``batches`` batches, without measured times."""
+    return _SavedInterval(_encode_choice(choice), batches, times=[]).to_dict()
 
 
-def skip_pace(state: dict[str, Any] | None, batches: int) -> dict[str, Any] | None:
-    """Returns the state after so many batches that no exchange will get."""
+def add_skipped_batches(state: dict[str, Any] | None, batches: int) -> dict[str, Any] | None:
+    """Returns the saved state of a sync interval, moved on by batches whose updates no exchange will get."""
     if not state:
         return state
     saved = _SavedInterval.from_dict(state)
     return replace(saved, batches=saved.batches + batches).to_dict()
 
 
-def resize_pace(state: dict[str, Any] | None, batches: int) -> dict[str, Any]:
-    """Returns the state with which a job of another size begins."""
-    return continue_pace(Choice(*_SavedInterval.from_dict(state).choice) if state else Choice(1, 0, 1, 0), batches)
+def resize_interval_state(state: dict[str, Any] | None, batches: int) -> dict[str, Any]:
+    """Returns the state of the sync interval for a job that resumes a job of another size after ``batches`` batches.
+
+    The new job keeps the last choice, if there is one, and measures its times anew.
+    """
+    if state:
+        choice = Choice(*_SavedInterval.from_dict(state).choice)
+    else:
+        choice = Choice(every=1, overlap=0, outer_lr=1, outer_momentum=0)
+    return make_interval_state(choice, batches)
 
 
 class SyncInterval:
-    """The present choice. Its steps follow from the notes alone, so all ranks have the same. Its outer optimizer counts
-    on the leader. model: returns what is known without notes."""
+    """The current choice of how often the ranks exchange, with which overlap, and with which outer optimizer.
 
-    def __init__(self, wishes: Overrides, model: Callable[[], Measurements], oldest_release: int):
-        self._wishes, self._model, self._log = wishes, model, ChoiceLog(wishes)
+    The numbers of batches follow from the sync headers alone, so all ranks choose the same. For the outer optimizer,
+    the choice of the leading rank counts.
+
+    Args:
+        overrides: The settings that the script has given.
+        measure_model: Returns the measurements that are known without sync headers, such as the size of the model.
+        oldest_release: The oldest release among the ranks.
+    """
+
+    def __init__(self, overrides: Overrides, measure_model: Callable[[], Measurements], oldest_release: int):
+        self._overrides = overrides
+        self._measure_model = measure_model
+        self._choice_log = ChoiceLog(overrides)
         self._has_older_rank = oldest_release < RELEASE_0_5
-        self.choice = self._choose(model(), None)
-        self.is_fixed = wishes.every is not None
-        self.batches = 0  # before the last exchange
-        self._times: list[tuple[float, float]] = []  # of a step and of an exchange, in the last cycles
-        self._recent: list[int] = []  # the batches of the last cycles
-        self._skipped = 0, 0  # an exchange after so many batches is left out: the bounds of a range
-        self._is_slow = False  # in the last notes
-        self._lag_steps, self._total = 0, 0.0  # of the last choice
-        self._seen = 0  # the batches after which the script last had a common model
+        self.choice = self._ask_policy(measure_model(), headers=None)
+        self.is_fixed = overrides.every is not None
+        # The batches before the last exchange.
+        self.batches = 0
+        # The seconds of a step and of an exchange, in each of the last cycles.
+        self._times: list[tuple[float, float]] = []
+        self._recent_cycle_batches: list[int] = []
+        # The start and the stop of the range of batches in which an exchange is left out.
+        self._skipped_bounds = (0, 0)
+        # A rank had a slow link in the last sync headers.
+        self._is_slow = False
+        # These two belong to the last choice.
+        self._lag_steps = 0
+        self._total_batches = 0.0
+        # The batches after which the script last had a common model.
+        self._last_evaluation = 0
 
     @property
     def every(self) -> int:
+        """The number of batches from the beginning of the last exchange to the beginning of the next exchange."""
         return self.choice.every
 
     @property
     def skipped(self) -> range:
-        first, stop = self._skipped
-        return range(first - self.batches, stop - self.batches)
+        """The numbers of batches since the last exchange at which no exchange begins, as the training's end is near."""
+        start, stop = self._skipped_bounds
+        return range(start - self.batches, stop - self.batches)
 
     @property
     def state(self) -> dict[str, Any]:
+        """The state for a snapshot, with which a restarted rank makes the same choices as the other ranks."""
         return _SavedInterval(
-            _encode(self.choice),
-            self.batches,
-            self._times,
-            self._recent,
-            self._skipped,
-            self._is_slow,
-            (self._lag_steps, self._total, self._seen),
+            choice=_encode_choice(self.choice),
+            batches=self.batches,
+            times=self._times,
+            recent=self._recent_cycle_batches,
+            skipped=self._skipped_bounds,
+            is_slow=self._is_slow,
+            lag=(self._lag_steps, self._total_batches, self._last_evaluation),
         ).to_dict()
 
     @state.setter
     def state(self, state: dict[str, Any]) -> None:
+        """Restores the interval from a snapshot."""
         saved = _SavedInterval.from_dict(state)
-        self.choice, self.batches, self._times = Choice(*saved.choice), saved.batches, saved.times
-        self._recent, self._skipped, self._is_slow = saved.recent or [], saved.skipped, saved.is_slow
-        self._lag_steps, self._total, self._seen = saved.lag
+        self.choice = Choice(*saved.choice)
+        self.batches = saved.batches
+        self._times = saved.times
+        self._recent_cycle_batches = saved.recent or []
+        self._skipped_bounds = saved.skipped
+        self._is_slow = saved.is_slow
+        self._lag_steps, self._total_batches, self._last_evaluation = saved.lag
 
-    def note_test(self, since: int) -> bool:
-        """The script gets a common model, so many batches after the last exchange has begun. Returns whether the model
-        of that exchange suffices. A restarted rank may ask again, and gets the same answer."""
-        now, seen = self.batches + since, self._seen
-        self._seen = now
-        is_new = self.batches > seen
-        return now == seen or is_new and policy.may_lag(self._lag_steps, now - seen, self._total - now)
+    def record_evaluation(self, batches_since_exchange: int) -> bool:
+        """Records that the script needs a common model. Returns whether the result of the last exchange suffices.
 
-    # ---- before the notes of an exchange ----
+        A restarted rank may ask again at the same batch, and gets the same answer.
+        """
+        now = self.batches + batches_since_exchange
+        previous = self._last_evaluation
+        self._last_evaluation = now
+        if now == previous:
+            return True
+        has_new_result = self.batches > previous
+        return has_new_result and policy.may_lag(self._lag_steps, now - previous, self._total_batches - now)
 
-    def fit(self, batches: int) -> tuple[float, float]:
-        """Returns the outer rate and momentum, if the present cycle ends after so many batches."""
-        recent = [min(one, self.every) for one in self._recent]
-        return policy.fit_to_cycle(self._wishes, self.choice.outer_lr, self.choice.outer_momentum, batches, recent)
+    # ---- before the sync headers of an exchange ----
 
-    def choose_first_step(self, situation: Measurements, batches: int) -> tuple[float, float]:
-        """Returns the rate and momentum that make Nesterov's first step, and replace the momentum on the aggregators.
-        batches: that the exchange carries."""
-        rate, momentum = self.choice.outer_lr, self.choice.outer_momentum
-        if not self.batches:
-            rate, momentum = policy.choose_outer_step(self._wishes, situation, batches)
+    def fit_outer_step(self, batches: int) -> tuple[float, float]:
+        """Returns the outer learning rate and momentum, adapted to a cycle that ends after ``batches`` batches."""
+        recent = [min(cycle_batches, self.every) for cycle_batches in self._recent_cycle_batches]
+        return policy.fit_to_cycle(self._overrides, self.choice.outer_lr, self.choice.outer_momentum, batches, recent)
+
+    def choose_first_outer_step(self, measurements: Measurements, batches: int) -> tuple[float, float]:
+        """Returns the outer learning rate and momentum for an exchange of ``batches`` batches without earlier momentum.
+
+        These values make the first step of Nesterov's method, and replace the momentum that the aggregators have.
+        """
+        if self.batches:
+            rate = self.choice.outer_lr
+            momentum = self.choice.outer_momentum
+        else:
+            rate, momentum = policy.choose_outer_step(self._overrides, measurements, batches)
         return rate * (1 + momentum), 0.0
 
     @property
-    def awaits_notes(self) -> bool:
-        """Whether the notes of an exchange choose its own overlap: at the start, and on a slow link. Otherwise the
-        overlap of the last choice holds, so that no rank waits for the notes of a later one."""
-        return self._wishes.leave_cycle_open and (self._is_slow or not self._times)
+    def awaits_headers(self) -> bool:
+        """Whether the sync headers of an exchange choose its own overlap. They do at the start, and on a slow link.
+
+        Otherwise the overlap of the last choice holds, so that no rank waits for the header of a later rank.
+        """
+        return self._overrides.leave_cycle_open and (self._is_slow or not self._times)
 
     @property
     def may_delay(self) -> bool:
-        """Whether a rank may train on before it has the notes of an exchange."""
-        return self.awaits_notes and not self._has_older_rank
+        """Whether a rank may train on before it has the sync headers of an exchange."""
+        return self.awaits_headers and not self._has_older_rank
 
     @property
     def timing(self) -> Timing:
-        """The timing of an exchange that does not wait for its notes."""
-        return Timing(self.choice.overlap, is_eager=self._wishes.leave_cycle_open and not self._has_older_rank)
+        """The timing of an exchange that does not wait for its sync headers."""
+        return Timing(self.choice.overlap, is_eager=self._overrides.leave_cycle_open and not self._has_older_rank)
 
-    def tell_seconds(self, situation: Measurements) -> float:
-        """Returns the seconds of an exchange for this rank's note. Older ranks expect an estimate for a slow link."""
-        if self._has_older_rank and situation.is_slow and self._wishes.leave_cycle_open:
-            return policy.estimate_cost(self._wishes, situation) * situation.step_seconds
-        return situation.exchange_seconds
+    def exchange_seconds_for_header(self, measurements: Measurements) -> float:
+        """Returns the duration of an exchange that this rank reports in its sync header.
 
-    # ---- with the notes ----
+        That is the measured duration, except that ranks of release 0.4.0 expect an estimate for a slow link.
+        """
+        if self._has_older_rank and measurements.is_slow and self._overrides.leave_cycle_open:
+            return policy.estimate_cost(self._overrides, measurements) * measurements.step_seconds
+        return measurements.exchange_seconds
 
-    def _add_times(self, notes: SyncHeaders) -> list[tuple[float, float]]:
-        said = notes.training.values()
-        exchange = min(note.exchange_seconds for note in said)  # the last rank to arrive does not wait
-        if notes.is_slow and not notes.first.release:
+    # ---- with the sync headers ----
+
+    def _times_including(self, headers: SyncHeaders) -> list[tuple[float, float]]:
+        """Returns the recent pairs of step time and exchange time, with those of these headers if they are usable."""
+        training_headers = headers.training.values()
+        # The last rank to arrive does not wait for others, so the shortest time is that of the exchange itself.
+        exchange_seconds = min(header.exchange_seconds for header in training_headers)
+        if headers.is_slow and headers.uses_policy_of_0_4:
             return []
-        if not exchange or len(said) < self._model().ranks:
+        if not exchange_seconds or len(training_headers) < self._measure_model().ranks:
             return self._times
-        return [*self._times, (max(note.step_seconds for note in said), exchange)][-_SMOOTHED:]
+        step_seconds = max(header.step_seconds for header in training_headers)
+        return [*self._times, (step_seconds, exchange_seconds)][-_SMOOTHED_CYCLES:]
 
-    def _describe(self, notes: SyncHeaders) -> Measurements:
-        first, said, times = notes.first, notes.training.values(), self._add_times(notes)
-        step, exchange = max(note.step_seconds for note in said), 0.0
+    def _measure_group(self, headers: SyncHeaders) -> Measurements:
+        """Combines the sync headers of all ranks into the policy's measurements. The slowest rank and link count."""
+        leader_header = headers.leader_header
+        training_headers = headers.training.values()
+        times = self._times_including(headers)
+        step_seconds = max(header.step_seconds for header in training_headers)
+        exchange_seconds = 0.0
         if times:
-            step, exchange = (statistics.median(column) for column in zip(*times))
-        elif not first.release:
-            exchange = min((note.exchange_seconds for note in said if note.is_slow), default=0.0)
-        model = self._model()
+            step_seconds, exchange_seconds = (statistics.median(column) for column in zip(*times))
+        elif headers.uses_policy_of_0_4:
+            estimates = [header.exchange_seconds for header in training_headers if header.is_slow]
+            exchange_seconds = min(estimates, default=0.0)
+        model = self._measure_model()
         return replace(
             model,
-            fragments=first.fragments or model.fragments,
-            steps=first.batches + notes.delay,
-            total=first.total,
-            epoch_end=first.epoch_end,
-            step_seconds=step,
-            exchange_seconds=exchange,
-            cores=min(note.cores for note in said),
-            link_rate=min((note.link_rate for note in said if note.link_rate), default=0),
-            rate_share=max(note.rate_share for note in said) if first.release else 1,
+            fragments=leader_header.fragments or model.fragments,
+            steps=leader_header.batches + headers.delay,
+            total=leader_header.total,
+            epoch_end=leader_header.epoch_end,
+            step_seconds=step_seconds,
+            exchange_seconds=exchange_seconds,
+            cores=min(header.cores for header in training_headers),
+            link_rate=min((header.link_rate for header in training_headers if header.link_rate), default=0),
+            rate_share=1 if headers.uses_policy_of_0_4 else max(header.rate_share for header in training_headers),
         )
 
-    def _choose(self, situation: Measurements, notes: SyncHeaders | None) -> Choice:
-        """Notes in the form of 0.4.0 get the cycles of that release, also if they come from the log."""
-        wishes = self._wishes
-        is_older = not notes.first.release if notes else self._has_older_rank
-        if not is_older:
-            return policy.choose(wishes, situation)
-        is_slow = bool(notes and notes.is_slow)
-        if wishes.every is None:
-            every, overlap = release_0_4.choose_cycle(wishes.overlap, situation, is_slow)
-            wishes = replace(wishes, every=every, overlap=overlap)
-        codec = "int2" if is_slow and wishes.codec == "auto" else wishes.codec
-        return replace(policy.choose(wishes, situation), codec=codec)
+    def _ask_policy(self, measurements: Measurements, headers: SyncHeaders | None) -> Choice:
+        """Returns the policy's choice for these measurements.
 
-    def find_codec(self, notes: SyncHeaders) -> str:
-        """A rank that has lost its state finds the same, so no earlier time counts."""
-        step_seconds = max(note.step_seconds for note in notes.training.values())
-        return self._choose(replace(self._describe(notes), step_seconds=step_seconds), notes).codec
-
-    def find_timing(self, notes: SyncHeaders) -> Timing:
-        """Returns that of the exchange with these notes. Call it only if ``awaits_notes``."""
-        if not (notes.first.release or notes.is_slow):
-            return Timing(self.choice.overlap)
-        overlap = self._choose(self._describe(notes), notes).overlap
-        return Timing(overlap, notes.delay, is_eager=notes.first.release > 0)
-
-    def choose(self, notes: SyncHeaders, inner: tuple[int, float], timing: Timing) -> str | None:
-        """Chooses the cycle after these notes. Returns a line for the log, if the choice deserves one.
-
-        timing: of the exchange with these notes. An eager rank may have ended that exchange early. It must not begin
-        the next one before the last rank can, or the ranks would make different numbers of exchanges.
+        Headers in the form of release 0.4.0 get the cycles of that release, also if they come from the journal.
         """
-        period, inner_momentum = inner
-        situation = replace(self._describe(notes), period=period, inner_momentum=inner_momentum)
-        choice = self._choose(situation, notes)
-        earliest = timing.overlap + 1 if timing.is_eager else 0
-        self.choice = replace(choice, every=notes.delay + max(choice.every, earliest))
-        self._times = self._add_times(notes)
-        self._recent = [*self._recent, max(notes.first.batches - self.batches, 0)][-policy.RECENT_CYCLES :]
-        self._skipped = round(situation.total) - choice.last_steps + 1, round(situation.total) + choice.last_steps
-        self._lag_steps, self._total = choice.lag_steps, situation.total
-        self.batches, self._is_slow = notes.first.batches, notes.is_slow
-        return self._log.describe(choice, situation)
+        overrides = self._overrides
+        uses_policy_of_0_4 = headers.uses_policy_of_0_4 if headers else self._has_older_rank
+        if not uses_policy_of_0_4:
+            return policy.choose(overrides, measurements)
+        is_slow = headers is not None and headers.is_slow
+        if overrides.every is None:
+            every, overlap = release_0_4.choose_cycle(overrides.overlap, measurements, is_slow)
+            overrides = replace(overrides, every=every, overlap=overlap)
+        codec = "int2" if is_slow and overrides.codec == "auto" else overrides.codec
+        return replace(policy.choose(overrides, measurements), codec=codec)
+
+    def find_codec(self, headers: SyncHeaders) -> str:
+        """Returns the codec of the exchange with these headers.
+
+        A rank that has lost its state must find the same codec, so the step times of earlier cycles do not count.
+        """
+        step_seconds = max(header.step_seconds for header in headers.training.values())
+        measurements = replace(self._measure_group(headers), step_seconds=step_seconds)
+        return self._ask_policy(measurements, headers).codec
+
+    def find_timing(self, headers: SyncHeaders) -> Timing:
+        """Returns when the fragments travel in the exchange with these headers. Call it only if ``awaits_headers``."""
+        if headers.uses_policy_of_0_4 and not headers.is_slow:
+            return Timing(self.choice.overlap)
+        overlap = self._ask_policy(self._measure_group(headers), headers).overlap
+        return Timing(overlap, headers.delay, is_eager=not headers.uses_policy_of_0_4)
+
+    def choose(self, headers: SyncHeaders, inner: InnerOptimizer, timing: Timing) -> str | None:
+        """Chooses the next cycle after an exchange. Returns a line for the log, if the choice deserves a line.
+
+        Args:
+            headers: The sync headers of that exchange.
+            inner: The script's own optimizer.
+            timing: The timing of that exchange.
+        """
+        batches_per_step, inner_momentum = inner
+        measurements = replace(self._measure_group(headers), period=batches_per_step, inner_momentum=inner_momentum)
+        choice = self._ask_policy(measurements, headers)
+        # An eager rank may have ended the exchange early. It must not begin the next exchange before the last rank
+        # can, or the ranks would make different numbers of exchanges.
+        shortest_cycle = timing.overlap + 1 if timing.is_eager else 0
+        self.choice = replace(choice, every=headers.delay + max(choice.every, shortest_cycle))
+        self._times = self._times_including(headers)
+        cycle_batches = max(headers.leader_header.batches - self.batches, 0)
+        self._recent_cycle_batches = [*self._recent_cycle_batches, cycle_batches][-policy.RECENT_CYCLES :]
+        last_batch = round(measurements.total)
+        self._skipped_bounds = (last_batch - choice.last_steps + 1, last_batch + choice.last_steps)
+        self._lag_steps = choice.lag_steps
+        self._total_batches = measurements.total
+        self.batches = headers.leader_header.batches
+        self._is_slow = headers.is_slow
+        return self._choice_log.describe(choice, measurements)

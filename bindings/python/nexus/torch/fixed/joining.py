@@ -1,16 +1,17 @@
-"""How a rank that starts finds its place in the training.
+"""How a rank that starts finds the point from which it continues the training.
 
-It reads the last notes, and takes the first way that is open:
+The rank reads the last sync headers, and takes the first way that is open:
 
-1. Its files reach the cycle of the notes, or the one before. It *follows*: it replays them.
-2. It says that it is lost. If another rank has its state, the lost one sits out a cycle, and gets that state.
-3. All ranks are lost. Each offers the newest state that it has on disk or in the checkpoint. The newest offer gives the
-   aggregators a new *generation* of fragments, so nothing that they may still have is mixed with it. Ranks with that
-   state follow, and the others are lost again. Without an offer the training begins: this is also the first start.
-4. The training is over, and the others may have left. The rank takes the final state from the checkpoint. Rank 0 has
-   written it before it said that it had finished, and no rank leaves earlier.
+1. Its journal reaches the cycle of the headers, or the cycle before. The rank replays the journal.
+2. It reports that it is lost. If another rank has its state, the lost rank sits out a cycle, and gets that state.
+3. All ranks are lost. Each rank offers the newest state that it has on disk or in the checkpoint. The newest offer
+   gives the aggregators a new *generation* of fragments, so nothing that they may still have is mixed with it. Ranks
+   with that state replay it, and the other ranks are lost again. If no rank offers a state, the training begins: this
+   is also the first start.
+4. The training is over, and the other ranks may have left. The rank takes the final state from the checkpoint. Rank 0
+   has written that checkpoint before it reported that it had finished, and no rank leaves earlier.
 
-Each decision depends only on the last notes. So a rank that fails in the middle reads them again, and continues.
+Each decision depends only on the last headers. So a rank that fails in the middle reads them again, and continues.
 """
 
 from __future__ import annotations
@@ -36,91 +37,129 @@ from nexus.torch.fixed.sync_header import HeaderTable, RankStatus, SyncHeader, S
 from nexus.torch.fixed.transfer import Timing, Transfer
 
 _RESTORES_MAX = 3
-#: If an uplink needs longer for a rank's share of the first model, the ranks train while it travels.
+#: If an uplink needs longer for a rank's share of the first model, the ranks train while that model travels.
 _SLOW_SHARE_S = 1.0
 
 
 @dataclass
 class StartingPoint:
-    """trail: from which the rank continues; None: the training begins. notes: the last ones of the group."""
+    """The point from which a rank continues the training.
+
+    Attributes:
+        trail: The cycles that the rank replays from its journal, or None if the training begins.
+        headers: The last sync headers of the group.
+    """
 
     trail: Trail | None
-    notes: SyncHeaders
+    headers: SyncHeaders
 
 
 class Joining:
+    """The protocol with which a new or restarted rank gets the common parameters and a state to continue from."""
+
     def __init__(
         self,
         group: Group,
-        board: HeaderTable,
+        header_table: HeaderTable,
         base: BaseParameters,
-        store: Journal,
+        journal: Journal,
         checkpoint: GroupCheckpoint,
-        codec: Callable[[SyncHeaders], str],
+        find_codec: Callable[[SyncHeaders], str],
         tensors: Tensors,
     ):
-        self._group, self._rank, self._codec, self._tensors = group, group.rank, codec, tensors
-        self._board, self._base, self._store, self._checkpoint = board, base, store, checkpoint
-        self._offers_blocks = Feature.KNOWN_BLOCKS in board.common.features
-        self._trail = store.find_trail()
+        self._group = group
+        self._rank = group.rank
+        self._header_table = header_table
+        self._base = base
+        self._journal = journal
+        self._checkpoint = checkpoint
+        self._find_codec = find_codec
+        self._tensors = tensors
+        # Any rank can give the aggregators the blocks of new parameters. Otherwise only rank 0 can.
+        self._any_rank_can_upload = Feature.KNOWN_BLOCKS in header_table.common.features
+        self._trail = journal.find_trail()
+        # The base has the group's current parameters, from the aggregators.
         self._has_base = False
-        self._restores = 0
-        self._momentum: torch.Tensor | None = None  # of the checkpoint that this rank offers
-        self._is_cut_off = False  # an earlier attempt may have sent the note of a cycle, but not all fragments
+        self._restore_count = 0
+        # The outer momentum of the checkpoint that this rank offers.
+        self._momentum: torch.Tensor | None = None
+        # An earlier attempt may have sent the header of a cycle, but not all fragments.
+        self._was_cut_off = False
 
-    def find_place(self, compare_models: Callable[[], None]) -> StartingPoint:
-        if place := self._find_end():
-            return place
-        notes = self._board.read()
-        if notes.is_cycle:
-            self._has_base = self._base.read(notes)
-            if self._has_base and self._can_follow(notes):
-                return StartingPoint(self._trail, notes)
-            if notes.is_end:
-                return self._take_final(notes)
-            self._is_cut_off = self._rank not in notes.training or len(self._base.merged) < len(self._base.travelling)
+    def find_starting_point(self, compare_models: Callable[[], None]) -> StartingPoint:
+        """Negotiates with the other ranks until this rank has a state to continue from, or the training begins anew.
+
+        The rank uses its own journal if it can. Otherwise it gets the state of another rank, or of the checkpoint.
+
+        Args:
+            compare_models: Checks that the ranks have the same model. It is called only if the training begins.
+        """
+        if finished := self._load_finished_training():
+            return finished
+        headers = self._header_table.read()
+        if headers.is_cycle:
+            self._has_base = self._base.read(headers)
+            if self._has_base and self._can_replay_journal(headers):
+                return StartingPoint(self._trail, headers)
+            if headers.is_end:
+                return self._adopt_final_checkpoint(headers)
+            lacks_fragments = len(self._base.merged) < len(self._base.nonempty_fragments)
+            self._was_cut_off = self._rank not in headers.training or lacks_fragments
             if self._has_base:
-                self._sit_out(notes, self._base.merged)
+                self._sit_out_cycle(headers, self._base.merged)
         while True:
-            if notes.having(RankStatus.OFFER) and self._restore(notes, compare_models):
-                return StartingPoint(self._trail, notes)
-            notes = self._board.say(self._offer(notes) if notes.lost and not notes.is_cycle else self._lost())
-            if notes.is_end or len(notes.ranks) < self._group.world_size and not notes.is_cycle:
-                return self._take_final(notes)
-            if notes.is_cycle and self._get_state(notes):
-                return StartingPoint(self._trail, notes)
+            if headers.with_status(RankStatus.OFFER) and self._restore_from_offers(headers, compare_models):
+                return StartingPoint(self._trail, headers)
+            all_are_lost = bool(headers.lost) and not headers.is_cycle
+            own_header = self._make_offer(headers) if all_are_lost else self._make_lost_header()
+            headers = self._header_table.all_gather(own_header)
+            others_have_left = len(headers.ranks) < self._group.world_size and not headers.is_cycle
+            if headers.is_end or others_have_left:
+                return self._adopt_final_checkpoint(headers)
+            if headers.is_cycle and self._receive_state(headers):
+                return StartingPoint(self._trail, headers)
 
     # ---- after the end -----------------------------------------------------------------------------------
 
-    def _find_end(self) -> StartingPoint | None:
-        """Returns the place if the files of this rank reach the end. It then needs nobody else."""
-        end = self._store.recall("end").notes
-        if not self._trail or not end or self._trail.last + 1 != end.first.cycle:
-            return None
-        self._base.load(self._store.read_result(self._trail.last))
-        return StartingPoint(self._trail, end)
+    def _load_finished_training(self) -> StartingPoint | None:
+        """Loads the final parameters if this rank's journal reaches the end of the training. Otherwise returns None.
 
-    def _take_final(self, notes: SyncHeaders) -> StartingPoint:
-        self._trail = checkpoints.take_final(self._checkpoint, self._store, notes, self._rank, self._group.world_size)
-        if place := self._find_end():
-            return place
+        Such a rank needs no other rank.
+        """
+        final_headers = self._journal.read_mark("end").notes
+        if not self._trail or not final_headers or self._trail.last + 1 != final_headers.leader_header.cycle:
+            return None
+        self._base.load(self._journal.read_result(self._trail.last))
+        return StartingPoint(self._trail, final_headers)
+
+    def _adopt_final_checkpoint(self, headers: SyncHeaders) -> StartingPoint:
+        """Takes the state from the final checkpoint, because the training is over and no rank can hand over a state."""
+        self._trail = checkpoints.adopt_final(
+            self._checkpoint, self._journal, headers, self._rank, self._group.world_size
+        )
+        if finished := self._load_finished_training():
+            return finished
         raise Refusal(
             f"rank {self._rank} was restarted after the end of the training, and has lost its state. The masters "
             "do not have the final model, and the log of rank 0 says why: use the outputs of the other ranks, or "
             "submit the job again"
         )
 
-    # ---- following ---------------------------------------------------------------------------------------
+    # ---- replaying the journal ---------------------------------------------------------------------------
 
-    def _can_follow(self, notes: SyncHeaders) -> bool:
+    def _can_replay_journal(self, headers: SyncHeaders) -> bool:
+        """Returns whether this rank can catch up with the cycle of these headers from its own journal, in time."""
         trail = self._trail
-        if not trail or self._store.recall("generation").number != notes.first.generation:
+        leader_header = headers.leader_header
+        if not trail or self._journal.read_mark("generation").number != leader_header.generation:
             return False
-        if trail.last != notes.first.cycle and (trail.last + 1 != notes.first.cycle or self._rank in notes.lost):
+        is_up_to_date = trail.last == leader_header.cycle
+        can_repeat_last_cycle = trail.last + 1 == leader_header.cycle and self._rank not in headers.lost
+        if not is_up_to_date and not can_repeat_last_cycle:
             return False
-        if notes.first.level and not self._fits(self._store.read_result(trail.last).base, notes):
+        if leader_header.level and not self._fits_base(self._journal.read_result(trail.last).base, headers):
             return False
-        if trail.seconds > patience_s() and not notes.is_end:
+        if trail.seconds > patience_s() and not headers.is_end:
             log.warning(
                 "rank %d would need %d s to repeat the steps since its snapshot, and the others would not wait "
                 "that long: it asks for the state of another rank. A higher NEXUS_TIMEOUT prevents that",
@@ -130,71 +169,104 @@ class Joining:
             return False
         return True
 
-    def _fits(self, last: torch.Tensor, notes: SyncHeaders) -> bool:
-        """Frozen parameters may have joined since the last result. In that cycle, reading also creates lost fragments."""
+    def _fits_base(self, last_result: torch.Tensor, headers: SyncHeaders) -> bool:
+        """Returns whether the last result in the journal fits the parameters that this rank has read from the group.
+
+        Unfrozen parameters may have joined since that result, which changes the size.
+        """
         base = self._base.fragments.base
-        return torch.equal(last, base) if notes.first.grows else len(last) == len(base)
+        if headers.leader_header.grows:
+            # In the cycle in which they join, reading also creates lost fragments. So the size proves nothing.
+            return torch.equal(last_result, base)
+        return len(last_result) == len(base)
 
-    # ---- lost among others -------------------------------------------------------------------------------
+    # ---- lost among other ranks --------------------------------------------------------------------------
 
-    def _lost(self) -> SyncHeader:
+    def _make_lost_header(self) -> SyncHeader:
+        """Returns the header with which this rank reports that it needs a state, and whether it has an old state."""
         return SyncHeader(RankStatus.LOST, has_state=bool(self._trail))
 
-    def _sit_out(self, notes: SyncHeaders, merged: set[Fragment]) -> None:
-        if notes.training:
-            window = Transfer(
-                self._base, self._rank, Timing(), self._codec, notes, lambda _: None, merged, is_lost=True
-            )
-            window.advance(0, True, False)
-        self._base.version = notes.first.version + bool(notes.training)
-        if notes.leader == self._rank:  # lost ranks wait for the state of its earlier attempt
-            handover.send(None, self._rank, notes.lost, notes.first.cycle)
+    def _sit_out_cycle(self, headers: SyncHeaders, merged: set[Fragment]) -> None:
+        """Takes part in the exchange of a cycle with weight 0, so that the other ranks can complete the exchange.
 
-    def _get_state(self, notes: SyncHeaders) -> bool:
-        if not self._has_base or notes.first.grows:
-            self._has_base = self._base.read(notes)
+        Args:
+            headers: The sync headers of the cycle.
+            merged: The fragments that have their result already.
+        """
+        if headers.training:
+            transfer = Transfer(
+                self._base,
+                self._rank,
+                Timing(),
+                self._find_codec,
+                headers,
+                check_headers=lambda _: None,
+                merged=merged,
+                is_lost=True,
+            )
+            transfer.advance(batches=0, wait=True, apply_results=False)
+        self._base.version = headers.version_after
+        if headers.leader == self._rank:
+            # Lost ranks wait for the state of this rank's earlier attempt. They must ask again.
+            handover.send(path=None, sender=self._rank, receivers=headers.lost, cycle=headers.leader_header.cycle)
+
+    def _receive_state(self, headers: SyncHeaders) -> bool:
+        """Sits out the cycle of these headers, and then receives the leading rank's state into the journal.
+
+        Returns:
+            Whether the state has arrived. If not, the rank asks again in the next cycle.
+        """
+        if not self._has_base or headers.leader_header.grows:
+            self._has_base = self._base.read(headers)
             if not self._has_base:
                 raise Corrupt(
-                    f"rank {self._rank} cannot read the parameters with which rank {notes.leader} trains: "
+                    f"rank {self._rank} cannot read the parameters with which rank {headers.leader} trains: "
                     "aggregators were lost while it started"
                 )
-            self._sit_out(notes, self._base.merged)
+            self._sit_out_cycle(headers, self._base.merged)
         else:
-            self._sit_out(notes, set())
-        path, cycle = self._store.folder.with_suffix(".received"), notes.first.cycle
+            self._sit_out_cycle(headers, merged=set())
+        path = self._journal.folder.with_suffix(".received")
+        cycle = headers.leader_header.cycle
         try:
-            if self._rank not in notes.lost or not handover.receive(path, notes.leader, self._rank, cycle):
+            if self._rank not in headers.lost or not handover.receive(path, headers.leader, self._rank, cycle):
                 return False
-            result = self._base.as_result(notes, 0.0)
+            result = self._base.as_result(headers, seconds=0.0)
             state = loading.read(path)
-            skipped = state.pop(handover.SKIPPED, {}).get(self._rank, (0, 0))[self._is_cut_off]
-            self._trail = checkpoints.adopt(self._store, cycle, state, result, self._rank)
+            skipped_if_counted, skipped_if_cut_off = state.pop(handover.SKIPPED, {}).get(self._rank, (0, 0))
+            self._trail = checkpoints.adopt_state(self._journal, cycle, state, result, reseed_for_rank=self._rank)
         finally:
             path.unlink(missing_ok=True)
-        self._store.remember("generation", Mark(self._base.generation))
-        log.info("rank %d has got the state of rank %d", self._rank, notes.leader)
-        checkpoints.tell_skipped(self._rank, skipped)
+        self._journal.write_mark("generation", Mark(self._base.generation))
+        log.info("rank %d has got the state of rank %d", self._rank, headers.leader)
+        checkpoints.warn_of_skipped_batches(self._rank, skipped_if_cut_off if self._was_cut_off else skipped_if_counted)
         return True
 
-    # ---- all are lost ------------------------------------------------------------------------------------
+    # ---- all ranks are lost ------------------------------------------------------------------------------
 
-    def _offer(self, lost: SyncHeaders) -> SyncHeader:
-        if not self._rank or not any(note.has_state for note in lost.ranks.values()):
-            self._trail, self._momentum = checkpoints.prefer_newer(
-                self._checkpoint, self._store, self._trail, self._group, self._tensors, self._base.fragments
+    def _make_offer(self, lost_headers: SyncHeaders) -> SyncHeader:
+        """Returns the header in which this rank offers its newest saved state, after all ranks were lost.
+
+        Rank 0 also considers the group's checkpoint. The other ranks do so only if no rank has a state.
+        """
+        any_rank_has_state = any(header.has_state for header in lost_headers.ranks.values())
+        if self._rank == 0 or not any_rank_has_state:
+            self._trail, self._momentum = checkpoints.adopt_checkpoint_if_newer(
+                self._checkpoint, self._journal, self._trail, self._group, self._tensors, self._base.fragments
             )
-        is_first, layout = not self._group.attempt and not self._restores, self._base.layout
-        note = SyncHeader(
+        is_first_start = not self._group.attempt and not self._restore_count
+        layout = self._base.layout
+        offer = SyncHeader(
             RankStatus.OFFER,
-            generation=0 if is_first else int.from_bytes(os.urandom(4), "little"),
+            generation=0 if is_first_start else int.from_bytes(os.urandom(4), "little"),
             seed=start.draw_order_seed(),
             checksum=layout.checksum,
         )
         if not self._trail:
-            return self._describe_first_model(note) if is_first else note
-        checksum = self._load_own()
-        has_momentum = self._find_momentum(self._store.read_result(self._trail.last)) is not None
-        return note._replace(
+            return self._add_first_model(offer) if is_first_start else offer
+        checksum = self._load_last_result()
+        has_momentum = self._find_momentum(self._journal.read_result(self._trail.last)) is not None
+        return offer._replace(
             has_state=True,
             cycle=self._trail.last,
             checksum=checksum,
@@ -203,106 +275,160 @@ class Joining:
             has_momentum=has_momentum,
         )
 
-    def _describe_first_model(self, offer: SyncHeader) -> SyncHeader:
-        if not self._offers_blocks or not first_model.is_worth_comparing(self._base.travelling):
-            return offer
-        size = 4 * len(self._base.fragments.base)
-        if not (rate := self._group.measure_link(size)):
-            return offer
-        is_slow = rate * _SLOW_SHARE_S < size / self._group.world_size
-        return offer._replace(first_model=first_model.checksum(self._base.travelling), is_slow=is_slow)
+    def _add_first_model(self, offer: SyncHeader) -> SyncHeader:
+        """Returns the offer with a checksum of the first model, and with whether this rank's link is slow for it.
 
-    def _find_momentum(self, result: CycleResult | None) -> torch.Tensor | None:
-        """Returns the outer momentum that belongs to the last result of this rank."""
-        return result.momentum if result and self._momentum is None else self._momentum
+        The ranks need both to decide whether they train while that model travels. The offer stays as it is if a rank
+        lacks that feature, if the model is small, or if the rate of the link is unknown.
+        """
+        if not self._any_rank_can_upload or not first_model.is_worth_comparing(self._base.nonempty_fragments):
+            return offer
+        model_bytes = self._base.size_bytes
+        link_rate = self._group.measure_link(model_bytes)
+        if not link_rate:
+            return offer
+        is_slow = link_rate * _SLOW_SHARE_S < model_bytes / self._group.world_size
+        return offer._replace(first_model=first_model.checksum(self._base.nonempty_fragments), is_slow=is_slow)
 
-    def _load_own(self) -> int:
-        """Gives the base the last result in the files of this rank. Returns its checksum."""
+    def _find_momentum(self, last_result: CycleResult | None) -> torch.Tensor | None:
+        """Returns the outer momentum for this rank's last result: that of the checkpoint, or else the result's own."""
+        if last_result and self._momentum is None:
+            momentum: torch.Tensor | None = last_result.momentum
+            return momentum
+        return self._momentum
+
+    def _load_last_result(self) -> int:
+        """Loads the last result in this rank's journal into the base, and returns its checksum."""
         assert self._trail
-        self._base.load(self._store.read_result(self._trail.last))
+        self._base.load(self._journal.read_result(self._trail.last))
         self._has_base = False
         return self._base.checksum()
 
-    def _restore(self, notes: SyncHeaders, compare_models: Callable[[], None]) -> bool:
-        """Gives the aggregators the newest offer. Returns whether this rank has that state."""
-        self._restores += 1
-        if (donor := notes.donor) is None:
-            self._begin(notes, compare_models)
+    def _restore_from_offers(self, offers: SyncHeaders, compare_models: Callable[[], None]) -> bool:
+        """Gives the aggregators the parameters of the newest offer, or begins the training if no rank has a state.
+
+        Returns:
+            Whether this rank can continue. If not, it needs the state of another rank, or the ranks must try again.
+        """
+        self._restore_count += 1
+        donor = offers.donor
+        if donor is None:
+            self._begin_training(offers, compare_models)
             return True
-        best, trail = notes.ranks[donor], self._trail
-        follows = bool(trail and trail.last == best.cycle and self._load_own() == best.checksum)
-        self._base.layout.choose(best.is_lean)
-        self._base.set_level(best.level)
-        result = self._store.read_result(best.cycle) if follows and donor == self._rank else None
-        if self._offers_blocks:
+        best_offer = offers.ranks[donor]
+        has_same_cycle = self._trail is not None and self._trail.last == best_offer.cycle
+        has_same_state = has_same_cycle and self._load_last_result() == best_offer.checksum
+        self._base.layout.choose(best_offer.is_lean)
+        self._base.set_level(best_offer.level)
+        result = self._journal.read_result(best_offer.cycle) if has_same_state and donor == self._rank else None
+        generation = offers.ranks[0].generation
+        if self._any_rank_can_upload:
             versions = self._base.create(
-                notes.ranks[0].generation, first_model.know_all(self._base.travelling, follows)
+                generation, first_model.know_all(self._base.nonempty_fragments, has_same_state)
             )
             self._base.version = 0
         else:
-            versions = self._add_to_zeros(notes.ranks[0].generation, donor, result)
-        if notes.has_momentum:
-            self._give_momentum(versions, donor, result)
-        self._has_base = self._base.checksum() == best.checksum  # not if the donor has lost its files since its offer
-        if not self._has_base and self._restores >= _RESTORES_MAX:
-            raise Corrupt(f"the aggregators have not got the parameters of rank {donor} in {self._restores} attempts")
-        if self._has_base and not self._rank:
+            versions = self._upload_by_adding_to_zeros(generation, donor, result)
+        if offers.has_momentum:
+            self._upload_momentum(versions, donor, result)
+        # The checksums differ if the donor has lost its files since its offer.
+        self._has_base = self._base.checksum() == best_offer.checksum
+        if not self._has_base:
+            if self._restore_count >= _RESTORES_MAX:
+                raise Corrupt(
+                    f"the aggregators have not got the parameters of rank {donor} in {self._restore_count} attempts"
+                )
+            return False
+        if self._rank == 0:
             log.info(
-                "the ranks continue after exchange %d, with the parameters that rank %d has kept", best.cycle, donor
+                "the ranks continue after exchange %d, with the parameters that rank %d has kept",
+                best_offer.cycle,
+                donor,
             )
-        if self._has_base and follows:
-            self._store.remember("generation", Mark(self._base.generation))
-        return self._has_base and follows
+        if has_same_state:
+            self._journal.write_mark("generation", Mark(self._base.generation))
+        return has_same_state
 
-    def _begin(self, notes: SyncHeaders, compare_models: Callable[[], None]) -> None:
+    def _begin_training(self, offers: SyncHeaders, compare_models: Callable[[], None]) -> None:
+        """Begins a new training: compares the models, makes that of rank 0 the common model, and clears the journal."""
         compare_models()
         self._base.release()
         self._base.set_level(0)
-        # Ranks whose scripts have made different entries need those of rank 0.
-        checksums = {note.checksum for note in notes.ranks.values()}
-        self._base.layout.choose(len(checksums) == 1)
-        for fragment in self._base.travelling if self._group.attempt else ():
-            self._base.fragments.read(fragment, fragment.base)
-        generation = notes.ranks[0].generation
-        if self._may_defer(notes):
-            self._base.defer(generation)
+        # If the scripts have made different buffer entries, the ranks need all entries of rank 0: no lean layout.
+        layout_checksums = {offer.checksum for offer in offers.ranks.values()}
+        self._base.layout.choose(len(layout_checksums) == 1)
+        if self._group.attempt:
+            # A restarted rank may have read other values into its base, so it copies its model again.
+            for fragment in self._base.nonempty_fragments:
+                self._base.fragments.read(fragment, fragment.base)
+        generation = offers.ranks[0].generation
+        if self._may_defer_upload(offers):
+            self._base.defer_upload(generation)
         else:
-            self._base.create(generation, self._base.compare(generation) if self._offers_blocks else None)
+            known = self._base.compare_with_rank_0(generation) if self._any_rank_can_upload else None
+            self._base.create(generation, known)
         self._base.version = 0
         self._trail = None
-        self._store.clear()
-        self._store.remember("generation", Mark(self._base.generation))
+        self._journal.clear()
+        self._journal.write_mark("generation", Mark(self._base.generation))
 
-    def _may_defer(self, offers: SyncHeaders) -> bool:
-        """Returns whether all ranks have the same first model, and a link would need long for it."""
-        models = {(note.first_model, note.checksum) for note in offers.ranks.values()}
-        said = offers.ranks[self._rank].first_model
-        if len(models) > 1 or not said or not any(note.is_slow for note in offers.ranks.values()):
+    def _may_defer_upload(self, offers: SyncHeaders) -> bool:
+        """Returns whether the ranks may train before the aggregators have the first model.
+
+        They may if all ranks have the same first model, and a link would need long for it.
+        """
+        distinct_models = {(offer.first_model, offer.checksum) for offer in offers.ranks.values()}
+        offered_checksum = offers.ranks[self._rank].first_model
+        has_slow_link = any(offer.is_slow for offer in offers.ranks.values())
+        if len(distinct_models) > 1 or not offered_checksum or not has_slow_link:
             return False
-        if self._group.attempt and said != first_model.checksum(self._base.travelling):
+        if self._group.attempt and offered_checksum != first_model.checksum(self._base.nonempty_fragments):
             raise Refusal(
                 f"rank {self._rank} was restarted before its first step, and its script has made another "
                 "model: call torch.manual_seed with a constant before the model is made"
             )
         return True
 
-    def _add_to_zeros(self, generation: int, donor: int, result: CycleResult | None) -> dict[Fragment, int]:
-        """Beside ranks of 0.4.0, new parameters are those of rank 0. So another donor adds its result to zeros, which
-        changes no bit. Returns the versions that the fragments had."""
-        base, fragments = self._base, self._base.fragments
+    def _upload_by_adding_to_zeros(
+        self, generation: int, donor: int, result: CycleResult | None
+    ) -> dict[Fragment, int]:
+        """Gives the aggregators the parameters of the rank ``donor``, in a job that has ranks of release 0.4.0.
+
+        In such a job, new parameters always come from rank 0. So for any other donor the ranks create zeros, and the
+        donor adds its ``result`` in a merge, which changes no bit.
+
+        Returns:
+            The versions that the fragments had before that merge.
+        """
+        base = self._base
+        fragments = base.fragments
         base.release()
-        for fragment in base.travelling if donor else ():
+        if donor == 0:
+            versions = base.create(generation, known=None)
+            base.version = 0
+            return versions
+        for fragment in base.nonempty_fragments:
             fragment.base.zero_()
-        versions = base.create(generation, None)
-        for fragment in [one for one, version in versions.items() if version == 0] if donor else ():
-            sent = fragments.lend(fragment).copy_(base.select(result, fragment) if result else fragment.base)
-            base.send(push := Push(fragments, fragment, lambda _: None, sent), MergeRule(), float(donor == self._rank))
+        versions = base.create(generation, known=None)
+        weight = 1.0 if donor == self._rank else 0.0
+        for fragment, version in versions.items():
+            if version != 0:
+                continue  # An earlier attempt has done this merge.
+            sent = fragments.lend(fragment).copy_(base.slice_result(result, fragment) if result else fragment.base)
+            push = Push(fragments, fragment, lambda _: None, sent)
+            base.send(push, MergeRule(), weight)
             push.wait()
             fragments.release(fragment, sent)
-        base.version = 1 if donor else 0
+        base.version = 1
         return versions
 
-    def _give_momentum(self, versions: dict[Fragment, int], donor: int, result: CycleResult | None) -> None:
-        for fragment in [one for one, version in versions.items() if version <= self._base.version]:
-            self._base.give_momentum(fragment, self._find_momentum(result), float(donor == self._rank))
+    def _upload_momentum(self, versions: dict[Fragment, int], donor: int, result: CycleResult | None) -> None:
+        """Gives the aggregators the outer momentum that the rank ``donor`` has saved. The other ranks have weight 0.
+
+        A fragment with a higher version in ``versions`` has got its momentum in an earlier attempt.
+        """
+        weight = 1.0 if donor == self._rank else 0.0
+        for fragment, version in versions.items():
+            if version <= self._base.version:
+                self._base.upload_momentum(fragment, self._find_momentum(result), weight)
         self._base.version += 1

@@ -1,4 +1,4 @@
-"""What a rank keeps on the disk of its worker: a snapshot now and then, and the result of each cycle since.
+"""What a rank keeps on the disk of its worker: an occasional snapshot, and the result of each cycle since.
 
 A restarted rank loads the snapshot, and trains the later cycles again with these results. So it gets the same bits,
 although snapshots are rare. docs/internals/disk-format.md describes the files.
@@ -27,92 +27,138 @@ from nexus.torch.core.state import (
 )
 from nexus.torch.fixed.sync_header import RecordWithHeaders, SyncHeaders
 
-#: The shares of the time for snapshots, and for waiting until results are written.
-SNAPSHOT_SHARE, LOG_SHARE, LOG_FREE_SECONDS = 0.02, 0.005, 5.0
-#: After so many results, or so many bytes if that is more, a snapshot follows. They take at most this share of the free space.
-LOG_RESULTS, LOG_BYTES, LOG_SPACE_SHARE = 4, 1 << 30, 0.25
+#: The share of the time that a rank may spend on snapshots.
+SNAPSHOT_SHARE = 0.02
+#: The share of the time that a rank may wait until results are written, and the seconds that it may wait on top.
+_RESULT_WAIT_SHARE = 0.005
+_RESULT_WAIT_FREE_SECONDS = 5.0
+#: A snapshot follows after this many results, or after this many bytes of results if that is more.
+_RESULTS_PER_SNAPSHOT = 4
+_RESULT_BYTES_PER_SNAPSHOT = 1 << 30
+#: The results take at most this share of the free disk space.
+_RESULT_SPACE_SHARE = 0.25
 
 
 @dataclass
 class CycleResult(RecordWithHeaders):
-    """The common parameters and buffers after a cycle, and its notes. A job with one rank has only the seconds of its steps."""
+    """The common parameters and buffers after a cycle. In a job with one rank, a result has no tensors or headers.
+
+    Attributes:
+        base: The trained parameters, as one flat tensor.
+        buffers: The averaged buffers, as one flat tensor.
+        notes: The sync headers of the cycle.
+        seconds: The time that the script has needed for the cycle.
+        momentum: The momentum of the outer optimizer, only in a result that comes from release 0.1.0.
+    """
+
+    KEYS = {"headers": "notes"}
 
     base: Any = None
     buffers: Any = None
     notes: SyncHeaders | None = None
     seconds: float = 0.0
-    momentum: Any = None  # of the outer optimizer, in the result that comes from release 0.1.0
+    momentum: Any = None
 
     @property
     def size(self) -> int:
+        """The number of elements of the trained parameters. 0 in a job with one rank."""
         return 0 if self.base is None else len(self.base)
 
 
 @dataclass
 class Mark(RecordWithHeaders):
-    number: int | None = None  # in the file "generation": that of the fragments
-    notes: SyncHeaders | None = None  # in the file "end": the last ones
+    """The contents of a small named file in the journal.
+
+    Attributes:
+        number: In the file "generation": the generation of the fragments.
+        notes: In the file "end": the last sync headers of the training.
+    """
+
+    KEYS = {"headers": "notes"}
+
+    number: int | None = None
+    notes: SyncHeaders | None = None
 
 
 @dataclass(frozen=True)
 class Trail:
-    """A snapshot, and the cycles that can follow it."""
+    """The range of cycles that a journal can replay: a snapshot, and the results that follow it without a gap.
 
-    first: int  # the cycle of the snapshot
+    Attributes:
+        first: The cycle of the snapshot.
+        last: The cycle of the last result.
+        seconds: The time that the script has needed for the cycles after the snapshot.
+    """
+
+    first: int
     last: int
-    seconds: float  # that the script has needed for these
+    seconds: float
 
 
 class Journal:
-    """The files of a rank. It warns of errors: without its files a rank continues as one that has moved."""
+    """The snapshots and cycle results of a rank on its local disk.
+
+    A failed write only gives a warning, because a rank without its files can continue with the state of another rank.
+    """
 
     def __init__(self, folder: Path, rank: int):
-        self.folder, self._rank = folder, rank
-        self._writer, self._flusher = BackgroundThread("results"), BackgroundThread("snapshots")
-        self._snapshot_time, self._log_time = TimeBudget(SNAPSHOT_SHARE), TimeBudget(LOG_SHARE, LOG_FREE_SECONDS)
-        self._room = self._logged = self._result_size = 0  # bytes: for results; of those since the snapshot; of one
-        self._written = -1  # the cycle of the last result
-        self._warned: set[str] = set()
+        self.folder = folder
+        self._rank = rank
+        self._result_thread = BackgroundThread("results")
+        self._snapshot_thread = BackgroundThread("snapshots")
+        self._snapshot_budget = TimeBudget(SNAPSHOT_SHARE)
+        self._result_budget = TimeBudget(_RESULT_WAIT_SHARE, _RESULT_WAIT_FREE_SECONDS)
+        self._space_for_results = 0  # In bytes.
+        self._bytes_since_snapshot = 0
+        self._bytes_per_result = 0
+        self._written = -1  # The cycle of the last result that is written.
+        self._warned_reasons: set[str] = set()
 
-    def _warn(self, why: str) -> None:
-        if why not in self._warned:
-            self._warned.add(why)
+    def _warn_once(self, reason: str) -> None:
+        """Warns that the journal is incomplete, once for each reason."""
+        if reason not in self._warned_reasons:
+            self._warned_reasons.add(reason)
             log.warning(
                 "rank %d cannot keep all of its state: %s. If the rank fails, it may continue with the state of "
                 "another one",
                 self._rank,
-                why,
+                reason,
             )
 
-    def _warn_of(self, error: OSError) -> None:
-        self._warn(f"{error.strerror or error} in {self.folder}")
+    def _warn_of_write_error(self, error: OSError) -> None:
+        self._warn_once(f"{error.strerror or error} in {self.folder}")
 
-    def _list(self, kind: str) -> list[int]:
-        numbers = (path.name[len(kind) + 1 :] for path in self.folder.glob(f"{kind}-*"))
-        return sorted(int(number) for number in numbers if number.isdecimal())
+    def _list_cycles(self, prefix: str) -> list[int]:
+        """Returns the cycles that have a file with this prefix ("snapshot" or "result"), in ascending order."""
+        suffixes = (path.name.removeprefix(f"{prefix}-") for path in self.folder.glob(f"{prefix}-*"))
+        return sorted(int(suffix) for suffix in suffixes if suffix.isdecimal())
 
-    def _write(self, name: str, state: State) -> bool:
+    def _try_write(self, name: str, state: State) -> bool:
+        """Writes a file of the journal, without flushing it. Warns and returns False if that fails."""
         try:
             write_state(self.folder / name, state, flush=False)
-            loading.release(state)  # if it comes from another file
+            loading.release(state)  # Frees the memory of tensors that are mapped from another file.
             return True
         except OSError as error:
-            self._warn_of(error)
+            self._warn_of_write_error(error)
             return False
 
-    def _delete(self, is_unwanted: Callable[[int], bool]) -> None:
-        for kind in ("snapshot", "result"):
-            for cycle in filter(is_unwanted, self._list(kind)):
+    def _delete_cycles(self, is_unwanted: Callable[[int], bool]) -> None:
+        """Deletes the snapshots and results of the cycles for which ``is_unwanted`` is true. Ignores errors."""
+        for prefix in ("snapshot", "result"):
+            for cycle in filter(is_unwanted, self._list_cycles(prefix)):
                 with suppress(OSError):
-                    (self.folder / f"{kind}-{cycle}").unlink()
+                    (self.folder / f"{prefix}-{cycle}").unlink()
 
-    def _measure_room(self) -> None:
+    def _measure_space(self) -> None:
+        """Updates the number of bytes that results may take, from the free space on the disk."""
         with suppress(OSError):
-            self._room = int(LOG_SPACE_SHARE * shutil.disk_usage(self.folder).free)
+            self._space_for_results = int(_RESULT_SPACE_SHARE * shutil.disk_usage(self.folder).free)
 
     # ---- reading ---------------------------------------------------------------------------------------
 
-    def _find(self, name: str) -> State | None:
+    def _try_read(self, name: str) -> State | None:
+        """Returns the contents of a file of the journal, or None if the file is missing or damaged."""
         try:
             return loading.read(self.folder / name)
         except FileNotFoundError:
@@ -121,138 +167,167 @@ class Journal:
             log.warning("rank %d skips a file of its state: %s", self._rank, error)
             return None
 
-    def _find_result(self, cycle: int) -> CycleResult | None:
-        stored = self._find(f"result-{cycle}")
+    def _try_read_result(self, cycle: int) -> CycleResult | None:
+        """Returns the result of a cycle, or None if its file is missing or damaged."""
+        stored = self._try_read(f"result-{cycle}")
         return None if stored is None else CycleResult.from_dict(stored)
 
     @property
     def has_snapshot(self) -> bool:
-        """It reads no file, so the snapshot may be damaged."""
-        return bool(self._list("snapshot"))
+        """Whether a snapshot file exists. This reads no file, so the snapshot may be damaged."""
+        return bool(self._list_cycles("snapshot"))
 
     def find_trail(self) -> Trail | None:
-        """Returns how far the intact files lead. Deletes the later ones."""
-        for first in reversed(self._list("snapshot")):
-            if self._find(f"snapshot-{first}") is None or not (result := self._find_result(first)):
+        """Finds the newest intact snapshot and the results that follow it without a gap, and deletes all later files.
+
+        Returns:
+            The cycles that a restarted rank can replay, or None if there is no intact snapshot.
+        """
+        for first in reversed(self._list_cycles("snapshot")):
+            if self._try_read(f"snapshot-{first}") is None:
                 continue
-            last, seconds, size = first, 0.0, result.size
-            # A replay cannot pass the cycle in which frozen parameters have joined.
-            while (result := self._find_result(last + 1)) and result.size == size:
-                last, seconds = last + 1, seconds + result.seconds
-            self._delete(last.__lt__)
-            self._written = last
-            self._measure_room()
-            return Trail(first, last, seconds)
-        return None
+            result = self._try_read_result(first)
+            if result:
+                break
+        else:
+            return None
+        last = first
+        seconds = 0.0
+        model_size = result.size
+        # A replay cannot pass the cycle in which unfrozen parameters have joined, which changes the size.
+        while (result := self._try_read_result(last + 1)) and result.size == model_size:
+            last += 1
+            seconds += result.seconds
+        self._delete_cycles(lambda cycle: cycle > last)
+        self._written = last
+        self._measure_space()
+        return Trail(first, last, seconds)
 
     def read_snapshot(self, cycle: int) -> State:
+        """Reads this rank's state after a cycle from the disk. Raises an error if the file is missing or damaged."""
         return loading.read(self.folder / f"snapshot-{cycle}")
 
     def read_result(self, cycle: int) -> CycleResult:
+        """Reads the common model after a cycle from the disk. Raises an error if the file is missing or damaged."""
         return CycleResult.from_dict(loading.read(self.folder / f"result-{cycle}"))
 
-    def recall(self, name: str) -> Mark:
-        """Returns what ``remember`` has written, or an empty one."""
-        return Mark.from_dict(self._find(name) or {})
+    def read_mark(self, name: str) -> Mark:
+        """Returns what ``write_mark`` has stored under this name, or an empty mark."""
+        return Mark.from_dict(self._try_read(name) or {})
 
     # ---- writing ---------------------------------------------------------------------------------------
 
-    def remember(self, name: str, mark: Mark) -> None:
-        self._write(name, mark.to_dict())
+    def write_mark(self, name: str, mark: Mark) -> None:
+        """Stores a small fact that a restarted rank needs, in the file with this name."""
+        self._try_write(name, mark.to_dict())
 
     def reaches(self, cycle: int) -> bool:
-        """Tells whether the log has all results up to this one."""
-        self.wait()
+        """Waits for the pending result, and returns whether the journal has all results up to exactly this cycle."""
+        self.wait_for_result()
         return self._written == cycle
 
     def _start_result(self, cycle: int, result: CycleResult) -> None:
+        """Writes the result of a cycle in the background, and then records that the journal reaches this cycle."""
+
         def write() -> None:
-            if self._write(f"result-{cycle}", result.to_dict()):
+            if self._try_write(f"result-{cycle}", result.to_dict()):
                 self._written = cycle
 
-        self._writer.submit(write)
+        self._result_thread.submit(write)
 
-    def append(self, cycle: int, result: CycleResult, size: int) -> None:
-        """Begins to write a result of so many bytes. Its tensors must not change before ``wait``. If the log takes
-        too much time or space, it ends until the next snapshot."""
+    def append(self, cycle: int, result: CycleResult, size_bytes: int) -> None:
+        """Begins to write the result of a cycle. Its tensors must not change before ``wait_for_result``.
+
+        If the results take too much time or space, the journal leaves them out until the next snapshot.
+        """
         if not self.reaches(cycle - 1):
             return
-        self._logged, self._result_size = self._logged + size, size
-        if self._logged > min(self._room, 2 * self._log_bytes):
-            self._warn("the results since its last snapshot take too much space")
-        elif not self._log_time.has_room:
-            self._warn("its disk is too slow for the result of each exchange")
+        self._bytes_since_snapshot += size_bytes
+        self._bytes_per_result = size_bytes
+        if self._bytes_since_snapshot > min(self._space_for_results, 2 * self._bytes_per_snapshot):
+            self._warn_once("the results since its last snapshot take too much space")
+        elif not self._result_budget.has_room:
+            self._warn_once("its disk is too slow for the result of each exchange")
         else:
             self._start_result(cycle, result)
 
-    def wait(self) -> None:
-        """Waits until the last result is written."""
-        if not self._writer.is_idle:
-            with self._log_time.spending():
-                self._writer.wait()
+    def wait_for_result(self) -> None:
+        """Waits until the last result is written, and charges that time to the budget for results."""
+        if not self._result_thread.is_idle:
+            with self._result_budget.spending():
+                self._result_thread.wait()
 
     def settle(self) -> None:
-        """Waits for all files."""
-        self._writer.wait()
-        self._flusher.wait()
+        """Waits until the background threads have written all results and snapshots."""
+        self._result_thread.wait()
+        self._snapshot_thread.wait()
 
     @property
-    def _log_bytes(self) -> int:
-        return max(LOG_RESULTS * self._result_size, LOG_BYTES)
+    def _bytes_per_snapshot(self) -> int:
+        """The bytes of results after which a new snapshot is due, so that the results can be deleted."""
+        return max(_RESULTS_PER_SNAPSHOT * self._bytes_per_result, _RESULT_BYTES_PER_SNAPSHOT)
 
     @property
     def has_time_for_snapshot(self) -> bool:
-        """It also has if the next result fills the log."""
-        return (
-            self._snapshot_time.has_room or self._logged + self._result_size >= self._log_bytes
-        ) and self._flusher.is_idle
+        """Whether to write a snapshot: the time budget allows it, or the next result fills the journal.
 
-    def start_snapshot(self, cycle: int, read: Callable[[], State], result: CycleResult) -> None:
-        """Writes the state after a cycle, and its result if the log lacks that. Older files go when these are flushed.
-        The state may change at once, the result after ``wait``. The background finishes a large file."""
+        The previous snapshot must be finished in either case.
+        """
+        is_nearly_full = self._bytes_since_snapshot + self._bytes_per_result >= self._bytes_per_snapshot
+        return (self._snapshot_budget.has_room or is_nearly_full) and self._snapshot_thread.is_idle
+
+    def start_snapshot(self, cycle: int, read_state: Callable[[], State], result: CycleResult) -> None:
+        """Begins to write the state after a cycle, and the result of that cycle if the journal lacks it.
+
+        The state may change as soon as this returns, and the result after ``wait_for_result``. The background finishes
+        a large file, and deletes the older files when the new files are flushed.
+        """
+        snapshot_path = self.folder / f"snapshot-{cycle}"
 
         def write_result() -> None:
-            if self._written == cycle or self._write(f"result-{cycle}", result.to_dict()):
+            """Writes the result of the snapshot's cycle, unless ``append`` has done that."""
+            if self._written == cycle or self._try_write(f"result-{cycle}", result.to_dict()):
                 self._written = cycle
 
-        def finish() -> None:
-            has_result.result()
+        def finish_snapshot() -> None:
+            """Completes the snapshot file after the result, because a snapshot is useless without its result."""
+            result_written.result()
             try:
                 draft.finish(flush=False)
             except OSError as error:
-                self._warn_of(error)
+                self._warn_of_write_error(error)
 
-        def flush() -> None:
-            with suppress(OSError):  # also if one is missing
-                flush_files(
-                    self.folder / f"snapshot-{cycle}", self.folder / f"result-{cycle}", self.folder, self.folder.parent
-                )
-                self._delete(cycle.__gt__)
+        def flush_and_delete_older() -> None:
+            """Flushes both files, and then deletes the older cycles. These stay if a new file is missing."""
+            with suppress(OSError):
+                flush_files(snapshot_path, self.folder / f"result-{cycle}", self.folder, self.folder.parent)
+                self._delete_cycles(lambda other_cycle: other_cycle < cycle)
 
-        # The one before the first step is free, so another follows soon: a trainer that repeats its whole run would
-        # also load its own checkpoints.
-        with self._snapshot_time.spending() if cycle else nullcontext():
+        # The snapshot before the first step is not charged to the budget, so that another snapshot follows soon: a
+        # trainer that repeats its whole run would also load its own checkpoints.
+        with self._snapshot_budget.spending() if cycle else nullcontext():
             try:
-                draft = Draft(self.folder / f"snapshot-{cycle}", read())
+                draft = Draft(snapshot_path, read_state())
             except OSError as error:
-                return self._warn_of(error)
-            has_result = self._writer.submit(write_result)
+                self._warn_of_write_error(error)
+                return
+            result_written = self._result_thread.submit(write_result)
             if draft.size < SMALL_BYTES:
-                finish()
+                finish_snapshot()
             else:
-                self._flusher.submit(finish)
-        self._logged = 0
-        self._measure_room()
-        self._flusher.submit(flush)
+                self._snapshot_thread.submit(finish_snapshot)
+        self._bytes_since_snapshot = 0
+        self._measure_space()
+        self._snapshot_thread.submit(flush_and_delete_older)
 
-    def write_snapshot(self, cycle: int, read: Callable[[], State], result: CycleResult) -> bool:
-        """The same, but waits. Returns whether both are written."""
-        self.start_snapshot(cycle, read, result)
+    def write_snapshot(self, cycle: int, read_state: Callable[[], State], result: CycleResult) -> bool:
+        """Writes the state and the result after a cycle, and waits. Returns whether both files are written."""
+        self.start_snapshot(cycle, read_state, result)
         self.settle()
         return self._written == cycle and (self.folder / f"snapshot-{cycle}").exists()
 
     def clear(self) -> None:
-        """Deletes all files."""
+        """Waits for the background threads, and deletes all files of the journal."""
         self.settle()
         shutil.rmtree(self.folder, ignore_errors=True)
         self._written = -1

@@ -1,9 +1,10 @@
-"""Local steps on each rank, and an exchange of what they have learned now and then."""
+"""The learner of a fixed job: local steps on each rank, and regular exchanges of what the ranks have learned."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from enum import Enum, auto
 from functools import partial
 from typing import Protocol
 
@@ -27,315 +28,440 @@ from nexus.torch.core.state import (
 from nexus.torch.fixed.alone import SingleRankExchange
 from nexus.torch.fixed.checkpoints import adopt_first_release
 from nexus.torch.fixed.checks import ConsistencyChecks, compare_models
-from nexus.torch.fixed.exchange import ATTRIBUTES, Cycle, Digest, Exchange
+from nexus.torch.fixed.exchange import ATTRIBUTES, Cycle, Digest, Exchange, InnerOptimizer
 from nexus.torch.fixed.frozen import FrozenParameters
 from nexus.torch.fixed.journal import Journal
 from nexus.torch.fixed.streaming import StreamingExchange
 
-#: When the job is stopped, the ranks train on for at most so long, to reach the next exchange.
+#: When the job is stopped, the ranks train on for at most this long, to reach the next exchange.
 _LAST_EXCHANGE_S = 3.0
+#: The methods of the exchange that run only on the leader of a rank, and return None on its followers.
+_LEADER_ONLY_METHODS = ("resume", "find_common", "save_last")
+
+
+class _Phase(Enum):
+    """What a learner is doing with its model."""
+
+    #: The model trains, and no exchange runs.
+    LOCAL = auto()
+    #: An exchange runs in the background.
+    EXCHANGING = auto()
+    #: The script sees the result of the last exchange, and the updates of the later batches are set aside.
+    LAGGING = auto()
 
 
 class FixedLearnerOwner(Protocol):
-    """What a learner needs of its driver."""
+    """The interface through which a learner asks its driver about the training loop."""
 
     @property
-    def steps(self) -> int: ...
+    def steps(self) -> int:
+        """The optimizer steps of this rank so far."""
 
     @property
     def total(self) -> float:
-        """The batches of the whole training; 0: not known."""
+        """The batches of the whole training, or 0 if unknown."""
 
     @property
     def until_epoch_end(self) -> int:
-        """The batches until the next end of an epoch; 0: not known."""
+        """The batches until the next end of an epoch, or 0 if unknown."""
 
     @property
     def divides_data(self) -> bool:
         """Whether the ranks are known to get different batches."""
 
     @property
-    def returning(self) -> bool: ...
+    def returning(self) -> bool:
+        """Whether a restarted rank is still catching up with its saved position."""
 
     @property
     def can_rewind(self) -> bool:
-        """Whether the state suits a resumed job, although the script may be in a test."""
+        """Whether the state suits a job that resumes this job, although the script may be in an evaluation."""
 
-    def read_state(self) -> State: ...
+    def read_state(self) -> State:
+        """Returns a snapshot of this rank's whole state, in its stored form."""
 
 
 def _make_exchange(group: Group, tensors: Tensors, options: Options) -> Exchange:
-    store, wishes = Journal(task_path(group, "state"), group.rank), options.find_wishes(group)
-    adopt_first_release(store, group, wishes)
+    """Opens this rank's journal, and returns the exchange that suits the number of ranks."""
+    journal = Journal(task_path(group, "state"), group.rank)
+    overrides = options.find_wishes(group)
+    adopt_first_release(journal, group, overrides)
     if group.world_size == 1:
-        return SingleRankExchange(group, store, tensors, wishes)
-    return StreamingExchange(group, store, tensors, wishes)
+        return SingleRankExchange(group, journal, tensors, overrides)
+    return StreamingExchange(group, journal, tensors, overrides)
 
 
 class FixedLearner:
-    """The model of a rank, and its exchanges. Batches decide about these, because their number is equal on all ranks. That of
-    the steps is not: a GradScaler skips some."""
+    """The part of a rank that watches the model, and decides when the model is exchanged and saved.
 
-    def __init__(self, group: Group, options: Options, holders: TrainState, owner: FixedLearnerOwner):
-        self._group, self._holders, self._owner = group, holders, owner
-        self._tensors = Tensors.find(holders.models, group.world_size, options.buffers == "mean", holders.optimizers)
+    It counts batches, because their number is equal on all ranks. The number of steps is not: a GradScaler skips some.
+
+    Attributes:
+        exchange: Carries out the exchanges, and saves the state.
+        batches: The batches before the last exchange.
+        batches_since_exchange: The batches since the last exchange began.
+        is_unsaved: The last exchange has ended, and needs a call of ``save``.
+        is_over: The training has ended, or an exchange has failed.
+    """
+
+    def __init__(self, group: Group, options: Options, train_state: TrainState, owner: FixedLearnerOwner):
+        self._group = group
+        self._train_state = train_state
+        self._owner = owner
+        averages_buffers = options.buffers == "mean"
+        self._tensors = Tensors.find(train_state.models, group.world_size, averages_buffers, train_state.optimizers)
         copies.follow(self._tensors)
-        self._state = JointState("state", owner.read_state)
+        self._joint_state = JointState("state", owner.read_state)
         self.exchange: Exchange = replica.mirror(
-            "exchange",
-            lambda: _make_exchange(group, self._tensors, options),
-            ATTRIBUTES,
-            ("resume", "find", "save_last"),
+            "exchange", lambda: _make_exchange(group, self._tensors, options), ATTRIBUTES, _LEADER_ONLY_METHODS
         )
-        self._frozen, self._checks = FrozenParameters(group, self._tensors), ConsistencyChecks(group, holders)
-        self._watch, self._undoing = WeightWatch(holders.models, self._tensors.trained), Undoing(self._tensors.trained)
-        self._last_step = LastStep(self._tensors.learned) if group.world_size == replica.size == 1 else None
-        self._release = RELEASE_0_4  # as in a Snapshot
-        self.batches = self.since = 0  # before the last exchange, and since it began
-        self._found_total = 0.0  # from a scheduler
-        self._has_learned = False  # there were steps since the last exchange began
-        self._travels = False  # that exchange runs in the background
-        self._has_unsent = False  # it has left something in the model
-        self._lags = False  # the model is that of the last exchange, and the later batches are set aside
-        self.is_unsaved = False  # it has ended, and wants a call of ``save``
-        self.is_over = False  # the training has ended, or an exchange has failed
-        self._has_warned = self._is_saving = self._has_stopped = False
-        self._leaves = False  # the job ends, and the last exchange has ended
+        self._frozen = FrozenParameters(group, self._tensors)
+        self._checks = ConsistencyChecks(group, train_state)
+        self._weight_watch = WeightWatch(train_state.models, self._tensors.trained)
+        self._undo_detector = Undoing(self._tensors.trained)
+        self._is_only_process = group.world_size == 1 and replica.size == 1
+        self._last_step = LastStep(self._tensors.learned) if self._is_only_process else None
+        self._release = RELEASE_0_4  # See Snapshot.release.
+        self._phase = _Phase.LOCAL
+        self.batches = 0
+        self.batches_since_exchange = 0
+        # The batches of the whole training as a scheduler tells them, or 0 if unknown.
+        self._scheduler_total = 0.0
+        # The optimizer has stepped since the last exchange began.
+        self._has_learned = False
+        # The last exchange has left local updates in the model.
+        self._has_unsent = False
+        self.is_unsaved = False
+        self.is_over = False
+        self._has_warned_of_same_data = False
+        self._is_saving = False
+        self._has_saved_for_stop = False
+        # The stop signal has come, and an exchange has ended since then.
+        self._is_ready_to_stop = False
 
     def join(self) -> Snapshot | None:
-        """Gives the model the parameters of the group. Returns the state of this rank if it was restarted."""
-        compare = partial(compare_models, self._group, self._holders.models, self._frozen)
+        """Gives the model the parameters of the group. Returns the saved state of this rank if it was restarted."""
+        compare = partial(compare_models, self._group, self._train_state.models, self._frozen)
         stored = select_own(self.exchange.join(compare))
         saved = Snapshot.from_dict(stored) if stored else None
         self._tensors.set_level(self.exchange.level)
-        if (
-            not self.exchange.level
-        ):  # otherwise ``load_model`` does that: a pass that is repeated may need the frozen values
+        # With unfrozen parameters, ``load_model`` writes the model later: a repeated epoch may need the frozen values.
+        if self.exchange.level == 0:
             self.exchange.write_model()
         self._tensors.own_extra(saved.own if saved else ())
-        self._holders.untrained.watch(self._tensors)
-        self._frozen.keep(self._holders.untrained, saved)
-        self._watch.begin(True)
-        self._last_model = LastModel(self._save_last, _LAST_EXCHANGE_S, is_alone=bool(self._last_step))
-        self._release = saved.release if saved else self._release
+        self._train_state.untrained.watch(self._tensors)
+        self._frozen.keep_across_restarts(self._train_state.untrained, saved)
+        self._weight_watch.begin(common=True)
+        self._last_model = LastModel(self._save_last_model, _LAST_EXCHANGE_S, is_alone=self._is_only_process)
+        if saved:
+            self._release = saved.release
         return saved
 
-    def _count_own_batches(self) -> int | None:
-        """Returns those that the model of a single rank has. None: its weights may be others."""
-        step = self._last_step
-        if not (step and step.is_in_model) or self._owner.returning:
-            return None
-        return self.batches + self.since + (1 if step.is_in_batch else 0)
+    def _count_batches_in_model(self) -> int | None:
+        """Returns how many batches the model's current weights include, in a job with only one process.
 
-    def _save_last(self) -> bool:
-        if not self._group.rank and not self._is_saving:
-            batches = self._count_own_batches()
+        Returns None in any other job, and if the weights may not be those of the last step.
+        """
+        step = self._last_step
+        if not step or not step.is_in_model or self._owner.returning:
+            return None
+        finished_batches = self.batches + self.batches_since_exchange
+        return finished_batches + 1 if step.is_in_batch else finished_batches
+
+    def _save_last_model(self) -> bool:
+        """Writes the newest model into a checkpoint on rank 0, when a stop signal or an error ends the rank.
+
+        This may be called between any two instructions of the script.
+
+        Returns:
+            Whether the process may end now. It may not while it is saving, or while its leader still needs it.
+        """
+        if self._group.rank == 0 and not self._is_saving:
+            batches = self._count_batches_in_model()
             if batches and job_ends() and self._owner.can_rewind and not self.is_over:
-                self.exchange.save_now(self._state.read)
+                self.exchange.save_now(self._joint_state.read)
             self.exchange.save_last(batches)
-        is_needed = replica.process > 0 and job_ends() and not self._leaves  # by the leader
-        return not (self._is_saving or is_needed)
+        is_needed_by_leader = replica.process > 0 and job_ends() and not self._is_ready_to_stop
+        return not self._is_saving and not is_needed_by_leader
 
     def refresh(self) -> None:
-        """Follows the tensors that the script has replaced, and the modules that a trainer has wrapped."""
-        self._watch.loads.watch(self._holders.models)
-        self._tensors.refresh(self._holders.models, self._holders.optimizers)
+        """Finds the model's tensors again, because the script may have replaced some, or a trainer wrapped modules."""
+        self._weight_watch.loads.watch(self._train_state.models)
+        self._tensors.refresh(self._train_state.models, self._train_state.optimizers)
         if self._last_step:
             self._last_step.follow(self._tensors.learned)
-            self._last_step.watch(self._holders.optimizers)
+            self._last_step.watch(self._train_state.optimizers)
 
     # ---- steps and exchanges ----
 
     def before_step(self) -> None:
+        """Prepares an optimizer step: notices what the script has done to the model, and restores set-aside updates."""
         if not self._has_learned:
             self.refresh()
-        self._frozen.note_thawed(self._holders.optimizers)
-        self._holders.untrained.begin()
+        self._frozen.record_unfrozen(self._train_state.optimizers)
+        self._train_state.untrained.begin()
         self.end_lag()
-        self._watch.before_step()
-        self._undoing.before_step()
+        self._weight_watch.before_step()
+        self._undo_detector.before_step()
 
     def after_step(self) -> None:
+        """Records an optimizer step. Raises ``Refusal`` if the optimizer's steps undo the exchanges."""
         self._has_learned = True
-        self._watch.after_step()
-        if self._undoing.after_step():
+        self._weight_watch.after_step()
+        if self._undo_detector.after_step():
             raise Refusal(UNDONE)
 
     def count_batch(self) -> None:
+        """Counts a finished batch, begins an exchange if one is due, and advances the exchange that runs."""
         self.end_lag()
-        self.since += 1
+        self.batches_since_exchange += 1
         if self._last_step:
             self._last_step.note()
-        if is_power_of_two(self.batches + self.since):  # the peak of the rate may lie between two exchanges
-            self._holders.read_rate_share()
-        is_last = self._last_model.is_waiting and self._group.world_size == replica.size == 1  # it needs no other rank
-        if (self.since >= self.exchange.every or is_last) and not (self._travels or self.is_over or self._skips):
-            self._begin(is_closing=False)
-        self._advance(hurry=False)
+        if is_power_of_two(self.batches + self.batches_since_exchange):
+            # Reading records the highest learning rate so far, and the peak may lie between two exchanges.
+            self._train_state.read_rate_share()
+        # The only process of a job needs no other rank, so it ends its cycle at once after the stop signal.
+        must_stop = self._last_model.is_waiting and self._is_only_process
+        is_due = self.batches_since_exchange >= self.exchange.every or must_stop
+        if is_due and self._phase is not _Phase.EXCHANGING and not self.is_over and not self._skips_exchange:
+            self._begin_exchange(is_closing=False)
+        self._advance_exchange(wait=False)
 
     def end_lag(self) -> None:
-        """Weights that the script has loaded replace the batches that were set aside."""
-        if self._lags:
-            self._lags = False
-            with self._watch.overlooking():
-                self.exchange.end_lag(gives_back=not self._watch.loads)
+        """Gives the model back the local updates that were set aside while the script saw the last common model.
+
+        If the script has loaded weights meanwhile, these weights replace the updates.
+        """
+        if self._phase is _Phase.LAGGING:
+            self._phase = _Phase.LOCAL
+            with self._weight_watch.overlooking():
+                self.exchange.end_lag(restore_updates=not self._weight_watch.loads)
 
     def _drop_batches(self) -> None:
-        self.exchange.skip(self.since)
-        self.batches, self.since, self._has_learned = self.batches + self.since, 0, False
+        """Counts the batches since the last exchange as done, although no exchange will get their updates."""
+        self.exchange.skip(self.batches_since_exchange)
+        self.batches += self.batches_since_exchange
+        self.batches_since_exchange = 0
+        self._has_learned = False
 
     def merge(self, may_lag: bool) -> None:
-        self._advance(hurry=True)
-        if self.is_over or self._lags and may_lag:
+        """Gives all ranks the same model, usually with an exchange of the batches since the last exchange.
+
+        Args:
+            may_lag: The result of the last exchange may stand in for that model, which saves an exchange.
+        """
+        self._advance_exchange(wait=True)
+        if self.is_over or (self._phase is _Phase.LAGGING and may_lag):
             return
         self.end_lag()
-        if self.exchange.show_common(self.since, may_lag and not self._needs_exchange):
-            self._lags = True
-            self._watch.begin(True)
+        if self.exchange.begin_lag(self.batches_since_exchange, may_lag and not self._needs_exchange):
+            self._phase = _Phase.LAGGING
+            self._weight_watch.begin(common=True)
             return
-        if self.since and self._skips:
+        if self.batches_since_exchange and self._skips_exchange:
             self._drop_batches()
             self._has_unsent = True
-            if not self._group.rank and not replica.process:
+            if self._group.rank == 0 and replica.process == 0:
                 advice.tell_of_skipped_exchange()
-        if self.since:
-            self._begin(is_closing=True)
-            self._advance(hurry=True)
-        elif self._has_unsent and not self._watch.loads:
+        if self.batches_since_exchange:
+            self._begin_exchange(is_closing=True)
+            self._advance_exchange(wait=True)
+        elif self._has_unsent and not self._weight_watch.loads:
             self.exchange.write_model()
-            self._watch.begin(True)
+            self._weight_watch.begin(common=True)
             self._has_unsent = False
 
     @property
     def _needs_exchange(self) -> bool:
-        """Whether the model has new or thawed weights."""
-        return self._watch.is_set or self._frozen.level > self.exchange.level
+        """Whether an exchange must not be left out, because the script has set weights or has unfrozen parameters."""
+        return self._weight_watch.is_set or self._frozen.level > self.exchange.level
 
     @property
-    def _skips(self) -> bool:
-        """Whether the exchange that would begin now is left out."""
-        return self.since in self.exchange.skipped and not self._needs_exchange
+    def _skips_exchange(self) -> bool:
+        """Whether the ranks leave out an exchange that would begin now, because the end of the training is near."""
+        return self.batches_since_exchange in self.exchange.skipped and not self._needs_exchange
 
     @contextmanager
-    def _exchanging(self) -> Iterator[None]:
-        """After a failure the ranks may be at different exchanges, so this one begins no other."""
+    def _stop_exchanging_on_error(self) -> Iterator[None]:
+        """Ends all exchanges if the ``with`` block fails, because the ranks may then be at different exchanges."""
         try:
             yield
         except BaseException:
-            self._travels, self.is_over = False, True
+            self._phase = _Phase.LOCAL
+            self.is_over = True
             raise
 
-    def _find_total(self) -> float:
-        """Returns the batches of the whole training, if a scheduler tells its length and has begun."""
-        ends = [
-            (last, self.batches / scheduler.last_epoch)
-            for scheduler in self._holders.schedulers
-            if (last := last_step(scheduler)) and 0 < getattr(scheduler, "last_epoch", 0) < last
-        ]
-        # Rounded, the batches of a scheduler's step are the same whether it has made its step for this batch or not.
-        return max((float(last * (round(batches) or batches)) for last, batches in ends), default=0.0)
+    def _estimate_total_batches(self) -> float:
+        """Returns the batches of the whole training, from the schedulers that tell their length and have begun.
+
+        Returns 0 if there is no such scheduler.
+        """
+        totals = []
+        for scheduler in self._train_state.schedulers:
+            scheduler_length = last_step(scheduler)
+            if not scheduler_length or not 0 < getattr(scheduler, "last_epoch", 0) < scheduler_length:
+                continue
+            batches_per_step = self.batches / scheduler.last_epoch
+            # Rounded, this number is the same whether the scheduler has made its step for this batch or not.
+            totals.append(float(scheduler_length * (round(batches_per_step) or batches_per_step)))
+        return max(totals, default=0.0)
+
+    def _find_learned_checksum(self) -> int:
+        """Returns a checksum that is equal on ranks that train on the same data, or 0 if there is nothing to compare.
+
+        Dropout hides equal batches in the weights. So unless the data is known to be divided, a checksum of a batch
+        is preferred to a checksum of the weights.
+        """
+        batch_checksum = 0 if self._owner.divides_data else self._train_state.batch
+        return batch_checksum or self._weight_watch.learned()
 
     def _describe_cycle(self, is_closing: bool) -> Cycle:
-        cycle = Cycle(self._checks.make_signs(False, self._watch.mark), self.since, self._watch.is_set, is_closing)
-        has_others = self._group.world_size > 1
-        if is_power_of_two(self.exchange.version + 1):  # this takes time
-            self._holders.forget()  # a loop without passes may make schedulers at any time
-            if self._has_learned and not self._has_warned:  # dropout hides equal batches in the weights
-                cycle.learned = not self._owner.divides_data and self._holders.batch or self._watch.learned()
-            self._found_total = self._find_total() if has_others and not self._owner.total else 0.0
-        if has_others:
+        """Collects what the exchange must know about the batches since the last exchange."""
+        digest = self._checks.make_digest(finished=False, weights_checksum=self._weight_watch.mark)
+        cycle = Cycle(digest, self.batches_since_exchange, self._weight_watch.is_set, is_closing)
+        has_other_ranks = self._group.world_size > 1
+        # This part takes time, so it happens ever more rarely.
+        if is_power_of_two(self.exchange.version + 1):
+            # A loop without epochs may make schedulers at any time, so they must be searched again.
+            self._train_state.forget()
+            if self._has_learned and not self._has_warned_of_same_data:
+                cycle.learned_checksum = self._find_learned_checksum()
+            needs_estimate = has_other_ranks and not self._owner.total
+            self._scheduler_total = self._estimate_total_batches() if needs_estimate else 0.0
+        if has_other_ranks:
             self.refresh()
-        self._frozen.note_thawed(self._holders.optimizers)
-        cycle.total, cycle.level = self._owner.total or self._found_total, self._frozen.level
-        cycle.until_epoch_end, cycle.rate_share = self._owner.until_epoch_end, self._holders.read_rate_share()
-        cycle.inner = round(self.batches / (self._owner.steps or self.batches)), self._holders.momentum
+        self._frozen.record_unfrozen(self._train_state.optimizers)
+        cycle.total = self._owner.total or self._scheduler_total
+        cycle.level = self._frozen.level
+        cycle.until_epoch_end = self._owner.until_epoch_end
+        cycle.rate_share = self._train_state.read_rate_share()
+        batches_per_step = round(self.batches / (self._owner.steps or self.batches))
+        cycle.inner = InnerOptimizer(batches_per_step, self._train_state.momentum)
         cycle.is_closing = is_closing or cycle.level > self.exchange.level
         return cycle
 
-    def _begin(self, is_closing: bool) -> None:
+    def _begin_exchange(self, is_closing: bool) -> None:
+        """Begins an exchange of the batches since the last exchange. Parameters that were unfrozen join here.
+
+        Args:
+            is_closing: The rank waits for the result, because the script needs the common model next.
+        """
         self.save(can_continue=False)
-        with self._exchanging():
-            self.batches += self.since
-            cycle, level = self._describe_cycle(is_closing), self.exchange.level
+        with self._stop_exchanging_on_error():
+            self.batches += self.batches_since_exchange
+            cycle = self._describe_cycle(is_closing)
+            previous_level = self.exchange.level
             self.exchange.begin(cycle, self._checks.check_exchange)
-        if cycle.level > level:
+        if cycle.level > previous_level:
             self._tensors.set_level(cycle.level)
-            self._watch.begin(False)
-            if not self._group.rank:
+            self._weight_watch.begin(common=False)
+            if self._group.rank == 0:
                 log.info(
                     "parameters have thawed: from step %d the ranks exchange %d more tensors",
                     self._owner.steps,
                     len(self._tensors.joined),
                 )
-        self._watch.loads.clear()
-        self.since, self._has_learned, self._travels = 0, False, True
+        self._weight_watch.loads.clear()
+        self.batches_since_exchange = 0
+        self._has_learned = False
+        self._phase = _Phase.EXCHANGING
 
-    def _advance(self, hurry: bool) -> None:
-        """Does what is due of the exchange that travels."""
-        if not self._travels:
+    def _advance_exchange(self, wait: bool) -> None:
+        """Does the work of the running exchange that is due, or with ``wait`` all of it. Records when it has ended."""
+        if self._phase is not _Phase.EXCHANGING:
             return
-        exchange, applies = self.exchange, not self._watch.loads  # otherwise the script has loaded other weights
-        with self._exchanging():
-            self._travels = not exchange.advance(self.since, hurry, applies)
-        if self._travels:
-            if not self.since:
-                self._watch.begin(False)
+        exchange = self.exchange
+        # The results must not overwrite weights that the script has loaded since the exchange began.
+        apply_results = not self._weight_watch.loads
+        with self._stop_exchanging_on_error():
+            has_ended = exchange.advance(self.batches_since_exchange, wait, apply_results)
+        if not has_ended:
+            if self.batches_since_exchange == 0:
+                self._weight_watch.begin(common=False)
             return
-        self._has_unsent, self.is_unsaved = not exchange.is_common, exchange.wants_state
-        self._leaves = self._last_model.is_waiting
-        if applies:
-            self._watch.begin(exchange.is_common)
-        if exchange.learned_the_same and not self._has_warned:
-            self._has_warned = True
-            if not self._group.rank:
-                log.warning(
-                    "all ranks have learned the same: they train on the same data. Give diloco the loader, or divide the data "
-                    "by run.rank and run.world%s",
-                    ": torch.distributed knows only the processes of one rank" * (replica.size > 1),
-                )
+        self._phase = _Phase.LOCAL
+        self._has_unsent = not exchange.is_common
+        self.is_unsaved = exchange.wants_state
+        self._is_ready_to_stop = self._last_model.is_waiting
+        if apply_results:
+            self._weight_watch.begin(exchange.is_common)
+        if exchange.learned_the_same:
+            self._warn_of_same_data()
+
+    def _warn_of_same_data(self) -> None:
+        """Warns once, on rank 0, that the ranks train on the same data and so gain nothing from each other."""
+        if self._has_warned_of_same_data:
+            return
+        self._has_warned_of_same_data = True
+        if self._group.rank == 0:
+            log.warning(
+                "all ranks have learned the same: they train on the same data. Give diloco the loader, or divide the "
+                "data by run.rank and run.world%s",
+                ": torch.distributed knows only the processes of one rank" if replica.size > 1 else "",
+            )
 
     # ---- the state of this rank ----
 
-    def find_own(self) -> ByName:
-        """Returns the tensors that differ from the common ones."""
-        return {**self._tensors.own, **(self._tensors.exchanged if self.since or self._has_unsent else {})}
+    def find_local_tensors(self) -> ByName:
+        """Returns the model's tensors that a snapshot must include, because the common parameters lack their values."""
+        if self.batches_since_exchange or self._has_unsent:
+            return {**self._tensors.own, **self._tensors.exchanged}
+        return dict(self._tensors.own)
 
-    def describe(self, snapshot: Snapshot) -> None:
-        snapshot.own, snapshot.has_unsent = (
-            {name: tensor.detach() for name, tensor in self.find_own().items()},
-            self._has_unsent,
-        )
-        snapshot.batches, snapshot.since, snapshot.total = self.batches, self.since, self._found_total
-        snapshot.pace, snapshot.same_rates = self.exchange.pace_state, self._checks.same_rates
+    def fill_snapshot(self, snapshot: Snapshot) -> None:
+        """Adds the learner's part to a snapshot: the local tensors, the counts, and the state of the sync interval."""
+        snapshot.own = {name: tensor.detach() for name, tensor in self.find_local_tensors().items()}
+        snapshot.has_unsent = self._has_unsent
+        snapshot.batches = self.batches
+        snapshot.since = self.batches_since_exchange
+        snapshot.total = self._scheduler_total
+        snapshot.pace = self.exchange.pace_state
+        snapshot.same_rates = self._checks.same_rates
         snapshot.release = self._release
-        snapshot.sums, snapshot.given = self._frozen.sums, self._frozen.given
+        snapshot.sums = self._frozen.checksums
+        snapshot.given = self._frozen.given
 
     def save(self, can_continue: bool, is_first: bool = False) -> None:
-        """can_continue: a restarted loop could continue at this moment. is_first: no step has been made yet."""
-        if (self.is_unsaved or is_first) and not self._lags:
-            self.is_unsaved, self._is_saving = False, True
-            self.exchange.save(self._state.read, can_continue)
+        """Saves the state if the last exchange asks for that, and serves a stop signal that is waiting.
+
+        Args:
+            can_continue: A restarted loop could continue from this moment.
+            is_first: No step has been made yet. That state is saved without an exchange.
+        """
+        if (self.is_unsaved or is_first) and self._phase is not _Phase.LAGGING:
+            self.is_unsaved = False
+            self._is_saving = True
+            self.exchange.save(self._joint_state.read, can_continue)
             self._is_saving = False
-        if self._leaves and can_continue:
+        if not can_continue:
+            return
+        if self._is_ready_to_stop:
             self._last_model.offer()
-        elif can_continue and not (self._group.rank or self._has_stopped or self._travels) and replica.has_to_stop():
-            self._has_stopped = self._is_saving = (
-                True  # a script that handles the signal itself may end before the next exchange
-            )
-            self.exchange.save_now(self._state.read)
+            return
+        may_save = self._group.rank == 0 and not self._has_saved_for_stop and self._phase is not _Phase.EXCHANGING
+        if may_save and replica.has_to_stop():
+            # A script that handles the signal itself may end before the next exchange.
+            self._has_saved_for_stop = True
+            self._is_saving = True
+            self.exchange.save_now(self._joint_state.read)
             self._is_saving = False
 
     def load_model(self, saved: Snapshot) -> None:
+        """Restores the model from a snapshot: first the common parameters, and then this rank's own values."""
         self.refresh()
-        self.since, self._has_unsent, self._has_learned = saved.since, saved.has_unsent, saved.since > 0
+        self.batches_since_exchange = saved.since
+        self._has_unsent = saved.has_unsent
+        self._has_learned = saved.since > 0
         self.exchange.write_model()
-        for name, tensor in self.find_own().items():
+        for name, tensor in self.find_local_tensors().items():
             loading.copy(tensor, saved.own.get(name, tensor))
-        self._holders.untrained.write(saved.untrained)
-        self._watch.begin(not self.since and not self._has_unsent)
+        self._train_state.untrained.write(saved.untrained)
+        self._weight_watch.begin(common=not self.batches_since_exchange and not self._has_unsent)
 
     def load_counts(self, saved: Snapshot) -> None:
-        self.batches, self._found_total = saved.steps if saved.batches is None else saved.batches, saved.total
+        """Restores the count of batches, the sync interval and the check of the learning rates from a snapshot."""
+        self.batches = saved.steps if saved.batches is None else saved.batches
+        self._scheduler_total = saved.total
         self.exchange.pace_state = saved.pace
         self.exchange.resume()
         self._checks.restore(saved.same_rates)
@@ -345,41 +471,67 @@ class FixedLearner:
     @property
     def has_loaded(self) -> bool:
         """Whether the script has loaded weights since the last exchange."""
-        return bool(self._watch.loads)
+        return bool(self._weight_watch.loads)
 
     def count_parameters(self) -> int:
+        """Returns the number of elements in the tensors that the training changes."""
         return count_elements(self._tensors.learned)
 
     def stop(self) -> bool:
-        """Ends the exchanges. Returns whether the model has batches that are not merged."""
-        if self._lags:
-            self._lags = self._has_unsent = False
-            self.exchange.end_lag(gives_back=False)
+        """Completes the running exchange, and begins no other. Returns whether the model has unmerged batches.
+
+        Updates that are set aside are dropped, so the model stays the common model that the script has seen.
+        """
+        if self._phase is _Phase.LAGGING:
+            self._phase = _Phase.LOCAL
+            self._has_unsent = False
+            self.exchange.end_lag(restore_updates=False)
             self._drop_batches()
-            if not self._group.rank and not replica.process:
+            if self._group.rank == 0 and replica.process == 0:
                 advice.tell_of_lagging_end()
-        has_unmerged, self.is_over = bool(self.since or self._travels), True
-        self._advance(hurry=True)
+        has_unmerged = self.batches_since_exchange > 0 or self._phase is _Phase.EXCHANGING
+        self.is_over = True
+        self._advance_exchange(wait=True)
         return has_unmerged
 
-    def meet(self, is_in_batch: bool, may_differ: bool) -> None:
-        """Waits until the scripts of all ranks have ended, and compares the models. may_differ: a trainer may have
-        given each rank weights of its own since the last exchange."""
-        said: list[Digest] = []
+    def _make_final_digest(self) -> tuple[Digest, list[str]]:
+        """Returns the digest that the ranks compare at the end, and the frozen parameters that have changed."""
+        weights_checksum = self._weight_watch.present_mark() if self.has_loaded else 0
+        digest = self._checks.make_digest(finished=True, weights_checksum=weights_checksum)
+        changed_frozen = self._train_state.untrained.list_changed() if self._group.world_size > 1 else []
+        digest.sketch = sketch(self._tensors.trained.values())
 
-        def check(signs: dict[int, Digest]) -> None:
-            self._checks.require_ended(signs, self._owner.steps)
-            said[:] = signs.values()
+        def checksum_frozen() -> int:
+            """Returns a 32-bit checksum of the frozen parameters, or 0 if the training has changed none of them."""
+            if not changed_frozen:
+                return 0
+            checksum, _ = self._tensors.describe_frozen()
+            return checksum % 2**32
+
+        digest.frozen = replica.lead("the frozen parameters", checksum_frozen)
+        return digest, changed_frozen
+
+    def wait_for_other_ranks(self, is_in_batch: bool, may_differ: bool) -> None:
+        """Waits until the scripts of all ranks have ended, and compares their models.
+
+        Args:
+            is_in_batch: The optimizer has stepped in a batch that the loop has not ended.
+            may_differ: A trainer may have given each rank its own weights since the last exchange.
+        """
+        final_digests: list[Digest] = []
+
+        def check(digests: dict[int, Digest]) -> None:
+            """Raises an error if another rank still trains. Otherwise keeps the digests for the final comparison."""
+            self._checks.require_all_finished(digests, self._owner.steps)
+            final_digests[:] = digests.values()
 
         if self._last_step:
-            self.refresh()  # a conversion to another type replaces the buffers
-        is_merged = not (self.since or is_in_batch or self._has_unsent)
+            self.refresh()  # Converting the model to another type replaces its buffers.
+        is_merged = not (self.batches_since_exchange or is_in_batch or self._has_unsent)
         changed = self.exchange.find_changes() if is_merged and not self.has_loaded else []
-        own = self._checks.make_signs(True, self._watch.present_mark() if self.has_loaded else 0)
-        frozen = self._holders.untrained.list_changed() if self._group.world_size > 1 else []
-        own.sketch = sketch(self._tensors.trained.values())
-        own.frozen = replica.lead(
-            "the frozen parameters", lambda: self._tensors.describe_frozen()[0] % 2**32 if frozen else 0
-        )
-        is_same = self.exchange.meet(own, bool(changed), check, self._state.read, is_merged or self.has_loaded)
-        self._checks.check_end(replica.lead("the signs", lambda: said), is_same, changed, frozen, may_differ)
+        digest, changed_frozen = self._make_final_digest()
+        keeps_weights = is_merged or self.has_loaded
+        is_same = self.exchange.meet(digest, bool(changed), check, self._joint_state.read, keeps_weights)
+        # Only the leader of this rank has received the digests.
+        shared_digests = replica.lead("the signs", lambda: final_digests)
+        self._checks.check_end(shared_digests, is_same, changed, changed_frozen, may_differ)

@@ -1,7 +1,7 @@
 """The exchange of a fixed job: the model travels in fragments, and the aggregators run the outer optimizer.
 
-A *cycle* is some batches and the exchange that follows them. A restarted rank repeats cycles without the others: those
-in its log, and the last one of the group, whose results it has read from the aggregators.
+A *cycle* is some batches and the exchange that follows them. A restarted rank repeats cycles without the other ranks:
+the cycles in its journal, and the last cycle of the group, whose results it has read from the aggregators.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import math
 import os
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
@@ -34,114 +34,182 @@ from nexus.torch.core.rank import Refusal, job_ends, log, meet
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import Parts, Snapshot, State, loading, write_state
 from nexus.torch.fixed import checkpoints, handover
-from nexus.torch.fixed.base import BaseParameters, checksum
-from nexus.torch.fixed.exchange import Check, Clock, Cycle, Digest, Exchange
+from nexus.torch.fixed.base import FLOAT32_BYTES, BaseParameters, checksum
+from nexus.torch.fixed.exchange import Clock, Cycle, Digest, DigestCheck, Exchange
 from nexus.torch.fixed.interval import SyncInterval
 from nexus.torch.fixed.joining import Joining
 from nexus.torch.fixed.journal import CycleResult, Journal, Mark
 from nexus.torch.fixed.sync_header import HeaderTable, RankStatus, SyncHeader, SyncHeaders
 from nexus.torch.fixed.transfer import Timing, Transfer
 
-#: The short cycles at the start of a training get no log. They follow measured times, so no bits are promised.
-_LOGGED_STEPS_MIN = 4
-#: The first step is a poor guide to later ones. So the first notes wait for these, unless the exchange is cheap.
+#: The journal leaves out shorter cycles, which occur at the start of a training. They follow measured times, so no
+#: bits are promised.
+_JOURNALED_STEPS_MIN = 4
+#: The first step is a poor guide to later steps. So the first sync header waits for this many further steps, unless
+#: the exchange is cheap.
 _TIMED_STEPS = 2
-_QUICK_COPY_S = 5.0  # GROUP_QUICK_MS of actors/chunks/worker/group_plan.h
+#: Equal to GROUP_QUICK_MS in actors/chunks/worker/group_plan.h.
+_QUICK_COPY_S = 5.0
 
 
-def _check(notes: SyncHeaders, check: Check) -> None:
-    check(notes.signs)
-    if len({(note.level, note.grows) for note in notes.training.values()}) > 1:
+class _LastCycle(NamedTuple):
+    """The batches that a rank had trained at the two ends of the last cycle in which it took part."""
+
+    batches_before: int
+    batches_after: int
+
+
+def _check_headers(headers: SyncHeaders, check: DigestCheck) -> None:
+    """Raises an error if ``check`` refuses the digests, or if the ranks have unfrozen parameters at different steps."""
+    check(headers.digests)
+    if len({(header.level, header.grows) for header in headers.training.values()}) > 1:
         raise Refusal(
             "the ranks have thawed parameters at different steps: let that depend only on the epoch or the step"
         )
 
 
 class StreamingExchange(Exchange):
-    _pace: SyncInterval
+    """The exchange of a job with several ranks. It streams fragments through the aggregators while the rank trains."""
 
-    def __init__(self, group: Group, store: Journal, tensors: Tensors, wishes: Overrides):
-        self._group, self._store, self._wishes = group, store, wishes
+    _interval: SyncInterval
+
+    def __init__(self, group: Group, journal: Journal, tensors: Tensors, overrides: Overrides):
+        self._group = group
+        self._journal = journal
+        self._tensors = tensors
+        self._overrides = overrides
         self._cores = len(os.sched_getaffinity(0))
         group.announce_model(count_elements(tensors.trained), merges=True)
-        if wishes.every is not None and wishes.codec not in ("auto", "none"):
-            group.pin_aggregators()  # a push to the rank's own worker is not encoded, so a move would change bits
-        self._board = HeaderTable(group, meet(group))
-        is_fine = wishes.leave_cycle_open and self._board.common.release >= RELEASE_0_5
-        # With this grain, a fragment has as many chunks for each aggregator if each rank has one beside it.
-        self._base = BaseParameters(group, BufferLayout(tensors, BASE_BLOCK * group.world_size if is_fine else 0))
+        if overrides.every is not None and overrides.codec not in ("auto", "none"):
+            # A push to the rank's own worker is not encoded, so moving an aggregator would change bits.
+            group.pin_aggregators()
+        self._header_table = HeaderTable(group, meet(group))
+        oldest_release = self._header_table.common.release
+        # With this grain, a fragment has equally many chunks for each aggregator, if each rank has one beside it.
+        uses_grain = overrides.leave_cycle_open and oldest_release >= RELEASE_0_5
+        grain = BASE_BLOCK * group.world_size if uses_grain else 0
+        self._base = BaseParameters(group, BufferLayout(tensors, grain))
         self._fragments = self._base.fragments
-        self._checkpoint, self._tensors = checkpoints.open_checkpoint(group, tensors, self._find_parts), tensors
-        self._pace, self._clock = SyncInterval(wishes, self._describe_model, self._board.common.release), Clock()
-        self._situation: Measurements | None = None  # of rank 0, when its last exchange began
-        self._watch = LinkWatch(wishes, lambda: self._situation)
+        self._checkpoint = checkpoints.open_checkpoint(group, tensors, self._find_parts)
+        self._interval = SyncInterval(overrides, self._measure_model, oldest_release)
+        self._clock = Clock()
         self.seed = 0
-        self._logged = 0  # the last cycle that was in the log when this rank joined
-        self._ahead: SyncHeaders | None = None  # of the cycle after it, if the group has begun that
-        self._replayed: CycleResult | None = None  # the result of this version, while the base may have later ones
-        self._window: Transfer | None = None
-        self._unsent: UnsentUpdate | None = None
-        self._cycle: Cycle | None = None  # the last one that has begun
-        self._check_notes: Callable[[SyncHeaders], None] = lambda _: None  # of that cycle
-        self._delay = 0  # its window opens after so many batches
-        self._has_spoken = True  # False: this rank sends its note after the delay
-        self._notes = self._board.last  # of this version
-        self._live_cycle = 0  # the last one of the group when this rank joined
-        self._has_momentum = False  # otherwise that on the aggregators does not come from training
-        self._exchange_seconds = self._cycle_seconds = 0.0
-        self._link_rate = 0  # the last one that was known. An idle link has no rate.
-        self._steps = 0  # the batches of this process, until the last exchange began
+
+        # ---- measurements ----
+        # Only rank 0 keeps the measurements from the beginning of its last exchange.
+        self._measurements: Measurements | None = None
+        self._link_watch = LinkWatch(overrides, lambda: self._measurements)
+        self._exchange_seconds = 0.0
+        self._cycle_seconds = 0.0
+        # The last rate that was known. An idle link has no rate.
+        self._link_rate = 0
+        # The batches that this process had trained when the last exchange began.
+        self._process_batches = 0
+
+        # ---- catching up after a restart ----
+        # The last cycle that was in the journal when this rank joined.
+        self._last_journaled_cycle = 0
+        # The headers of the cycle after that, if the group had begun that cycle.
+        self._headers_after_journal: SyncHeaders | None = None
+        # The result of the current version from the journal, while the base may have a later result.
+        self._replayed_result: CycleResult | None = None
+        # The last cycle of the group when this rank joined. This rank hands over no state of an earlier cycle.
+        self._live_cycle = 0
+
+        # ---- the exchange that has begun last ----
+        self._cycle: Cycle | None = None
+        self._check_cycle_headers: Callable[[SyncHeaders], None] = lambda _: None
+        self._transfer: Transfer | None = None
+        # The batches after which the transfer starts.
+        self._delay = 0
+        # If this is False, the rank sends its header after the delay.
+        self._has_sent_header = True
+
+        # ---- the exchange that has ended last ----
+        self._headers = self._header_table.last
+        # If this is False, the momentum on the aggregators does not come from training.
+        self._has_momentum = False
+        self._last_cycles: dict[int, _LastCycle] = {}  # By rank.
+        # The local updates that are set aside between ``begin_lag`` and ``end_lag``.
+        self._unsent_update: UnsentUpdate | None = None
+
+        # ---- saving ----
         self._wants_snapshot = True
-        self._ends = self._has_final = False  # this rank writes the final checkpoint; it has done that
-        self._keeps_weights = False  # as in ``meet``
-        self._counted: dict[int, tuple[int, int]] = {}  # by rank: the batches after and before its last cycle
+        # The state that is being read goes into the final checkpoint, and must suit a rank that has moved.
+        self._reads_final_state_for_others = False
+        self._has_final_checkpoint = False
+        self._keeps_weights = False  # The argument of ``meet``.
 
     @property
     def level(self) -> int:
+        """Which formerly frozen parameters are exchanged too; 0 if there are none. See ``Tensors.list_levels``."""
         return self._base.layout.level
 
     def join(self, compare_models: Callable[[], None]) -> State:
+        """Joins the other ranks, and prepares to replay the cycles since this rank's snapshot.
+
+        Returns:
+            The snapshot from which this rank continues, or {} in a new training.
+        """
         joining = Joining(
-            self._group, self._board, self._base, self._store, self._checkpoint, self._pace.find_codec, self._tensors
+            self._group,
+            self._header_table,
+            self._base,
+            self._journal,
+            self._checkpoint,
+            self._interval.find_codec,
+            self._tensors,
         )
-        place = joining.find_place(compare_models)
-        trail, notes = place.trail, place.notes
-        self._link_rate = self._group.measure_link(4 * len(self._fragments.base))
+        starting_point = joining.find_starting_point(compare_models)
+        trail = starting_point.trail
+        headers = starting_point.headers
+        self._link_rate = self._group.measure_link(self._base.size_bytes)
         self._clock = Clock()
-        self.seed = (notes.first if notes.is_cycle else notes.ranks[0]).seed
-        self._has_momentum = notes.has_momentum
+        self.seed = headers.leader_header.seed if headers.is_cycle else headers.ranks[0].seed
+        self._has_momentum = headers.has_momentum
         if not trail:
             return {}
-        self.version, self._logged = trail.first, trail.last
-        self._live_cycle = notes.first.cycle if notes.is_cycle else trail.last + 1
-        self._ahead = notes if notes.is_cycle and notes.first.cycle > trail.last else None
-        self._replayed, self._wants_snapshot = self._store.read_result(trail.first), False
-        return self._store.read_snapshot(trail.first)
+        self.version = trail.first
+        self._last_journaled_cycle = trail.last
+        self._live_cycle = headers.leader_header.cycle if headers.is_cycle else trail.last + 1
+        group_is_ahead = headers.is_cycle and headers.leader_header.cycle > trail.last
+        self._headers_after_journal = headers if group_is_ahead else None
+        self._replayed_result = self._journal.read_result(trail.first)
+        self._wants_snapshot = False
+        return self._journal.read_snapshot(trail.first)
 
     # ---- the common parameters ---------------------------------------------------------------------------
 
-    def _find_base(self, fragment: Fragment) -> torch.Tensor:
-        return self._base.select(self._replayed, fragment) if self._replayed else fragment.base
+    def _common_values(self, fragment: Fragment) -> torch.Tensor:
+        """Returns the common values of a fragment at this rank's version. In a replay they come from the journal."""
+        if self._replayed_result:
+            return self._base.slice_result(self._replayed_result, fragment)
+        return fragment.base
 
     def write_model(self) -> None:
-        for fragment in self._base.travelling:
-            self._fragments.write(fragment, self._find_base(fragment))
+        """Overwrites the model with the common parameters and buffers."""
+        for fragment in self._base.nonempty_fragments:
+            self._fragments.write(fragment, self._common_values(fragment))
 
-    def find(self, tensor: torch.Tensor) -> torch.Tensor | None:
-        if self._window:
-            self._window.settle()
-        return self._fragments.find(tensor, [self._replayed.base, self._replayed.buffers] if self._replayed else ())
+    def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
+        """Returns the common values of a tensor of the model, or None if the tensor is not exchanged."""
+        if self._transfer:
+            self._transfer.wait_for_pushes()
+        replayed = self._replayed_result
+        return self._fragments.find(tensor, [replayed.base, replayed.buffers] if replayed else ())
 
     def find_changes(self) -> list[str]:
+        """Returns the names of the model's parameters that do not have the common values."""
         return self._fragments.find_changes()
 
     # ---- exchanges -------------------------------------------------------------------------------------
 
-    def _note(self, kind: RankStatus, signs: Digest, **fields: Any) -> SyncHeader:
+    def _make_header(self, status: RankStatus, digest: Digest, **fields: Any) -> SyncHeader:
+        """Returns this rank's sync header for the next cycle, with these further fields."""
         return SyncHeader(
-            kind,
-            rates=signs.rates,
-            weights=signs.weights,
+            status,
+            rates=digest.rates,
+            weights=digest.weights,
             cycle=self.version + 1,
             seed=self.seed,
             level=self.level,
@@ -150,30 +218,48 @@ class StreamingExchange(Exchange):
             **fields,
         )
 
-    def _find_repeated(self) -> tuple[SyncHeaders | None, CycleResult | None]:
-        """Returns the notes of the next cycle if this rank has taken part in it before, and its result if the log has
-        that."""
-        if self.version < self._logged:
-            result = self._store.read_result(self.version + 1)
+    def _find_repeated_cycle(self) -> tuple[SyncHeaders | None, CycleResult | None]:
+        """Looks up the next cycle, in case this rank has taken part in it before a restart.
+
+        Returns:
+            The headers of that cycle, or None if it is new. And its result, or None if the journal lacks the result.
+        """
+        if self.version < self._last_journaled_cycle:
+            result = self._journal.read_result(self.version + 1)
             return result.notes, result
-        return self._ahead, None
+        return self._headers_after_journal, None
 
     @property
     def skipped(self) -> range:
-        return self._pace.skipped
+        """The numbers of batches since the last exchange at which the ranks leave out an exchange that is due."""
+        return self._interval.skipped
 
     def skip(self, batches: int) -> None:
-        self._pace.batches += batches
+        """Counts these batches as done, although their exchange is left out and the model gives up their updates."""
+        self._interval.batches += batches
 
-    def show_common(self, batches: int, may_lag: bool) -> bool:
-        if not (self._pace.note_test(batches) and batches and may_lag):
+    def begin_lag(self, batches: int, may_lag: bool) -> bool:
+        """Sets the local updates aside, so that the script can evaluate the last common model without an exchange.
+
+        Args:
+            batches: The batches since the last exchange began.
+            may_lag: Whether the script accepts a model that lacks these batches.
+
+        Returns:
+            True if the model is the last common model until ``end_lag``. Otherwise the batches need an exchange.
+        """
+        last_result_suffices = self._interval.record_evaluation(batches)
+        if not (last_result_suffices and batches and may_lag):
             return False
         self._clock.keep()
         try:
-            self._unsent = UnsentUpdate(
-                [CommonValues(self._fragments, one, self._find_base(one)) for one in self._base.travelling]
-            )
-        except OSError as error:  # the other ranks make no exchange here
+            common_values = [
+                CommonValues(self._fragments, fragment, self._common_values(fragment))
+                for fragment in self._base.nonempty_fragments
+            ]
+            self._unsent_update = UnsentUpdate(common_values)
+        except OSError as error:
+            # This rank cannot fall back to an exchange, because the other ranks make no exchange here.
             log.warning(
                 "rank %d gives up its last %d batches, because it cannot keep them on its disk: %s",
                 self._group.rank,
@@ -181,329 +267,449 @@ class StreamingExchange(Exchange):
                 error.strerror or error,
             )
             self.write_model()
-        if not self._group.rank:
+        if self._group.rank == 0:
             advice.tell_of_lag()
         return True
 
-    def end_lag(self, gives_back: bool) -> None:
-        if self._unsent and gives_back:
-            self._unsent.give_back()
-        self._unsent = None
+    def end_lag(self, restore_updates: bool) -> None:
+        """Gives the model back the local updates that ``begin_lag`` has set aside, or discards these updates."""
+        if self._unsent_update and restore_updates:
+            self._unsent_update.give_back()
+        self._unsent_update = None
 
-    def _describe_model(self) -> Measurements:
+    def _measure_model(self) -> Measurements:
+        """Returns the measurements for the policy that need no timing: ranks, model size, fragments and cores."""
         return Measurements(
             self._group.world_size, len(self._fragments.base), len(self._fragments.trained), cores=self._cores
         )
 
-    def _count_delay(self, situation: Measurements) -> int:
-        """Returns the batches that this rank trains while the notes travel, and its share of the first model."""
-        if not policy.choose(self._wishes, situation).overlap:
+    def _count_delay(self, measurements: Measurements) -> int:
+        """Returns how many batches this rank trains while the sync headers and its share of the first model travel."""
+        if not policy.choose(self._overrides, measurements).overlap:
             return 0
-        share = situation.plain_seconds / situation.ranks if self._base.owes_first_model else 0
-        return min(1 + int(share / situation.step_seconds), policy.STEPS_MAX)
+        upload_seconds = measurements.plain_seconds / measurements.ranks if self._base.owes_first_model else 0
+        return min(1 + int(upload_seconds / measurements.step_seconds), policy.STEPS_MAX)
 
-    def _times_steps_first(self, cycle: Cycle, step_seconds: float) -> bool:
-        if cycle.is_closing or not self._pace.may_delay:
+    def _should_time_steps_first(self, cycle: Cycle, step_seconds: float) -> bool:
+        """Returns whether to time a few more steps before this rank sends its first sync header.
+
+        The first step is a poor guide to later steps, and an expensive exchange needs a good estimate.
+        """
+        if cycle.is_closing or not self._interval.may_delay:
             return False
-        situation = replace(
-            self._describe_model(),
+        measurements = replace(
+            self._measure_model(),
             link_rate=self._link_rate,
-            step_seconds=policy.estimate_step(step_seconds, self._steps),
+            step_seconds=policy.estimate_step(step_seconds, self._process_batches),
         )
-        return self._base.owes_first_model or not self.version and self._count_delay(situation) > 0
+        if self._base.owes_first_model:
+            return True
+        return self.version == 0 and self._count_delay(measurements) > 0
 
-    def _describe_cycle(self, cycle: Cycle, step_seconds: float, delay: int = 0) -> SyncHeader:
-        """delay: the batches since the exchange has begun."""
+    def _make_training_header(self, cycle: Cycle, step_seconds: float, delay: int = 0) -> SyncHeader:
+        """Returns this rank's sync header for an exchange, with its measurements and its proposed outer step.
+
+        Args:
+            cycle: What the rank has done since the previous exchange.
+            step_seconds: The measured time of one batch.
+            delay: The batches since this exchange began.
+        """
         self._link_rate = self._group.link_rate or self._link_rate
-        batches = self._pace.batches + cycle.batches
-        situation = replace(
-            self._describe_model(),
+        batches = self._interval.batches + cycle.batches
+        measurements = replace(
+            self._measure_model(),
             steps=batches,
             total=cycle.total,
             link_rate=self._link_rate,
-            step_seconds=step_seconds if delay else policy.estimate_step(step_seconds, self._steps),
+            step_seconds=step_seconds if delay else policy.estimate_step(step_seconds, self._process_batches),
             exchange_seconds=self._exchange_seconds,
         )
-        self._situation = None if self._group.rank else replace(situation, step_seconds=step_seconds)
-        if self._pace.may_delay and not cycle.is_closing:
-            delay += self._count_delay(situation)
+        if self._group.rank == 0:
+            self._measurements = replace(measurements, step_seconds=step_seconds)
+        if self._interval.may_delay and not cycle.is_closing:
+            delay += self._count_delay(measurements)
         if self._has_momentum:
-            rate, momentum = self._pace.fit(cycle.batches)
+            outer_lr, outer_momentum = self._interval.fit_outer_step(cycle.batches)
         else:
-            rate, momentum = self._pace.choose_first_step(replace(situation, steps=0), cycle.batches + delay)
-        return self._note(
+            outer_lr, outer_momentum = self._interval.choose_first_outer_step(
+                replace(measurements, steps=0), cycle.batches + delay
+            )
+        return self._make_header(
             RankStatus.TRAINING,
-            cycle.signs,
-            has_time_for_snapshot=self._store.has_time_for_snapshot,
+            cycle.digest,
+            has_time_for_snapshot=self._journal.has_time_for_snapshot,
             is_set=cycle.is_set,
             is_closing=cycle.is_closing,
-            checksum=cycle.learned,
+            checksum=cycle.learned_checksum,
             batches=batches,
             total=cycle.total,
             delay=delay,
             epoch_end=batches + cycle.until_epoch_end if cycle.until_epoch_end else 0,
-            step_seconds=situation.step_seconds,
-            exchange_seconds=self._pace.tell_seconds(situation),
-            is_slow=situation.is_slow and self._wishes.leave_cycle_open,
+            step_seconds=measurements.step_seconds,
+            exchange_seconds=self._interval.exchange_seconds_for_header(measurements),
+            is_slow=measurements.is_slow and self._overrides.leave_cycle_open,
             link_rate=self._link_rate,
             cores=self._cores,
-            outer_lr=rate,
-            outer_momentum=momentum,
+            outer_lr=outer_lr,
+            outer_momentum=outer_momentum,
             rate_share=cycle.rate_share,
-            fragments=situation.fragments,
+            fragments=measurements.fragments,
             release=RELEASE_0_5,
         )
 
-    def begin(self, cycle: Cycle, check: Check) -> None:
-        step_seconds, self._cycle_seconds = self._clock.lap()
-        self._steps += cycle.batches
+    def begin(self, cycle: Cycle, check: DigestCheck) -> None:
+        """Begins the exchange that ends this cycle: sends the sync header, and starts the transfer unless delayed.
+
+        A restarted rank that repeats the cycle sends no header, and uses the headers from the first time.
+        """
+        all_steps_seconds, self._cycle_seconds = self._clock.lap()
+        self._process_batches += cycle.batches
         with self._clock.paused():
-            self._store.wait()  # the aggregators keep no older result than that of the last cycle
-            self._cycle, self._check_notes, self._delay = cycle, lambda said: _check(said, check), 0
-            notes, result = self._find_repeated()
-            if notes and not notes.training:
+            # The journal must have the previous result, because the aggregators keep only the newest result.
+            self._journal.wait_for_result()
+            self._cycle = cycle
+            self._check_cycle_headers = lambda received: _check_headers(received, check)
+            self._delay = 0
+            headers, result = self._find_repeated_cycle()
+            if headers and not headers.training:
                 raise Refusal(
                     f"rank {self._group.rank} was restarted, and trains beyond the step at which it had ended"
                 )
-            if not notes and cycle.level > self.level:
-                notes = self._grow(self._describe_cycle(cycle, step_seconds / cycle.batches), cycle.level, check)
-            elif not notes and self._times_steps_first(cycle, step_seconds / cycle.batches):
-                self._delay, self._has_spoken = _TIMED_STEPS, False
-            elif not notes:
-                self._speak(self._describe_cycle(cycle, step_seconds / cycle.batches))
-            self._window = None if self._delay else self._open_window(cycle, notes, result)
+            if not headers:
+                step_seconds = all_steps_seconds / cycle.batches
+                if cycle.level > self.level:
+                    headers = self._grow_model(self._make_training_header(cycle, step_seconds), cycle.level, check)
+                elif self._should_time_steps_first(cycle, step_seconds):
+                    self._delay = _TIMED_STEPS
+                    self._has_sent_header = False
+                else:
+                    self._send_header(self._make_training_header(cycle, step_seconds))
+            self._transfer = None if self._delay else self._start_transfer(cycle, headers, result)
 
-    def _speak(self, note: SyncHeader) -> None:
-        """Sends the note. The first model leaves after the first notes, so that the notes do not wait behind it."""
-        self._board.start(note)
-        self._delay, self._has_spoken = note.delay, True
+    def _send_header(self, header: SyncHeader) -> None:
+        """Starts to send this rank's sync header, and then the first model if its upload was deferred.
+
+        That model leaves after the first headers have arrived, so that the headers do not queue behind it.
+        """
+        self._header_table.start(header)
+        self._delay = header.delay
+        self._has_sent_header = True
         if self._base.owes_first_model:
-            self._delay = self._board.wait().delay
-            self._base.give()
+            self._delay = self._header_table.wait().delay
+            self._base.start_upload()
 
-    def _open_window(
-        self, cycle: Cycle, notes: SyncHeaders | None = None, result: CycleResult | None = None
+    def _start_transfer(
+        self, cycle: Cycle, headers: SyncHeaders | None = None, result: CycleResult | None = None
     ) -> Transfer:
-        """notes, result: of a cycle that is repeated."""
-        timing = Timing() if cycle.is_closing else self._pace.timing
-        if self._pace.awaits_notes and not cycle.is_closing:
-            timing = self._pace.find_timing(notes or self._board.wait())
+        """Chooses when the fragments of the current exchange travel, and returns the transfer that moves them.
+
+        Args:
+            cycle: The cycle that the exchange ends.
+            headers: The sync headers if they are known already, as in a repeated cycle.
+            result: The result of a repeated cycle, if the journal has it.
+        """
+        if cycle.is_closing:
+            timing = Timing()  # The script waits for the result, so nothing overlaps.
+        elif self._interval.awaits_headers:
+            timing = self._interval.find_timing(headers or self._header_table.wait())
+        else:
+            timing = self._interval.timing
         return Transfer(
             self._base,
             self._group.rank,
             timing,
-            self._pace.find_codec,
-            notes or self._board,
-            self._check_notes,
-            self._base.merged if notes else (),
-            result,
-            watch=self._watch,
+            self._interval.find_codec,
+            header_source=headers or self._header_table,
+            check_headers=self._check_cycle_headers,
+            merged=self._base.merged if headers else (),
+            result=result,
+            link_watch=self._link_watch,
         )
 
-    def _grow(self, note: SyncHeader, level: int, check: Check) -> SyncHeaders:
-        """Lets frozen parameters join. The new generation begins with the model of rank 0, and gets a plain mean."""
-        notes = self._board.say(
-            note._replace(
-                level=level,
-                grows=True,
-                is_lean=self._base.layout.is_lean,
-                is_set=True,
-                version=0,
-                generation=self._base.name_growth(level),
-            )
+    def _grow_model(self, header: SyncHeader, level: int, check: DigestCheck) -> SyncHeaders:
+        """Adds the parameters that the script has unfrozen to the exchange. Returns the sync headers of this cycle.
+
+        The larger model is a new generation on the aggregators. It begins as the model of rank 0, and this cycle
+        replaces it by the plain mean.
+        """
+        growth_header = header._replace(
+            level=level,
+            grows=True,
+            is_lean=self._base.layout.is_lean,
+            is_set=True,
+            version=0,
+            generation=self._base.next_generation(level),
         )
-        _check(notes, check)
-        if not self._base.read(notes):
+        headers = self._header_table.all_gather(growth_header)
+        _check_headers(headers, check)
+        if not self._base.read(headers):
             raise Corrupt(f"rank {self._group.rank} cannot give the thawed parameters to the aggregators")
-        self._store.remember("generation", Mark(self._base.generation))
-        self._replayed = None
-        return notes
+        self._journal.write_mark("generation", Mark(self._base.generation))
+        self._replayed_result = None
+        return headers
 
-    def advance(self, batches: int, hurry: bool, applies: bool) -> bool:
+    def advance(self, batches: int, wait: bool, apply_results: bool) -> bool:
+        """Does the work of the current exchange that is due. When the exchange ends, chooses the next sync interval.
+
+        Args:
+            batches: The batches since ``begin``.
+            wait: Do all remaining work, whether it is due or not.
+            apply_results: Write the results into the model.
+
+        Returns:
+            Whether the exchange has ended.
+        """
         cycle = self._cycle
         assert cycle
         step_seconds = self._clock.peek() / batches if batches else self._cycle_seconds
         with self._clock.paused():
-            if not self._has_spoken and (batches >= self._delay or hurry):
-                self._speak(self._describe_cycle(cycle, step_seconds, batches))
-            if batches < self._delay and not hurry:
+            if not self._has_sent_header and (batches >= self._delay or wait):
+                self._send_header(self._make_training_header(cycle, step_seconds, delay=batches))
+            if batches < self._delay and not wait:
                 return False
-            window = self._window = self._window or self._open_window(cycle)
-            has_ended = window.advance(batches, hurry, applies, cycle.is_closing)
+            if not self._transfer:
+                self._transfer = self._start_transfer(cycle)
+            transfer = self._transfer
+            has_ended = transfer.advance(batches, wait, apply_results, overwrite=cycle.is_closing)
             self._link_rate = self._group.link_rate or self._link_rate
             if not has_ended:
                 return False
-            notes, self._window = window.notes, None
-            self.is_common, self._exchange_seconds = not batches and window.is_common, window.seconds
-            checksums = {note.checksum for note in notes.training.values()}
-            self.learned_the_same = len(notes.training) > 1 and len(checksums) == 1 and 0 not in checksums
-            self._complete(notes, window.result)
-            line = self._pace.choose(notes, cycle.inner, window.timing)
-            if line and not self._group.rank and not window.result:
-                log.info("%s", line)
+            headers = transfer.wait_for_headers()
+            self._transfer = None
+            self.is_common = batches == 0 and transfer.is_common
+            self._exchange_seconds = transfer.seconds
+            # A checksum of 0 means that the rank has nothing to compare.
+            checksums = {header.checksum for header in headers.training.values()}
+            self.learned_the_same = len(headers.training) > 1 and len(checksums) == 1 and 0 not in checksums
+            self._complete_cycle(headers, transfer.result)
+            log_line = self._interval.choose(headers, cycle.inner, transfer.timing)
+            if log_line and self._group.rank == 0 and not transfer.result:
+                log.info("%s", log_line)
             return True
 
-    def _complete(self, notes: SyncHeaders, logged: CycleResult | None) -> None:
-        """Ends a cycle. logged: its result, if that is from the log."""
-        self.version, self._notes, self._replayed = self.version + 1, notes, logged
-        self._counted.update({rank: (note.batches, self._pace.batches) for rank, note in notes.training.items()})
-        self._wants_snapshot = not logged and all(note.has_time_for_snapshot for note in notes.training.values())
-        if logged:
-            loading.release(logged.base)
-            return
-        self._ahead = None
-        self._base.version = notes.first.version + bool(notes.training)
-        self._has_momentum = notes.has_momentum
-        if not self._group.rank and notes.training:
-            progress = checkpoints.count_progress(notes, self._group.world_size)
-            self._checkpoint.note_exchange(self._find_parts(self._result()), progress, None)
-        if notes.first.grows:
-            self._wants_snapshot = True  # the log begins again there
-        elif self._pace.is_fixed or self.every >= _LOGGED_STEPS_MIN:
-            self._store.append(self.version, self._result(), 4 * sum(len(part.base) for part in self._fragments))
+    def _complete_cycle(self, headers: SyncHeaders, replayed_result: CycleResult | None) -> None:
+        """Moves on to the next version after a cycle, and appends the cycle's result to the journal.
 
-    def _result(self) -> CycleResult:
-        return self._base.as_result(self._notes, self._cycle_seconds)
+        Args:
+            headers: The sync headers of the cycle.
+            replayed_result: The result, if the cycle was replayed from the journal. Then nothing is written.
+        """
+        self.version += 1
+        self._headers = headers
+        self._replayed_result = replayed_result
+        for rank, header in headers.training.items():
+            self._last_cycles[rank] = _LastCycle(batches_before=self._interval.batches, batches_after=header.batches)
+        if replayed_result:
+            self._wants_snapshot = False
+            loading.release(replayed_result.base)
+            return
+        self._wants_snapshot = all(header.has_time_for_snapshot for header in headers.training.values())
+        self._headers_after_journal = None
+        self._base.version = headers.version_after
+        self._has_momentum = headers.has_momentum
+        if self._group.rank == 0 and headers.training:
+            progress = checkpoints.count_progress(headers, self._group.world_size)
+            loss = None  # The exchange does not know the loss.
+            self._checkpoint.note_exchange(self._find_parts(self._current_result()), progress, loss)
+        if headers.leader_header.grows:
+            # A replay cannot pass this cycle, so the journal begins again with a snapshot.
+            self._wants_snapshot = True
+        elif self._interval.is_fixed or self.every >= _JOURNALED_STEPS_MIN:
+            size_bytes = FLOAT32_BYTES * sum(len(fragment.base) for fragment in self._fragments)
+            self._journal.append(self.version, self._current_result(), size_bytes)
+
+    def _current_result(self) -> CycleResult:
+        """Returns the base with the headers and the duration of the last cycle, for the journal or a checkpoint."""
+        return self._base.as_result(self._headers, self._cycle_seconds)
 
     def _find_parts(self, result: CycleResult) -> Parts:
-        """Returns nothing for a result of other fragments than the aggregators have now."""
-        notes, fragments = result.notes, self._fragments
-        if not (notes and notes.is_cycle and notes.first.generation == self._base.generation) or (
-            result.size,
-            len(result.buffers),
-        ) != (len(fragments.base), len(fragments.buffers.base)):
+        """Returns under which names and in which version the aggregators have the values of a result.
+
+        With that, the worker can get the model for a checkpoint from the aggregators. The answer is empty for a result
+        of other fragments than the aggregators have now.
+        """
+        headers = result.notes
+        fragments = self._fragments
+        if not headers or not headers.is_cycle or headers.leader_header.generation != self._base.generation:
             return Parts()
-        arrays = [(result.base, fragments.trained), (result.buffers, [fragments.buffers])]
-        return Parts(
-            [(array, self._base.count_by_name(ones)) for array, ones in arrays if len(array)],
-            step=notes.first.version + bool(notes.training),
-        )
+        if result.size != len(fragments.base) or len(result.buffers) != len(fragments.buffers.base):
+            return Parts()
+        arrays = []
+        if len(result.base):
+            arrays.append((result.base, self._base.count_elements_by_name(fragments.trained)))
+        if len(result.buffers):
+            arrays.append((result.buffers, self._base.count_elements_by_name([fragments.buffers])))
+        return Parts(arrays, step=headers.version_after)
 
     # ---- the state of this rank --------------------------------------------------------------------------
 
     @property
-    def is_asked(self) -> bool:
-        notes = self._notes
-        helps = (
-            bool(notes.lost)
-            and notes.is_cycle
-            and notes.leader == self._group.rank
-            and self.version >= self._live_cycle
-        )
-        return helps or self._ends
+    def is_state_requested(self) -> bool:
+        """Whether a lost rank waits for the state of this rank, or may take it from the final checkpoint later."""
+        headers = self._headers
+        leads_lost_ranks = bool(headers.lost) and headers.is_cycle and headers.leader == self._group.rank
+        has_caught_up = self.version >= self._live_cycle
+        return (leads_lost_ranks and has_caught_up) or self._reads_final_state_for_others
 
     @property
     def _wants_checkpoint(self) -> bool:
-        return (
-            not (self._group.rank or self._replayed or self._has_final)
-            and self.version > 0
-            and (self._checkpoint.is_due() or job_ends())
-        )
+        """Whether to write the group's checkpoint: only rank 0 does, when a checkpoint is due or the job ends."""
+        if self._group.rank != 0 or self._replayed_result or self._has_final_checkpoint:
+            return False
+        return self.version > 0 and (self._checkpoint.is_due() or job_ends())
 
     @property
     def wants_state(self) -> bool:
-        return self._wants_snapshot or self._wants_checkpoint or self.is_asked
+        """Whether the learner must call ``save``: for a snapshot, for a checkpoint, or for a lost rank."""
+        return self._wants_snapshot or self._wants_checkpoint or self.is_state_requested
 
-    def _describe(self, read: Callable[[], State]) -> checkpoints.FixedCheckpoint:
-        keeps = self._has_momentum and self._notes.is_cycle and self._notes.first.outer_momentum and job_ends()
-        return checkpoints.FixedCheckpoint(
-            read(), self._result(), momentum=self._base.read_momentum() if keeps else None
-        )
+    def _make_checkpoint(self, read_state: Callable[[], State]) -> checkpoints.FixedCheckpoint:
+        """Returns the contents of a checkpoint. If the job ends, they include the outer momentum for the next job."""
+        headers = self._headers
+        uses_momentum = self._has_momentum and headers.is_cycle and headers.leader_header.outer_momentum != 0
+        saves_momentum = uses_momentum and job_ends()
+        state = read_state()
+        result = self._current_result()
+        momentum = self._base.read_momentum() if saves_momentum else None
+        return checkpoints.FixedCheckpoint(state, result, momentum=momentum)
 
-    def save(self, read: Callable[[], State], can_continue: bool) -> None:
+    def save(self, read_state: Callable[[], State], can_continue: bool) -> None:
+        """Hands this rank's state to lost ranks, and starts a snapshot and a checkpoint if they are due.
+
+        Args:
+            read_state: Returns the state.
+            can_continue: Whether a restarted loop could continue from this moment. If not, nothing is saved, and lost
+                ranks must ask again.
+        """
         with self._clock.paused():
-            if self.is_asked:
-                self._help(read if can_continue else None)
+            if self.is_state_requested:
+                self._hand_over_state(read_state if can_continue else None)
             if can_continue and self._wants_snapshot:
-                self._store.start_snapshot(self.version, read, self._result())
+                self._journal.start_snapshot(self.version, read_state, self._current_result())
             if can_continue and self._wants_checkpoint:
-                found = self._describe(read)
-                self._checkpoint.start(self.version, found.to_dict(), found.steady, self._fragments.background)
+                contents = self._make_checkpoint(read_state)
+                self._checkpoint.start(
+                    self.version, contents.to_dict(), contents.steady_tensors, self._fragments.background
+                )
             self._wants_snapshot = False
-        if not self.version:  # what the script has done before its first batch is no part of a step
+        if self.version == 0:
+            # What the script has done before its first batch is no part of a step.
             self._clock.resume()
 
-    def save_now(self, read: Callable[[], State]) -> None:
-        if self.version and not (self._replayed or self._has_final):
-            self._checkpoint.write(self.version, self._describe(read).to_dict())
+    def save_now(self, read_state: Callable[[], State]) -> None:
+        """Writes a checkpoint at once, because the rank must stop.
+
+        Does nothing before the first exchange, during a replay, and after the final checkpoint.
+        """
+        if self.version and not self._replayed_result and not self._has_final_checkpoint:
+            self._checkpoint.write(self.version, self._make_checkpoint(read_state).to_dict())
 
     def save_last(self, batches: int | None) -> None:
-        is_steady = not (self._window or self._replayed)
-        checkpoints.write_last(
-            self._checkpoint,
-            self._store,
-            self._tensors,
-            self.version * is_steady,
-            self._result() if is_steady else None,
-        )
+        """Writes the newest common model into a checkpoint, because the rank ends."""
+        if self._transfer or self._replayed_result:
+            # The base is changing, or may be ahead of this rank. So only the journal has a usable result.
+            checkpoints.write_last(self._checkpoint, self._journal, self._tensors)
+        else:
+            checkpoints.write_last(self._checkpoint, self._journal, self._tensors, self.version, self._current_result())
 
-    def _help(self, read: Callable[[], State] | None) -> None:
-        path = self._store.folder.with_suffix(".sent")
+    def _hand_over_state(self, read_state: Callable[[], State] | None) -> None:
+        """Sends this rank's state to the lost ranks, through a temporary file. With None, tells them to ask again."""
+        path = self._journal.folder.with_suffix(".sent")
         try:
-            if read:
-                state = read()
-                write_state(
-                    path, {**state, handover.SKIPPED: self._count_skipped(Snapshot.from_dict(state).since)}, flush=False
-                )
+            if read_state:
+                state = read_state()
+                skipped = self._count_skipped_batches(Snapshot.from_dict(state).since)
+                write_state(path, {**state, handover.SKIPPED: skipped}, flush=False)
             handover.send(
-                path if read else None, self._group.rank, self._notes.lost, self.version, self._exchange_seconds
+                path if read_state else None, self._group.rank, self._headers.lost, self.version, self._exchange_seconds
             )
         finally:
             path.unlink(missing_ok=True)
         self._live_cycle = self.version + 1
 
-    def _count_skipped(self, since: int) -> dict[int, list[int]]:
-        """Returns for each lost rank how many batches it skips: if its last cycle has counted, and if not."""
-        now = self._pace.batches
-        unknown = (max(now - 2 * self.every, 0),) * 2
-        return {rank: [now + since - then for then in self._counted.get(rank, unknown)] for rank in self._notes.lost}
+    def _count_skipped_batches(self, batches_since_exchange: int) -> dict[int, list[int]]:
+        """Returns for each lost rank how many batches it skips by continuing at this rank's position.
+
+        Each rank gets two numbers: the first holds if its last cycle has counted, and the second if it has not.
+        """
+        position = self._interval.batches + batches_since_exchange
+        # For a rank that this process has not seen training, assume that it was lost two cycles ago.
+        guess = max(self._interval.batches - 2 * self.every, 0)
+        skipped = {}
+        for rank in self._headers.lost:
+            last_cycle = self._last_cycles.get(rank, _LastCycle(guess, guess))
+            skipped[rank] = [position - last_cycle.batches_after, position - last_cycle.batches_before]
+        return skipped
 
     # ---- the end -----------------------------------------------------------------------------------------
 
     def _model_checksum(self) -> int:
+        """Returns a 32-bit checksum of the model's current weights, which may differ from the common weights."""
         return sum(checksum(values) for _, values in self._fragments.read_each()) % 2**32
 
-    def _write_final(self, note: SyncHeader, read: Callable[[], State]) -> None:
-        if self.version and not self._has_final:
-            # The models of earlier epochs would only delay the file, because a slow uplink does not carry them.
-            rate = self._link_rate or math.inf
-            self._ends = 4 * len(self._fragments.base) / rate < _QUICK_COPY_S
-            state = read()
-            self._ends, self._has_final = False, True
-            result = self._replayed or self._result()
-            if changed := final_weights.read_changed([self._fragments]) if self._keeps_weights else None:
-                result = replace(result, base=changed[0].parameters, buffers=changed[0].buffers)
-            checkpoints.write_final(self._checkpoint, note, state, result, bool(changed))
+    def _write_final_checkpoint(self, header: SyncHeader, read_state: Callable[[], State]) -> None:
+        """Writes the checkpoint of the finished training, once. It has the script's own weights if these are final."""
+        if not self.version or self._has_final_checkpoint:
+            return
+        # A state for other ranks includes the models of earlier epochs. On a slow uplink, which does not carry them,
+        # they would only delay the file.
+        copy_seconds = self._base.size_bytes / (self._link_rate or math.inf)
+        self._reads_final_state_for_others = copy_seconds < _QUICK_COPY_S
+        state = read_state()
+        self._reads_final_state_for_others = False
+        self._has_final_checkpoint = True
+        result = self._replayed_result or self._current_result()
+        changed = final_weights.read_changed([self._fragments]) if self._keeps_weights else None
+        if changed:
+            result = replace(result, base=changed[0].parameters, buffers=changed[0].buffers)
+        checkpoints.write_final(self._checkpoint, header, state, result, is_changed=bool(changed))
 
-    def _say_finished(self, note: SyncHeader, read: Callable[[], State]) -> SyncHeaders:
-        """Ranks leave when all have said this. From then on only the checkpoint can help one that moves."""
+    def _report_finished(self, header: SyncHeader, read_state: Callable[[], State]) -> SyncHeaders:
+        """Tells the other ranks that this rank's script has ended, and returns the headers of all ranks.
+
+        The ranks leave when all have reported that. From then on only the checkpoint can help a rank that moves, so
+        rank 0 writes the final checkpoint first.
+        """
         if self._group.rank == 0:
-            self._write_final(note, read)
+            self._write_final_checkpoint(header, read_state)
         try:
-            return self._board.say(note)
-        except Deadline:  # this rank leaves, although rank 0 may still test the model
+            return self._header_table.all_gather(header)
+        except Deadline:
+            # This rank leaves, although rank 0 may still evaluate the model. So rank 1 writes the checkpoint.
             if self._group.rank == 1:
-                self._write_final(note, read)
+                self._write_final_checkpoint(header, read_state)
             raise
 
-    def meet(self, signs: Digest, changed: bool, check: Check, read: Callable[[], State], keeps_weights: bool) -> bool:
+    def meet(
+        self, digest: Digest, changed: bool, check: DigestCheck, read_state: Callable[[], State], keeps_weights: bool
+    ) -> bool:
+        """Waits until the scripts of all ranks have ended, and meanwhile hands this rank's state to lost ranks.
+
+        ``Exchange.meet`` describes the arguments.
+
+        Returns:
+            Whether all ranks have the same parameters.
+        """
         self._keeps_weights = keeps_weights
-        own = self._model_checksum() if changed else checksum(self._fragments.base)
+        own_checksum = self._model_checksum() if changed else checksum(self._fragments.base)
         while True:
-            self._store.settle()
-            if not self._store.reaches(self.version) and not self._replayed and not self._notes.is_end:
-                self._store.write_snapshot(self.version, read, self._result())  # soon no other rank can help this one
-            notes, result = self._find_repeated()
-            notes = notes or self._say_finished(
-                self._note(RankStatus.FINISHED, signs, checksum=own).end_with(signs), read
-            )
-            check(notes.signs)
-            self._base.give()  # a rank that restarts reads it
-            self._base.settle()
-            if notes.is_end:
-                self._store.remember("end", Mark(notes=notes))
-                return {note.checksum for note in notes.ranks.values()} == {own}
+            self._journal.settle()
+            if not self._journal.reaches(self.version) and not self._replayed_result and not self._headers.is_end:
+                # Soon no other rank can give this rank a state, so its own journal must be complete.
+                self._journal.write_snapshot(self.version, read_state, self._current_result())
+            headers, result = self._find_repeated_cycle()
+            if not headers:
+                header = self._make_header(RankStatus.FINISHED, digest, checksum=own_checksum).end_with(digest)
+                headers = self._report_finished(header, read_state)
+            check(headers.digests)
+            # A rank that restarts reads the first model from the aggregators, so a deferred upload must happen.
+            self._base.start_upload()
+            self._base.wait_for_upload()
+            if headers.is_end:
+                self._journal.write_mark("end", Mark(notes=headers))
+                return {header.checksum for header in headers.ranks.values()} == {own_checksum}
+            # A rank has moved, and needs the state.
             self._cycle_seconds = 0.0
-            self._complete(notes, result)  # a rank has moved, and needs the state
+            self._complete_cycle(headers, result)
             self._wants_snapshot = False
-            self.save(read, True)
+            self.save(read_state, can_continue=True)

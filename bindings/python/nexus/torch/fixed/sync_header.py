@@ -1,7 +1,7 @@
-"""What the ranks tell each other before each exchange, and when they have lost their state.
+"""The sync headers: what the ranks tell each other before each exchange, and when they have lost their state.
 
-The notes are a table on the aggregators, so a restarted rank can read the last ones. No fragment travels before the
-notes of its cycle are complete. So these say what any rank needs to take part in the cycle.
+The headers form a table on the aggregators, so a restarted rank can read the last headers. No fragment travels before
+the headers of its cycle are complete. So the headers say all that any rank needs to take part in the cycle.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from nexus.torch import release_0_4
 from nexus.torch.core.rank import Feature, Hello, SharedTable, log
 from nexus.torch.core.state import Record, State
 from nexus.torch.fixed.exchange import Digest
-from nexus.torch.legacy import sync_header as legacy_notes
+from nexus.torch.legacy import sync_header as legacy_header
 
 R = TypeVar("R", bound="RecordWithHeaders")
 
-#: A rank that waits for a transfer or a replay of others waits so many times as long as for other calls.
-_PATIENCE = 12
+#: While other ranks hand over a state or replay cycles, a rank waits this many times as long as for other calls.
+_RECOVERY_TRIES = 12
 
 _SKETCH = struct.Struct("<5f")
 # The types of the fields, each with its format for the module struct.
@@ -35,227 +35,304 @@ Sketch = Annotated[bytes, f"{_SKETCH.size}s"]
 
 
 class RankStatus(IntEnum):
+    """The status that a rank reports in its sync header."""
+
     TRAINING = 1
-    FINISHED = 2  # the script has ended
-    LOST = 3  # the rank cannot continue with the parameters on the aggregators
-    OFFER = 4  # all ranks were lost, and this is the newest state that this one has
+    FINISHED = 2  # The script has ended.
+    LOST = 3  # The rank cannot continue with the parameters on the aggregators.
+    OFFER = 4  # All ranks were lost, and the header describes the newest state that this rank has.
+
+
+#: The status in the row of a rank that has sent no header.
+_ABSENT = 0
 
 
 class SyncHeader(NamedTuple):
-    """What one rank says. A new field goes to the end, and is 0 in the notes of ranks and files that lack it."""
+    """What one rank tells the other ranks before an exchange, at its end, or when it has lost its state.
 
-    kind: Byte
+    A new field goes to the end, and is 0 in the headers of ranks and files that lack it.
+    """
+
+    kind: Byte  # A RankStatus.
     cycle: Word = 0
-    generation: Word = 0  # names the fragments; each restore begins another one
-    version: Word = 0  # of the fragments before this cycle
-    seed: Word = 0  # of the order of the data
-    level: Byte = 0  # of the frozen parameters that have joined
-    is_lean: Flag = False  # of an offer, and if the model grows: the layout of the buffers
-    checksum: Word = 0  # of the weights. Of an offer without a state: that of the Layout.
-    rates: Byte = 0  # these two as in Signs
-    weights: Byte = 0
-    # Of a rank that trains.
-    is_set: Flag = False  # these two as in Cycle
-    is_closing: Flag = False
-    grows: Flag = False  # frozen parameters join in this cycle; the ranks create its generation after these notes
-    is_slow: Flag = False  # its link
+    generation: Word = 0  # Part of the fragments' names. Each restore begins another generation.
+    version: Word = 0  # The version of the fragments before this cycle.
+    seed: Word = 0  # The seed for the order of the data.
+    level: Byte = 0  # Which unfrozen parameters have joined the exchange.
+    is_lean: Flag = False  # The layout of the buffers. It is set in an offer, and when the model grows.
+    checksum: Word = 0  # A checksum of the weights. In an offer without a state: the checksum of the BufferLayout.
+    rates: Byte = 0  # See Digest.
+    weights: Byte = 0  # See Digest.
+
+    # A rank that trains sets these fields.
+    is_set: Flag = False  # See Cycle.
+    is_closing: Flag = False  # See Cycle.
+    grows: Flag = False  # Unfrozen parameters join in this cycle. The ranks create its generation after the headers.
+    is_slow: Flag = False  # The rank has a slow link.
     has_time_for_snapshot: Flag = False
-    batches: Word = 0  # since the training began
-    total: Real = 0.0  # the batches of the whole training; 0: not known
+    batches: Word = 0  # The batches since the training began.
+    total: Real = 0.0  # The batches of the whole training, or 0 if unknown.
     step_seconds: Real = 0.0
     exchange_seconds: Real = 0.0
     outer_lr: Real = 0.0
     outer_momentum: Real = 0.0
-    # Of a rank that has finished; both as in Signs.
+
+    # A rank that has finished sets these fields. See Digest.
     frozen: Word = 0
     sketch: Sketch = bytes(_SKETCH.size)
-    # Of a lost rank, and of an offer.
-    has_state: Flag = False  # of this cycle
-    has_momentum: Flag = False  # that state includes an outer momentum
-    # Of a rank that trains.
-    epoch_end: Word = 0  # its batches at the next end of an epoch; 0: not known
-    delay: Word = 0  # the batches that it trains before it needs these notes, and before a fragment can leave
-    # Of an offer without a state. It also has is_slow.
-    first_model: Word = 0  # a checksum; 0: not known
-    # Of a rank that trains.
-    release: Byte = 0  # whose policy chooses the cycles; 0: that of 0.4.0
-    link_rate: Real = 0.0  # bytes a second; 0: not known
-    rate_share: Real = 0.0  # as in Cycle
+
+    # A lost rank and an offer set these fields.
+    has_state: Flag = False  # The rank has a saved state. In an offer, it is the state after ``cycle``.
+    has_momentum: Flag = False  # That state includes an outer momentum.
+
+    # A rank that trains sets these fields.
+    epoch_end: Word = 0  # The value of ``batches`` at the next end of an epoch, or 0 if unknown.
+    delay: Word = 0  # The batches that the rank trains before it needs the headers, and before a fragment can leave.
+
+    # An offer without a state sets this field, and also ``is_slow``.
+    first_model: Word = 0  # A checksum of the first model, or 0 if unknown.
+
+    # A rank that trains sets these fields.
+    release: Byte = 0  # The release whose policy chooses the cycles. 0 stands for 0.4.0.
+    link_rate: Real = 0.0  # Bytes per second, or 0 if unknown.
+    rate_share: Real = 0.0  # See Cycle.
     cores: Word = 0
     fragments: Byte = 0
 
-    def end_with(self, signs: Digest) -> SyncHeader:
-        return self._replace(frozen=signs.frozen, sketch=_SKETCH.pack(*signs.sketch))
+    def end_with(self, digest: Digest) -> SyncHeader:
+        """Returns a copy of this header with the fields of the digest that only a finished rank sends."""
+        return self._replace(frozen=digest.frozen, sketch=_SKETCH.pack(*digest.sketch))
 
     @property
-    def signs(self) -> Digest:
+    def digest(self) -> Digest:
+        """The fields of this header that the ranks compare, to notice scripts that have diverged."""
         return Digest(
-            self.kind == RankStatus.FINISHED, self.rates, self.weights, self.frozen, _SKETCH.unpack(self.sketch)
+            finished=self.kind == RankStatus.FINISHED,
+            rates=self.rates,
+            weights=self.weights,
+            frozen=self.frozen,
+            sketch=_SKETCH.unpack(self.sketch),
         )
 
 
-#: A row keeps this size. The bytes after the fields are room for later ones.
+#: The size of a row never changes. The bytes after the fields are room for later fields.
 ROW_BYTES = 120
 _FORMAT = "<" + "".join(hint.__metadata__[0] for hint in get_type_hints(SyncHeader, include_extras=True).values())
 _ROW = struct.Struct(f"{_FORMAT}{ROW_BYTES - struct.calcsize(_FORMAT)}x")
 
 
-def _encode_note(note: SyncHeader) -> bytes:
-    return _ROW.pack(*note)
+def _encode_header(header: SyncHeader) -> bytes:
+    """Packs a header into its row of the header table."""
+    return _ROW.pack(*header)
 
 
 @dataclass
 class SyncHeaders:
-    """What all ranks have said. Ranks whose process has ended are missing."""
+    """The sync headers that all ranks have sent together.
+
+    Attributes:
+        ranks: The headers by rank. Ranks whose process has ended are missing.
+        training: The headers of the ranks that train.
+        lost: The headers of the ranks that have lost their state.
+        with_state: The headers of the ranks that train, or if no rank trains, of the ranks that have finished.
+    """
 
     ranks: dict[int, SyncHeader]
 
     def __post_init__(self) -> None:
-        self.training, self.lost = self.having(RankStatus.TRAINING), self.having(RankStatus.LOST)
-        self.with_state = self.having(RankStatus.TRAINING) or self.having(RankStatus.FINISHED)
+        """Groups the headers by the status of their ranks."""
+        self.training = self.with_status(RankStatus.TRAINING)
+        self.lost = self.with_status(RankStatus.LOST)
+        self.with_state = self.with_status(RankStatus.TRAINING) or self.with_status(RankStatus.FINISHED)
 
     def encode(self) -> bytes:
+        """Packs the headers into one row for each rank. A missing rank gets a row of zeros."""
         ranks = range(max(self.ranks, default=-1) + 1)
-        return b"".join(_encode_note(self.ranks.get(rank, SyncHeader(0))) for rank in ranks)
+        return b"".join(_encode_header(self.ranks.get(rank, SyncHeader(_ABSENT))) for rank in ranks)
 
     @staticmethod
     def decode(rows: bytes) -> SyncHeaders:
-        return SyncHeaders({rank: SyncHeader(*row) for rank, row in enumerate(_ROW.iter_unpack(rows)) if row[0]})
+        """Unpacks one row for each rank, and leaves out the ranks that have sent no header."""
+        headers = (SyncHeader(*row) for row in _ROW.iter_unpack(rows))
+        return SyncHeaders({rank: header for rank, header in enumerate(headers) if header.kind != _ABSENT})
 
     @staticmethod
     def decode_legacy(rows: bytes) -> SyncHeaders:
-        return SyncHeaders({rank: SyncHeader(**fields) for rank, fields in legacy_notes.read(rows).items()})
+        """Unpacks rows in the format of the releases up to 0.4.0."""
+        return SyncHeaders({rank: SyncHeader(**fields) for rank, fields in legacy_header.read(rows).items()})
 
-    def having(self, kind: RankStatus) -> dict[int, SyncHeader]:
-        return {rank: note for rank, note in self.ranks.items() if note.kind == kind}
+    def with_status(self, status: RankStatus) -> dict[int, SyncHeader]:
+        """Returns the headers of the ranks that have this status, by rank."""
+        return {rank: header for rank, header in self.ranks.items() if header.kind == status}
 
     @property
     def is_cycle(self) -> bool:
-        """Whether a rank has its state. A cycle has fragments only if a rank trains."""
+        """Whether the headers belong to a cycle of the training, which means that some rank has its state.
+
+        Otherwise all ranks are starting or recovering. A cycle has fragments only if a rank trains.
+        """
         return bool(self.with_state)
 
     @property
     def has_momentum(self) -> bool:
-        """Whether the aggregators have an outer momentum from training after these notes."""
+        """Whether the aggregators have an outer momentum that comes from training, after these headers."""
         if self.is_cycle:
             return bool(self.training) and not self.is_set
         return self.donor is not None and self.ranks[self.donor].has_momentum
 
     @property
     def donor(self) -> int | None:
-        """Among offers: the rank with the newest state, if any has one."""
-        offers = [(-note.cycle, rank) for rank, note in self.ranks.items() if note.has_state]
-        return min(offers)[1] if offers else None
+        """The rank that offers the newest saved state, or None if no rank has a state. The lowest rank wins a tie."""
+        candidates = [rank for rank, header in self.ranks.items() if header.has_state]
+        if not candidates:
+            return None
+        return min(candidates, key=lambda rank: (-self.ranks[rank].cycle, rank))
 
     @property
     def leader(self) -> int:
-        """The rank that speaks for a cycle, and gives its state to lost ranks."""
+        """The lowest rank that has its state. Its header decides for the cycle, and lost ranks get its state."""
         return min(self.with_state)
 
     @property
-    def first(self) -> SyncHeader:
+    def leader_header(self) -> SyncHeader:
+        """The header of the lowest rank that has its state. Its values count for the whole cycle."""
         return self.ranks[self.leader]
 
     @property
+    def version_after(self) -> int:
+        """The version of the fragments on the aggregators after this cycle. It rises only if a rank trains."""
+        version = self.leader_header.version
+        return version + 1 if self.training else version
+
+    @property
+    def uses_policy_of_0_4(self) -> bool:
+        """Whether the headers have the form of release 0.4.0, so that the policy of that release chooses the cycles."""
+        return self.leader_header.release == 0
+
+    @property
     def is_slow(self) -> bool:
-        """Whether a rank has a slow link."""
-        return any(note.is_slow for note in self.training.values())
+        """Whether any training rank has a slow link."""
+        return any(header.is_slow for header in self.training.values())
 
     @property
     def delay(self) -> int:
-        """The batches after which the first fragment leaves."""
-        return max((note.delay for note in self.training.values()), default=0)
+        """The number of batches after which the first fragment leaves: the longest delay that any rank asks for."""
+        return max((header.delay for header in self.training.values()), default=0)
 
     @property
     def is_end(self) -> bool:
+        """Whether the training is over: ranks have finished, and no rank trains or waits for a state."""
         return self.is_cycle and not self.training and not self.lost
 
     @property
     def is_set(self) -> bool:
-        return any(note.is_set for note in self.training.values())
+        """Whether the script of any rank has set its weights, so that the result must be the plain mean."""
+        return any(header.is_set for header in self.training.values())
 
     @property
-    def signs(self) -> dict[int, Digest]:
+    def digests(self) -> dict[int, Digest]:
+        """The digests of the ranks that train or have finished, by rank. Lost ranks have nothing to compare."""
         return {
-            rank: note.signs
-            for rank, note in self.ranks.items()
-            if note.kind in (RankStatus.TRAINING, RankStatus.FINISHED)
+            rank: header.digest
+            for rank, header in self.ranks.items()
+            if header.kind in (RankStatus.TRAINING, RankStatus.FINISHED)
         }
 
 
-def repeat(note: SyncHeader, world: int) -> SyncHeaders:
-    """Returns the notes in which all ranks say the same."""
-    return SyncHeaders(dict.fromkeys(range(world), note))
+def repeat_header(header: SyncHeader, world: int) -> SyncHeaders:
+    """Returns the headers of ``world`` ranks that have all sent this header."""
+    return SyncHeaders(dict.fromkeys(range(world), header))
 
 
 class RecordWithHeaders(Record):
-    """A record with one field of the type ``Notes | None``. Releases up to 0.4.0 have stored it under another key."""
+    """A record with one field of the type ``SyncHeaders | None``, which it stores in two formats.
 
-    NOTES: ClassVar[str] = "notes"
+    Releases up to 0.4.0 use the key ``HEADERS_KEY``. The current format has the same key with the prefix "named".
+    """
+
+    HEADERS_KEY: ClassVar[str] = "notes"
 
     def to_dict(self) -> State:
+        """Returns the stored form, with the headers both in the current format and in that of release 0.4.0."""
         stored = super().to_dict()
-        if notes := stored.pop(self.NOTES, None):
-            stored[f"named {self.NOTES}"] = notes.encode()
-            stored[self.NOTES] = release_0_4.encode_notes(notes.ranks)
+        if headers := stored.pop(self.HEADERS_KEY, None):
+            stored[f"named {self.HEADERS_KEY}"] = headers.encode()
+            stored[self.HEADERS_KEY] = release_0_4.encode_notes(headers.ranks)
         return stored
 
     @classmethod
     def from_dict(cls: type[R], stored: State) -> R:
-        if (rows := stored.get(f"named {cls.NOTES}")) is not None:
-            stored = {**stored, cls.NOTES: SyncHeaders.decode(rows)}
-        elif (rows := stored.get(cls.NOTES)) is not None:
-            stored = {**stored, cls.NOTES: SyncHeaders.decode_legacy(rows)}
+        """Reads the stored form. Takes the headers in the current format if present, and else in the old format."""
+        if (rows := stored.get(f"named {cls.HEADERS_KEY}")) is not None:
+            stored = {**stored, cls.HEADERS_KEY: SyncHeaders.decode(rows)}
+        elif (rows := stored.get(cls.HEADERS_KEY)) is not None:
+            stored = {**stored, cls.HEADERS_KEY: SyncHeaders.decode_legacy(rows)}
         return super().from_dict(stored)
 
 
 class HeaderTable:
-    """The notes on the aggregators. common: what all ranks know."""
+    """The table on the aggregators through which the ranks gather their sync headers.
+
+    Attributes:
+        common: The release and the features that all ranks support. They decide the format of the table.
+        last: The last complete headers that this rank has read.
+    """
 
     def __init__(self, group: Group, common: Hello):
-        self._group, self.common = group, common
+        self._group = group
+        self.common = common
         if Feature.NAMED_FIELDS in common.features:
             self._table = SharedTable(group, "named notes", ROW_BYTES)
-            self._encode, self._decode = _encode_note, SyncHeaders.decode
+            self._encode = _encode_header
+            self._decode = SyncHeaders.decode
         else:
-            self._table = SharedTable(group, release_0_4.NOTES_NAME, legacy_notes.ROW.size)
-            self._encode, self._decode = release_0_4.encode_note, SyncHeaders.decode_legacy
+            self._table = SharedTable(group, release_0_4.NOTES_NAME, legacy_header.ROW.size)
+            self._encode = release_0_4.encode_note
+            self._decode = SyncHeaders.decode_legacy
         self._version = 0
-        self._said = SyncHeader(0)
+        self._sent_header = SyncHeader(_ABSENT)
         self._call: Call[Any] | None = None
         self.last = SyncHeaders({})
 
     def read(self) -> SyncHeaders:
-        """Returns the last notes. At the beginning of a job they are empty."""
+        """Reads the last headers from the aggregators. At the beginning of a job they are empty."""
         self._version = self._table.read()
         self.last = self._decode(self._table.rows)
         return self.last
 
-    def start(self, note: SyncHeader) -> None:
-        self._said = note
-        self._call = self._table.start_writing(self._encode(note))
+    def start(self, header: SyncHeader) -> None:
+        """Starts to send this rank's header. ``wait`` then returns the headers of all ranks."""
+        self._sent_header = header
+        self._call = self._table.start_writing(self._encode(header))
 
     def done(self) -> bool:
+        """Returns whether the call that ``start`` has begun is over, or no call is open."""
         return not self._call or self._call.done()
 
     def wait(self) -> SyncHeaders:
-        """Returns the notes of all ranks. If an earlier attempt has taken part in them, they have its note."""
-        is_returning = self._said.kind >= RankStatus.LOST and self._group.attempt
-        expects_delay = is_returning or self.last.is_cycle and self.last.lost
-        tries = _PATIENCE if expects_delay else 1
+        """Waits for the headers of all ranks, and returns them. While a rank recovers, this retries after a timeout.
+
+        If an earlier attempt of this rank has taken part in these headers, they include the header of that attempt.
+        """
+        is_recovering = self._sent_header.kind in (RankStatus.LOST, RankStatus.OFFER) and self._group.attempt > 0
+        other_rank_recovers = self.last.is_cycle and bool(self.last.lost)
+        tries = _RECOVERY_TRIES if is_recovering or other_rank_recovers else 1
         while self._call:
             try:
                 self._call.wait()
-                self._version, self._call, self.last = self._version + 1, None, self._decode(self._table.rows)
+                self.last = self._decode(self._table.rows)
+                self._version += 1
+                self._call = None
             except Deadline as error:
                 tries -= 1
                 if not tries:
                     raise
                 log.info("rank %d waits on, because a state may be on its way to a rank: %s", self._group.rank, error)
                 self._table.read(self._version)
-                self.start(self._said)
+                self.start(self._sent_header)
         return self.last
 
-    def say(self, note: SyncHeader) -> SyncHeaders:
-        self.start(note)
+    def all_gather(self, header: SyncHeader) -> SyncHeaders:
+        """Sends this rank's header, waits for the headers of all ranks, and returns them."""
+        self.start(header)
         return self.wait()

@@ -1,4 +1,4 @@
-"""One exchange: the batches at which its fragments leave the model and return to it.
+"""The transfer of one exchange: the batches at which its fragments leave the model and return to it.
 
 These batches are fixed, so the speed of the network changes no bit. But if Nexus chooses the cycles, a result
 may return earlier. A rank has two buffers: one fragment is prepared and sent while the result of another arrives.
@@ -18,50 +18,98 @@ from nexus.torch.fixed.base import BaseParameters
 from nexus.torch.fixed.journal import CycleResult
 from nexus.torch.fixed.sync_header import HeaderTable, SyncHeaders
 
-#: If the first result is due within so many batches, a rank waits for the notes, and does not lose a batch of these.
-_SHORT = 4
+#: If the next result is due in fewer batches than this, a rank waits for the sync headers and sends at once. Otherwise
+#: the fragment would lose one of the few batches in which it can travel.
+_URGENT_BATCHES = 4
+#: A fragment returns this many slots after it has left, because a rank has two buffers.
+_SLOTS_IN_FLIGHT = 2
 
 
 class Timing(NamedTuple):
-    """When the fragments of an exchange travel, in batches after its beginning."""
+    """When the fragments of an exchange travel, in batches after the beginning of the exchange.
 
-    overlap: int = 0  # from the leaving of the first fragment to the return of the last one
-    delay: int = 0  # before the first fragment leaves
-    is_eager: bool = False  # the model gets a result as soon as that has arrived
+    Attributes:
+        overlap: The batches from the departure of the first fragment to the return of the last fragment.
+        delay: The batches before the first fragment leaves.
+        is_eager: The model gets each result as soon as the result has arrived.
+    """
+
+    overlap: int = 0
+    delay: int = 0
+    is_eager: bool = False
 
 
 class Event(NamedTuple):
-    batch: int  # after the beginning of the exchange
-    leaves: bool
-    fragment: int
+    """The departure or the return of a fragment in the plan of a transfer."""
+
+    batch: int  # Counted from the departure of the first fragment.
+    leaves: bool  # False if the fragment returns.
+    fragment: int  # The index of the fragment.
+
+
+class _ScheduledEvent(NamedTuple):
+    """The departure or the return of a fragment in a running transfer."""
+
+    batch: int  # Counted from the beginning of the exchange.
+    leaves: bool  # False if the fragment returns.
+    fragment: Fragment
 
 
 def plan(fragments: int, overlap: int) -> list[Event]:
-    """Divides the overlap into slots. A fragment leaves at the beginning of its slot, and returns two slots later."""
-    return [
-        Event(slot * overlap // (fragments + 1), leaves, fragment)
-        for slot in range(fragments + 2)
-        for leaves, fragment in ((False, slot - 2), (True, slot))
-        if 0 <= fragment < fragments
-    ]
+    """Returns when each of ``fragments`` fragments leaves and returns, spread over ``overlap`` batches.
+
+    The overlap is divided into slots. A fragment leaves at the beginning of its slot, and returns two slots later.
+    """
+    events = []
+    for slot in range(fragments + _SLOTS_IN_FLIGHT):
+        batch = slot * overlap // (fragments + 1)
+        if slot >= _SLOTS_IN_FLIGHT:
+            events.append(Event(batch, leaves=False, fragment=slot - _SLOTS_IN_FLIGHT))
+        if slot < fragments:
+            events.append(Event(batch, leaves=True, fragment=slot))
+    return events
+
+
+def _schedule_events(base: BaseParameters, timing: Timing) -> deque[_ScheduledEvent]:
+    """Returns the departures and returns of all nonempty fragments in their order, including those of the buffers."""
+    trained = base.fragments.trained
+    buffers = base.fragments.buffers
+    events = [_ScheduledEvent(timing.delay, leaves=True, fragment=buffers)]
+    for planned in plan(len(trained), timing.overlap):
+        events.append(_ScheduledEvent(timing.delay + planned.batch, planned.leaves, trained[planned.fragment]))
+    first_return = next(index for index, event in enumerate(events) if not event.leaves)
+    if timing.is_eager:
+        # Running statistics change within a few steps, so an eager rank takes the buffers before the first fragment.
+        events.insert(first_return, _ScheduledEvent(events[first_return].batch, leaves=False, fragment=buffers))
+    else:
+        events.append(_ScheduledEvent(timing.delay + timing.overlap, leaves=False, fragment=buffers))
+    return deque(event for event in events if len(event.fragment.base))
 
 
 def busy_seconds(spans: list[tuple[float, float]]) -> float:
-    """Returns for how long at least one of the spans lasted."""
-    total = reached = 0.0
+    """Returns the length of the union of these time spans, each of which is a beginning and an end."""
+    total = 0.0
+    covered_until = 0.0
     for began, ended in sorted(spans):
-        total += max(ended - max(began, reached), 0.0)
-        reached = max(reached, ended)
+        total += max(ended - max(began, covered_until), 0.0)
+        covered_until = max(covered_until, ended)
     return total
 
 
 class Transfer:
-    """An exchange on its way.
+    """One running exchange, which sends the fragments to the aggregators and applies the results between batches.
 
-    codec: returns that of an exchange with these notes.
-    notes: the board on which they are on their way, or the notes of an exchange that is repeated.
-    merged: fragments whose base has the result already. result: has all results, of a cycle from the log.
-    is_lost: the rank has no model, and takes part with weight 0.
+    Args:
+        base: The common parameters.
+        rank: This rank.
+        timing: When the fragments travel.
+        find_codec: Returns the codec of an exchange with the given sync headers.
+        header_source: The table in which the sync headers are on their way, or the headers of a repeated exchange.
+        check_headers: Gets the sync headers before any fragment is sent, and may raise an error.
+        merged: The fragments whose base has the result already, so that they are not sent.
+        result: All results of a cycle that is replayed from the journal. Then nothing is sent.
+        is_lost: The rank has no model, and takes part with weight 0.
+        link_watch: Is told how long each fragment has travelled.
     """
 
     def __init__(
@@ -69,127 +117,159 @@ class Transfer:
         base: BaseParameters,
         rank: int,
         timing: Timing,
-        codec: Callable[[SyncHeaders], str],
-        notes: HeaderTable | SyncHeaders,
-        check: Callable[[SyncHeaders], None],
+        find_codec: Callable[[SyncHeaders], str],
+        header_source: HeaderTable | SyncHeaders,
+        check_headers: Callable[[SyncHeaders], None],
         merged: Collection[Fragment] = (),
         result: CycleResult | None = None,
         is_lost: bool = False,
-        watch: LinkWatch | None = None,
+        link_watch: LinkWatch | None = None,
     ):
-        self._base, self._rank, self.timing, self._codec = base, rank, timing, codec
-        self._source, self._check, self._watch = notes, check, watch
-        self._merged, self.result, self._is_lost = base.travelling if result else merged, result, is_lost
-        trained, buffers = base.fragments.trained, base.fragments.buffers
-        events = [
-            (0, True, buffers),
-            *((batch, leaves, trained[number]) for batch, leaves, number in plan(len(trained), timing.overlap)),
-        ]
-        # Running statistics change within a few steps, so an eager rank takes them before the first fragment.
-        place = next(at for at, (_, leaves, _) in enumerate(events) if not leaves)
-        if timing.is_eager:
-            events.insert(place, (events[place][0], False, buffers))
-        else:
-            events.append((timing.overlap, False, buffers))
-        self._events = deque(
-            (timing.delay + batch, leaves, fragment) for batch, leaves, fragment in events if len(fragment.base)
-        )
-        self._notes: SyncHeaders | None = None
+        self._base = base
+        self._rank = rank
+        self.timing = timing
+        self._find_codec = find_codec
+        self._header_source = header_source
+        self._check_headers = check_headers
+        self._merged = base.nonempty_fragments if result else merged
+        self.result = result
+        self._is_lost = is_lost
+        self._link_watch = link_watch
+        self._events = _schedule_events(base, timing)
+        self._headers: SyncHeaders | None = None
         self._pushes: dict[Fragment, Push] = {}
         self._began = time.perf_counter()
-        self._spans: list[tuple[float, float]] = []
-        self._equal: list[Future[bool]] = []  # whether the model had what was sent
+        self._merge_spans: list[tuple[float, float]] = []
+        # For each fragment that has returned: whether the model has exactly its result.
+        self._equals_result: list[Future[bool]] = []
 
     @property
     def is_common(self) -> bool:
-        """Whether the model has the results, and nothing else."""
-        return all(one.result() for one in self._equal)
+        """Whether the model has exactly the results of this exchange, without any local update on top."""
+        return all(is_equal.result() for is_equal in self._equals_result)
 
-    @property
-    def notes(self) -> SyncHeaders:
-        """Waits for them."""
-        if not self._notes:
-            self._notes = self._source if isinstance(self._source, SyncHeaders) else self._source.wait()
-            self._check(self._notes)
-        return self._notes
+    def wait_for_headers(self) -> SyncHeaders:
+        """Returns the sync headers of this exchange. The first call waits for them, and checks them."""
+        if not self._headers:
+            source = self._header_source
+            self._headers = source if isinstance(source, SyncHeaders) else source.wait()
+            self._check_headers(self._headers)
+        return self._headers
 
     @property
     def seconds(self) -> float:
         """How long the exchange has taken, without the pauses between its fragments. 0 if it was repeated."""
-        if isinstance(self._source, SyncHeaders):
+        if isinstance(self._header_source, SyncHeaders):
             return 0.0
-        return busy_seconds(self._spans) if self._spans else time.perf_counter() - self._began
+        if self._merge_spans:
+            return busy_seconds(self._merge_spans)
+        return time.perf_counter() - self._began
 
-    def advance(self, batches: int, hurry: bool, applies: bool, replaces: bool = False) -> bool:
-        """Does what is due. Returns whether the exchange has ended. replaces: the model becomes the result, without
-        what encoding has lost."""
-        while self._events and (hurry or self._is_due(batches)):
-            _, leaves, fragment = self._events.popleft()
-            if leaves:
-                self._pushes[fragment] = self._take(fragment)
-                self._send(wait=False)
+    def advance(self, batches: int, wait: bool, apply_results: bool, overwrite: bool = False) -> bool:
+        """Sends and receives the fragments that are due. Returns whether the exchange has ended.
+
+        Args:
+            batches: The batches since the exchange began.
+            wait: Send and receive all remaining fragments, whether they are due or not.
+            apply_results: Write the results into the model.
+            overwrite: The model becomes exactly the result, and does not keep what the codec has left out.
+        """
+        while self._events and (wait or self._is_next_event_due(batches)):
+            event = self._events.popleft()
+            if event.leaves:
+                self._pushes[event.fragment] = self._prepare_push(event.fragment)
+                self._send_prepared(wait=False)
             else:
-                self._send(wait=True)
-                self._receive(fragment, applies, replaces, has_trained=batches > 0)
-        due = next((batch for batch, leaves, _ in self._events if not leaves), 0)
-        self._send(wait=due - batches < _SHORT)
+                self._send_prepared(wait=True)
+                self._receive(event.fragment, apply_results, overwrite, has_trained=batches > 0)
+        next_return = next((event.batch for event in self._events if not event.leaves), 0)
+        self._send_prepared(wait=next_return - batches < _URGENT_BATCHES)
         return not self._events
 
-    def _is_due(self, batches: int) -> bool:
-        """Fragments never leave early: a restarted rank must know which of its steps they have carried."""
-        batch, leaves, fragment = self._events[0]
-        if batch <= batches:
+    def _is_next_event_due(self, batches: int) -> bool:
+        """Returns whether the next event has reached its batch, or is a result that an eager rank can take early.
+
+        Fragments never leave early, because a restarted rank must know which of its steps they have carried.
+        """
+        event = self._events[0]
+        if event.batch <= batches:
             return True
-        if leaves or not self.timing.is_eager:
+        if event.leaves or not self.timing.is_eager:
             return False
-        push = self._pushes[fragment]
+        push = self._pushes[event.fragment]
         return push.has_started and push.done()
 
-    def settle(self) -> None:
-        """Waits until nothing writes into the base."""
+    def wait_for_pushes(self) -> None:
+        """Waits for the merges that have started, so that nothing writes into the base any more."""
         for push in self._pushes.values():
             push.wait()
 
-    def _take(self, fragment: Fragment) -> Push:
-        fragments, has_base = self._base.fragments, fragment not in self._merged
+    def _prepare_push(self, fragment: Fragment) -> Push:
+        """Copies a fragment out of the model and starts to check it for outliers. Does not send it yet.
+
+        A lost rank has no model, so it copies the base.
+        """
+        fragments = self._base.fragments
         if self._is_lost:
             return Push(fragments, fragment, lambda _: None, fragments.lend(fragment).copy_(fragment.base))
-        return Push(fragments, fragment, lambda sent: outliers.check(fragments, fragment, sent, self._rank, has_base))
+        has_old_base = fragment not in self._merged
+        return Push(
+            fragments, fragment, lambda sent: outliers.check(fragments, fragment, sent, self._rank, has_old_base)
+        )
 
-    @property
-    def _rule(self) -> MergeRule:
-        notes = self.notes
-        is_exact = any(note.weights for note in notes.training.values())
-        codec = "none" if is_exact else self._codec(notes)
-        if codec == "top_k" and notes.first.is_closing:
+    def _find_merge_rule(self) -> MergeRule:
+        """Returns the outer optimizer and the codec with which the aggregators merge, as the sync headers decide."""
+        headers = self.wait_for_headers()
+        leader_header = headers.leader_header
+        # Weights that the scripts have loaded into the common model must arrive exactly.
+        must_be_exact = any(header.weights for header in headers.training.values())
+        codec = "none" if must_be_exact else self._find_codec(headers)
+        if codec == "top_k" and leader_header.is_closing:
+            # A closing exchange overwrites the model, so all that top_k leaves out would be lost.
             codec = "int8"
-        if notes.is_set:
+        if headers.is_set:
+            # The plain mean, because an outer step would damage weights that a script has set.
             return MergeRule(codec=codec)
-        return MergeRule(notes.first.outer_lr, notes.first.outer_momentum, codec)
+        return MergeRule(leader_header.outer_lr, leader_header.outer_momentum, codec)
 
-    def _send(self, wait: bool) -> None:
-        """Sends the fragments that have left, as soon as the notes say how they are merged."""
-        has_notes = isinstance(self._source, SyncHeaders) or self._source.done()
-        if not wait and (not has_notes or self._base.is_giving):
+    def _send_prepared(self, wait: bool) -> None:
+        """Sends the fragments that are copied out of the model, as soon as the sync headers say how to merge them.
+
+        Without ``wait``, this does nothing while the headers or the first model are still on their way.
+        """
+        has_headers = isinstance(self._header_source, SyncHeaders) or self._header_source.done()
+        if not wait and (not has_headers or self._base.is_uploading):
             return
-        _ = self.notes
+        self.wait_for_headers()
+        weight = 0.0 if self._is_lost else 1.0
         for push in self._pushes.values():
             if not push.has_started and push.fragment not in self._merged:
-                self._base.send(push, self._rule, float(not self._is_lost), measures=self.timing.overlap > 0)
+                self._base.send(push, self._find_merge_rule(), weight, measures=self.timing.overlap > 0)
 
-    def _receive(self, fragment: Fragment, applies: bool, replaces: bool, has_trained: bool) -> None:
-        fragments, push = self._base.fragments, self._pushes.pop(fragment)
+    def _receive(self, fragment: Fragment, apply_results: bool, overwrite: bool, has_trained: bool) -> None:
+        """Waits for the merged result of a fragment, and gives it to the model if ``apply_results`` is set.
+
+        Args:
+            fragment: The fragment that returns.
+            apply_results: Write the result into the model.
+            overwrite: Replace the model's values. Otherwise the model keeps its local updates on top of the result.
+            has_trained: The rank has trained since the exchange began, so the model cannot equal the result.
+        """
+        fragments = self._base.fragments
+        push = self._pushes.pop(fragment)
         push.wait()
-        self._spans += [push.span] if push.span[1] else []
-        if self._watch and push.has_started and fragment is not fragments.buffers:
-            self._watch.note_arrival(push.seconds)
-        push.check_result(self._rule)
-        logged = self._base.select(self.result, fragment) if self.result else None
-        if applies and not replaces:
-            is_equal = fragments.apply(fragment, push.sent, logged, compares=not has_trained)
-            self._equal.append(finished(False) if has_trained else is_equal)
+        _, merge_ended = push.span
+        if merge_ended:
+            self._merge_spans.append(push.span)
+        if self._link_watch and push.has_started and fragment is not fragments.buffers:
+            self._link_watch.note_arrival(push.seconds)
+        push.check_result(self._find_merge_rule())
+        replayed = self._base.slice_result(self.result, fragment) if self.result else None
+        if apply_results and not overwrite:
+            is_equal = fragments.apply(fragment, push.sent, replayed, compares=not has_trained)
+            self._equals_result.append(finished(False) if has_trained else is_equal)
             return
         fragments.release(fragment, push.sent)
-        if applies:
-            fragments.write(fragment, fragment.base if logged is None else logged)
-        self._equal.append(finished(applies))
+        if apply_results:
+            fragments.write(fragment, fragment.base if replayed is None else replayed)
+        self._equals_result.append(finished(apply_results))
