@@ -1,14 +1,14 @@
-"""The seam between a loop and a learner. docs/internals/pytorch.md follows a step through it.
+"""The base classes of drivers and loops. docs/internals/pytorch.md follows a step through them.
 
-A *driver* gets the calls of the class ``DiLoCo``, and is the only one that calls a learner. It calls back only its *loop*.
-The classes here train alone, outside a job. ``fixed/`` and ``elastic/`` derive theirs.
+A *driver* gets the calls of the class ``DiLoCo``, and is the only object that calls a learner. It calls back only its
+*loop*, which knows where the script is in its data. ``Driver``, ``Loop`` and ``EpochLoop`` train alone, outside a job.
+``fixed/`` and ``elastic/`` derive the classes for the two kinds of job.
 """
 
 from __future__ import annotations
 
 import os
 import signal
-import sys
 import threading
 from collections.abc import Callable, Generator, Sequence
 from itertools import repeat
@@ -30,10 +30,11 @@ from nexus.torch.core.state.revision import Revision
 
 
 class Loop:
-    """What a driver asks of the loop above it.
+    """The interface through which a driver calls back the training loop. By default the hooks do nothing.
 
-    is_framework: the loop tells only ``begin_step`` and ``step``, so these stand for its batches too.
-    is_guessed: the loop belongs to the two lines, which find the steps of a script by themselves.
+    Attributes:
+        is_framework: The loop calls only ``begin_step`` and ``step``, so these calls also stand for its batches.
+        is_guessed: The loop belongs to ``nexus.torch.diloco()``, which finds the steps of a script by itself.
     """
 
     is_framework = True
@@ -43,159 +44,210 @@ class Loop:
         self._driver = driver
 
     def join(self) -> None:
-        """The driver has joined the other ranks."""
+        """Is called when the driver has joined the other ranks. A subclass may load the saved model here."""
 
     def exchange_position(self, read: Callable[[], State] | None) -> State:
-        """Takes the argument ``read_loop`` of ``DiLoCo.attach``, and returns the result of that call."""
+        """Registers how to read a framework's position, and returns the saved position at which it must continue.
+
+        Args:
+            read: The argument ``read_loop`` of ``DiLoCo.attach``.
+
+        Returns:
+            The result of ``DiLoCo.attach``. It is empty if no position was saved, as always in this base class.
+        """
         return {}
 
     def start(self) -> None:
-        """The training begins, or continues."""
+        """Is called when the training begins, or continues after a restart."""
 
     def finish(self) -> None:
-        """The script has called ``run.finish``."""
+        """Is called when the script has called ``run.finish``."""
 
     def count_step(self) -> None:
-        """A script with the two lines has called ``run.step``."""
+        """Is called when a script that uses ``nexus.torch.diloco()`` calls ``run.step`` to count a step itself."""
 
     def read_steps(self) -> int:
+        """Returns the value that the script sees as ``run.steps``."""
         return self._driver.steps
 
     def read_progress(self) -> int:
+        """Returns the value that the script sees as ``run.progress``."""
         return self._driver.progress
 
     def may_save(self, path: str | os.PathLike[str]) -> bool:
+        """Returns whether ``run.save`` may write the model to this path. A subclass can suppress the save."""
         return True
 
 
 class EpochLoop(Loop):
-    """The loop behind ``run.epochs`` and ``run.batches``.
+    """The loop behind ``run.epochs`` and ``run.batches``. This base class serves a training outside a job.
 
-    epoch: the first one that has not ended. is_over: an earlier attempt of this rank has finished the training.
+    Attributes:
+        is_over: An earlier attempt of this rank has finished the training.
+        epoch: The number of the first epoch that has not ended.
     """
 
-    is_framework, is_over, epoch = False, False, 0
+    is_framework = False
+    is_over = False
+    epoch = 0
 
     def open(self, data: Any) -> tuple[Any, int | None]:
-        """Returns the arguments of ``give``: the data, and the batches that a scheduler must count in an epoch."""
-        return data, data if isinstance(data, int) else find_length(data)
+        """Prepares the argument of ``run.batches``, which is a loader or a number of batches.
+
+        Returns:
+            The arguments of ``iterate_batches``: the data, and the number of batches that a scheduler must count in an
+            epoch, or None if the data has no length.
+        """
+        length = data if isinstance(data, int) else find_length(data)
+        return data, length
 
     def expect_epochs(self) -> None:
-        """The script takes the numbers of its epochs from the run."""
+        """Is called when the script uses ``run.epochs``, and so takes the numbers of its epochs from the run."""
 
     def end_epoch(self, number: int) -> None:
-        """The script has done all that belongs to the epochs up to this one."""
+        """Records that the script has done all the work of the epochs up to and including ``number``."""
         self.epoch = number + 1
 
     def give(self, data: Any, length: int | None, /) -> Generator[Any, None, None]:
-        """Yields the batches that this rank must train in the epoch."""
-        for batch in repeat(None, data) if isinstance(data, int) else data:
+        """Yields the batches that this rank must train in the epoch. If ``data`` is a number, each batch is None."""
+        batches = repeat(None, data) if isinstance(data, int) else data
+        for batch in batches:
             yield batch
-            self._driver.begin_step()  # counts the batch
+            self._driver.begin_step()  # This counts the batch.
 
 
 class Driver:
-    """Its members mean what those of ``DiLoCo`` do. returning: until a restarted or new rank is where the training is."""
+    """The object that carries out the calls of ``DiLoCo``. This base class trains alone, and only counts steps.
 
-    is_elastic, epoch = False, 0
-    rank, world, attempt = 0, 1, 0
+    Its members mean the same as the members of ``DiLoCo`` with the same names.
+    """
 
-    def __init__(self, holders: TrainState, make_loop: Callable[[Any], Loop]):
-        self.holders, self.is_attached = holders, False
-        self._steps = self._batches = 0
-        self._expected = 0  # the argument of ``expect``
+    is_elastic = False
+    epoch = 0
+    rank = 0
+    world = 1
+    attempt = 0
+
+    def __init__(self, train_state: TrainState, make_loop: Callable[[Any], Loop]):
+        self.holders = train_state
+        self.is_attached = False
+        self._steps = 0
+        self._batches = 0
+        self._expected_batches = 0  # The length of the training, if the loop has announced it.
         self.loop = make_loop(self)
 
     @property
     def steps(self) -> int:
+        """The number of optimizer steps that this rank has made."""
         return self._steps
 
     @property
     def progress(self) -> int:
+        """The number of batches that all ranks have trained together."""
         return self._batches
 
     @property
     def version(self) -> int:
+        """The number of exchanges that the parameters include. Outside a job there are no exchanges."""
         return 0
 
     @property
     def returning(self) -> bool:
+        """Whether a restarted or new rank is still catching up with the training. That happens only in a job."""
         return False
 
     @property
     def is_void(self) -> bool:
+        """Whether the current batch does not train the model, as while the rank catches up with the training."""
         return self.returning
 
     @property
     def stopping(self) -> bool:
+        """Whether the job is being stopped. Outside a job, that is never the case."""
         return False
 
     def set_steps(self, steps: int) -> None:
+        """Sets the step counter, as when the script assigns to ``run.steps``."""
         self._steps = steps
 
     def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
+        """Registers the models and optimizers to train. Only a driver in a job uses ``total``, the number of steps."""
         self.holders.take([start.unwrap(model) for model in models], optimizers)
         self.is_attached = True
 
     def divide(self, loader: Any, is_first: bool, together: int) -> Share | None:
+        """Divides a loader among the ranks, and returns this rank's sampler. A single rank has nothing to divide."""
         return None
 
     def deal(self, loader: Any, together: int, always: bool) -> Stream | None:
+        """Divides a stream among the ranks, and returns this rank's part. A single rank has nothing to divide."""
         return None
 
     def expect(self, batches: int) -> None:
-        """The loop tells the length of the training, in batches as a scheduler counts them. Only users see it."""
-        self._expected = batches
+        """Records the length of the training, in batches as a scheduler counts them. It is only shown to users."""
+        self._expected_batches = batches
 
     def note_length(self, total: float, epochs: float) -> None:
-        """The loop tells its steps or its epochs, for a job that resumes this one."""
+        """Records the planned steps or epochs, for a job that resumes this job. Does nothing outside a job."""
 
     def note_start(self) -> None:
-        """The script has made its run."""
+        """Is called when the script starts its run. Does nothing outside a job."""
 
     def note_loop(self) -> None:
-        """The script asks where its loop must begin."""
+        """Is called when the script asks where its loop must begin. Does nothing outside a job."""
 
     def begin_step(self) -> None:
+        """Marks the boundary between two batches. Outside a job, it only counts a batch."""
         self._batches += 1
 
     def step(self, is_last: bool = True) -> None:
-        """is_last: of several optimizers."""
-        self._steps += is_last
+        """Counts an optimizer step. Of several optimizers that step together, only the last one counts."""
+        if is_last:
+            self._steps += 1
 
     def merge(self, may_lag: bool = False) -> None:
-        pass
+        """Merges the models of all ranks. Does nothing outside a job."""
 
     def finish(self) -> None:
-        pass
+        """Ends the training with a last merge. Does nothing outside a job."""
 
     def report(self, values: dict[str, float]) -> None:
-        pass
+        """Reports metrics of the current step to the job. Does nothing outside a job."""
 
     def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
-        """Returns the values that the ranks have in common, or None if the tensor is not exchanged."""
+        """Returns the values of a model's tensor that the ranks have in common, or None if it is not exchanged."""
         return None
 
 
 class JobDriver(Driver):
-    """The start and the end of a training in a job. ``_join`` of a subclass lets ``_end_script`` run at the exit."""
+    """The base class of the drivers of fixed and elastic jobs. It handles the start and the end of a training.
 
-    def __init__(self, group: Group, options: start.Options, holders: TrainState, make_loop: Callable[[Any], Loop]):
-        self.group, self._options = group, options
-        self.rank, self.world, self.attempt = group.rank, group.world_size, group.attempt + bool(RESUMED)
-        self._saved_model, self._schedule = SavedModel(own_folder() / "began"), ScheduleWatch(holders, not self.rank)
-        self._total = 0.0  # the steps of the whole training, if a framework tells them
-        self._length = Length(holders)
-        self._error: BaseException | None = None  # that the script has not got yet
-        self._is_watched = False
-        is_new = not RESUMED or replica.lead("the release", lambda: group.oldest_release >= RELEASE_0_5)
-        self.revision = Revision(holders, is_new)
+    A subclass implements ``_join``, and arranges there that ``_end_script`` runs when the process exits.
+    """
+
+    def __init__(self, group: Group, options: start.Options, train_state: TrainState, make_loop: Callable[[Any], Loop]):
+        self.group = group
+        self._options = options
+        self.rank = group.rank
+        self.world = group.world_size
+        # The job that this job resumes counts as one earlier attempt.
+        self.attempt = group.attempt + 1 if RESUMED else group.attempt
+        self._saved_model = SavedModel(own_folder() / "began")
+        self._schedule = ScheduleWatch(train_state, is_enabled=self.rank == 0)
+        self._total = 0.0  # The steps of the whole training, if a framework announces them.
+        self._length_estimator = Length(train_state)
+        self._postponed_error: BaseException | None = None  # The script has not received this error yet.
+        self._has_script_read_stopping = False
+        # A resumed job applies the changed settings of its script only if no rank is older than release 0.5.0.
+        applies_changes = not RESUMED or replica.lead("the release", lambda: group.oldest_release >= RELEASE_0_5)
+        self.revision = Revision(train_state, applies_changes)
         if RESUMED:
-            ending.call_at_any_exit(self._warn_if_unused)
-        super().__init__(holders, make_loop)
+            ending.call_at_any_exit(self._warn_if_resumed_model_unused)
+        super().__init__(train_state, make_loop)
 
-    def _warn_if_unused(self) -> None:
-        if not self.is_attached and not self.rank and getattr(sys, "last_value", None) is None:
+    def _warn_if_resumed_model_unused(self) -> None:
+        """Warns at the exit if the script's trainer has never trained, and so never got the resumed job's model."""
+        if not self.is_attached and self.rank == 0 and not ending.has_failed():
             log.warning(
                 "the trainer gets the model of %s when it begins to train, and the script has not let it "
                 "train. So it has worked with the model that it has made: call train or fit first",
@@ -203,17 +255,32 @@ class JobDriver(Driver):
             )
 
     def note_length(self, total: float, epochs: float) -> None:
+        """Records the planned steps and epochs (0 if unknown), so that a job that resumes this job can compare them."""
         self.revision.note_length(total, epochs)
 
     def note_start(self) -> None:
-        if not self.loop.is_guessed:  # the two lines note the settings when their loop begins
+        """Records the script's initial settings, such as its learning rates, when the script starts its run.
+
+        A job that resumes this job compares its own settings with them.
+        """
+        # nexus.torch.diloco() records the settings later, when the script's loop begins.
+        if not self.loop.is_guessed:
             self.revision.complete()
 
     def note_loop(self) -> None:
+        """Records the initial settings of a script that uses ``nexus.torch.diloco()``, because its loop begins.
+
+        A job that resumes this job compares its own settings, such as its learning rates, with them.
+        """
         if self.is_attached and self.loop.is_guessed:
             self.revision.begin_loop()
 
     def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
+        """Registers and checks the models and optimizers to train. The first call also joins the other ranks.
+
+        Args:
+            total: The steps of the whole training, or 0 if they are not known.
+        """
         self._total = total or self._total
         self.holders.take([start.unwrap(model) for model in models], optimizers)
         start.check_models(self.holders.models)
@@ -224,52 +291,79 @@ class JobDriver(Driver):
             self.loop.join()
 
     def _join(self) -> None:
+        """Joins the training of the other ranks. Each kind of job implements this; the first ``attach`` calls it."""
         raise NotImplementedError
 
     def _report_step(self, done: int) -> None:
-        """done: the batches so far, in the unit of the length."""
-        activity.note_progress(done, self._total or self._expected or self._length.find(done))
-        is_alone = self.world == 1 and not self.is_elastic  # then each step gives a common model
-        activity.note_model(self.progress, done if is_alone else self.version)
+        """Reports a finished step and the progress of the training to libnexus, for ``nexus job show``.
+
+        Args:
+            done: The batches so far, in the same unit as the length of the training.
+        """
+        length = self._total or self._expected_batches or self._length_estimator.find(done)
+        activity.note_progress(done, length)
+        # With a single rank, each step gives a new common model.
+        is_single_rank = self.world == 1 and not self.is_elastic
+        activity.note_model(self.progress, done if is_single_rank else self.version)
         activity.count_step()
 
     @property
     def stopping(self) -> bool:
-        if not self._is_watched:
-            self._is_watched = True
+        """Whether the job is being stopped. After the first read, the stop signal no longer ends the script."""
+        if not self._has_script_read_stopping:
+            self._has_script_read_stopping = True
             self._outlive_signal()
         return replica.has_to_stop()
 
     def _outlive_signal(self) -> None:
-        """A script that asks whether it must stop ends by itself, so the signal must not end it first."""
-        present = signal.getsignal(signal.SIGTERM)
-        if (
-            present == signal.SIG_DFL or isinstance(present, LastModel)
-        ) and threading.current_thread() is threading.main_thread():
+        """Makes the process ignore SIGTERM, unless the script has installed its own handler.
+
+        A script that asks whether it must stop ends by itself, so the signal must not end it first.
+        """
+        handler = signal.getsignal(signal.SIGTERM)
+        handler_ends_process = handler == signal.SIG_DFL or isinstance(handler, LastModel)
+        # Python lets only the main thread set a handler.
+        if handler_ends_process and threading.current_thread() is threading.main_thread():
             signal.signal(signal.SIGTERM, lambda *_: None)
 
     def leave_pass(self, end: Callable[[], None]) -> None:
-        """The loop has dropped its iterator. Python ignores exceptions there, so the script gets those of ``end`` later."""
+        """Ends an epoch whose iterator the script has dropped, as with ``break``, unless the rank must stop.
+
+        Python ignores exceptions while it finalizes an iterator. So an exception of ``end`` is kept, and
+        ``raise_postponed`` raises it later.
+
+        Args:
+            end: Does the work at the end of an epoch, such as a merge.
+        """
         try:
             if not replica.has_to_stop():
                 end()
         except BaseException as error:
-            self._error = error
+            self._postponed_error = error
 
     def raise_postponed(self) -> None:
-        error, self._error = self._error, None
+        """Raises, once, the error that ``leave_epoch`` could not raise while Python finalized a dropped iterator."""
+        error = self._postponed_error
+        self._postponed_error = None
         if error:
             raise error
 
     @property
     def _has_loaded(self) -> bool:
-        """Whether the script has loaded weights since the last exchange."""
+        """Whether the script has loaded weights into the model since the last exchange."""
         raise NotImplementedError
 
     def _end_script(self, finish: Callable[[], int]) -> None:
-        """finish: returns the number of trained parameters."""
-        if self._error:
-            raise Invalid(f"the last exchange has failed: {self._error!r}")
-        parameters = finish()
-        if not (self.rank or replica.process or self._has_loaded):  # loaded weights come from an earlier file
-            self._saved_model.tell(parameters, self.is_elastic and self.group.attempt > 0)
+        """Finishes the training when the script exits, and warns if the script has not saved the final model.
+
+        Args:
+            finish: Ends the training, and returns the number of trained parameters.
+        """
+        if self._postponed_error:
+            raise Invalid(f"the last exchange has failed: {self._postponed_error!r}")
+        parameter_count = finish()
+        is_first_process_of_job = self.rank == 0 and replica.process == 0
+        # Weights that the script has loaded come from a file that it has saved earlier on purpose.
+        if is_first_process_of_job and not self._has_loaded:
+            has_rejoined = self.is_elastic and self.group.attempt > 0
+            self._saved_model.tell(parameter_count, has_rejoined)

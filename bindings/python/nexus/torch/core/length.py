@@ -1,62 +1,91 @@
-"""Finds the length of a training in its schedulers, for the progress that ``nexus job show`` has."""
+"""Estimates the length of a training from its learning rate schedulers, for the progress in ``nexus job show``."""
 
 from __future__ import annotations
 
 import time
 import weakref
-from typing import Any
+from typing import Any, NamedTuple
 
 from nexus.torch.core.state import TrainState, last_step
 
-_LOOK_S = 1.0  # between two looks for new schedulers
+_REFRESH_INTERVAL_S = 1.0  # The time between two checks for new schedulers.
 
 
-class _Schedule:
-    """A scheduler may step after each batch or after each epoch, and may begin late. Its steps so far show that."""
+class _Reference(NamedTuple):
+    """A step of a scheduler, and the progress of the training at that step."""
 
-    def __init__(self, scheduler: Any, last: int, made: int):
-        """made: the progress after which the script has made it."""
-        self._last, self._step = last, scheduler.last_epoch
-        self._first = (made, 0) if self._step == 0 else None  # the progress at one of its steps, and that step
+    progress: int
+    scheduler_step: int
+
+
+class _ScheduleEstimate:
+    """An estimate of the progress at which one learning rate scheduler will reach its last step.
+
+    A scheduler may step after each batch or after each epoch, and may begin late. Its steps so far show which it does.
+
+    Attributes:
+        total: The estimated progress at the scheduler's last step, or 0 if it is not known yet.
+    """
+
+    def __init__(self, scheduler: Any, final_step: int, progress_at_creation: int):
+        self._final_step = final_step
+        self._current_step = scheduler.last_epoch
+        # The pace of the scheduler is measured from this point.
+        self._reference = _Reference(progress_at_creation, 0) if self._current_step == 0 else None
         self.total = 0.0
 
-    def follow(self, step: int, done: int) -> None:
-        if step == self._step:
+    def update(self, scheduler_step: int, progress: int) -> None:
+        """Extrapolates ``total`` from the progress that the training makes for each step of the scheduler."""
+        if scheduler_step == self._current_step:
             return
-        if not self._first or step < self._step or done <= self._first[0]:  # it may have been restored
-            self._first, self.total = (done, step), 0.0
+        reference = self._reference
+        if reference is None or scheduler_step < self._current_step or progress <= reference.progress:
+            # The measurement begins, or begins again: a count that has not grown may have been restored.
+            self._reference = _Reference(progress, scheduler_step)
+            self.total = 0.0
         else:
-            period = (done - self._first[0]) / (step - self._first[1])
-            self.total = done + (self._last - step) * period
-        self._step = step
+            progress_per_step = (progress - reference.progress) / (scheduler_step - reference.scheduler_step)
+            self.total = progress + (self._final_step - scheduler_step) * progress_per_step
+        self._current_step = scheduler_step
 
 
 class Length:
-    """It never searches for schedulers, because that takes long. It keeps none alive."""
+    """An estimator of the length of a training, which follows the learning rate schedulers of the train state.
 
-    def __init__(self, holders: TrainState):
-        self._holders = holders
-        self._schedules: dict[weakref.ref[Any], _Schedule] = {}
-        self._next_look = 0.0
-        self._looked = 0  # the progress at the last look
+    It never starts a search for schedulers, because a search takes long. It keeps no scheduler alive.
+    """
 
-    def find(self, done: int) -> float:
-        """Takes the progress after each step. Returns that at the end of the longest schedule; 0: not known."""
-        if self._holders.has_searched and time.monotonic() >= self._next_look:
-            self._look(done)
+    def __init__(self, train_state: TrainState):
+        self._train_state = train_state
+        self._estimates: dict[weakref.ref[Any], _ScheduleEstimate] = {}  # By scheduler.
+        self._next_refresh_time = 0.0
+        self._progress_at_refresh = 0
+
+    def find(self, progress: int) -> float:
+        """Returns the progress at which the longest schedule will end, or 0 if that is not known.
+
+        Call it after each step, with the current progress of the training.
+        """
+        if self._train_state.has_searched and time.monotonic() >= self._next_refresh_time:
+            self._refresh_schedulers(progress)
         total = 0.0
-        for reference, schedule in self._schedules.items():
-            if (scheduler := reference()) is not None:
-                schedule.follow(scheduler.last_epoch, done)
-                total = max(total, schedule.total)
+        for weak_scheduler, estimate in self._estimates.items():
+            scheduler = weak_scheduler()
+            if scheduler is not None:
+                estimate.update(scheduler.last_epoch, progress)
+                total = max(total, estimate.total)
         return total
 
-    def _look(self, done: int) -> None:
-        known, self._schedules = self._schedules, {}
-        self._next_look = time.monotonic() + _LOOK_S
-        for scheduler in self._holders.schedulers:
-            is_usual = isinstance(getattr(scheduler, "last_epoch", None), int) and type(scheduler).__hash__ is not None
-            if is_usual and (last := last_step(scheduler)):
-                reference = weakref.ref(scheduler)
-                self._schedules[reference] = known.get(reference) or _Schedule(scheduler, last, self._looked)
-        self._looked = done
+    def _refresh_schedulers(self, progress: int) -> None:
+        """Starts an estimate for each new scheduler with a known last step, and drops those of vanished schedulers."""
+        previous = self._estimates
+        self._estimates = {}
+        self._next_refresh_time = time.monotonic() + _REFRESH_INTERVAL_S
+        for scheduler in self._train_state.schedulers:
+            counts_steps = isinstance(getattr(scheduler, "last_epoch", None), int)
+            is_hashable = type(scheduler).__hash__ is not None
+            if counts_steps and is_hashable and (final_step := last_step(scheduler)):
+                key = weakref.ref(scheduler)
+                estimate = previous.get(key) or _ScheduleEstimate(scheduler, final_step, self._progress_at_refresh)
+                self._estimates[key] = estimate
+        self._progress_at_refresh = progress

@@ -1,5 +1,8 @@
-"""Warns of a training that succeeds with a poor result: a saved file that is not the final model, or a learning rate whose
-schedule ends long before the training or long after it."""
+"""Warns of a training that succeeds with a poor result.
+
+That is a saved file that is not the final model, or a learning rate schedule that ends long before the training ends,
+or long after it.
+"""
 
 from __future__ import annotations
 
@@ -14,22 +17,32 @@ from typing import NamedTuple
 from nexus.torch.core.rank import RESUMED, log
 from nexus.torch.core.state import TrainState, last_step
 
-_FILES_MAX = 20_000  # in the working directory
-_CLOCK_S = 0.02  # the times of files follow a coarse clock
-# Beyond the end. A resumed script may have changed what a step is, so it gets the warning sooner.
-_STEPS_MIN, _SHARE_MIN = 2 if RESUMED else 10, 0.1
-_REACHED_MIN = 0.7  # of a schedule
+#: The most files of the working directory that are examined.
+_FILES_MAX = 20_000
+#: The modification times of files follow a coarse clock, which may be this far behind.
+_FILE_CLOCK_TOLERANCE_S = 0.02
+#: A training may run beyond its schedule by so many steps, or by this share of its steps, without a warning. A resumed
+#: script may have changed what a step is, so it gets the warning sooner.
+_OVERRUN_STEPS = 2 if RESUMED else 10
+_OVERRUN_SHARE = 0.1
+#: The steps between two checks whether a scheduler has passed its end.
+_OVERRUN_CHECK_INTERVAL = 64
+#: A training that ends before this share of its schedule gets a warning.
+_REACHED_SHARE_MIN = 0.7
 
 
 class File(NamedTuple):
+    """A file with its modification time, its absolute path and its size in bytes. Files sort by their time."""
+
     changed: float
     path: str
     size: int
 
 
-def _walk() -> Iterator[File]:
+def _walk_working_directory() -> Iterator[File]:
+    """Yields the files below the working directory, except hidden files and the files of Nexus."""
     job = os.environ.get("NEXUS_JOB_ID")
-    skipped = (
+    skipped_prefixes = (
         ".",
         "__",
         f"state-{job}",
@@ -37,30 +50,38 @@ def _walk() -> Iterator[File]:
         f"trained-{job}",
         os.path.basename(os.environ.get("NEXUS_TASK_FILE", ".")),
     )
-    for folder, folders, names in os.walk("."):
-        folders[:] = [name for name in folders if not name.startswith(skipped)]
-        for name in (name for name in names if not name.startswith(skipped)):
+    for folder, subfolders, names in os.walk("."):
+        subfolders[:] = [name for name in subfolders if not name.startswith(skipped_prefixes)]
+        for name in names:
+            if name.startswith(skipped_prefixes):
+                continue
             with suppress(OSError):
-                status = os.stat(path := os.path.abspath(os.path.join(folder, name)))
+                path = os.path.abspath(os.path.join(folder, name))
+                status = os.stat(path)
                 yield File(status.st_mtime, path, status.st_size)
 
 
 def list_files() -> set[File]:
-    """Returns those of the working directory, without hidden ones and those of Nexus."""
-    return set(islice(_walk(), _FILES_MAX))
+    """Returns up to ``_FILES_MAX`` files below the working directory, except hidden files and the files of Nexus."""
+    return set(islice(_walk_working_directory(), _FILES_MAX))
 
 
 def explain(files: Iterable[File], began: float, changed: float, parameters: int, has_returned: bool) -> str:
-    """Returns what is wrong with the files, or nothing. A model has a byte or more for each trained parameter.
+    """Returns a warning if the files suggest that the script has not saved the final model, or else an empty string.
 
-    began, changed: the times at which the training has begun on this worker, and has last changed the model.
-    has_returned: rank 0 has joined again, so it may have missed the line that saves.
+    Args:
+        files: The files of the working directory.
+        began: The time at which the training has begun on this worker.
+        changed: The time at which the training has last changed the model.
+        parameters: The number of trained parameters. A saved model has at least one byte for each parameter.
+        has_returned: Rank 0 has joined again after a restart, so it may have missed the line that saves the model.
     """
-    newest = max((file for file in files if file.changed >= began and file.size >= parameters), default=None)
-    if newest and newest.changed < changed - _CLOCK_S:
+    possible_models = (file for file in files if file.changed >= began and file.size >= parameters)
+    newest = max(possible_models, default=None)
+    if newest and newest.changed < changed - _FILE_CLOCK_TOLERANCE_S:
         return (
-            f"the script has saved {os.path.relpath(newest.path)} before the training has ended, so that is not the final "
-            "model. If it should be, save after the loop"
+            f"the script has saved {os.path.relpath(newest.path)} before the training has ended, so that is not the "
+            "final model. If it should be, save after the loop"
         )
     if has_returned and not newest:
         return (
@@ -70,67 +91,109 @@ def explain(files: Iterable[File], began: float, changed: float, parameters: int
 
 
 class SavedModel:
-    """marker: a file that keeps the beginning of the training for later attempts."""
+    """A check that the model file which the script has saved is not older than the last change of the model.
+
+    Args:
+        marker: An empty file whose modification time tells later attempts when the training has begun.
+    """
 
     def __init__(self, marker: Path):
-        self._began = self._changed = time.time()
+        now = time.time()
+        self._training_start_time = now
+        self._model_change_time = now
         with suppress(OSError):
             marker.parent.mkdir(exist_ok=True)
-            marker.open("a").close()
-            self._began = marker.stat().st_mtime
+            marker.open("a").close()  # This creates the file, and leaves the time of an existing file unchanged.
+            self._training_start_time = marker.stat().st_mtime
 
     def note_change(self) -> None:
-        self._changed = time.time()
+        """Records that the training has just changed the model, so that files which were saved before are outdated."""
+        self._model_change_time = time.time()
 
     def tell(self, parameters: int, has_returned: bool = False) -> None:
-        """The script has ended."""
-        if text := explain(list_files(), self._began, self._changed, parameters, has_returned):
-            log.warning("%s", text)
+        """Logs a warning if the script, which has ended, seems not to have saved the final model.
+
+        Args:
+            parameters: The number of trained parameters.
+            has_returned: Rank 0 has joined again after a restart.
+        """
+        warning = explain(list_files(), self._training_start_time, self._model_change_time, parameters, has_returned)
+        if warning:
+            log.warning("%s", warning)
+
+
+def _is_plain_zero(rate: object) -> bool:
+    """Returns whether a learning rate is the number 0. A tensor is not read, because that would wait for its GPU."""
+    return isinstance(rate, (int, float)) and not rate
 
 
 class ScheduleWatch:
-    """warns: one rank does."""
+    """A check that the learning rate schedule ends at about the same step as the training.
 
-    def __init__(self, holders: TrainState, warns: bool):
-        self._holders, self._warns = holders, warns
-        self._steps = self._last_moving = 0  # steps of this attempt; the last one with a rate above 0
+    Args:
+        is_enabled: Whether this rank logs the warnings. Only one rank of a job does.
+    """
 
-    def _is_past_end(self) -> bool:
-        """A cosine rises again there. Scripts use that of ``CosineAnnealingLR`` on purpose."""
-        return any(
-            getattr(one, "last_epoch", 0) > last + max(_STEPS_MIN, _SHARE_MIN * last)
-            for one in self._holders.schedulers
-            if not hasattr(one, "T_max") and (last := last_step(one))
-        )
+    def __init__(self, train_state: TrainState, is_enabled: bool):
+        self._train_state = train_state
+        self._is_enabled = is_enabled
+        self._steps = 0  # The steps of this attempt.
+        self._last_step_with_rate = 0  # The last step at which a learning rate was above 0.
+
+    def _has_scheduler_overrun(self) -> bool:
+        """Returns whether a scheduler has stepped far beyond its last step. A cosine schedule rises again there."""
+        for scheduler in self._train_state.schedulers:
+            if hasattr(scheduler, "T_max"):  # Scripts let CosineAnnealingLR rise again on purpose.
+                continue
+            final_step = last_step(scheduler)
+            if not final_step:
+                continue
+            allowed_overrun = max(_OVERRUN_STEPS, _OVERRUN_SHARE * final_step)
+            if getattr(scheduler, "last_epoch", 0) > final_step + allowed_overrun:
+                return True
+        return False
+
+    def _has_rate_stayed_zero(self) -> bool:
+        """Returns whether all learning rates have fallen to 0, and have stayed there for many steps."""
+        if not self._last_step_with_rate:
+            return False
+        steps_without_rate = self._steps - self._last_step_with_rate
+        return steps_without_rate > max(_OVERRUN_STEPS, _OVERRUN_SHARE * self._steps)
 
     def step(self) -> None:
-        if not self._warns:
+        """Counts an optimizer step, and warns once if the training goes on long after its schedule has ended."""
+        if not self._is_enabled:
             return
         self._steps += 1
-        rates = [group.get("lr") for optimizer in self._holders.optimizers for group in optimizer.param_groups]
-        if not all(isinstance(rate, (int, float)) and not rate for rate in rates):  # a tensor would wait for its GPU
-            self._last_moving = self._steps
-        is_idle = self._last_moving and self._steps - self._last_moving > max(_STEPS_MIN, _SHARE_MIN * self._steps)
-        if is_idle or not self._steps % 64 and self._is_past_end():
-            self._warns = False
+        rates: list[object] = []
+        for optimizer in self._train_state.optimizers:
+            rates += [group.get("lr") for group in optimizer.param_groups]
+        if not all(map(_is_plain_zero, rates)):
+            self._last_step_with_rate = self._steps
+        is_check_due = self._steps % _OVERRUN_CHECK_INTERVAL == 0
+        if self._has_rate_stayed_zero() or (is_check_due and self._has_scheduler_overrun()):
+            self._is_enabled = False
             log.warning(
-                "the schedule of the learning rate has ended, but the training goes on. Give the scheduler all steps of "
-                "the training. One that Accelerate has prepared makes a step for each process: do not prepare it"
+                "the schedule of the learning rate has ended, but the training goes on. Give the scheduler all steps "
+                "of the training. One that Accelerate has prepared makes a step for each process: do not prepare it"
             )
 
     def end(self) -> None:
-        """The training has ended."""
-        for scheduler in self._holders.schedulers if self._warns else ():
-            if (
-                0
-                < (reached := getattr(scheduler, "last_epoch", 0))
-                < _REACHED_MIN * (last := last_step(scheduler) or 0)
-            ):
+        """Warns of each scheduler that is still far from its last step. Call it when the training has ended."""
+        if not self._is_enabled:
+            return
+        for scheduler in self._train_state.schedulers:
+            reached_step = getattr(scheduler, "last_epoch", 0)
+            has_stepped = reached_step > 0
+            if not has_stepped:
+                continue
+            final_step = last_step(scheduler) or 0
+            if reached_step < _REACHED_SHARE_MIN * final_step:
                 log.warning(
                     "the training has ended after %d of the %d steps of its %s, so the learning rate has not finished "
                     "its curve. Unless it has stopped early, make the scheduler after the call of diloco, for epochs * "
                     "len(loader) steps, and do not prepare it with Accelerate",
-                    reached,
-                    last,
+                    reached_step,
+                    final_step,
                     type(scheduler).__name__,
                 )

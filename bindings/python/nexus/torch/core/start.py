@@ -21,7 +21,10 @@ from nexus.torch.core.model.tensors import name_tensors
 from nexus.torch.core.rank import RESUMED, activity, ending, log, replica, show_log, versions
 from nexus.torch.core.state import generators
 
-_joined: list[Group] = []  # a process has one run
+#: The group that this process has joined, if any. A process has only one run.
+_joined: list[Group] = []
+#: The seed for the order of the data has 24 bits.
+_ORDER_SEED_MASK = 0xFFFFFF
 _OTHER_OPTIMIZER = (
     "If it is no optimizer of PyTorch, pass None instead, and name its tensors for a restart. With "
     "Keras, call optimizer.build(model.trainable_variables), and pass "
@@ -31,7 +34,7 @@ _OTHER_OPTIMIZER = (
 
 @dataclass
 class Options:
-    """The options of DiLoCo. Raises :class:`Invalid` for wrong ones."""
+    """The options that a script has passed to DiLoCo. The constructor raises :class:`Invalid` for a wrong value."""
 
     every: int | None
     overlap: int | None
@@ -43,39 +46,53 @@ class Options:
     def __post_init__(self) -> None:
         if self.every is not None and self.every < 1:
             raise Invalid(f"every: expected 1 or more steps, found {self.every}")
-        if self.overlap is not None and not 0 <= self.overlap < (self.every or STEADY_STEPS):
+        interval = self.every or STEADY_STEPS
+        if self.overlap is not None and not 0 <= self.overlap < interval:
             raise Invalid(
-                f"overlap: expected less than the {self.every or STEADY_STEPS} steps between two exchanges, "
-                f"found {self.overlap}"
+                f"overlap: expected less than the {interval} steps between two exchanges, found {self.overlap}"
             )
         choose("codec", MERGE_CODECS, self.codec)
         choose("buffers", ("mean", "local"), self.buffers)
 
     def find_wishes(self, group: Group) -> Overrides:
+        """Returns what the script and the job file prescribe for the exchanges. The policy chooses the rest."""
         return Overrides(self.every, self.overlap, self.outer_lr, self.outer_momentum, self.codec, group.codec)
 
 
-def as_list(name: str, things: Any, attribute: str) -> list[Any]:
-    """Takes an argument that may be one object, several or None. ``attribute`` is what each must have."""
-    found = [] if things is None else list(things) if isinstance(things, (list, tuple)) else [things]
-    for thing in found:
-        is_misplaced = hasattr(thing, "parameters") or hasattr(thing, "dataset")
-        if name == "optimizer" and not hasattr(thing, attribute) and not is_misplaced:
+def as_list(name: str, argument: Any, required_attribute: str) -> list[Any]:
+    """Converts an argument that may be None, one object, or a list or tuple of objects into a list.
+
+    Args:
+        name: The name of the argument, such as "model", for error messages.
+        argument: The value that the script has passed.
+        required_attribute: Each object must have this attribute. Otherwise :class:`Invalid` is raised.
+    """
+    if argument is None:
+        items = []
+    elif isinstance(argument, (list, tuple)):
+        items = list(argument)
+    else:
+        items = [argument]
+    for item in items:
+        # A model or a loader in the wrong place suggests that the script has swapped its arguments.
+        is_model_or_loader = hasattr(item, "parameters") or hasattr(item, "dataset")
+        if hasattr(item, required_attribute):
+            continue
+        type_name = type(item).__name__
+        if name == "optimizer" and not is_model_or_loader:
             raise Invalid(
-                f"optimizer: found an object of type {type(thing).__name__}, which has no method step. "
-                + _OTHER_OPTIMIZER
+                f"optimizer: found an object of type {type_name}, which has no method step. " + _OTHER_OPTIMIZER
             )
-        if not hasattr(thing, attribute):
-            raise Invalid(
-                f"{name}: found an object of type {type(thing).__name__}; pass the model, then the optimizer"
-                + (", then the DataLoader (not a wrapper that has no dataset)" if name == "loader" else "")
-            )
-    return found
+        message = f"{name}: found an object of type {type_name}; pass the model, then the optimizer"
+        if name == "loader":
+            message += ", then the DataLoader (not a wrapper that has no dataset)"
+        raise Invalid(message)
+    return items
 
 
 @dataclass
-class _Member:
-    """What a follower knows of its group."""
+class _FollowerGroup:
+    """A stand-in for the ``Group`` in a follower process. Only the leader of a replica is connected to the job."""
 
     rank: int
     world_size: int
@@ -86,41 +103,51 @@ class _Member:
     codec: str
 
     def report(self, step: int, **values: float) -> None:
-        pass
+        """Discards the metrics, because only the leader reports to the job."""
 
 
-def _join() -> _Member:
-    _joined.append(group := join())
+def _join_as_leader() -> _FollowerGroup:
+    """Connects the leader process to the job, and returns the facts about the group that its followers need."""
+    group = join()
+    _joined.append(group)
     replica.is_stopping = lambda: group.stopping
     activity.start(group, replica.size)
-    return _Member(group.rank, group.world_size, group.attempt, group.min_ranks, group.quorum, group.job, group.codec)
+    return _FollowerGroup(
+        group.rank, group.world_size, group.attempt, group.min_ranks, group.quorum, group.job, group.codec
+    )
 
 
 def greet(rank: int) -> None:
-    """Each kind of training begins its log so."""
+    """Turns on the log of Nexus, and warns of an untested PyTorch. Each kind of training calls this at its start."""
     show_log()
     versions.warn_if_untested(rank)
 
 
 def join_once() -> Group:
-    """Joins the job for the one run of this process."""
+    """Joins the job, and returns its group. Raises :class:`Invalid` at a second call, because a process has one run.
+
+    In a rank with several processes, only the leader connects to the job. A follower gets a stand-in for the group.
+    """
     if _joined:
         raise Invalid("diloco was called before: pass models and optimizers that train together as lists")
     _tools.note_join()
     ending.show_errors()
     if replica.size > 1:
-        replica.connect(os.path.dirname(os.environ["NEXUS_TASK_FILE"]), os.environ.get("NEXUS_ATTEMPT", "0"))
-    member = replica.lead("join", _join)
-    if replica.process:
-        log.setLevel(logging.ERROR)  # the leader says the same
-        _joined.append(cast(Group, member))
-    greet(member.rank)
+        socket_folder = os.path.dirname(os.environ["NEXUS_TASK_FILE"])
+        replica.connect(socket_folder, os.environ.get("NEXUS_ATTEMPT", "0"))
+    follower_group = replica.lead("join", _join_as_leader)
+    if replica.process != 0:
+        log.setLevel(logging.ERROR)  # The leader logs the same messages.
+        _joined.append(cast(Group, follower_group))
+    greet(follower_group.rank)
     return _joined[0]
 
 
 def unwrap(model: torch.nn.Module) -> torch.nn.Module:
-    """Returns the model that the user has written: without torch.compile and DataParallel, which change
-    the names of the parameters."""
+    """Returns the model that the user has written, without the wrappers of torch.compile, DataParallel and DDP.
+
+    These wrappers change the names of the parameters.
+    """
     wrappers = (torch.nn.DataParallel, torch.nn.parallel.DistributedDataParallel)
     while True:
         if hasattr(model, "_orig_mod"):
@@ -142,10 +169,12 @@ def require_initialized(models: Sequence[torch.nn.Module]) -> None:
 
 
 def check_models(models: Sequence[torch.nn.Module]) -> None:
-    """Raises :class:`Invalid` if the processes of this rank do not train one model."""
+    """Raises :class:`Invalid` if a model is still lazy, or if the processes of this rank have different models."""
     require_initialized(models)
     shards.take(models)
-    if len(set(replica.gather("the model", tuple(map(same_model.checksum, models))))) > 1:
+    own_checksums = tuple(map(same_model.checksum, models))
+    checksums_by_process = replica.gather("the model", own_checksums)
+    if len(set(checksums_by_process)) > 1:
         raise Invalid(
             "the processes of this rank have different models, and a pipeline inside a rank is not supported: "
             "give all the same one, with DistributedDataParallel or fully_shard"
@@ -153,17 +182,25 @@ def check_models(models: Sequence[torch.nn.Module]) -> None:
 
 
 def draw_order_seed() -> int:
-    """Returns the seed for the order of the data that this rank proposes. That of the first rank counts."""
-    return torch.initial_seed() & 0xFFFFFF
+    """Returns the seed that this rank proposes for shuffling the data. All ranks use the seed of the first rank."""
+    return torch.initial_seed() & _ORDER_SEED_MASK
 
 
 def seed_rank(rank: int) -> None:
-    """Gives the ranks different random numbers, for dropout and augmentation. Rank 0 keeps those of the script."""
-    if rank:
+    """Gives the ranks different random numbers, for dropout and augmentation. Rank 0 keeps the script's seed."""
+    if rank != 0:
         generators.seed(torch.initial_seed() + rank * generators.STRIDE)
 
 
 def seed_attempt(seed: int, rank: int, attempt: int) -> None:
-    """The same in an elastic job, where a restarted rank repeats nothing. seed: that of the script."""
-    if rank or attempt:
-        generators.seed(hash((seed + zlib.crc32(RESUMED.encode()), rank, attempt)) % 2**63)
+    """Gives each rank of an elastic job, and each attempt of that rank, different random numbers.
+
+    A restarted rank of an elastic job repeats no steps, so it must not repeat its random numbers. The first attempt of
+    rank 0 keeps the script's seed.
+
+    Args:
+        seed: The seed that the script has set.
+    """
+    if rank != 0 or attempt != 0:
+        job_seed = seed + zlib.crc32(RESUMED.encode())
+        generators.seed(hash((job_seed, rank, attempt)) % 2**63)
