@@ -14,15 +14,25 @@ from dataclasses import replace
 from functools import cache
 
 from nexus.group import Group
-from nexus.torch.core.exchange.policy import CODEC_SHARES, Choice, Measurements, Overrides, choose, estimate_cost
+from nexus.torch.core.exchange.policy import (
+    CODEC_SHARES,
+    Choice,
+    Measurements,
+    Overrides,
+    choose,
+    estimate_cost,
+    full_momentum,
+)
 from nexus.torch.core.rank import log
 
-_TRAVELLING = 2  # fragments that share the link
-_RECENT = 6  # fragments for an estimate
-_COPIES = 2  # of the model that a worker sends in an exchange: one as a rank, and one as an aggregator
-_NOTICE_S = 20.0
-_EXCHANGES_MIN = 3  # a training that is shorter than these gains nothing
-_SLOW_SECONDS = 5  # a shorter exchange may be due to a busy machine, and gets no warning
+_FRAGMENTS_IN_FLIGHT = 2  # So many fragments share the link at a time.
+_RECENT_FRAGMENTS = 6  # An estimate uses the times of so many fragments.
+_MODEL_COPIES = 2  # A worker sends the model twice in an exchange: as a rank, and as an aggregator.
+_FLOAT32_BYTES = 4
+_NOTICE_S = 20.0  # The user gets an estimate if the first model travels for longer than this.
+_EXCHANGES_MIN = 3  # A training that is shorter than so many exchanges gains nothing.
+_SLOW_SECONDS = 5  # A shorter exchange may be due to a busy machine, and gets no warning.
+_SIMILAR_INTERVAL_FACTOR = 4  # A smaller change of the sync interval is not logged.
 _REMEDIES = (
     "train fewer parameters, as with LoRA; make longer steps, with larger batches or accumulated gradients; "
     "or use machines with a faster uplink"
@@ -30,45 +40,55 @@ _REMEDIES = (
 
 
 def format_duration(seconds: float) -> str:
+    """Formats a duration in milliseconds if it is below a second, and otherwise in seconds."""
     return f"{seconds * 1000:.3g} ms" if seconds < 0.999 else f"{seconds:.1f} s"
 
 
-def _is_similar(choice: Choice, before: Choice, situation: Measurements) -> bool:
-    full_momentum = 0.8 if situation.total else 0.7
+def _is_similar(choice: Choice, previous: Choice, measurements: Measurements) -> bool:
+    """Returns whether a choice of the policy is so close to the previous choice that it needs no line in the log."""
+    factor = _SIMILAR_INTERVAL_FACTOR
+    has_similar_interval = previous.every / factor < choice.every < previous.every * factor
+    begins_to_overlap = previous.overlap <= 0 and choice.overlap != 0
+    reaches_full_momentum = previous.outer_momentum < full_momentum(measurements) <= choice.outer_momentum
     return (
-        before.every / 4 < choice.every < before.every * 4
-        and choice.codec == before.codec
-        and (before.overlap > 0 or not choice.overlap)
-        and not before.outer_momentum < full_momentum <= choice.outer_momentum
+        has_similar_interval and choice.codec == previous.codec and not begins_to_overlap and not reaches_full_momentum
     )
 
 
 class ChoiceLog:
-    """Makes a line for each choice that differs enough from the last one with a line."""
+    """A writer of log lines about the policy's choices. It skips a choice that is like the last described choice."""
 
-    def __init__(self, wishes: Overrides):
-        self._wishes = wishes
-        self._described: Choice | None = None
+    def __init__(self, overrides: Overrides):
+        self._overrides = overrides
+        self._last_described: Choice | None = None
 
-    def describe(self, choice: Choice, situation: Measurements) -> str | None:
-        is_known = situation.step_seconds and (situation.exchange_seconds or situation.is_slow)
-        if not is_known or self._described and _is_similar(choice, self._described, situation):
+    def describe(self, choice: Choice, measurements: Measurements) -> str | None:
+        """Returns a log line that says how often and how the ranks exchange.
+
+        Returns None if the times are not measured yet, or if the choice is like the last described choice.
+        """
+        step_seconds = measurements.step_seconds
+        are_times_known = step_seconds and (measurements.exchange_seconds or measurements.is_slow)
+        if not are_times_known:
             return None
-        self._described = choice
-        seconds = situation.exchange_seconds or estimate_cost(self._wishes, situation) * situation.step_seconds
-        often = "after each step" if choice.every == 1 else f"every {choice.every} steps"
-        since = "" if self._wishes.every else f"from step {situation.steps:.0f} "
-        link = " over a slow link" if situation.is_slow else ""
-        share = seconds / (seconds + choice.every * situation.step_seconds)
-        waiting = ", in the background" if choice.overlap else f" ({share:.1%} of the time)"
+        if self._last_described and _is_similar(choice, self._last_described, measurements):
+            return None
+        self._last_described = choice
+        exchange_seconds = measurements.exchange_seconds or estimate_cost(self._overrides, measurements) * step_seconds
+        how_often = "after each step" if choice.every == 1 else f"every {choice.every} steps"
+        since = "" if self._overrides.every else f"from step {measurements.steps:.0f} "
+        link = " over a slow link" if measurements.is_slow else ""
+        waiting_share = exchange_seconds / (exchange_seconds + choice.every * step_seconds)
+        waiting = ", in the background" if choice.overlap else f" ({waiting_share:.1%} of the time)"
         return (
-            f"a step takes {format_duration(situation.step_seconds)} and an exchange {format_duration(seconds)}; "
-            f"{since}the ranks exchange {often}{link}{waiting}, with codec {choice.codec}, "
+            f"a step takes {format_duration(step_seconds)} and an exchange {format_duration(exchange_seconds)}; "
+            f"{since}the ranks exchange {how_often}{link}{waiting}, with codec {choice.codec}, "
             f"outer rate {choice.outer_lr:.2g} and momentum {choice.outer_momentum:.2g}"
         )
 
 
 def tell_of_skipped_exchange() -> None:
+    """Logs that the ranks skip the last exchange, which would take long and change the model little."""
     log.info(
         "the ranks leave out the last exchange, because the link is slow and the learning rate has decayed. "
         "The final model is that of the previous exchange"
@@ -77,6 +97,7 @@ def tell_of_skipped_exchange() -> None:
 
 @cache
 def tell_of_lag() -> None:
+    """Logs, once, that a test sees the model of the last exchange, because a new exchange would take too long."""
     log.info(
         "the link is slow, so the ranks do not wait for an exchange before a test. The test sees the model of the "
         "last exchange. Each rank then trains on from its own weights"
@@ -84,55 +105,70 @@ def tell_of_lag() -> None:
 
 
 def tell_of_lagging_end() -> None:
+    """Logs that the script has ended early, after a test, so that the final model lacks the steps since an exchange."""
     log.info(
         "the script has ended before its schedule. The final model is the model of the last exchange, which the "
         "script has tested. It lacks the later steps"
     )
 
 
-def explain_slow_link(wishes: Overrides, situation: Measurements) -> str | None:
-    """Returns a warning if exchanges delay the training by as much as its steps take. One machine would then make
-    twice the steps, and that is about what rare exchanges gain."""
-    if situation.ranks < 2 or not situation.step_seconds or situation.exchange_seconds < _SLOW_SECONDS:
-        return None
-    cost = situation.exchange_seconds / situation.step_seconds
+def explain_slow_link(overrides: Overrides, measurements: Measurements) -> str | None:
+    """Returns a warning if the link is too slow to gain from further machines, or else None.
 
-    def count_delay(tried: Overrides) -> float:
-        """As a multiple of the time of the steps."""
-        choice = choose(tried, replace(situation, steps=cost, total=0, epoch_end=0, link_rate=0))
-        return max(cost - choice.overlap, 0) / choice.every + _EXCHANGES_MIN * cost / (situation.total or math.inf)
-
-    if count_delay(wishes) < 1:
+    That is so if exchanges delay the training by as much time as its steps take. One machine would then make twice the
+    steps, and that is about what rare exchanges gain.
+    """
+    if measurements.ranks < 2 or not measurements.step_seconds or measurements.exchange_seconds < _SLOW_SECONDS:
         return None
-    remedy = _REMEDIES if count_delay(Overrides()) >= 1 else "remove every and overlap from the call of diloco"
-    length = f", and the training has {situation.total:,.0f}" if situation.total else ""
+    exchange_steps = measurements.exchange_seconds / measurements.step_seconds
+
+    def estimate_delay(tried_overrides: Overrides) -> float:
+        """Returns the time that the ranks would wait for exchanges, as a multiple of the time of their steps."""
+        choice = choose(tried_overrides, replace(measurements, steps=exchange_steps, total=0, epoch_end=0, link_rate=0))
+        delay_in_cycles = max(exchange_steps - choice.overlap, 0) / choice.every
+        fixed_delay = _EXCHANGES_MIN * exchange_steps / (measurements.total or math.inf)
+        return delay_in_cycles + fixed_delay
+
+    if estimate_delay(overrides) < 1:
+        return None
+    is_slow_with_defaults = estimate_delay(Overrides()) >= 1
+    remedy = _REMEDIES if is_slow_with_defaults else "remove every and overlap from the call of diloco"
+    length = f", and the training has {measurements.total:,.0f}" if measurements.total else ""
     return (
         "the link is too slow to gain from further machines: an exchange takes "
-        f"{format_duration(situation.exchange_seconds)}, as long as {cost:,.0f} steps{length}. "
+        f"{format_duration(measurements.exchange_seconds)}, as long as {exchange_steps:,.0f} steps{length}. "
         f"What helps: {remedy}"
     )
 
 
 @contextmanager
 def giving_model(group: Group, elements: int) -> Iterator[None]:
-    """While a model travels to the ranks, no step is measured yet. If that takes long, this says what to expect."""
+    """Surrounds the transfer of the first model to the ranks, and warns the user if the transfer takes long.
 
-    def tell() -> None:
-        if rate := group.link_rate:
-            seconds = _COPIES * 4 * elements / rate
-            log.warning(
-                "the first model travels unencoded: %.0f MB at %.3g Mbit/s take up to %.0f min, and each later "
-                "exchange at least %s. Further machines gain little if the training takes less than %.0f min. "
-                "What helps: %s",
-                elements * 4e-6,
-                rate * 8e-6,
-                max(seconds / 60, 1),
-                format_duration(seconds * CODEC_SHARES["int2"]),
-                max(2 * seconds / 60, 1),
-                _REMEDIES,
-            )
+    No step is measured yet, so the estimate comes from the rate of the link and the model's number of ``elements``.
+    """
 
-    timer = threading.Timer(_NOTICE_S, tell)
+    def warn() -> None:
+        """Logs how long the first model and each later exchange will take, if the rate of the link is known."""
+        bytes_per_second = group.link_rate
+        if not bytes_per_second:
+            return
+        seconds = _MODEL_COPIES * _FLOAT32_BYTES * elements / bytes_per_second
+        megabytes = elements * 4e-6
+        megabits_per_second = bytes_per_second * 8e-6
+        log.warning(
+            "the first model travels unencoded: %.0f MB at %.3g Mbit/s take up to %.0f min, and each later "
+            "exchange at least %s. Further machines gain little if the training takes less than %.0f min. "
+            "What helps: %s",
+            megabytes,
+            megabits_per_second,
+            max(seconds / 60, 1),
+            format_duration(seconds * CODEC_SHARES["int2"]),
+            max(2 * seconds / 60, 1),
+            _REMEDIES,
+        )
+
+    timer = threading.Timer(_NOTICE_S, warn)
     timer.start()
     try:
         yield
@@ -142,20 +178,31 @@ def giving_model(group: Group, elements: int) -> Iterator[None]:
 
 
 class LinkWatch:
-    """situation: returns the present one; its ``exchange_seconds`` are not used. None: another rank warns."""
+    """A monitor of the fragments' round trips, which warns once if the link is too slow to gain from further machines.
 
-    def __init__(self, wishes: Overrides, situation: Callable[[], Measurements | None]):
-        self._wishes, self._situation = wishes, situation
-        self._seconds: deque[float] = deque(maxlen=_RECENT)
+    Args:
+        read_measurements: Returns the current measurements, or None if another rank gives the warning. Their
+            ``exchange_seconds`` are not used.
+    """
+
+    def __init__(self, overrides: Overrides, read_measurements: Callable[[], Measurements | None]):
+        self._overrides = overrides
+        self._read_measurements = read_measurements
+        self._round_trips_s: deque[float] = deque(maxlen=_RECENT_FRAGMENTS)
         self._has_warned = False
 
     def note_arrival(self, seconds: float) -> None:
-        """A fragment has returned so long after it has left."""
-        self._seconds.append(seconds)
-        situation = None if len(self._seconds) < 2 or self._has_warned else self._situation()
-        if situation and len(self._seconds) >= min(situation.fragments, _RECENT):
-            # Slower ones have opened connections, were not encoded yet, or have waited for a rank.
-            exchange = min(self._seconds) * max(situation.fragments / _TRAVELLING, 1)
-            if line := explain_slow_link(self._wishes, replace(situation, exchange_seconds=exchange)):
-                self._has_warned = True
-                log.warning("%s", line)
+        """Records the round trip of a fragment, and warns once if the recent round trips show too slow a link."""
+        self._round_trips_s.append(seconds)
+        if len(self._round_trips_s) < 2 or self._has_warned:
+            return
+        measurements = self._read_measurements()
+        if not measurements or len(self._round_trips_s) < min(measurements.fragments, _RECENT_FRAGMENTS):
+            return
+        # Slower fragments have opened connections, were not encoded yet, or have waited for a rank.
+        fastest_s = min(self._round_trips_s)
+        exchange_seconds = fastest_s * max(measurements.fragments / _FRAGMENTS_IN_FLIGHT, 1)
+        warning = explain_slow_link(self._overrides, replace(measurements, exchange_seconds=exchange_seconds))
+        if warning:
+            self._has_warned = True
+            log.warning("%s", warning)

@@ -1,7 +1,7 @@
 """Copies ranges of a model to and from main memory, in all processes of a replica.
 
-Each process copies what it holds, so each GPU uses its own bus. For a GPU, the training thread only puts the copies into the
-script's stream. They need no memory there beyond one piece, and the next step cannot overtake them.
+Each process copies the shards that it holds, so each GPU uses its own bus. For a GPU, the training thread only puts the
+copies into the script's stream. The copies need no GPU memory beyond one piece, and the next step cannot overtake them.
 """
 
 from __future__ import annotations
@@ -19,102 +19,155 @@ from nexus.torch.core.model import Tensors, as_real, differ, record_events, samp
 from nexus.torch.core.rank import Place, Refusal, replica
 from nexus.torch.core.state import BackgroundThread
 
-_PIECE, _GPU_PIECE = 1 << 17, 1 << 22  # elements: they fit into a processor's cache; they are worth a kernel
-_pinned: dict[int, torch.Tensor] = {}  # by address. The driver knows them, so they must not be freed.
+_PIECE = 1 << 17  # So many elements fit into the cache of a CPU.
+_GPU_PIECE = 1 << 22  # So many elements are worth the launch of a kernel.
+_FLOAT32_BYTES = 4
+_CUDA_HOST_REGISTER_PORTABLE = 1
+#: The pinned arrays, by address. The CUDA driver knows them, so they must never be freed.
+_pinned: dict[int, torch.Tensor] = {}
 
 
 class Span(NamedTuple):
-    """Elements of a tensor, and their place in an array. A complex number is two."""
+    """A range of the elements of one tensor, and its place in a flat array. A complex number counts as two elements.
+
+    Attributes:
+        name: The name of the tensor.
+        first: The index in the flattened tensor at which the range begins.
+        place: The slice of the array that holds the range.
+    """
 
     name: str
     first: int
     place: slice
 
 
-def _read(piece: torch.Tensor, into: torch.Tensor) -> None:
+def _read_piece(piece: torch.Tensor, into: torch.Tensor) -> None:
+    """Copies a piece of a model's tensor into float32 in main memory. Does not wait for a GPU."""
     into.copy_(piece.float() if piece.is_cuda else piece, non_blocking=piece.is_cuda)
 
 
-def _write(piece: torch.Tensor, values: torch.Tensor) -> None:
+def _write_piece(piece: torch.Tensor, values: torch.Tensor) -> None:
+    """Copies values from main memory into a piece of a model's tensor. Does not wait for a GPU."""
     piece.copy_(values.to(piece.device, non_blocking=piece.is_cuda))
 
 
-def _has_same_bytes(one: torch.Tensor, other: torch.Tensor) -> bool:
-    """Both tensors must be contiguous. memcmp is faster than the comparison of PyTorch."""
+def _has_same_bytes(left: torch.Tensor, right: torch.Tensor) -> bool:
+    """Compares two contiguous CPU tensors with memcmp, which is faster than PyTorch. Is False for a tensor subclass."""
     memcmp = find_c_function("memcmp", ctypes.c_void_p, ctypes.c_void_p, ctypes.c_size_t)
-    return type(one) is torch.Tensor and not memcmp(one.data_ptr(), other.data_ptr(), one.numel() * one.element_size())
+    if type(left) is not torch.Tensor:
+        return False
+    return not memcmp(left.data_ptr(), right.data_ptr(), left.numel() * left.element_size())
 
 
-def _apply(piece: torch.Tensor, sent: torch.Tensor, base: torch.Tensor, compares: bool = False) -> torch.Tensor | None:
-    """Weights of 16 bits get these values as the model had them, and will have them."""
-    sent, base = (one.to(piece.device, non_blocking=piece.is_cuda).to(piece.dtype) for one in (sent, base))
+def _apply_piece(
+    piece: torch.Tensor, sent: torch.Tensor, base: torch.Tensor, compares: bool = False
+) -> torch.Tensor | None:
+    """Sets a piece of the model to ``piece - sent + base``: the merged values, plus what was learned since sending.
+
+    Returns:
+        With ``compares``, a boolean tensor that says whether the piece was equal to ``sent``. None if no comparison was
+        requested, or if the piece is already known to have been equal.
+    """
+    # For weights of 16 bits, this rounds ``sent`` as the model had it, and ``base`` as the model will have it.
+    sent = sent.to(piece.device, non_blocking=piece.is_cuda).to(piece.dtype)
+    base = base.to(piece.device, non_blocking=piece.is_cuda).to(piece.dtype)
     if compares and piece.device.type == "cpu" and _has_same_bytes(piece, sent):
         piece.copy_(base)
         return None
-    is_same = (piece == sent).all() if compares else None
-    if piece.element_size() < 4:
+    was_equal = (piece == sent).all() if compares else None
+    if piece.element_size() < _FLOAT32_BYTES:  # Calculate in float32, and round only once.
         piece.copy_(piece.float().sub_(sent).add_(base))
     else:
         piece.sub_(sent).add_(base)
-    return is_same
+    return was_equal
 
 
+#: Each action gets a piece of the model, and the matching slice of each array.
 _ACTIONS: dict[str, Callable[..., torch.Tensor | None]] = {
-    "read": _read,
-    "write": _write,
-    "apply": _apply,
-    "apply and compare": lambda *values: _apply(*values, compares=True),
-}  # type: ignore[misc]
+    "read": _read_piece,
+    "write": _write_piece,
+    "apply": _apply_piece,
+    "apply and compare": lambda *values: _apply_piece(*values, compares=True),  # type: ignore[misc]
+}
 
 
-def _cut(tensor: torch.Tensor, span: Span, writes: bool) -> Iterator[tuple[torch.Tensor, slice]]:
-    """Yields the pieces of a span that this process copies, and their places."""
+def _cut_into_pieces(tensor: torch.Tensor, span: Span, writes: bool) -> Iterator[tuple[torch.Tensor, slice]]:
+    """Yields this process's part of a span in small flat pieces, each with its slice of the flat array.
+
+    Args:
+        writes: The caller changes the pieces. Every process that holds a shard writes it, but only its owner reads it.
+    """
     shard = shards.locate(tensor)
-    values, offset = as_real(shard.values), shard.first * (1 + tensor.is_complex())
-    begin = span.place.start - span.first + offset  # the place of the shard
-    first, stop = max(span.place.start, begin), min(span.place.stop, begin + values.numel())
-    if first >= stop or not (writes or shard.is_owner):
+    values = as_real(shard.values)
+    shard_offset = shard.first * 2 if tensor.is_complex() else shard.first
+    # These three positions are indices of the flat array.
+    shard_start = span.place.start - span.first + shard_offset
+    overlap_start = max(span.place.start, shard_start)
+    overlap_stop = min(span.place.stop, shard_start + values.numel())
+    if overlap_start >= overlap_stop or not (writes or shard.is_owner):
         return
-    flat, size = values.contiguous().view(-1), _GPU_PIECE if values.is_cuda else _PIECE
-    for at in range(first, stop, size):
-        yield flat[at - begin : min(at + size, stop) - begin], slice(at, min(at + size, stop))
-    if writes and not values.is_contiguous():
+    flat = values.contiguous().view(-1)
+    piece_size = _GPU_PIECE if values.is_cuda else _PIECE
+    for piece_start in range(overlap_start, overlap_stop, piece_size):
+        piece_stop = min(piece_start + piece_size, overlap_stop)
+        yield flat[piece_start - shard_start : piece_stop - shard_start], slice(piece_start, piece_stop)
+    if writes and not values.is_contiguous():  # The caller has changed only a contiguous copy.
         values.copy_(flat.view(values.shape))
 
 
 def _pin(array: torch.Tensor, device: torch.device) -> None:
-    """A copy waits unless its main memory is pinned. It is right in any case, so a driver may refuse."""
+    """Pins the main memory behind an array, once, so that copies between the array and a GPU do not block.
+
+    The copies are correct without pinned memory too, so a refusal of the CUDA driver is ignored.
+    """
     whole = array if array._base is None else array._base
-    if whole.data_ptr() not in _pinned:
-        _pinned[whole.data_ptr()], cuda = whole, torch.cuda
-        with cuda.device(device):
-            if not whole.is_pinned() and int(cuda.cudart().cudaHostRegister(whole.data_ptr(), 4 * whole.numel(), 1)):  # type: ignore[no-untyped-call]
-                with suppress(RuntimeError):  # otherwise the script's next kernel would get this error
-                    torch.ones(1, device=device)
+    if whole.data_ptr() in _pinned:
+        return
+    _pinned[whole.data_ptr()] = whole
+    with torch.cuda.device(device):
+        if whole.is_pinned():
+            return
+        runtime = torch.cuda.cudart()  # type: ignore[no-untyped-call]
+        size_bytes = _FLOAT32_BYTES * whole.numel()
+        error_code = int(runtime.cudaHostRegister(whole.data_ptr(), size_bytes, _CUDA_HOST_REGISTER_PORTABLE))
+        if error_code:
+            # This kernel consumes the error. Otherwise the script's next kernel would raise it.
+            with suppress(RuntimeError):
+                torch.ones(1, device=device)
 
 
-def _start(
+def _start_in_this_process(
     action: str, tensors: Mapping[str, torch.Tensor], spans: Sequence[Span], arrays: Sequence[torch.Tensor], pins: bool
 ) -> Callable[[], bool]:
-    """Returns a function that waits for the end, and tells whether all that was compared is equal."""
-    if action != "read":
+    """Starts a copy between the arrays and this process's part of the spans. The arguments are those of ``start``.
+
+    Returns:
+        A function that waits until the GPUs have finished, and returns whether all compared values were equal.
+    """
+    writes = action != "read"
+    if writes:
         shards.reshard()
-    devices, equal = set(), []
-    for span in (span for span in spans if span.name in tensors):
-        for piece, place in _cut(tensors[span.name], span, action != "read"):
-            if piece.is_cuda and piece.device not in devices:
-                devices.add(piece.device)
-                for array in arrays if pins else ():
-                    _pin(array, piece.device)
+    gpus = set()
+    comparisons = []
+    for span in spans:
+        if span.name not in tensors:
+            continue
+        for piece, place in _cut_into_pieces(tensors[span.name], span, writes):
+            if piece.is_cuda and piece.device not in gpus:
+                gpus.add(piece.device)
+                if pins:
+                    for array in arrays:
+                        _pin(array, piece.device)
             if not piece.is_meta:
-                equal.append(_ACTIONS[action](piece, *(array[place] for array in arrays)))
-    wait = record_events(devices)
+                comparisons.append(_ACTIONS[action](piece, *(array[place] for array in arrays)))
+    wait_for_gpus = record_events(gpus)
 
-    def end() -> bool:
-        wait()
-        return all(bool(one) for one in equal if one is not None)
+    def wait() -> bool:
+        """Waits for the copies, and returns whether all pieces that were compared were equal."""
+        wait_for_gpus()
+        return all(bool(was_equal) for was_equal in comparisons if was_equal is not None)
 
-    return end
+    return wait
 
 
 def start(
@@ -125,43 +178,55 @@ def start(
     arrays: Sequence[torch.Tensor],
     pins: bool,
 ) -> Future[bool]:
-    """Begins an action of ``_ACTIONS``. arrays: of ``replica.new_array``. pins: they live as long as the process."""
+    """Starts a copy between spans of the model and flat arrays, in all processes of the replica. The leader calls it.
+
+    Args:
+        background: The thread that waits for the copy.
+        action: A key of ``_ACTIONS``, such as "read" or "write".
+        arrays: The operands of the action. They come from ``replica.new_array``, so that the followers see them.
+        pins: The arrays live as long as the process, and so may be pinned.
+
+    Returns:
+        A future that ends when all processes have finished. It says whether all compared values were equal.
+    """
     replica.order("copy", action, spans, [replica.find_place(array) for array in arrays])
-    end = _start(action, tensors, spans, arrays, pins)
-    return background.submit(lambda: all([end(), *replica.read_reports()]))
+    wait_for_own_copy = _start_in_this_process(action, tensors, spans, arrays, pins)
+    return background.submit(lambda: all([wait_for_own_copy(), *replica.read_reports()]))
 
 
 def _sample_replicated(tensors: Mapping[str, torch.Tensor]) -> dict[str, torch.Tensor]:
+    """Returns a sample of each tensor that is not sharded, by name. All processes must have the same values there."""
     names = [name for name, tensor in tensors.items() if not shards.is_sharded(tensor)]
     return dict(zip(names, sample(tensors[name] for name in names)))
 
 
 def compare_processes(trained: Mapping[str, torch.Tensor]) -> None:
-    """Raises :class:`Refusal` if the processes have not trained one model. Only the leader's would count."""
-    for process, theirs in enumerate(replica.ask("sample"), 1):
-        for name, own in _sample_replicated({name: one for name, one in trained.items() if name in theirs}).items():
-            if differ(own[None].nan_to_num(), theirs[name][None].nan_to_num()).any():
+    """Raises :class:`Refusal` if samples of the trained tensors differ between the leader and a follower.
+
+    Then the processes have not trained one model, and only the leader's training would count.
+    """
+    for follower, follower_samples in enumerate(replica.ask("sample"), start=1):
+        shared_tensors = {name: tensor for name, tensor in trained.items() if name in follower_samples}
+        for name, leader_sample in _sample_replicated(shared_tensors).items():
+            if differ(leader_sample[None].nan_to_num(), follower_samples[name][None].nan_to_num()).any():
                 raise Refusal(
                     "wrap the model in PyTorch's DistributedDataParallel, or call fully_shard: "
-                    f"processes 0 and {process} of a rank have different values in {name}"
+                    f"processes 0 and {follower} of a rank have different values in {name}"
                 )
 
 
 def follow(tensors: Tensors) -> None:
-    """Lets a follower obey the orders of this module."""
+    """Registers a follower's handlers for the leader's orders to copy, sample or sum tensors. The leader has none."""
 
-    def copy(action: str, spans: list[Span], places: list[Place]) -> None:
-        end = _start(
-            action,
-            {**tensors.extra, **tensors.frozen, **tensors.exchanged},
-            spans,
-            list(map(replica.find_values, places)),
-            True,
-        )
-        background.submit(lambda: replica.report(end()))
+    def handle_copy(action: str, spans: list[Span], places: list[Place]) -> None:
+        """Starts this follower's part of a copy, and reports to the leader in the background when it has ended."""
+        all_tensors = {**tensors.extra, **tensors.frozen, **tensors.exchanged}
+        arrays = [replica.find_values(place) for place in places]
+        wait_for_copy = _start_in_this_process(action, all_tensors, spans, arrays, pins=True)
+        background.submit(lambda: replica.report(wait_for_copy()))
 
-    if replica.process:
+    if replica.process != 0:
         background = BackgroundThread("copies")
-        replica.serve("copy", copy)
+        replica.serve("copy", handle_copy)
         replica.serve("sample", lambda: _sample_replicated(tensors.synchronized))
         replica.serve("frozen", tensors.sum_frozen)

@@ -12,22 +12,33 @@ from nexus.torch.core.rank import log
 
 
 class FinalWeights(NamedTuple):
-    """In the order of the base."""
+    """The weights that a script has set after its last exchange, as flat arrays in the order of the base."""
 
     parameters: torch.Tensor
     buffers: torch.Tensor
 
 
-def _differs(owner: Fragments, fragment: Fragment) -> bool:
+def _differs_from_base(owner: Fragments, fragment: Fragment) -> bool:
+    """Returns whether the model's values in this fragment differ from the base, which is the last common model."""
     values = owner.lend(fragment)
     owner.read(fragment, values)
-    changes = fragment.find_changes(values)
+    changed_names = fragment.find_changes(values)
     owner.release(fragment, values)
-    return bool(changes)
+    return bool(changed_names)
 
 
-def _read(owner: Fragments, fragments: list[Fragment]) -> torch.Tensor:
+def _has_changed(fragment_sets: list[Fragments]) -> bool:
+    """Returns whether the model differs in any fragment from the base, which is the last common model."""
+    for fragments in fragment_sets:
+        if any(_differs_from_base(fragments, fragment) for fragment in fragments):
+            return True
+    return False
+
+
+def _read_model_values(owner: Fragments, fragments: list[Fragment]) -> torch.Tensor:
+    """Copies the model's current values of these fragments into one flat array, which is backed by a file."""
     count = sum(len(fragment.base) for fragment in fragments)
+    # An empty file cannot be mapped, so an empty base stands for the empty array.
     whole = momentum.map_array(count) if count else fragments[0].base
     for fragment in fragments:
         values = owner.lend(fragment)
@@ -37,19 +48,30 @@ def _read(owner: Fragments, fragments: list[Fragment]) -> torch.Tensor:
     return whole
 
 
-def read_changed(lots: list[Fragments]) -> list[FinalWeights] | None:
-    """Returns the model's weights for each lot. None: they are the common ones, or cannot become the final model."""
+def read_changed(fragment_sets: list[Fragments]) -> list[FinalWeights] | None:
+    """Reads the model's weights if the script has changed them since the last exchange, as by loading its best ones.
+
+    Returns:
+        The weights for each set of fragments. None if they are still the common weights, or if they cannot become the
+        final model, which gives a warning.
+    """
     try:
-        if not any(_differs(lot, fragment) for lot in lots for fragment in lot):
+        if not _has_changed(fragment_sets):
             return None
-        found = [FinalWeights(_read(lot, lot.trained), _read(lot, [lot.buffers])) for lot in lots]
-        if any(one.parameters.isnan().any() for one in found):
+        all_weights = [
+            FinalWeights(
+                parameters=_read_model_values(fragments, fragments.trained),
+                buffers=_read_model_values(fragments, [fragments.buffers]),
+            )
+            for fragments in fragment_sets
+        ]
+        if any(weights.parameters.isnan().any() for weights in all_weights):
             raise ValueError("they contain NaN")
-    except (OSError, RuntimeError, ValueError) as error:  # the script may also have freed or reshaped a tensor
+    except (OSError, RuntimeError, ValueError) as error:  # The script may also have freed or reshaped a tensor.
         log.warning(
             "the final model is that of the last exchange, without the weights that the script has set afterwards: %s",
             error,
         )
         return None
     log.info("the final model has the weights that were set after the last step, such as the best or averaged ones")
-    return found
+    return all_weights

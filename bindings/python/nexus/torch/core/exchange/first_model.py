@@ -1,7 +1,7 @@
 """Finds the blocks of the first model that a rank has already, so that they need not travel.
 
 One rank puts a checksum of each block on the aggregators, and the others compare their own. The checksums only decide
-who may send a block. Before a rank keeps a block, libnexus compares a strong hash with that of the aggregator.
+who may send a block. Before a rank keeps a block, libnexus compares a strong hash with the aggregator's hash.
 
 An aggregator without a rank beside it must still get its part. The ranks that have the whole model train meanwhile.
 """
@@ -23,52 +23,68 @@ from nexus.torch.core.exchange.fragments import Fragment
 #: A smaller model travels in the time that the checksums need.
 _ELEMENTS_MIN = 1 << 14
 
-#: A byte for each block of a fragment, as ``Group.base`` takes it.
+#: For each fragment, a byte for each block, as ``Group.base`` takes it: 1 if this rank has the block, and otherwise 0.
 Known = dict[Fragment, bytes]
 
 
 def _count_blocks(fragment: Fragment) -> int:
-    return -(-len(fragment.base) // BASE_BLOCK)
+    """Returns the number of blocks in a fragment. The last block may be incomplete."""
+    return (len(fragment.base) + BASE_BLOCK - 1) // BASE_BLOCK
 
 
 def _list_checksums(fragments: Sequence[Fragment]) -> torch.Tensor:
-    """Returns a row for each block. A float32 holds only 24 bits, so a row has the two halves of a checksum."""
-    blocks = (block for fragment in fragments for block in torch.split(fragment.base, BASE_BLOCK))
-    halves = [divmod(zlib.crc32(block.numpy()), 1 << 16) for block in blocks]
-    return torch.tensor(halves, dtype=torch.float32, device="cpu")
+    """Returns a float32 tensor with a row for each block of the fragments' base, which holds the block's CRC-32.
+
+    A float32 holds only 24 bits exactly, so a row has the upper and the lower 16 bits of the checksum.
+    """
+    rows = []
+    for fragment in fragments:
+        for block in torch.split(fragment.base, BASE_BLOCK):
+            rows.append(divmod(zlib.crc32(block.numpy()), 1 << 16))
+    return torch.tensor(rows, dtype=torch.float32, device="cpu")
 
 
 def checksum(fragments: Sequence[Fragment]) -> int:
-    """Returns one for all blocks, which is never 0."""
+    """Returns one checksum over all blocks of the fragments' base. It is never 0."""
     return zlib.crc32(_list_checksums(fragments).numpy()) | 1
 
 
 def is_worth_comparing(fragments: Sequence[Fragment]) -> bool:
+    """Returns whether the model is so large that comparing checksums is faster than simply sending the model."""
     return sum(len(fragment.base) for fragment in fragments) >= _ELEMENTS_MIN
 
 
 def know_all(fragments: Sequence[Fragment], is_known: bool) -> Known:
-    """Returns that this rank has all blocks, or none."""
-    return {fragment: bytes([is_known]) * _count_blocks(fragment) for fragment in fragments}
+    """Returns flags that mark every block of the first model as present on this rank, or every block as missing."""
+    flag = b"\x01" if is_known else b"\x00"
+    return {fragment: flag * _count_blocks(fragment) for fragment in fragments}
 
 
 def compare(group: Group, fragments: Sequence[Fragment], name: str, timeline: int = 0, create: bool = True) -> Known:
-    """Compares the base of these fragments with the first model. The other arguments are those of ``Group.base``."""
-    own = _list_checksums(fragments)
-    first = own.clone()
-    group.base(first.view(-1), name=name, timeline=timeline, create=create)
-    equal = torch.split((own == first).all(dim=1), [_count_blocks(fragment) for fragment in fragments])
-    return {fragment: bytes(blocks.tolist()) for fragment, blocks in zip(fragments, equal)}
+    """Returns which blocks of the job's first model this rank has already, so that they need not travel.
+
+    It compares the checksums of the fragments' base with the checksums that the first rank has put on the aggregators.
+    ``name``, ``timeline`` and ``create`` are passed to ``Group.base``.
+    """
+    own_checksums = _list_checksums(fragments)
+    first_checksums = own_checksums.clone()
+    group.base(first_checksums.view(-1), name=name, timeline=timeline, create=create)
+    is_block_equal = (own_checksums == first_checksums).all(dim=1)
+    flags_by_fragment = torch.split(is_block_equal, [_count_blocks(fragment) for fragment in fragments])
+    return {fragment: bytes(flags.tolist()) for fragment, flags in zip(fragments, flags_by_fragment)}
 
 
 def wait_for_all(calls: Sequence[Call[int]], seconds: float | None = None) -> bool:
-    """Returns whether the calls have ended in time. Raises the first error only when none writes into a base."""
-    until = None if seconds is None else time.monotonic() + seconds
+    """Waits for all transfers, for at most so many seconds in total, and returns whether all have ended.
+
+    The error of a failed transfer is raised only after all have ended, when no transfer writes into a base any more.
+    """
+    deadline = None if seconds is None else time.monotonic() + seconds
     for call in calls:
         with suppress(Error, TimeoutError):
-            call.wait(None if until is None else max(until - time.monotonic(), 0))
-    if until is not None and not all(call.done() for call in calls):
+            call.wait(None if deadline is None else max(deadline - time.monotonic(), 0))
+    if deadline is not None and not all(call.done() for call in calls):
         return False
     for call in calls:
-        call.wait()
+        call.wait()  # This raises the call's error, if it has one.
     return True

@@ -1,11 +1,11 @@
 """Divides a model into fragments that travel one by one, and keeps the parameters that the ranks have in common.
 
-The *base* holds the last common parameters, as float32 in main memory. To exchange a fragment, a rank copies it from the
-model into a buffer ``sent``, and merges ``base - sent``. It may train on. When the base has the result, the model gets
-``base + (model - sent)``: the common parameters, and what the rank has not sent yet.
+The *base* holds the last common parameters, as float32 in main memory. To exchange a fragment, a rank copies it from
+the model into a staging buffer ``sent``, and merges ``base - sent``. The rank may train on meanwhile. When the base has
+the result, the model gets ``base + (model - sent)``: the common parameters, and what the rank has not sent yet.
 
-Weights of 16 bits can hold only the rounded base. What the rounding drops is no part of what a rank has learned, so
-``sent`` has it again. So the base collects steps that are too small for the model, as master weights do.
+Weights of 16 bits can hold only the rounded base. What the rounding drops is no part of what a rank has learned, so it
+is added to ``sent`` again. In this way the base collects steps that are too small for the model, as master weights do.
 
 This is Streaming DiLoCo (Douillard et al. 2025). copies.py moves the values.
 """
@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import cached_property
+from typing import NamedTuple
 
 import torch
 
@@ -26,81 +27,139 @@ from nexus.torch.core.model import ByName, as_real, count_floats
 from nexus.torch.core.rank import replica
 from nexus.torch.core.state import SMALL_BYTES, BackgroundThread, finished, is_power_of_two
 
-#: A model has one fragment for so many parameters (16 MiB), and at most so many fragments.
-FRAGMENT_ELEMENTS, FRAGMENTS_MAX = 4 << 20, 16
-#: With a grain, a smaller model has up to so many. The result of each then returns sooner.
+#: A model has one fragment for so many parameters (16 MiB), but at most FRAGMENTS_MAX fragments.
+FRAGMENT_ELEMENTS = 4 << 20
+FRAGMENTS_MAX = 16
+#: With a grain, a smaller model has up to so many fragments. The result of each fragment then returns sooner.
 _FINE_FRAGMENTS = 8
-_PIECE = 1 << 18  # elements that are converted at once
-_BUFFERS_MAX = 3  # two travel, and a GPU or a follower still reads the third
+_PIECE = 1 << 18  # So many elements are converted at once.
+_STAGING_BUFFERS_MAX = 3  # Two buffers travel, while a GPU or a follower still reads the third.
+_FLOAT32_BYTES = 4
 
 
 def count_elements(tensors: ByName) -> int:
+    """Returns the number of real values in all these tensors. A complex number counts as two."""
     return sum(map(count_floats, tensors.values()))
 
 
-def _divide(total: int, grain: int) -> tuple[list[int], bool]:
-    """Returns the bounds of the fragments, and whether the grain has made them finer."""
-    count = min(max(-(-total // FRAGMENT_ELEMENTS), 1), FRAGMENTS_MAX)
+class _Division(NamedTuple):
+    """A division of a model into fragments.
+
+    Attributes:
+        bounds: The first element of each fragment, followed by the number of all elements.
+        is_fine: Whether the grain has made the fragments smaller than usual.
+    """
+
+    bounds: list[int]
+    is_fine: bool
+
+
+def _divide(total: int, grain: int) -> _Division:
+    """Divides ``total`` elements into fragments of about equal size.
+
+    With a ``grain`` above 0, a small model is divided at multiples of the grain if that gives more fragments.
+    """
+    needed = (total + FRAGMENT_ELEMENTS - 1) // FRAGMENT_ELEMENTS
+    count = min(max(needed, 1), FRAGMENTS_MAX)
     if grain and total > grain:
-        starts = range(0, total, grain * math.ceil(total / grain / _FINE_FRAGMENTS))
-        if len(starts) > count:
-            return [*starts, total], True
-    return [total * number // count for number in range(count + 1)], False
+        fine_size = grain * math.ceil(total / grain / _FINE_FRAGMENTS)
+        fine_starts = range(0, total, fine_size)
+        if len(fine_starts) > count:
+            return _Division([*fine_starts, total], is_fine=True)
+    return _Division([total * number // count for number in range(count + 1)], is_fine=False)
 
 
 @dataclass(frozen=True, eq=False)
 class Fragment:
-    """A range of the elements of some tensors, which are counted one tensor after the other. A complex number is two."""
+    """A range of a model's elements that is exchanged as a unit.
 
-    name: str  # on the aggregators
-    tensors: ByName  # the owner may replace a tensor by one of the same shape
+    The elements are counted through one tensor after the other. A complex number counts as two elements.
+
+    Attributes:
+        name: The name of the fragment on the aggregators.
+        tensors: All tensors through which the elements are counted. The owner may replace a tensor by another tensor of
+            the same shape.
+        start: The index of the fragment's first element.
+        base: The last common values of the range.
+    """
+
+    name: str
+    tensors: ByName
     start: int
-    base: torch.Tensor  # of this range
+    base: torch.Tensor
 
     @cached_property
     def spans(self) -> list[Span]:
-        found, end = [], -self.start
+        """The part of each tensor that lies in this fragment, with its place in the fragment."""
+        spans = []
+        tensor_start = -self.start  # Positions are relative to the start of the fragment.
         for name, tensor in self.tensors.items():
-            begin, end = end, end + count_floats(tensor)
-            if max(begin, 0) < min(end, len(self.base)):
-                found.append(Span(name, max(-begin, 0), slice(max(begin, 0), min(end, len(self.base)))))
-        return found
+            tensor_stop = tensor_start + count_floats(tensor)
+            overlap = slice(max(tensor_start, 0), min(tensor_stop, len(self.base)))
+            if overlap.start < overlap.stop:
+                spans.append(Span(name, first=max(-tensor_start, 0), place=overlap))
+            tensor_start = tensor_stop
+        return spans
 
-    def _pieces(self) -> Iterator[tuple[str, torch.dtype, slice]]:
-        """Yields the name of a tensor, the type of its real numbers, and some of their places."""
+    def _iterate_pieces(self) -> Iterator[tuple[str, torch.dtype, slice]]:
+        """Cuts the fragment into pieces that are small enough to be converted at once.
+
+        Yields:
+            The name of a piece's tensor, the dtype of its real numbers, and the piece's slice of the fragment.
+        """
         for name, _, place in self.spans:
             tensor = self.tensors[name]
-            for at in range(place.start, place.stop, _PIECE):
-                yield (
-                    name,
-                    torch.float32 if tensor.is_complex() else tensor.dtype,
-                    slice(at, min(at + _PIECE, place.stop)),
-                )
+            for piece_start in range(place.start, place.stop, _PIECE):
+                dtype = torch.float32 if tensor.is_complex() else tensor.dtype
+                yield name, dtype, slice(piece_start, min(piece_start + _PIECE, place.stop))
 
     def add_rounded_off(self, values: torch.Tensor) -> None:
-        """Adds to values that were read what their type has dropped of the base, unless they would round differently."""
-        for _, kind, place in self._pieces():
-            if kind in (torch.float16, torch.bfloat16):
-                base, read = self.base[place], values[place]
-                exact = torch.sub(base, base.to(kind)).add_(read)
-                read.copy_(torch.where(exact.to(kind) == read, exact, read))
+        """Adds to values that were read from 16-bit weights what the rounding to 16 bits has dropped of the base.
+
+        Otherwise the rounding error would look like something that the rank has learned. A value stays unchanged if it
+        would no longer round to the model's weight.
+        """
+        for _, dtype, place in self._iterate_pieces():
+            if dtype in (torch.float16, torch.bfloat16):
+                base = self.base[place]
+                rounded = values[place]
+                exact = torch.sub(base, base.to(dtype)).add_(rounded)
+                rounded.copy_(torch.where(exact.to(dtype) == rounded, exact, rounded))
 
     def find_changes(self, values: torch.Tensor) -> list[str]:
-        """Returns the tensors whose values differ from the base. A conversion to another type is no change."""
+        """Returns the names of the tensors in which ``values`` differ from the base, which is the last common model.
+
+        Both are compared in the tensor's dtype, so that rounding is no change. A name may occur several times.
+        """
         return [
             name
-            for name, kind, place in self._pieces()
-            if not torch.equal(values[place].to(kind), self.base[place].to(kind))
+            for name, dtype, place in self._iterate_pieces()
+            if not torch.equal(values[place].to(dtype), self.base[place].to(dtype))
         ]
 
 
-class Fragments:
-    """The fragments of a model. Their base begins with the model's values. In a replica, only the leader has them.
+class _FreeBuffer(NamedTuple):
+    """A staging buffer in the pool. It may be used again when ``last_use`` has ended."""
 
-    base: of all trained parameters. trained: their fragments, at least one. buffers: a fragment with the buffers of the
-    model, which get a plain mean; it may be empty. background: waits for copies, and starts merges, in their order.
-    name: of the fragments on the aggregators. beside: other fragments of the model, whose background these share.
-    grain: fragments may be as small as this, and are multiples of it. 0: the division of release 0.4.0.
+    buffer: torch.Tensor
+    last_use: Future[bool]
+
+
+class Fragments:
+    """The fragments of a model, with their base and a pool of staging buffers. In a replica, only the leader has them.
+
+    The base begins with the model's values.
+
+    Args:
+        name: The beginning of the fragments' names on the aggregators.
+        beside: Other fragments of the same model, whose background thread these fragments share.
+        grain: Fragments may be as small as this, and are then multiples of it. 0 gives the division of release 0.4.0.
+
+    Attributes:
+        base: The last common values of all trained parameters.
+        trained: The fragments of the trained parameters. There is at least one.
+        buffers: The fragment with the model's buffers, which get a plain mean. It may be empty.
+        background: The thread that waits for copies and starts merges, in the order of their submission.
     """
 
     def __init__(
@@ -111,125 +170,159 @@ class Fragments:
         beside: Fragments | None = None,
         grain: int = 0,
     ):
-        is_small = 4 * count_elements(parameters) < SMALL_BYTES and all(
-            one.device.type == "cpu" for one in parameters.values()
-        )
-        self.background: BackgroundThread = (
-            beside.background if beside else BackgroundThread("fragments", is_small and replica.size == 1)
-        )
-        self._name, self._grain, self._takes = name, grain, 0
+        is_small = _FLOAT32_BYTES * count_elements(parameters) < SMALL_BYTES
+        is_small_cpu_model = is_small and all(tensor.device.type == "cpu" for tensor in parameters.values())
+        # The work for such a model is not worth a change of the thread.
+        is_inline = is_small_cpu_model and replica.size == 1
+        self.background: BackgroundThread = beside.background if beside else BackgroundThread("fragments", is_inline)
+        self._name = name
+        self._grain = grain
+        self._first_fragment_copies = 0
         self.set_buffers(buffers)
         self.set_parameters(parameters)
 
     def set_parameters(self, parameters: ByName) -> None:
-        """No buffer may be lent."""
+        """Divides these parameters into new fragments, and fills their base with the model's current values.
+
+        It also empties the pool of staging buffers, so no buffer may be in use.
+        """
         total = count_elements(parameters)
         bounds, is_fine = _divide(total, self._grain)
-        name = f"fine {self._name}" if is_fine else self._name  # the aggregators refuse another size for a name
+        # A finer division needs other names, because the aggregators refuse another size for a name.
+        name = f"fine {self._name}" if is_fine else self._name
         self.base = replica.new_array(total)
         self.trained = [
             Fragment(f"{name} {number}", parameters, start, self.base[start:stop])
             for number, (start, stop) in enumerate(zip(bounds, bounds[1:]))
         ]
-        self._size = max(len(fragment.base) for fragment in self.trained)
-        self._free: dict[int, list[tuple[torch.Tensor, Future[bool]]]] = {}  # by size; each with its last use
-        self._made: dict[int, int] = {}
+        self._largest_fragment_size = max(len(fragment.base) for fragment in self.trained)
+        self._free_buffers: dict[int, list[_FreeBuffer]] = {}  # By size, the oldest first.
+        self._allocated_counts: dict[int, int] = {}  # By size.
         for fragment in self.trained:
             self.read(fragment, fragment.base)
 
     def set_buffers(self, buffers: ByName) -> None:
-        self.buffers = Fragment("buffers", buffers, 0, replica.new_array(count_elements(buffers)))
+        """Makes a new fragment for these buffers of the model, and fills its base with their current values."""
+        self.buffers = Fragment("buffers", buffers, start=0, base=replica.new_array(count_elements(buffers)))
         self.read(self.buffers, self.buffers.base)
 
     def __iter__(self) -> Iterator[Fragment]:
+        """Iterates over the fragments of the trained parameters, and then the fragment of the model's buffers."""
         return iter([*self.trained, self.buffers])
 
-    # ---- buffers ----
+    # ---- the pool of staging buffers ----
 
-    def _room(self, fragment: Fragment) -> int:
-        return len(fragment.base) if fragment is self.buffers else self._size
+    def _staging_size(self, fragment: Fragment) -> int:
+        """Returns the size of a fragment's staging buffer. All fragments of parameters share buffers of one size."""
+        return len(fragment.base) if fragment is self.buffers else self._largest_fragment_size
 
     def lend(self, fragment: Fragment) -> torch.Tensor:
-        """Returns a buffer of the size of a fragment, until ``release``."""
-        size = self._room(fragment)
-        free = self._free.setdefault(size, [])
-        if free and (free[0][1].done() or self._made[size] >= _BUFFERS_MAX):
-            buffer, use = free.pop(0)
-            use.result()
+        """Returns a staging buffer of the fragment's size from the pool. Return it with ``release_buffer``.
+
+        If a copy still reads the oldest free buffer, it allocates a new buffer up to a limit, and beyond that it waits.
+        """
+        size = self._staging_size(fragment)
+        free = self._free_buffers.setdefault(size, [])
+        if free and (free[0].last_use.done() or self._allocated_counts[size] >= _STAGING_BUFFERS_MAX):
+            buffer, last_use = free.pop(0)
+            last_use.result()
         else:
-            buffer, self._made[size] = replica.new_array(size), self._made.get(size, 0) + 1
+            buffer = replica.new_array(size)
+            self._allocated_counts[size] = self._allocated_counts.get(size, 0) + 1
         return buffer[: len(fragment.base)]
 
-    def release(self, fragment: Fragment, sent: torch.Tensor, use: Future[bool] | None = None) -> None:
-        """Keeps ``sent`` for a later call of ``lend``. use: of it, if that may still go on."""
-        self._free[self._room(fragment)].append((sent if sent._base is None else sent._base, use or finished(True)))
+    def release(self, fragment: Fragment, sent: torch.Tensor, last_use: Future[bool] | None = None) -> None:
+        """Returns the staging buffer ``sent`` to the pool.
+
+        Args:
+            last_use: A copy that may still read the buffer. The buffer is not used again until that copy has ended.
+        """
+        whole_buffer = sent if sent._base is None else sent._base
+        free = self._free_buffers[self._staging_size(fragment)]
+        free.append(_FreeBuffer(whole_buffer, last_use or finished(result=True)))
 
     # ---- copies that go on in the background ----
 
-    def _copy(self, action: str, fragment: Fragment, *arrays: torch.Tensor, pins: bool = True) -> Future[bool]:
-        return (
-            copies.start(self.background, action, fragment.tensors, fragment.spans, arrays, pins)
-            if fragment.spans
-            else finished(True)
-        )
+    def _start_copy(self, action: str, fragment: Fragment, *arrays: torch.Tensor, pins: bool = True) -> Future[bool]:
+        """Starts a copy between the model and the arrays with ``copies.start``. An empty fragment is done at once."""
+        if not fragment.spans:
+            return finished(result=True)
+        return copies.start(self.background, action, fragment.tensors, fragment.spans, arrays, pins)
 
     def take(self, fragment: Fragment) -> torch.Tensor:
-        """Returns ``sent``. It has the model's values when the background has done its work so far."""
+        """Starts to copy a fragment from the model into a staging buffer, for sending, and returns that buffer.
+
+        The buffer has the model's values when the background thread has done the work that was submitted so far.
+        """
         if fragment is self.trained[0]:
-            self._takes += 1
-            if is_power_of_two(self._takes):  # ever more rarely, because it waits
+            self._first_fragment_copies += 1
+            # The check that all processes train one model must wait for them, so it runs ever more rarely.
+            if is_power_of_two(self._first_fragment_copies):
                 copies.compare_processes(fragment.tensors)
         sent = self.lend(fragment)
-        self._copy("read", fragment, sent)
+        self._start_copy("read", fragment, sent)
         self.background.submit(lambda: fragment.add_rounded_off(sent))
         return sent
 
     def apply(
         self, fragment: Fragment, sent: torch.Tensor, base: torch.Tensor | None = None, compares: bool = False
     ) -> Future[bool]:
-        """Gives the model ``base + (model - sent)``, and releases ``sent``. base: another one than that of the fragment.
-        compares: the result says whether the model had the values of ``sent``, and so has those of the base now."""
+        """Gives the model ``base + (model - sent)``: the merged values, plus what the rank has learned since sending.
+
+        Args:
+            sent: The staging buffer with the values that were sent. It goes back to the pool.
+            base: Values to use instead of the fragment's base. With them, the copy has ended when this method returns.
+            compares: Makes the result say whether the model still had the values of ``sent``, and so equals the base.
+
+        Returns:
+            A future that ends when the model has the new values.
+        """
         action = "apply and compare" if compares else "apply"
-        use = (
-            self._copy(action, fragment, sent, fragment.base)
-            if base is None
-            else finished(self._copy_from(action, fragment, sent, base))
-        )
-        self.release(fragment, sent, use)
-        return use
+        if base is None:
+            copy = self._start_copy(action, fragment, sent, fragment.base)
+        else:
+            copy = finished(self._copy_and_wait(action, fragment, sent, base))
+        self.release(fragment, sent, copy)
+        return copy
 
-    # ---- copies that have ended at the return ----
+    # ---- copies that have ended when the method returns ----
 
-    def _copy_from(self, action: str, fragment: Fragment, *arrays: torch.Tensor) -> bool:
-        """The last array may be a part of a file, which the followers cannot see."""
-        if replica.size == 1 or replica.find_place(arrays[-1]):
-            return self._copy(action, fragment, *arrays, pins=False).result()
-        shared = self.lend(fragment).copy_(arrays[-1])
-        result = self._copy(action, fragment, *arrays[:-1], shared).result()
-        self.release(fragment, shared)
-        return result
+    def _copy_and_wait(self, action: str, fragment: Fragment, *arrays: torch.Tensor) -> bool:
+        """Runs a copy from the arrays into the model, and returns whether all values that it compared were equal.
+
+        The last array may be part of a file, which the followers cannot see. Then it goes through a staging buffer.
+        """
+        *other_arrays, source = arrays
+        if replica.size == 1 or replica.find_place(source):
+            return self._start_copy(action, fragment, *arrays, pins=False).result()
+        shared_source = self.lend(fragment).copy_(source)
+        was_equal = self._start_copy(action, fragment, *other_arrays, shared_source).result()
+        self.release(fragment, shared_source)
+        return was_equal
 
     def read(self, fragment: Fragment, into: torch.Tensor) -> None:
-        """Copies the model's values into the base, or into a buffer."""
-        self._copy("read", fragment, into).result()
+        """Copies the model's values of a fragment into its base or into a staging buffer, and waits for the copy."""
+        self._start_copy("read", fragment, into).result()
 
     def write(self, fragment: Fragment, values: torch.Tensor) -> None:
-        """Copies values into the model."""
-        self._copy_from("write", fragment, values)
+        """Copies values into the fragment's range of the model, and waits for the copy."""
+        self._copy_and_wait("write", fragment, values)
 
     def write_model(self) -> None:
-        """Copies the base into the model."""
+        """Overwrites the model with the base, which holds the last common values."""
         for fragment in self:
             self.write(fragment, fragment.base)
 
     def fill(self, values: ByName) -> None:
-        """Gives the base those of these whole tensors that it has."""
+        """Copies whole tensors into the base, by their names. Ignores a tensor that belongs to no fragment."""
         for fragment in self:
-            for name, first, place in (span for span in fragment.spans if span.name in values):
-                fragment.base[place] = as_real(values[name]).reshape(-1)[first : first + place.stop - place.start]
+            for name, first, place in fragment.spans:
+                if name in values:
+                    count = place.stop - place.start
+                    fragment.base[place] = as_real(values[name]).reshape(-1)[first : first + count]
 
     def read_each(self) -> Iterator[tuple[Fragment, torch.Tensor]]:
-        """Yields the fragments of the parameters with the model's values."""
+        """Yields each fragment of the parameters with the model's current values, in a buffer that is then reused."""
         for fragment in self.trained:
             values = self.lend(fragment)
             self.read(fragment, values)
@@ -237,23 +330,31 @@ class Fragments:
             self.release(fragment, values)
 
     def find_changes(self) -> list[str]:
-        """Returns the names of the parameters that differ from the base."""
-        return list(
-            dict.fromkeys(name for fragment, values in self.read_each() for name in fragment.find_changes(values))
-        )
+        """Returns the names of the model's parameters that differ from the base, which is the last common model."""
+        names = []
+        for fragment, values in self.read_each():
+            names += fragment.find_changes(values)
+        return list(dict.fromkeys(names))  # This removes duplicates, and keeps the order.
 
     def find(self, tensor: torch.Tensor, bases: Sequence[torch.Tensor] = ()) -> torch.Tensor | None:
-        """Returns the base of a tensor of the model, or None if it is not exchanged. bases: other ones, of the
-        parameters and of the buffers."""
-        for tensors, base in zip(
-            (self.trained[0].tensors, self.buffers.tensors), bases or (self.base, self.buffers.base)
-        ):
+        """Returns the last common values of a model's tensor, in its shape, or None if the tensor is not exchanged.
+
+        Args:
+            bases: Two flat arrays, of the parameters and of the buffers, to read instead of the current base.
+        """
+        tensor_groups = (self.trained[0].tensors, self.buffers.tensors)
+        for tensors, base in zip(tensor_groups, bases or (self.base, self.buffers.base)):
             start = 0
-            for other in tensors.values():
-                if other is tensor:
-                    values = base[start : start + count_floats(tensor)].view(
-                        (*tensor.shape, *[2] * tensor.is_complex())
-                    )
-                    return torch.complex(values[..., 0], values[..., 1]) if tensor.is_complex() else values
-                start += count_floats(other)
+            for candidate in tensors.values():
+                if candidate is tensor:
+                    return _shape_like(base[start : start + count_floats(tensor)], tensor)
+                start += count_floats(candidate)
         return None
+
+
+def _shape_like(flat: torch.Tensor, tensor: torch.Tensor) -> torch.Tensor:
+    """Gives flat real values the shape of a tensor. For a complex tensor, each pair of values becomes one number."""
+    if not tensor.is_complex():
+        return flat.view(tuple(tensor.shape))
+    pairs = flat.view((*tensor.shape, 2))
+    return torch.complex(pairs[..., 0], pairs[..., 1])

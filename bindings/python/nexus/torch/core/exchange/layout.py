@@ -1,9 +1,10 @@
-"""What the fragment "buffers" has if ``state_dict`` has entries that are neither parameters nor registered buffers.
+"""Chooses what the fragment "buffers" holds if ``state_dict`` has *extra entries*.
 
-In the *lean* layout it has the registered buffers, and a sample of those entries. The sample shows whether the script
-of a later rank has made other values. In the *former* layout it has the entries themselves. A stored training of
-release 0.2.0 has that layout, and so do ranks that begin with different entries. A training keeps its layout, and the
-size tells which one that is.
+These are entries that are neither parameters nor registered buffers. In the *lean* layout the fragment holds the
+registered buffers, and a sample of the extra entries. The sample shows whether the script of a later rank has made
+other values. In the *former* layout the fragment holds the extra entries themselves. A stored training of release 0.2.0
+has the former layout, and so do ranks that begin with different entries. A training keeps its layout, and the size of
+the fragment tells which layout that is.
 """
 
 from __future__ import annotations
@@ -23,69 +24,96 @@ _SAMPLE = "the sample of the extra entries"
 
 
 class BufferLayout:
-    """Makes the fragments of a model, at first in the lean layout.
+    """The owner of a model's fragments, which decides what tensors they hold. It begins with the lean layout.
 
-    entries: the names of those that only the former layout has. Without any, there is only that one.
-    checksum: of their values as the script has made them; never 0.
-    level: which frozen parameters have joined a fixed job; see ``Tensors.list_levels``. grain: as in Fragments.
+    Args:
+        grain: The smallest size of a fragment, as in ``Fragments``.
+
+    Attributes:
+        entries: The names of the extra entries, which only the former layout holds. A model without extra entries has
+            only the former layout.
+        is_lean: Whether the fragment "buffers" holds only a sample of the extra entries.
+        checksum: A checksum of the extra entries as the script has made them. It is never 0.
+        level: Which set of frozen parameters has joined a fixed job; see ``Tensors.list_levels``.
     """
 
     def __init__(self, tensors: Tensors, grain: int = 0):
         self._tensors = tensors
-        entries = {name: tensors.extra[name] for name in tensors.former if name in tensors.extra}
-        self.entries, self.is_lean = list(entries), bool(entries)
-        self._former_size = count_elements(tensors.averaged) + count_elements(entries)
-        self._sample = sample(entries.values()).mean(0).nan_to_num(0.0, 0.0, 0.0)
-        if len(self._sample) == count_elements(entries):
-            self._sample = self._sample[1:]
+        extra_entries = {name: tensors.extra[name] for name in tensors.former if name in tensors.extra}
+        self.entries = list(extra_entries)
+        self.is_lean = bool(extra_entries)
+        self._former_layout_size = count_elements(tensors.averaged) + count_elements(extra_entries)
+        self._sample = sample(extra_entries.values()).mean(0).nan_to_num(0.0, 0.0, 0.0)
+        if len(self._sample) == count_elements(extra_entries):
+            self._sample = self._sample[1:]  # The layouts must differ in size, because the size identifies them.
         self.checksum = zlib.crc32(self._sample.numpy().tobytes()) | 1
-        if entries:
+        if extra_entries:
             tensors.averaged[_SAMPLE] = self._sample.clone()
-        self.fragments, self.level = Fragments(tensors.trained, tensors.averaged, grain=grain), 0
-        self._first_size = len(self.fragments.base)
+        self.fragments = Fragments(tensors.trained, tensors.averaged, grain=grain)
+        self.level = 0
+        self._initial_parameter_count = len(self.fragments.base)
 
     def set_level(self, level: int) -> None:
-        """After a change, the base of the parameters has the model's values."""
+        """Selects which set of initially frozen parameters is exchanged too, and rebuilds the fragments for it.
+
+        After a change of the level, the base of the parameters has the model's current values.
+        """
         if level != self.level:
             self.level = level
             self._tensors.set_level(level)
             self.fragments.set_parameters(self._tensors.trained)
 
     def fit_level(self, stored: torch.Tensor) -> None:
-        """Takes the level of the parameters in a file."""
-        sizes = [
-            self._first_size + count_elements(self._tensors.select_frozen(names))
+        """Selects the set of unfrozen parameters that gives the base the size of the parameters stored in a file.
+
+        If no set fits, no frozen parameter is included.
+        """
+        size_by_level = [
+            self._initial_parameter_count + count_elements(self._tensors.select_frozen(names))
             for names in self._tensors.list_levels()
         ]
-        self.set_level(sizes.index(len(stored)) if len(stored) in sizes else 0)
+        level = size_by_level.index(len(stored)) if len(stored) in size_by_level else 0
+        self.set_level(level)
 
     def choose(self, is_lean: bool) -> None:
-        """Changes the layout. Then the base of the buffers has the model's values."""
-        if self.entries and is_lean != self.is_lean:
-            self.is_lean, averaged = is_lean, self._tensors.averaged
-            self._tensors.average_extra(not is_lean)
-            if is_lean:
-                averaged[_SAMPLE] = self._sample.clone()
-            self.fragments.set_buffers(averaged)
+        """Switches the fragment "buffers" between a sample of the extra ``state_dict`` entries (lean) and all of them.
+
+        After a change of the layout, the base of the buffers has the model's current values.
+        """
+        if not self.entries or is_lean == self.is_lean:
+            return
+        self.is_lean = is_lean
+        averaged = self._tensors.averaged
+        self._tensors.average_extra(not is_lean)
+        if is_lean:
+            averaged[_SAMPLE] = self._sample.clone()
+        self.fragments.set_buffers(averaged)
 
     def fit(self, stored: torch.Tensor) -> None:
-        """Takes the layout of the buffers in a file."""
-        self.choose(len(stored) != self._former_size)
+        """Switches to the layout, lean or former, in which a file has stored these buffers. Their size tells which."""
+        self.choose(is_lean=len(stored) != self._former_layout_size)
 
-    def read(self, read: Callable[[], T]) -> T:
-        """Calls a function that reads the base from the aggregators, in their layout. They refuse another size."""
-        self.choose(True)
+    def read(self, read_base: Callable[[], T]) -> T:
+        """Calls a function that reads the base from the aggregators, in whichever layout the aggregators have.
+
+        It tries the lean layout first. The aggregators refuse a wrong size, and then it tries the former layout.
+        """
+        self.choose(is_lean=True)
         try:
-            return read()
+            return read_base()
         except Invalid:
-            if not self.is_lean:
+            if not self.is_lean:  # The model has only one layout.
                 raise
-        self.choose(False)
-        return read()
+        self.choose(is_lean=False)
+        return read_base()
 
     @property
     def has_other_entries(self) -> bool:
-        """Whether the base has the sample of a script that has made other values. The last bits don't count."""
-        return self.is_lean and bool(
-            differ(self.fragments.buffers.base[None, -len(self._sample) :], self._sample[None])
-        )
+        """Whether another rank's script has made other values for the extra ``state_dict`` entries than this script.
+
+        The sample at the end of the common buffers shows that. Differences in the last bits do not count.
+        """
+        if not self.is_lean:
+            return False
+        common_sample = self.fragments.buffers.base[None, -len(self._sample) :]
+        return bool(differ(common_sample, self._sample[None]))

@@ -17,28 +17,41 @@ from nexus.torch.core.exchange.fragments import Fragment, Fragments
 from nexus.torch.core.exchange.push import MergeRule, Push
 from nexus.torch.core.rank import log, own_folder
 
-_SUFFIX = " (outer momentum)"  # as in actors/aggregator/shard/momentum.h
-_GRACE_SHARE = 0.25  # the model itself needs the rest
+_SUFFIX = " (outer momentum)"  # As in actors/aggregator/shard/momentum.h.
+_GRACE_SHARE = 0.25  # The momentum may take this share of the grace period of a stop. The model needs the rest.
+_DEFAULT_GRACE_S = 10
+_FLOAT32_BYTES = 4
 
 
 def map_array(count: int) -> torch.Tensor:
-    """The array is in a file. Otherwise the rank could run out of memory, and lose the newest model."""
+    """Allocates ``count`` float32 values in a memory-mapped temporary file.
+
+    With an array in main memory, the rank could run out of memory, and lose the newest model.
+    """
+    size_bytes = _FLOAT32_BYTES * count
     with tempfile.TemporaryFile(dir=own_folder()) as file:
-        os.posix_fallocate(file.fileno(), 0, 4 * count)
-        return torch.frombuffer(mmap.mmap(file.fileno(), 4 * count), dtype=torch.float32)
+        os.posix_fallocate(file.fileno(), 0, size_bytes)
+        return torch.frombuffer(mmap.mmap(file.fileno(), size_bytes), dtype=torch.float32)
 
 
 def read(group: Group, fragments: Fragments, name: Callable[[Fragment], str], timeline: int = 0) -> torch.Tensor | None:
-    """Returns the momentum of the trained parameters, or None with a warning."""
-    until = time.monotonic() + _GRACE_SHARE * float(os.environ.get("NEXUS_STOP_GRACE") or 10)
+    """Reads the outer optimizer's momentum from the aggregators, so that a job which resumes this job can use it.
+
+    Args:
+        name: Returns the name that a fragment has on the aggregators.
+
+    Returns:
+        The momentum of all trained parameters. None, with a warning, if it cannot be read in time.
+    """
+    deadline = time.monotonic() + _GRACE_SHARE * float(os.environ.get("NEXUS_STOP_GRACE") or _DEFAULT_GRACE_S)
     try:
         whole = map_array(len(fragments.base))
         for fragment in fragments.trained:
-            own, part = name(fragment) + _SUFFIX, whole[fragment.start : fragment.start + len(fragment.base)]
-            group.base(part, name=own, timeline=timeline, create=False, async_op=True).wait(
-                max(until - time.monotonic(), 0)
-            )
-            group.release_base(own)
+            momentum_name = name(fragment) + _SUFFIX
+            part = whole[fragment.start : fragment.start + len(fragment.base)]
+            call = group.base(part, name=momentum_name, timeline=timeline, create=False, async_op=True)
+            call.wait(max(deadline - time.monotonic(), 0))
+            group.release_base(momentum_name)
         return whole
     except (Error, OSError) as error:
         log.warning(
@@ -55,13 +68,23 @@ def give(
     name: str,
     whole: torch.Tensor | None,
     weight: float,
-    **round: Any,
+    **merge_options: Any,
 ) -> None:
-    """A merge with the rate 0 and the momentum 0 changes no parameter, and makes its mean the momentum."""
+    """Sets the outer optimizer's momentum for one fragment on the aggregators, in a job that resumes another job.
+
+    A merge with the rate 0 and the momentum 0 changes no parameter, and keeps the mean of ``base - sent`` as the new
+    momentum. So this function sends ``base - momentum``.
+
+    Args:
+        name: The name of the fragment on the aggregators.
+        whole: The saved momentum of all trained parameters, or None to contribute zeros.
+        weight: The weight of this rank in the mean.
+        merge_options: Further arguments of ``group.merge`` in an elastic job.
+    """
     sent = fragments.lend(fragment).copy_(fragment.base)
     if whole is not None:
         sent.sub_(whole[fragment.start : fragment.start + len(sent)])
-    push = Push(fragments, fragment, lambda _: None, sent)
-    push.start(group, name, MergeRule(rate=0), weight, measures=False, **round)
+    push = Push(fragments, fragment, check=lambda _: None, sent=sent)
+    push.start(group, name, MergeRule(rate=0), weight, measures=False, **merge_options)
     push.wait()
     fragments.release(fragment, sent)

@@ -1,8 +1,9 @@
 """Keeps the huge values of one rank out of the common model.
 
-A rank alone cannot tell a fault from a training in which all ranks make a large step. So it sends a tensor that has
-*jumped* with a tiny weight. If all ranks do that, their mean has the same bits as with full weights. Otherwise the others
-decide, and the rank sees in the result that it was alone. docs/internals/aggregation.md has the whole rule.
+A rank alone cannot tell a fault from a training in which all ranks make a large step. So it sends a fragment with an
+*outlier*, a tensor that has jumped to a huge value, with a tiny weight. If all ranks do that, their mean has the same
+bits as with full weights. Otherwise the other ranks decide, and the rank sees in the result that it was alone.
+docs/internals/aggregation.md has the whole rule.
 """
 
 from __future__ import annotations
@@ -16,10 +17,11 @@ from nexus.errors import Invalid
 from nexus.torch.core.exchange.fragments import Fragment, Fragments
 from nexus.torch.core.model import ByName, as_real
 
-#: A tensor has jumped if it has a value of more than so many times its scale. A variance is a square, and follows the
-#: data of its rank, so buffers may grow more.
-PARAMETER_GROWTH, BUFFER_GROWTH = 16.0, 1024.0
-#: Multiplies the weight of a contribution with a jump. A power of two changes no bit of a mean.
+#: A parameter is an outlier if it has a value of more than so many times its scale.
+PARAMETER_GROWTH = 16.0
+#: The same for a buffer. A variance is a square, and follows the data of its rank, so buffers may grow more.
+BUFFER_GROWTH = 1024.0
+#: Multiplies the weight of a contribution with an outlier. A power of two changes no bit of a mean.
 JUMP_WEIGHT = 2.0**-64
 #: A larger value would reach the mean even with that weight.
 SIZE_MAX = 2.0**48
@@ -28,23 +30,31 @@ _ADVICE = "If all ranks report this, try a lower learning rate. Otherwise this r
 
 
 def largest(values: torch.Tensor) -> torch.Tensor:
-    """Returns the largest absolute value, or NaN. It makes one pass and no copy, and does not wait for a GPU."""
+    """Returns the largest absolute value, or NaN. It reads the values once, copies nothing, and waits for no GPU."""
     if not values.numel():
         return values.new_zeros(())
-    least, most = torch.aminmax(values)
-    return torch.maximum(-least, most)
+    minimum, maximum = torch.aminmax(values)
+    return torch.maximum(-minimum, maximum)
 
 
 def _scale(values: torch.Tensor) -> float:
-    """Is at least 1, because a tensor may begin with zeros."""
+    """Returns the magnitude against which outliers are measured: the largest absolute value.
+
+    The result is at least 1, because a tensor may begin with zeros.
+    """
     return max(float(largest(values)), 1.0)
 
 
 @dataclass(frozen=True)
 class Outlier:
-    """A tensor with a value far beyond its common ones.
+    """A tensor of one rank that has jumped to a value far beyond the values that the ranks have in common.
 
-    base: those values; a merge changes them. size: of the value. excess: how many times the bound it is.
+    Attributes:
+        name: The name of the tensor.
+        base: A view of the tensor's common values. A merge changes them.
+        size: The largest absolute value that the rank has in the tensor.
+        excess: How many times ``size`` exceeds the allowed bound.
+        growth: The allowed bound, as a multiple of the scale of ``base``.
     """
 
     rank: int
@@ -55,54 +65,76 @@ class Outlier:
     growth: float
 
     def refusal(self) -> Invalid:
-        """Returns the error for a jump that cannot be compared with the other ranks."""
+        """Returns the error for an outlier that cannot be compared with the values of the other ranks."""
         return Invalid(f"rank {self.rank}: {self.name} has jumped to {self.size:.2g}. {_ADVICE}")
 
     def check_result(self, outer_lr: float) -> None:
-        """Raises :class:`Invalid` if the merge, which has ended, shows no such jump of the other ranks."""
-        if self.size * min(outer_lr, 1.0) > self.growth * _scale(self.base):
+        """Raises :class:`Invalid` if the finished merge shows that the other ranks had no such huge value."""
+        # If all ranks had jumped, the merge would have moved the common values about this far.
+        expected_size = self.size * min(outer_lr, 1.0)
+        if expected_size > self.growth * _scale(self.base):
             raise Invalid(
                 f"rank {self.rank}: {self.name} has jumped to {self.size:.2g} on this rank only, and was not "
                 "merged. Its worker may be broken, or its data"
             )
 
 
-def _list_broken(tensors: ByName) -> list[str]:
-    reals = {name: as_real(one) for name, one in tensors.items() if one.layout == torch.strided and not one.is_meta}
-    sizes = {name: largest(values) for name, values in reals.items() if values.is_floating_point()}
+def _list_non_finite(tensors: ByName) -> list[str]:
+    """Returns the names of the dense floating-point tensors that contain NaN or infinity."""
+    dense = {
+        name: as_real(tensor)
+        for name, tensor in tensors.items()
+        if tensor.layout == torch.strided and not tensor.is_meta
+    }
+    # All reductions start before the first result is read, because reading waits for the GPU.
+    sizes = {name: largest(values) for name, values in dense.items() if values.is_floating_point()}
     return [name for name, size in sizes.items() if not math.isfinite(size)]
 
 
-def _explain_broken(rank: int, name: str) -> str:
+def _explain_non_finite(rank: int, name: str) -> str:
+    """Returns the error message for a tensor with NaN or infinity."""
     return f"rank {rank}: {name} contains NaN or infinity. {_ADVICE}"
 
 
 class FiniteCheck:
-    """Checks weights that are not sent. It spares those that the script has made with infinite values."""
+    """A check for NaN and infinity in weights that are not sent to the aggregators."""
 
     def __init__(self, tensors: ByName, rank: int):
-        self._spared, self._rank = set(_list_broken(tensors)), rank
+        """Exempts the tensors that are not finite from the start, because the script has made them so."""
+        self._exempt_names = set(_list_non_finite(tensors))
+        self._rank = rank
 
-    def require(self, tensors: ByName, kind: type[Invalid] = Invalid) -> None:
-        """Raises an error of this kind if a tensor is not finite."""
-        for name in _list_broken(tensors):
-            if name not in self._spared:
-                raise kind(_explain_broken(self._rank, name))
+    def require(self, tensors: ByName, error_class: type[Invalid] = Invalid) -> None:
+        """Raises ``error_class`` if a tensor that was finite at the start contains NaN or infinity."""
+        for name in _list_non_finite(tensors):
+            if name not in self._exempt_names:
+                raise error_class(_explain_non_finite(self._rank, name))
 
 
 def check(
     fragments: Fragments, fragment: Fragment, sent: torch.Tensor, rank: int, has_base: bool = True
 ) -> Outlier | None:
-    """Returns the largest jump in ``sent``, a copy of the model's values. Raises :class:`Invalid` if they are not
-    finite, or too large for any weight. has_base: the base is the one from which the model has started."""
-    jumps, growth = [], BUFFER_GROWTH if fragment is fragments.buffers else PARAMETER_GROWTH
+    """Checks a fragment before it is sent, and returns the largest tensor that has jumped far beyond the base, if any.
+
+    Raises :class:`Invalid` if a value is not finite, or so large that even a tiny weight would let it spoil the mean.
+
+    Args:
+        sent: The copy of the model's values that will be sent.
+        has_base: The model has started from the fragment's base. Otherwise the values must only be finite.
+    """
+    growth = BUFFER_GROWTH if fragment is fragments.buffers else PARAMETER_GROWTH
+    outliers = []
     for name, _, place in fragment.spans:
-        size, base = float(largest(sent[place])), fragment.base[place]
+        size = float(largest(sent[place]))
+        base = fragment.base[place]
         if not math.isfinite(size):
-            raise Invalid(_explain_broken(rank, name))
-        if has_base and size > growth and (excess := size / growth / _scale(base)) > 1:
-            jumps.append(Outlier(rank, name, base, size, excess, growth))
-    jump = max(jumps, key=lambda one: one.size, default=None)
-    if jump and jump.size > SIZE_MAX:
-        raise jump.refusal()
-    return jump
+            raise Invalid(_explain_non_finite(rank, name))
+        # A scale is at least 1, so a smaller size cannot exceed the bound, and the base need not be read.
+        if has_base and size > growth:
+            excess = size / growth / _scale(base)
+            if excess > 1:
+                outliers.append(Outlier(rank, name, base, size, excess, growth))
+    worst = max(outliers, key=lambda outlier: outlier.size, default=None)
+    if worst and worst.size > SIZE_MAX:
+        raise worst.refusal()
+    return worst

@@ -1,4 +1,7 @@
-"""A fragment on its way to the aggregators. The training thread starts its copy; the background checks and sends it."""
+"""Sends a fragment to the aggregators.
+
+The training thread starts to copy the fragment from the model. The background thread checks the copy, and sends it.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from nexus.torch.core.exchange.outliers import JUMP_WEIGHT, Outlier
 
 
 class MergeRule(NamedTuple):
-    """How the aggregators merge a fragment: the outer optimizer, and the encoding. The default is an exact, plain mean."""
+    """The outer optimizer's settings and the codec for the merge of a fragment. The default is an exact, plain mean."""
 
     rate: float = 1.0
     momentum: float = 0.0
@@ -24,8 +27,10 @@ class MergeRule(NamedTuple):
 
 
 class Push:
-    """check: gets ``sent``, and returns its jump. If it raises an error, no later push starts.
-    sent: these values instead of the model's. span: when the merge was started, and when it has ended; 0: not yet.
+    """One fragment on its way to the aggregators, from its copy out of the model until its merge has ended.
+
+    Attributes:
+        sent: The staging buffer with the values to send.
     """
 
     def __init__(
@@ -35,36 +40,66 @@ class Push:
         check: Callable[[torch.Tensor], Outlier | None],
         sent: torch.Tensor | None = None,
     ):
-        self.fragments, self.fragment, self._background = fragments, fragment, fragments.background
+        """Starts to copy the fragment from the model, and to check the copy in the background. ``start`` sends it.
+
+        Args:
+            check: Gets the values to send, and returns their outlier, if any. If it raises, no later push starts.
+            sent: Values to send instead of the model's values.
+        """
+        self.fragments = fragments
+        self.fragment = fragment
+        self._background = fragments.background
         self.sent = fragments.take(fragment) if sent is None else sent
-        self._jump = self._background.submit(lambda: check(self.sent))
+        self._outlier = self._background.submit(lambda: check(self.sent))
         self._call: futures.Future[Call[Any]] | None = None
-        self.span, self._began = (0.0, 0.0), 0.0
+        self._start_time = 0.0
+        self._is_timed = False
+        self._end_time = 0.0  # It stays 0 if the merge is not timed.
+
+    @property
+    def span(self) -> tuple[float, float]:
+        """The monotonic times at which the merge has started and ended. Each is 0 until then, or if it is not timed."""
+        start_time = self._start_time if self._is_timed else 0.0
+        return start_time, self._end_time
 
     @property
     def jump(self) -> Outlier | None:
-        """Waits for the check."""
-        return self._jump.result()
+        """The tensor with huge values that the check of the fragment has found, if any. It waits for the check."""
+        return self._outlier.result()
 
     @property
     def has_started(self) -> bool:
+        """Whether ``start`` has been called to send the fragment."""
         return self._call is not None
 
     @property
     def seconds(self) -> float:
-        """How long the merge has taken. If it was not measured: until now."""
-        return (self.span[1] or time.monotonic()) - self._began
+        """How long the merge has taken. If its end was not recorded, the time until now."""
+        return (self._end_time or time.monotonic()) - self._start_time
 
-    def _fit(self, rule: MergeRule) -> MergeRule:
+    def _effective_rule(self, rule: MergeRule) -> MergeRule:
+        """Returns the rule for this fragment. The model's buffers get an exact, plain mean instead of an outer step."""
         return MergeRule() if self.fragment is self.fragments.buffers else rule
 
-    def start(
-        self, group: Group, name: str, rule: MergeRule, weight: float, measures: bool = True, **round: Any
-    ) -> None:
-        """round: the further arguments of ``group.merge`` in an elastic job."""
+    def _record_end(self) -> None:
+        """Records the current time as the end of the merge, unless the end is recorded already."""
+        self._end_time = self._end_time or time.monotonic()
 
-        def start() -> Call[Any]:
-            rate, momentum, codec = self._fit(rule)
+    def start(
+        self, group: Group, name: str, rule: MergeRule, weight: float, measures: bool = True, **merge_options: Any
+    ) -> None:
+        """Lets the background thread send the fragment to the aggregators, when its copy and its check have ended.
+
+        Args:
+            name: The name of the fragment on the aggregators.
+            weight: The weight of this rank in the mean. An outlier makes it tiny.
+            measures: Whether to record the times at which the merge starts and ends.
+            merge_options: Further arguments of ``group.merge`` in an elastic job.
+        """
+
+        def start_merge() -> Call[Any]:
+            """Starts the merge, whose result goes into the fragment's base. It runs in the background thread."""
+            rate, momentum, codec = self._effective_rule(rule)
             call = group.merge(
                 self.fragment.base,
                 self.sent,
@@ -73,36 +108,41 @@ class Push:
                 momentum=momentum,
                 codec=codec,
                 weight=weight * JUMP_WEIGHT if self.jump else weight,
-                **round,
+                **merge_options,
             )
             if measures:
-                call.add_done_callback(end)
+                call.add_done_callback(lambda _: self._record_end())
             return call
 
-        def end(_: Any) -> None:
-            self.span = self.span[0], self.span[1] or time.monotonic()
-
-        self._began = time.monotonic()
-        self.span = self._began if measures else 0.0, 0.0
-        self._call = self._background.submit(start)
+        self._start_time = time.monotonic()
+        self._is_timed = measures
+        self._end_time = 0.0
+        self._call = self._background.submit(start_merge)
 
     def check_result(self, rule: MergeRule) -> None:
-        """Raises :class:`Invalid` if only this rank has jumped. The merge has ended."""
+        """Raises :class:`Invalid` if the finished merge shows that only this rank had huge values in the fragment."""
         if self.jump:
-            self.jump.check_result(self._fit(rule).rate)
+            self.jump.check_result(self._effective_rule(rule).rate)
 
     def done(self) -> bool:
+        """Returns whether the merge has ended, or has failed to start. Does not wait."""
         assert self._call
-        return self._call.done() and (self._call.exception() is not None or self._call.result().done())
+        if not self._call.done():  # The background thread has not started the merge yet.
+            return False
+        return self._call.exception() is not None or self._call.result().done()
 
     def wait(self, *seconds: float) -> Any:
-        """Returns the result of the merge, if one was started. Raises ``TimeoutError`` after so many seconds."""
+        """Waits for the merge, and returns its result. Returns None if the push was not started.
+
+        Args:
+            seconds: An optional timeout, for the start of the merge and again for its end. It raises ``TimeoutError``.
+        """
         if not self._call:
             return None
-        if not futures.wait([self._call], seconds[0] if seconds else None).done:
+        timeout = seconds[0] if seconds else None
+        if not futures.wait([self._call], timeout).done:
             raise TimeoutError
         result = self._call.result().wait(*seconds)
-        self.span = (
-            self.span if self.span[1] or not self.span[0] else (self.span[0], time.monotonic())
-        )  # its thread is late
+        if self._is_timed:
+            self._record_end()  # The thread that runs the call's callback may be late.
         return result

@@ -12,7 +12,7 @@ from nexus.torch.core.exchange.fragments import Fragment, Fragments
 
 
 class CommonValues(NamedTuple):
-    """The common values of a fragment. They must not change while the own ones are set aside."""
+    """The values of a fragment that the ranks have in common. They must not change while an ``UnsentUpdate`` lives."""
 
     owner: Fragments
     fragment: Fragment
@@ -20,23 +20,25 @@ class CommonValues(NamedTuple):
 
 
 class UnsentUpdate:
-    """The constructor gives the model the common values. The rank's own values are then in a file.
-
-    It raises ``OSError`` if the disk has no room for them. The model is unchanged in that case.
-    """
+    """A rank's own weights, which are set aside in a file while the model temporarily has the common weights."""
 
     def __init__(self, parts: Sequence[CommonValues]):
+        """Moves the rank's own values of these fragments into a temporary file, and gives the model the common values.
+
+        Raises ``OSError`` if the disk has no room. The model is unchanged in that case.
+        """
         self._parts = [part for part in parts if len(part.values)]
         sizes = [len(part.values) for part in self._parts]
-        self._own = torch.split(momentum.map_array(sum(sizes)), sizes) if sizes else ()
-        for (owner, fragment, common), own in zip(self._parts, self._own):
-            taken = owner.lend(fragment)
-            owner.read(fragment, taken)
-            own.copy_(taken)
-            owner.release(fragment, taken)
-            owner.write(fragment, common)
+        self._saved_values = torch.split(momentum.map_array(sum(sizes)), sizes) if sizes else ()
+        for (owner, fragment, common_values), saved_values in zip(self._parts, self._saved_values):
+            buffer = owner.lend(fragment)
+            owner.read(fragment, buffer)
+            saved_values.copy_(buffer)
+            owner.release(fragment, buffer)
+            owner.write(fragment, common_values)
 
     def give_back(self) -> None:
-        """Gives the model the rank's own values, and keeps what the script has changed meanwhile."""
-        for (owner, fragment, common), own in zip(self._parts, self._own):
-            owner.apply(fragment, owner.lend(fragment).copy_(common), own)
+        """Restores the rank's own weights in the model, and keeps what the script has changed since they were saved."""
+        for (owner, fragment, common_values), saved_values in zip(self._parts, self._saved_values):
+            buffer = owner.lend(fragment).copy_(common_values)
+            owner.apply(fragment, buffer, saved_values)  # The model becomes saved + (model - common).
