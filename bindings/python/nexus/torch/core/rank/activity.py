@@ -1,5 +1,7 @@
-"""Tells libnexus what the training thread does: steps, work for Nexus, or other things. From that, ``nexus job show``
-says whether further machines help."""
+"""Tells libnexus what the training thread does: steps, work for Nexus, or other work.
+
+From these reports, ``nexus job show`` says whether further machines help.
+"""
 
 from __future__ import annotations
 
@@ -13,32 +15,47 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 class Activity:
-    """It does nothing before ``start``: outside a job, and in the followers of a replica."""
+    """A reporter that tells libnexus the progress of the training, and how the training thread spends its time.
+
+    It reports nothing until ``start`` is called. So it stays silent outside a job, and in the followers of a replica.
+    """
 
     def __init__(self) -> None:
         self._group: Group | None = None
         self._processes = 1
         self._is_exchanging = False
-        self._of_script = IN_STEPS  # what the thread does outside an exchange
-        self._done = self._total = 0
-        self._version: int | None = None
+        self._script_activity = IN_STEPS  # What the thread does outside an exchange.
+        self._done = 0
+        self._total = 0
+        self._model_version: int | None = None
         self._progress = 0
-        self._begun = self._common = 0  # the progress before the last exchange ended, and before the one before it
+        self._progress_at_last_exchange = 0  # The progress just before the last exchange ended.
+        self._progress_in_common_model = 0  # The progress just before the exchange before that ended.
 
     def start(self, group: Group, processes: int) -> None:
-        """processes: those of this rank. Each one trains a batch of its own, so the step of each counts."""
-        self._group, self._processes = group, processes
+        """Begins to report to this group.
+
+        Args:
+            processes: The number of processes of this rank. Each trains its own batch, so each counts as a step.
+        """
+        self._group = group
+        self._processes = processes
         group.count_steps(0)
 
     @property
     def is_exchanging(self) -> bool:
+        """Whether the training thread is inside a function with the decorator ``exchanging``."""
         return self._is_exchanging
 
     def exchanging(self, function: Function) -> Function:
-        """Decorates a function that works or waits for an exchange. Such functions may call each other."""
+        """Decorates a function that works or waits for an exchange, so that its time does not count as a step's.
+
+        Decorated functions may call each other.
+        """
 
         @functools.wraps(function)
         def call(*arguments: Any, **options: Any) -> Any:
+            """Calls the function, and reports its time as part of an exchange, unless an outer call already does."""
             group = self._group
             if self._is_exchanging or not group:
                 return function(*arguments, **options)
@@ -48,50 +65,63 @@ class Activity:
                 return function(*arguments, **options)
             finally:
                 self._is_exchanging = False
-                group.set_activity(self._of_script)
+                group.set_activity(self._script_activity)
 
         return cast(Function, call)
 
     def begin_steps(self) -> None:
-        """The script loads batches and trains from now on."""
-        self._set(IN_STEPS)
+        """Reports that the script loads batches and trains from now on."""
+        self._set_script_activity(IN_STEPS)
 
     def end_steps(self) -> None:
-        """The script does other things from now on, such as a test after an epoch. All ranks repeat those."""
-        self._set(BETWEEN_STEPS)
+        """Reports that the script does other work from now on, such as a test after an epoch. All ranks repeat it."""
+        self._set_script_activity(BETWEEN_STEPS)
 
-    def _set(self, of_script: int) -> None:
-        self._of_script = of_script
+    def _set_script_activity(self, script_activity: int) -> None:
+        """Reports what the script does. During an exchange, the report waits until the exchange has ended."""
+        self._script_activity = script_activity
         if self._group and not self._is_exchanging:
-            self._group.set_activity(of_script)
+            self._group.set_activity(script_activity)
 
     def note_progress(self, done: int, total: float) -> None:
-        """Says how far the training is with the next ``count_step``. total: in the same unit; 0: not known."""
-        self._done, self._total = done, round(total)
+        """Records that the training has reached ``done`` of ``total`` (0 if unknown). ``count_step`` reports it."""
+        self._done = done
+        self._total = round(total)
 
     def note_model(self, progress: int, version: int) -> None:
-        """progress: as ``run.progress``. version: grows when an exchange ends. An exchange may take a whole cycle, so
-        its model is only sure to have the steps before the former one ended."""
-        if self._version not in (None, version):
-            self._common, self._begun = self._begun, self._progress
-        self._progress, self._version = progress, version
+        """Reports the progress of the training, and how much of that progress the common model surely includes.
+
+        An exchange may take a whole cycle. So its model surely includes only the steps that were made before the
+        previous exchange ended.
+
+        Args:
+            progress: The value of ``run.progress``.
+            version: A number that grows when an exchange ends.
+        """
+        has_exchange_ended = self._model_version is not None and self._model_version != version
+        if has_exchange_ended:
+            self._progress_in_common_model = self._progress_at_last_exchange
+            self._progress_at_last_exchange = self._progress
+        self._progress = progress
+        self._model_version = version
         if self._group:
-            self._group.note_progress(progress, min(self._common, progress))
+            self._group.note_progress(progress, min(self._progress_in_common_model, progress))
 
     def deliver(self) -> None:
-        """The process is about to end by a signal."""
+        """Waits briefly until the worker has all reports of this rank. Call it before a signal ends the process."""
         if self._group:
             self._group.deliver_reports()
 
     def note_end(self) -> None:
-        """The group has ended its training. The last step of this rank may not have been the group's last one."""
+        """Reports the training as complete. The last step of this rank may not have been the last step of the group."""
         if self._group:
             self._group.count_steps(0, self._total, self._total)
 
     def count_step(self) -> None:
+        """Reports one step for each process of this rank, together with the last recorded progress."""
         if self._group:
             self._group.count_steps(self._processes, self._done, self._total)
 
 
-#: That of this process.
+#: The reporter of this process.
 activity = Activity()

@@ -22,31 +22,36 @@ _EXIT_REFUSED = 78  # GANG_EXIT_REFUSED of actors/protocol/rules/gang.h
 
 
 class Refusal(Invalid):
-    """No restart can mend this error. If it ends the script, the rank exits with code 78, and is not restarted."""
+    """An error that no restart can repair. If it ends the script, the rank exits with code 78, and is not restarted."""
 
     def __init__(self, *arguments: object):
+        """Creates the error. In a job, it also installs the exit hook that turns the error into that exit code."""
         super().__init__(*arguments)
         if in_job():
             show_errors()
 
 
 class Disagreement(Refusal):
-    """The ranks have different models."""
+    """The error that the ranks have different models."""
 
 
 class DifferentWeights(Invalid):
-    """The scripts of the ranks have set weights, and not the same ones."""
+    """The error that the scripts of the ranks have set the model's weights to different values."""
 
 
 @contextmanager
 def refusing() -> Iterator[None]:
-    """Surrounds the set-up of a training. Wrong arguments, models or data are the same at the next start, so there each
-    :class:`Invalid` becomes a :class:`Refusal`. It also serves as a decorator."""
+    """Marks errors in the set-up of a training as permanent, so that the rank is not restarted for them.
+
+    Wrong arguments, models or data would be the same at the next start. So inside this context, which also serves as a
+    decorator, each :class:`Invalid` becomes a :class:`Refusal`.
+    """
     try:
         yield
     except Refusal:
         raise
-    except TypeError as error:  # such as an unknown keyword
+    except TypeError as error:
+        # An example is an unknown keyword. The error keeps its type, and the exit hook finds this mark.
         vars(error)["is_refusal"] = True
         if in_job():
             show_errors()
@@ -57,30 +62,41 @@ def refusing() -> Iterator[None]:
 
 @functools.lru_cache(maxsize=None)
 def show_errors() -> None:
-    """If an error of Nexus ends the script, ``nexus job show`` will have its text."""
-    call_at_any_exit(_show_exception)
+    """Installs, once, an exit hook: if an error of Nexus ends the script, ``nexus job show`` gets its text."""
+    call_at_any_exit(_report_uncaught_exception)
 
 
 def check_group(group: Group) -> None:
-    """Raises :class:`Refusal` if the ranks of this job cannot end with one model."""
+    """Raises :class:`Refusal` if the ranks of this job cannot end with the same model.
+
+    That is so if the job has a quorum, or if an earlier attempt of this rank has found that the models differ.
+    """
     show_errors()
     if group.quorum < group.world_size:
         raise Refusal(
             f"the job has aggregation.quorum {group.quorum}, so slow ranks would end with another model: "
             "remove the quorum from the job file"
         )
-    if task_path(group, "disagreement").exists():
-        raise Disagreement(task_path(group, "disagreement").read_text())
+    disagreement_file = task_path(group, "disagreement")
+    if disagreement_file.exists():
+        raise Disagreement(disagreement_file.read_text())
 
 
 def disagree(group: Group, text: str) -> Disagreement:
-    """Returns the error. If the script ends with another one, its next attempt fails with this one at once."""
+    """Records in a file that the ranks have different models, and returns the error for the caller to raise.
+
+    If the script ends with another error and is restarted, the file makes the next attempt fail at once with this text.
+    """
     task_path(group, "disagreement").write_text(text)
     return Disagreement(text)
 
 
 def explain_unfinished_return(rank: int, name: str = "run") -> Invalid:
-    """The script of a new or restarted rank has ended on its way to where the training is. name: of what it asks."""
+    """Returns the error for a new or restarted rank whose script has ended before it caught up with the training.
+
+    Args:
+        name: What the message calls the object that has the property ``replaying``.
+    """
     return Invalid(
         f"rank {rank} has returned to a training that had begun, and its script has ended before it was where the "
         f"training is. A script must not skip epochs to resume, and must not stop early while {name}.replaying is true"
@@ -88,61 +104,74 @@ def explain_unfinished_return(rank: int, name: str = "run") -> Invalid:
 
 
 def has_failed() -> bool:
-    """Returns at the exit whether an exception has ended the script."""
+    """Returns whether an uncaught exception has ended the script. Call it in an exit hook."""
     return getattr(sys, "last_value", None) is not None
 
 
 def call_at_any_exit(function: Callable[[], object]) -> None:
-    """Calls a function also after an exception, but not in a fork. It comes before the functions of earlier calls."""
-    process = os.getpid()
-    atexit.register(lambda: function() if os.getpid() == process else None)
+    """Registers a function that runs when this process exits, also after an exception, but not in a forked child.
+
+    Functions run in the reverse order of their registration.
+    """
+    pid = os.getpid()
+    atexit.register(lambda: function() if os.getpid() == pid else None)
 
 
 def call_at_exit(group: Group, finish: Callable[[], None], is_training: Callable[[], bool] = lambda: False) -> None:
-    """Calls a function when the script has ended without an exception. If it fails, so does the rank.
+    """Registers ``finish`` to run when the script has ended without an exception, unless the job is being stopped.
 
-    is_training: the loop has not ended properly. So the other processes of the rank may wait for this one in a step."""
+    If ``finish`` raises :class:`Invalid`, the rank fails. Other errors of Nexus give only a warning.
 
-    def end() -> None:
+    Args:
+        finish: Ends the training, and compares the models of the ranks.
+        is_training: Returns whether the loop has not ended properly. Then the other processes of the rank may be
+            waiting for this process inside a step, so this process waits for them only for a limited time.
+    """
+
+    def finish_at_exit() -> None:
+        """Waits for the other processes of the rank, and finishes the training, unless the script failed or stops."""
         if has_failed():
             return
         try:
-            seconds = patience_s() if replica.size > 1 and is_training() else math.inf
-            if not replica.lead("the end", lambda: group.stopping, seconds):
-                replica.gather("the end", None, seconds)
+            may_deadlock = replica.size > 1 and is_training()
+            timeout_s = patience_s() if may_deadlock else math.inf
+            is_stopping = replica.lead("the end", lambda: group.stopping, timeout_s)
+            if not is_stopping:
+                replica.gather("the end", value=None, seconds=timeout_s)  # This is a barrier.
                 finish()
         except Invalid as error:
-            _fail(error)
+            _exit_with_error(error)
         except Deadline as error:
             log.warning("rank %d ends, and has not compared its model with the others: %s", group.rank, error)
         except Error as error:
             log.warning("the models of the ranks were not compared: %s", error)
 
-    call_at_any_exit(end)
+    call_at_any_exit(finish_at_exit)
 
 
-def _show(error: Error) -> None:
-    """Gives the error to ``nexus job show``."""
+def _write_error_file(error: Error) -> None:
+    """Writes the error's text into the file from which the worker takes it for ``nexus job show``."""
     process = os.environ.get("NEXUS_PROCESS", "0")
-    ending = ".error" if process == "0" else f".error.{process}"  # as in actors/executor/process/error_file.h
+    suffix = ".error" if process == "0" else f".error.{process}"  # As in actors/executor/process/error_file.h.
     with suppress(OSError, KeyError):
-        Path(os.environ["NEXUS_TASK_FILE"] + ending).write_text(json.dumps({"message": str(error)}))
+        Path(os.environ["NEXUS_TASK_FILE"] + suffix).write_text(json.dumps({"message": str(error)}))
 
 
-def _show_exception() -> None:
+def _report_uncaught_exception() -> None:
+    """Tells the worker at the exit which error of Nexus has ended the script. A refusal also sets the exit code."""
     error = getattr(sys, "last_value", None)
     if isinstance(error, Refusal):
-        _fail(error)
-    elif getattr(error, "is_refusal", False):
-        _fail(Refusal(f"TypeError: {error}"))
+        _exit_with_error(error)
+    elif getattr(error, "is_refusal", False):  # ``refusing`` has marked a TypeError.
+        _exit_with_error(Refusal(f"TypeError: {error}"))
     elif isinstance(error, Error):
-        _show(error)
+        _write_error_file(error)
 
 
-def _fail(error: Error) -> None:
-    """Ends the process. Python ignores exceptions at this time."""
+def _exit_with_error(error: Error) -> None:
+    """Reports the error, and ends the process with its exit code. In an exit hook, Python would ignore an exception."""
     log.error("%s", error)
-    _show(error)
+    _write_error_file(error)
     for stream in (sys.stdout, sys.stderr):
         stream.flush()
     os._exit(_EXIT_REFUSED if isinstance(error, Refusal) else exit_code(error))

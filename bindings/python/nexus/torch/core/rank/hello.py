@@ -23,71 +23,81 @@ _ROW_BYTES = 256
 
 
 class Feature:
-    """The names of the features."""
+    """The names of the protocol features that a rank can announce in its ``Hello``."""
 
-    #: The notes of DiLoCo and the header of DistributedDataParallel have a field for each fact.
+    #: The sync header of DiLoCo and the header of DistributedDataParallel have a field for each fact.
     NAMED_FIELDS = "named fields"
-    #: The ranks offer the blocks of the first model that they have, instead of getting those of rank 0.
+    #: The ranks offer the blocks of the first model that they have, instead of getting the blocks of rank 0.
     KNOWN_BLOCKS = "known blocks"
 
 
 @dataclass(frozen=True)
 class Hello:
-    """What one rank knows, or what all ranks know."""
+    """The release and the protocol features that one rank supports, or that all ranks support."""
 
     release: int
     features: frozenset[str]
 
     def encode(self) -> bytes:
+        """Returns the record as JSON, padded with zeros to the size of a row in the ranks' shared table."""
         text = json.dumps({"release": self.release, "features": sorted(self.features)}).encode()
         assert len(text) <= _ROW_BYTES
         return text.ljust(_ROW_BYTES, b"\0")
 
     @staticmethod
     def decode(row: bytes) -> Hello:
-        """Ignores the keys of later releases."""
-        said = json.loads(row.rstrip(b"\0"))
-        return Hello(said["release"], frozenset(said["features"]))
+        """Parses a row that ``encode`` has made. Ignores keys that later releases may add."""
+        fields = json.loads(row.rstrip(b"\0"))
+        return Hello(fields["release"], frozenset(fields["features"]))
 
 
+#: What this rank supports.
 OWN = Hello(RELEASE_0_5, frozenset({Feature.NAMED_FIELDS, Feature.KNOWN_BLOCKS}))
 
 
 def find_common(hellos: Sequence[Hello]) -> Hello:
-    """Returns the oldest release, and the features that all have."""
-    return Hello(min(one.release for one in hellos), frozenset.intersection(*(one.features for one in hellos)))
+    """Returns the oldest release, and the features that all ranks support."""
+    oldest_release = min(hello.release for hello in hellos)
+    common_features = frozenset.intersection(*(hello.features for hello in hellos))
+    return Hello(oldest_release, common_features)
 
 
-def _exchange(group: Group) -> Hello:
-    table = SharedTable(group, f"hello of {group.world_size} ranks", _ROW_BYTES)  # a job may restart with another size
+def _exchange_hellos(group: Group) -> Hello:
+    """Shares this rank's ``Hello`` through a table on the aggregators, and returns what all ranks support."""
+    # The name includes the number of ranks, because a job may restart with another size.
+    table = SharedTable(group, f"hello of {group.world_size} ranks", _ROW_BYTES)
     try:
-        if not table.read():
+        is_written = table.read() != 0  # A restarted rank finds the table written.
+        if not is_written:
             table.start_writing(OWN.encode()).wait()
-    except NotFound:  # the training is over, and rank 0 has left
+    except NotFound:  # The training is over, and rank 0 has left.
         if not group.attempt:
             raise
         return OWN
-    rows = table.rows
-    return find_common(
-        [Hello.decode(rows[start : start + _ROW_BYTES]) for start in range(0, len(rows), _ROW_BYTES) if rows[start]]
-    )
+    content = table.rows
+    rows = [content[start : start + _ROW_BYTES] for start in range(0, len(content), _ROW_BYTES)]
+    # The row of a rank that has ended has only zeros.
+    return find_common([Hello.decode(row) for row in rows if row[0] != 0])
 
 
 def meet(group: Group) -> Hello:
-    """Returns what all ranks know. The first start waits for all ranks; a restarted rank reads the same again.
+    """Negotiates the release and the protocol features that all ranks support, and returns them.
 
-    If a rank of an older release joins later, the calls of this rank fail. Its next attempt then finds that release.
+    At the first start this waits for all ranks; a restarted rank reads the same result again. If a rank of an older
+    release joins later, the calls of this rank fail. Its next attempt then finds that release.
     """
     if group.world_size == 1:
         return OWN
     if group.require_release(RELEASE_0_5):
         try:
-            return _exchange(group)
+            return _exchange_hellos(group)
         except Unavailable:
+            # The error is expected only if an older rank has joined meanwhile.
             if group.require_release(RELEASE_0_5):
                 raise
+    # The job may have a rank of release 0.4.0, which sends no Hello. So accept any release.
     group.require_release(0)
-    if not group.rank:
+    if group.rank == 0:
         log.info(
             "the job has begun before an upgrade, or may get a rank of release 0.4.0. So its ranks use only "
             "what that release knows"

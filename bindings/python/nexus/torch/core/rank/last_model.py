@@ -18,11 +18,13 @@ from nexus.torch.core.rank.task_files import job_ends
 
 #: What a save may raise when the rank ends anyway. After a fault of a GPU, PyTorch raises RuntimeError.
 SAVE_ERRORS = Error, OSError, RuntimeError
-_RETRY_S, _POLL_S = 3.0, 1.0
+_RETRY_S = 3.0  # The time between two attempts to save.
+_POLL_S = 1.0  # The time between two checks whether the job ends.
+_SAVE_SIGNAL_OFFSET = 7  # The real-time signal with this offset asks the main thread to save.
 
 
 def die() -> None:
-    """Ends the process as the stop signal would have done."""
+    """Flushes the output and the reports, and ends the process as the stop signal (SIGTERM) would have done."""
     try:
         sys.stdout.flush()
         activity.deliver()
@@ -32,87 +34,120 @@ def die() -> None:
 
 
 class LastModel:
-    """Saves the model at the stop signal, and ends the process. A preempted rank saves too: it may never run again.
+    """A handler for the stop signal (SIGTERM) that saves the newest common model, and then ends the process.
 
-    seconds: the process first goes on until it calls ``offer``, at most so long. It does that only if the whole job
-    ends, or if it ``is_alone``: other ranks must not wait for it.
+    A preempted rank saves too, because it may never run again. If the script fails, or handles the signal itself, the
+    model is saved when the script exits. Such a script may not exit within its grace period, so the model is also saved
+    while the job ends.
 
-    save: may be called between any two instructions of the script. It returns False if it cannot write the model there.
-    Then the signal waits for the next call of ``offer``. If the script fails, or handles the signal itself, ``save`` is
-    called at its exit. Such a script may not end within its grace, so ``save`` is also called while the job ends.
+    Args:
+        save: Writes the model. It may be called between any two instructions of the script, and returns False if it
+            cannot write the model there. Then the signal waits for the next call of ``save_and_exit_if_signalled``.
+        seconds: After the signal, the process trains on until it calls ``save_and_exit_if_signalled``, for at most this
+            long. It does so only if the whole job ends, or with ``is_alone``: other ranks must not wait for it.
+        is_alone: No other rank waits for this rank.
+
+    Attributes:
+        is_waiting: The signal has arrived, and the model is not saved yet.
     """
 
     def __init__(self, save: Callable[[], bool], seconds: float = 0, is_alone: bool = False):
-        self._save, self._seconds, self._is_alone = save, seconds, is_alone
-        self._process = os.getpid()
-        self._has_come = self._is_saving = False
-        self.is_waiting = False  # the signal has come, and the model is not saved yet
-        call_at_any_exit(self._end)
+        """Installs the exit hook. In the main thread, it also installs the handlers that the script has not set."""
+        self._save = save
+        self._train_on_s = seconds
+        self._is_alone = is_alone
+        self._pid = os.getpid()
+        self._has_stop_signal = False
+        self._is_saving = False
+        self.is_waiting = False
+        call_at_any_exit(self._save_at_exit)
         if threading.current_thread() is not threading.main_thread():
             return
         if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
             signal.signal(signal.SIGTERM, self)
-            loader_workers.spare_at_stop()
-        self._signal = signal.SIGRTMIN + 7  # only the main thread can save, because the script runs in it
-        if signal.getsignal(self._signal) == signal.SIG_DFL:
-            signal.signal(self._signal, self._save_meanwhile)
-            threading.Thread(target=self._watch_job, name="last model", daemon=True).start()
+            loader_workers.keep_alive_at_stop()
+        # Only the main thread can save, because the script runs in it. So the watching thread sends it a signal.
+        self._save_signal = signal.SIGRTMIN + _SAVE_SIGNAL_OFFSET
+        if signal.getsignal(self._save_signal) == signal.SIG_DFL:
+            signal.signal(self._save_signal, self._handle_save_signal)
+            threading.Thread(target=self._request_save_when_job_ends, name="last model", daemon=True).start()
 
-    def _watch_job(self) -> None:
+    def _request_save_when_job_ends(self) -> None:
+        """Waits, in its own thread, until the job ends, and then signals the main thread to save the model.
+
+        That is needed only if the stop signal has not reached this handler, as when the script has its own handler.
+        """
         while not job_ends():
             time.sleep(_POLL_S)
         time.sleep(_RETRY_S)
-        main = threading.main_thread()
-        if main.ident and main.is_alive() and not self._has_come:
-            signal.pthread_kill(main.ident, self._signal)
+        main_thread = threading.main_thread()
+        if main_thread.ident and main_thread.is_alive() and not self._has_stop_signal:
+            signal.pthread_kill(main_thread.ident, self._save_signal)
 
-    def _save_meanwhile(self, *_: object) -> None:
-        if not (self._has_come or self._is_saving):
-            self._call_save()
+    def _handle_save_signal(self, *_: object) -> None:
+        """Saves the model and lets the script go on, unless a save is running or the stop signal will cause one."""
+        if not self._has_stop_signal and not self._is_saving:
+            self._save_ignoring_errors()
 
-    def _call_save(self) -> bool:
-        self._is_saving, is_done = True, True
+    def _save_ignoring_errors(self) -> bool:
+        """Saves the model. Returns False only if the save must be repeated later; a save that fails counts as done."""
+        self._is_saving = True
+        is_done = True
         with suppress(*SAVE_ERRORS):
             is_done = self._save()
         self._is_saving = False
         return is_done
 
-    def _try(self) -> bool:
-        self.is_waiting = False  # the timer must not interrupt this
-        self.is_waiting = not self._call_save()
+    def _try_pending_save(self) -> bool:
+        """Tries to save the model, and returns whether that is done. Otherwise the save stays pending."""
+        self.is_waiting = False  # The timer's repeated signal must not start a second save during this one.
+        self.is_waiting = not self._save_ignoring_errors()
         return not self.is_waiting
 
-    def _end(self) -> None:
-        if self._has_come or has_failed() or job_ends():
-            self._try()
-        if self._has_come:
+    def _save_at_exit(self) -> None:
+        """Saves the model if the script exits after a stop signal, after an exception, or while the job ends.
+
+        After a stop signal, the process then ends by that signal.
+        """
+        if self._has_stop_signal or has_failed() or job_ends():
+            self._try_pending_save()
+        if self._has_stop_signal:
             die()
 
     def __call__(self, *_: object) -> None:
-        if not isinstance(signal.getsignal(signal.SIGTERM), LastModel):  # a handler of the script passes it on
-            return
-        if os.getpid() != self._process:
+        """Handles SIGTERM: saves the model and ends the process, either at once or after some more training."""
+        if not isinstance(signal.getsignal(signal.SIGTERM), LastModel):
+            return  # The script has installed its own handler, which only passes the signal on to this handler.
+        if os.getpid() != self._pid:  # A forked child has inherited the handler.
             die()
-        if self._has_come:
-            return self._end_wait()
-        self._has_come = self.is_waiting = True
-        sys.excepthook = lambda *_: None  # the signal may have ended other processes, and that ends the script
-        goes_on = job_ends() or self._is_alone
-        if not goes_on:
+        if self._has_stop_signal:
+            self._handle_repeated_stop_signal()
+            return
+        self._has_stop_signal = True
+        self.is_waiting = True
+        # The signal may have ended other processes, which ends the script with an exception. Hide its traceback.
+        sys.excepthook = lambda *_: None
+        may_train_on = job_ends() or self._is_alone
+        if may_train_on:
+            self._repeat_stop_signal_after(self._train_on_s)
+        else:
             self.offer()
-        self._signal_again(self._seconds if goes_on else _RETRY_S)
+            self._repeat_stop_signal_after(_RETRY_S)
 
-    def _signal_again(self, seconds: float) -> None:
+    def _repeat_stop_signal_after(self, seconds: float) -> None:
+        """Starts a timer that sends SIGTERM to this thread again, so that the handler gets another chance to save."""
         timer = threading.Timer(seconds, signal.pthread_kill, (threading.get_ident(), signal.SIGTERM))
         timer.daemon = True
         timer.start()
 
-    def _end_wait(self) -> None:
+    def _handle_repeated_stop_signal(self) -> None:
+        """Tries again to save and exit. If it cannot save, it keeps trying while the job ends, and otherwise exits."""
         self.offer()
         if self.is_waiting and not job_ends():
             die()
-        self._signal_again(_RETRY_S)
+        self._repeat_stop_signal_after(_RETRY_S)
 
     def offer(self) -> None:
-        if self.is_waiting and self._try():
+        """Saves the model and ends the process, if a stop signal is waiting for that and the model can be saved now."""
+        if self.is_waiting and self._try_pending_save():
             die()

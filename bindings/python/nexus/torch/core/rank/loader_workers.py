@@ -18,27 +18,34 @@ from nexus.torch.core.rank.task_files import job_ends
 _POLL_S = 0.05
 
 
-def _take_signals(parent: int) -> None:
-    """As in PyTorch's own handler, the parent's signal ends the worker quietly."""
-    sender = signal.sigwaitinfo({signal.SIGTERM}).si_pid
-    if sender != parent and not job_ends():
+def _wait_for_stop_signals(parent_pid: int) -> None:
+    """Receives SIGTERM in a thread of a ``DataLoader`` worker, and decides when the worker ends.
+
+    While the whole job ends, the worker lives until its parent signals it or exits, so that the parent can train on.
+    Otherwise a signal from another process has its usual effect. As in PyTorch's own handler, a signal from the parent
+    ends the worker quietly.
+    """
+    sender_pid = signal.sigwaitinfo({signal.SIGTERM}).si_pid
+    if sender_pid != parent_pid and not job_ends():
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
         signal.raise_signal(signal.SIGTERM)
-    while sender != parent and os.getppid() == parent:
-        if taken := signal.sigtimedwait({signal.SIGTERM}, _POLL_S):
-            sender = taken.si_pid
+    while sender_pid != parent_pid and os.getppid() == parent_pid:
+        received = signal.sigtimedwait({signal.SIGTERM}, _POLL_S)
+        if received:
+            sender_pid = received.si_pid
     os._exit(0)
 
 
 @functools.cache
-def spare_at_stop() -> None:
-    """Holds for the workers that this process forks from now on."""
+def keep_alive_at_stop() -> None:
+    """Patches PyTorch so that the ``DataLoader`` workers forked from now on survive the stop signal of the job."""
     module: Any = importlib.import_module("torch.utils.data._utils.signal_handling")
-    set_handlers = module._set_worker_signal_handlers
+    set_pytorch_handlers = module._set_worker_signal_handlers
 
-    def set_handlers_and_wait() -> None:
-        set_handlers()
+    def set_handlers_and_intercept_sigterm() -> None:
+        """Sets PyTorch's handlers in a new worker, but blocks SIGTERM, so that a thread can decide about it."""
+        set_pytorch_handlers()
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
-        threading.Thread(target=_take_signals, args=(os.getppid(),), name="stop signal", daemon=True).start()
+        threading.Thread(target=_wait_for_stop_signals, args=(os.getppid(),), name="stop signal", daemon=True).start()
 
-    module._set_worker_signal_handlers = set_handlers_and_wait
+    module._set_worker_signal_handlers = set_handlers_and_intercept_sigterm

@@ -8,7 +8,7 @@ log = logging.getLogger("nexus")
 
 
 def show_log() -> None:
-    """Prints the messages of Nexus. If the script has set up logging, they go to its handlers."""
+    """Makes the log messages of Nexus visible. If the script has set up logging, they go to its handlers."""
     if log.level == logging.NOTSET:
         log.setLevel(logging.INFO)
     if not log.hasHandlers():

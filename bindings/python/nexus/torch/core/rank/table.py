@@ -15,21 +15,26 @@ from nexus.group import Group
 
 
 def encode(row: bytes, rank: int, world: int) -> torch.Tensor:
-    """Returns the array in which only this rank has filled its row."""
+    """Returns a flat table of zeros in which only the row of this rank is filled, with one float for each byte."""
     values = torch.zeros(world, len(row), dtype=torch.float32, device="cpu")
     values.numpy()[rank] = list(row)
     return values.view(-1)
 
 
 def decode(mean: torch.Tensor, world: int) -> bytes:
-    """Takes the mean of such arrays, and returns all rows. A rank that has ended is not in the mean: it has zeros."""
+    """Recovers the bytes of all rows from the mean of the tables that the ranks have made with ``encode``.
+
+    A rank that has ended is not part of the mean, and its row has only zeros.
+    """
     rows = mean.numpy().reshape(world, -1)
-    present = int((rows[:, 0] > 0.5 / world).sum())
-    return bytes((rows * present).round().astype("uint8").tobytes())
+    # The first byte of a filled row is at least 1, and so its mean is at least 1 / world.
+    is_row_filled = rows[:, 0] > 0.5 / world
+    contributors = int(is_row_filled.sum())
+    return bytes((rows * contributors).round().astype("uint8").tobytes())
 
 
 class SharedTable:
-    """The copy that one rank has of a table."""
+    """One rank's copy of a table on the aggregators, in which each rank fills one row with bytes."""
 
     def __init__(self, group: Group, name: str, row_bytes: int):
         self._group = group
@@ -38,14 +43,18 @@ class SharedTable:
 
     @property
     def rows(self) -> bytes:
-        """All rows, as the last call has left them."""
+        """The bytes of all rows in the order of the ranks, as of the last read or write."""
         return decode(self._mean, self._group.world_size)
 
     def read(self, version: int | None = None) -> int:
-        """Reads the newest version, or this one. Returns its number: how often the ranks have written the table."""
+        """Reads this version of the table from the aggregators, or by default the newest version.
+
+        Returns:
+            The version that was read, which is how often the ranks have written the table.
+        """
         return int(self._group.base(self._mean, name=self._name, version=version))
 
     def start_writing(self, row: bytes) -> Call[Any]:
-        """Sends the row of this rank. The call ends with the rows of all ranks."""
+        """Starts to send the row of this rank. When the returned call has ended, ``rows`` has the rows of all ranks."""
         sent = encode(row, self._group.rank, self._group.world_size)
         return self._group.merge(self._mean, sent, name=self._name, learning_rate=1.0, momentum=0.0, codec="none")

@@ -7,13 +7,14 @@ from pathlib import Path
 
 from nexus.group import Group
 
+_DEFAULT_TIMEOUT_S = 300
 OWN_FOLDER = ".nexus-group"
-#: The job that this one continues, if any.
+#: The job that this job resumes, or an empty string.
 RESUMED = os.environ.get("NEXUS_RESUMED", "")
 
 
 def has_past(group: Group) -> bool:
-    """Returns whether the training may have begun before this process."""
+    """Returns whether the training may have begun before this process, in an earlier attempt or in a resumed job."""
     return bool(group.attempt or RESUMED)
 
 
@@ -23,13 +24,13 @@ def job_ends() -> bool:
 
 
 def task_path(group: Group, name: str) -> Path:
-    """Returns a path beside the task file."""
+    """Returns the path for a named file of this job, beside the task file. The rank's next attempt finds it there."""
     return Path(os.environ["NEXUS_TASK_FILE"]).with_name(f"{name}-{group.job}")
 
 
 def patience_s() -> float:
-    """Returns for how long a rank may keep the others waiting."""
-    return 0.5 * float(os.environ.get("NEXUS_TIMEOUT") or 300)
+    """Returns the seconds for which a rank may keep the other ranks waiting: half of the job's timeout."""
+    return 0.5 * float(os.environ.get("NEXUS_TIMEOUT") or _DEFAULT_TIMEOUT_S)
 
 
 def own_folder() -> Path:

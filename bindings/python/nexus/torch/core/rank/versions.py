@@ -11,13 +11,16 @@ import torch
 from nexus.torch.core.rank.messages import log, show_log
 
 TORCH_VERSION = tuple(int(number) for number in torch.__version__.split(".")[:2])
-NEWEST_TESTED = (2, 16)  # that of tests/requirements.txt
+NEWEST_TESTED = (2, 16)  # The version that tests/requirements.txt pins.
 F = TypeVar("F", bound=Callable[..., Any])
 
 
 @functools.cache
 def warn_if_untested(rank: int) -> None:
-    """Warns once, on rank 0. Nexus uses private interfaces of PyTorch, and each release of PyTorch may change them."""
+    """Warns once, on rank 0, if this PyTorch is newer than the newest tested version.
+
+    Nexus uses private interfaces of PyTorch, and each release of PyTorch may change them.
+    """
     if rank == 0 and TORCH_VERSION > NEWEST_TESTED:
         tested = ".".join(map(str, NEWEST_TESTED))
         show_log()
@@ -29,7 +32,9 @@ def warn_if_untested(rank: int) -> None:
 
 
 def uncompiled(function: F) -> F:
-    """Returns a function that runs as it is written, also below a compiled one. Don't call this when a module is
-    imported: it imports the compiler, which takes a second."""
+    """Wraps a function so that ``torch.compile`` does not trace it, even if a compiled function calls it.
+
+    Do not call this while a module is being imported: it imports the compiler, which takes a second.
+    """
     compiler = getattr(torch, "compiler", None)
     return cast(F, compiler.disable(function)) if compiler else function
