@@ -1,4 +1,4 @@
-"""Keeps a large frozen model out of the state of a synchronous training, if each script makes the same one."""
+"""Keeps large frozen parameters out of the saved state, if the scripts of all ranks create the same values."""
 
 from __future__ import annotations
 
@@ -9,49 +9,67 @@ from nexus.torch.core.model import ByName, sum_bytes, tensors_of
 from nexus.torch.core.rank import Refusal, gather_durable
 from nexus.torch.core.state import UntrainedState
 
+#: If the frozen parameters are smaller than this in total, they are always saved.
 _BYTES_MIN = 16 << 20
+_NOT_COMPUTED = 0
+
+
+def find_changed_addresses(untrained: UntrainedState) -> set[int]:
+    """Returns the ``data_ptr`` of each untrained tensor that must be saved because the training has changed it."""
+    return {value.data_ptr() for value in untrained.read().values() if isinstance(value, torch.Tensor)}
 
 
 class OmittedParameters:
-    """sums: of the parameters that are left out, by name. 0: not added yet."""
+    """The frozen parameters that the saved state leaves out, because a restarted script creates them again.
+
+    Attributes:
+        checksums: The checksum of each omitted parameter, by name, or 0 if it has not been computed yet.
+    """
 
     def __init__(self, model: torch.nn.Module):
-        self._model, self.sums = model, dict[str, int]()
-        frozen = self._find()
-        is_large = sum(one.numel() * one.element_size() for one in frozen.values()) >= _BYTES_MIN
-        self._made = sum(map(sum_bytes, frozen.values())) if is_large else None  # before rank 0 has sent its own
+        self._model = model
+        self.checksums: dict[str, int] = {}
+        frozen = self._find_frozen()
+        frozen_bytes = sum(parameter.numel() * parameter.element_size() for parameter in frozen.values())
+        # The checksum of the values that this script has created, before rank 0 overwrites them with its own.
+        self._initial_checksum = sum(map(sum_bytes, frozen.values())) if frozen_bytes >= _BYTES_MIN else None
 
-    def _find(self) -> ByName:
+    def _find_frozen(self) -> ByName:
         return {
-            name: one
-            for name, one in tensors_of(self._model).items()
-            if isinstance(one, torch.nn.Parameter) and not one.requires_grad
+            name: tensor
+            for name, tensor in tensors_of(self._model).items()
+            if isinstance(tensor, torch.nn.Parameter) and not tensor.requires_grad
         }
 
     def agree(self, group: Group) -> None:
-        if self._made is not None and len({row[0] for row in gather_durable(group, "frozen", [self._made])}) == 1:
-            self.sums = dict.fromkeys(self._find(), 0)
+        """Decides with all ranks to omit the frozen parameters, if they are large and equal on all ranks."""
+        if self._initial_checksum is None:
+            return
+        rows = gather_durable(group, "frozen", [self._initial_checksum])
+        distinct_checksums = {row[0] for row in rows}
+        if len(distinct_checksums) == 1:
+            self.checksums = dict.fromkeys(self._find_frozen(), _NOT_COMPUTED)
 
     def leave_out(self, tensors: ByName, untrained: UntrainedState) -> ByName:
-        """Returns the other tensors. One that the training has changed is never left out again."""
-        frozen = self._find()
-        changed = (
-            {one.data_ptr() for one in untrained.read().values() if isinstance(one, torch.Tensor)}
-            if self.sums
-            else set()
-        )
-        self.sums = {
-            name: total or sum_bytes(frozen[name].detach())
-            for name, total in self.sums.items()
+        """Returns the tensors without the omitted parameters, and computes the checksums that are missing.
+
+        A parameter that the training has unfrozen or changed is never omitted again.
+        """
+        frozen = self._find_frozen()
+        changed = find_changed_addresses(untrained) if self.checksums else set()
+        self.checksums = {
+            name: checksum or sum_bytes(frozen[name].detach())
+            for name, checksum in self.checksums.items()
             if name in frozen and frozen[name].data_ptr() not in changed
         }
-        return {name: one for name, one in tensors.items() if name not in self.sums}
+        return {name: tensor for name, tensor in tensors.items() if name not in self.checksums}
 
     def check(self, rank: int) -> None:
-        """Raises :class:`Refusal` if the restarted script has made other values than those that were left out."""
+        """Raises :class:`Refusal` if the restarted script has created other values for an omitted parameter."""
         tensors = tensors_of(self._model)
-        for name in (name for name, total in self.sums.items() if total != sum_bytes(tensors[name].detach())):
-            raise Refusal(
-                f"rank {rank} was restarted, and has other values in the frozen {name} than the training had: give all "
-                "workers the same files, and call torch.manual_seed before the model is made"
-            )
+        for name, checksum in self.checksums.items():
+            if checksum != sum_bytes(tensors[name].detach()):
+                raise Refusal(
+                    f"rank {rank} was restarted, and has other values in the frozen {name} than the training had: "
+                    "give all workers the same files, and call torch.manual_seed before the model is made"
+                )

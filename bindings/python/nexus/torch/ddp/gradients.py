@@ -1,9 +1,10 @@
 """Averages the gradients of all ranks while ``backward`` runs.
 
-Every gradient has a fixed place in one of a few float32 arrays, the *parts*. A part travels as soon as its gradients
-are there. If a bucket of torch is exactly a part, it is reduced in place. Otherwise the part is an array of its own.
+Every gradient has a fixed place in one of a few float32 arrays, the *parts*. A part is sent as soon as all its
+gradients are ready. If a bucket of torch is exactly a part, the bucket is reduced in place. Otherwise the gradients
+are copied into a staging array.
 
-The *notes* travel beside them, never encoded:
+The *metadata* array is averaged beside the parts, and is never compressed. It has three sections:
 
     header    whether the rank has data, and a checksum: see header.py
     usage     which parameters the rank uses, if some may be unused
@@ -16,7 +17,7 @@ import itertools
 import warnings
 import zlib
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 
@@ -32,202 +33,277 @@ from nexus.torch.ddp.rounds import Rounds
 from nexus.torch.ddp.spikes import Spikes
 from nexus.torch.ddp.zero_copy import ZeroCopyResults
 
-#: After so many equal checksums in a row, the ranks train on the same data.
+#: After so many equal checksums of gradients in a row, the ranks train on the same data.
 EQUAL_MAX = 5
+#: The checksum of the gradients covers so many values.
+_SAMPLE_SIZE = 1024
+#: The checksum in a header is between 1 and this number. It is small, so that its sums are exact in float32.
+_CHECKSUM_MAX = 64
 #: A restarted rank has no gradients yet, but the training must go on for it.
-_RETURNING = Header(active=1)
+_HEADER_OF_RESTARTED_RANK = Header(active=1)
 
-_numbers = itertools.count()  # of the models: all ranks make them in the same order
+#: Numbers the models. All ranks create them in the same order.
+_model_numbers = itertools.count()
+
+
+class _UsageReport(NamedTuple):
+    """torch's map of the parameters that a step has used, and the future with which torch waits for its all-reduce."""
+
+    used: torch.Tensor
+    future: Any
 
 
 def _zeros(size: int, device: torch.device | str = "cpu") -> torch.Tensor:
-    """The script may have set another default type or device."""
+    """Returns float32 zeros on this device, even if the script has set another default type or device."""
     return torch.zeros(size, dtype=torch.float32, device=device)
 
 
-def _future(tensor: torch.Tensor) -> Any:
-    """Returns a future for this tensor, which may be on a GPU."""
+def _make_future(tensor: torch.Tensor) -> Any:
+    """Returns a future that can hold this tensor, which may be on a GPU."""
     devices: Any = [tensor.device] if tensor.is_cuda else None
     return torch.futures.Future(devices=devices)
 
 
 class Gradients:
-    """The gradients of one model.
+    """Averages the gradients and the buffers of one model across the ranks, as the communication hook of torch's DDP.
 
-    parameters: those that get a gradient. buffers: returns the buffers to average. some_unused: whether
-    a step may leave parameters unused. rounds: let ranks restart, or None. in_place: whether buckets may be
-    overwritten before an exchange counts. common: what all ranks know.
+    Args:
+        parameters: The parameters that get a gradient.
+        list_buffers: Returns the buffers to average.
+        may_have_unused: Whether a step may leave parameters unused.
+        rounds: The protocol that lets ranks restart, or None if they cannot.
+        codec: How the gradients are compressed on their way.
+        zero_copy: Spares libnexus a copy of each averaged part.
+        in_place: Whether torch's buckets may be overwritten before an exchange counts.
+        common: The features that all ranks have.
+
+    Attributes:
+        on_exchanged: Is called after each exchange.
+        steps: For how many exchanges this rank has had data.
+        active_ranks: How many ranks had data in the last exchange.
+        divides_by_active: Whether the sum of the gradients is divided by ``active_ranks``, not by the world size.
+        needs_all_ranks: Whether a rank without data is an error.
+        waits_for_usage: Whether torch reports the used parameters in each step, after the last bucket.
     """
 
     def __init__(
         self,
         group: Group,
         parameters: Sequence[torch.Tensor],
-        buffers: Callable[[], Sequence[torch.Tensor]],
-        some_unused: bool,
+        list_buffers: Callable[[], Sequence[torch.Tensor]],
+        may_have_unused: bool,
         rounds: Rounds | None,
         codec: str,
-        loans: ZeroCopyResults,
+        zero_copy: ZeroCopyResults,
         in_place: bool,
         common: Hello,
     ):
-        self._group, self._buffers = group, buffers
-        self._rounds, self._codec, self._loans = rounds, codec, loans
-        self._name = f"gradients {next(_numbers)}"
-        self._known = [buffer.detach().clone() for buffer in buffers()]
-        self._gradient_spikes, self._buffer_spikes = (
-            Spikes(what, group.rank, group.world_size, task_path(group, f"spike of {what} in {self._name}"))
-            for what in ("a gradient", "a buffer")
-        )
-        self._members = buckets.divide(parameters)  # the parameters of each part
-        self._places: dict[int, tuple[int, slice]] = {}  # the part of a parameter, and its elements
-        self._sizes = self._arrange()
-        device, *others = {parameter.device for parameter in parameters}
-        on_gpu = device.type == "cuda" and not others and group.uses_in_place(parameters[0].new_zeros(1))
-        self._device = device if on_gpu else torch.device("cpu")  # of the parts
-        self._may_use_buckets = in_place
-        self._arrays: dict[int, torch.Tensor] = {}  # of the parts that are no buckets
-        self._header_codec = choose_codec(common, group.world_size)
-        usage = self._header_codec.size + len(parameters) * some_unused
-        self._usage = slice(self._header_codec.size, usage)
-        self._changes = slice(usage, usage + sum(known.numel() for known in self._known))
-        self._notes = _zeros(self._changes.stop)
-        self._used = _zeros(len(parameters) * some_unused) + 1
-        self._sample = _zeros(0)  # the first gradients of the step
-        self._equal = 0
-        self._failed = False
-        self._offers_to_confirm = loans.enabled and not rounds  # until the first exchange has ended
-        self._begin()
-        self.exchanged: Callable[[], None] = lambda: None
-        """Is called after each exchange."""
-        self.steps = 0
-        """How many exchanges this rank has had data for."""
-        self.active = group.world_size
-        """How many ranks had data in the last exchange."""
-        self.mean_of_active = False
-        """Whether gradients are divided by ``active``, or by the number of all ranks."""
-        self.needs_all = False
-        """Whether a rank without data is an error."""
-        self.waits_for_usage = False
-        """Whether torch reports the usage in each step, after the last bucket."""
+        self._group = group
+        self._list_buffers = list_buffers
+        self._rounds = rounds
+        self._codec = codec
+        self._zero_copy = zero_copy
+        self._name = f"gradients {next(_model_numbers)}"
+        # The values of the buffers that all ranks have had after the last exchange.
+        self._common_buffers = [buffer.detach().clone() for buffer in list_buffers()]
+        self._gradient_spikes = self._make_spike_detector("a gradient")
+        self._buffer_spikes = self._make_spike_detector("a buffer")
 
-    def _arrange(self) -> list[int]:
-        """Gives each parameter its place. Returns the sizes of the parts."""
-        sizes = [0] * len(self._members)
-        for part, members in enumerate(self._members):
-            for parameter in members:
-                start, sizes[part] = sizes[part], sizes[part] + count_floats(parameter)
-                self._places[id(parameter)] = (part, slice(start, sizes[part]))
+        self._part_parameters = buckets.divide_into_parts(parameters)
+        # For the ID of each parameter: its part, and its elements in that part.
+        self._places: dict[int, tuple[int, slice]] = {}
+        self._part_sizes = self._assign_places()
+        device, *other_devices = {parameter.device for parameter in parameters}
+        is_on_one_gpu = device.type == "cuda" and not other_devices
+        reduces_on_gpu = is_on_one_gpu and group.uses_in_place(parameters[0].new_zeros(1))
+        # The device of the parts.
+        self._device = device if reduces_on_gpu else torch.device("cpu")
+        self._may_use_buckets = in_place
+        # The arrays of the parts that are not buckets.
+        self._staging_arrays: dict[int, torch.Tensor] = {}
+
+        self._header_codec = choose_codec(common, group.world_size)
+        usage_size = len(parameters) if may_have_unused else 0
+        usage_end = self._header_codec.size + usage_size
+        buffers_size = sum(buffer.numel() for buffer in self._common_buffers)
+        self._usage_section = slice(self._header_codec.size, usage_end)
+        self._buffer_section = slice(usage_end, usage_end + buffers_size)
+        self._metadata = _zeros(self._buffer_section.stop)
+        # 1 for each parameter that this rank has used.
+        self._local_usage = _zeros(usage_size) + 1
+
+        # The first gradients of the step, for the checksum.
+        self._gradient_sample = _zeros(0)
+        self._steps_with_equal_gradients = 0
+        self._has_unfinished_exchange = False
+        # The offer holds until the first exchange has ended.
+        self._offers_to_confirm = zero_copy.enabled and not rounds
+        self._reset_step()
+
+        self.on_exchanged: Callable[[], None] = lambda: None
+        self.steps = 0
+        self.active_ranks = group.world_size
+        self.divides_by_active = False
+        self.needs_all_ranks = False
+        self.waits_for_usage = False
+
+    def _make_spike_detector(self, description: str) -> Spikes:
+        """Returns a detector of huge values, with a file of its own that survives a restart of this rank."""
+        path = task_path(self._group, f"spike of {description} in {self._name}")
+        return Spikes(description, self._group.rank, self._group.world_size, path)
+
+    def _assign_places(self) -> list[int]:
+        """Gives the gradient of each parameter a slice of its part. Returns the sizes of the parts."""
+        sizes = []
+        for part, parameters in enumerate(self._part_parameters):
+            start = 0
+            for parameter in parameters:
+                end = start + count_floats(parameter)
+                self._places[id(parameter)] = (part, slice(start, end))
+                start = end
+            sizes.append(start)
         return sizes
 
-    def _begin(self) -> None:
+    def _reset_step(self) -> None:
         """Prepares for the gradients of the next step."""
-        self._missing = [len(members) for members in self._members]
-        self._parts: dict[int, torch.Tensor] = {}  # those that have gradients
-        self._in_place: list[int] = []  # parts that are buckets
-        self._calls: list[Call[Any]] = []  # one for each part that travels
-        self._delivered: list[tuple[torch.Tensor, torch.Tensor]] = []  # gradients, and their places
-        self._buckets: list[tuple[Any, torch.Tensor]] = []
-        self._reported: tuple[torch.Tensor, Any] | None = None
+        # For each part, how many of its gradients backward has not delivered yet.
+        self._missing_gradients = [len(parameters) for parameters in self._part_parameters]
+        # The array of each part that has gradients.
+        self._parts: dict[int, torch.Tensor] = {}
+        # The parts whose array is a bucket of torch.
+        self._in_place_parts: list[int] = []
+        # The all-reduce of each part that has been sent, in the order of the parts.
+        self._calls: list[Call[Any]] = []
+        # Pairs of a gradient in its bucket and its copy in a staging array.
+        self._staged_gradients: list[tuple[torch.Tensor, torch.Tensor]] = []
+        # Pairs of a future that torch waits for and the buffer of its bucket.
+        self._pending_buckets: list[tuple[Any, torch.Tensor]] = []
+        self._usage_report: _UsageReport | None = None
 
     # ---- what torch calls ----
 
-    def add(self, bucket: Any) -> Any:
-        """Takes a bucket of gradients, and returns a future of the averaged bucket. With the last bucket
-        it waits for all results, here in Python, where Ctrl-C works."""
+    def add_bucket(self, bucket: Any) -> Any:
+        """Starts to average a bucket of gradients, and returns a future of the averaged bucket.
+
+        With the last bucket it waits for all results. It waits here in Python, where Ctrl-C works.
+        """
         buffer = bucket.buffer()
-        future = _future(buffer)
-        if not self._takes_part():
+        future = _make_future(buffer)
+        if not self._takes_part_in_step():
             future.set_result(buffer)
             return future
-        self._buckets.append((future, buffer))
-        if not self._use_bucket(buffer, bucket.parameters()):
-            for parameter, gradient in zip(bucket.parameters(), buckets.split(buffer, bucket.parameters())):
-                self._copy_gradient(parameter, gradient)
-        while len(self._calls) < len(self._sizes) and not self._missing[len(self._calls)]:
-            self._send(len(self._calls))
-        self._complete()
+        self._pending_buckets.append((future, buffer))
+        if not self._use_bucket_as_part(buffer, bucket.parameters()):
+            gradients = buckets.split_by_parameter(buffer, bucket.parameters())
+            for parameter, gradient in zip(bucket.parameters(), gradients):
+                self._stage_gradient(parameter, gradient)
+        # Send the parts that are complete, in the same order on all ranks.
+        for part in range(len(self._calls), len(self._part_sizes)):
+            if self._missing_gradients[part]:
+                break
+            self._send_part(part)
+        self._finish_step_if_ready()
         return future
 
-    def _takes_part(self) -> bool:
-        """Returns False in the steps of a restarted script that will be undone."""
+    def _takes_part_in_step(self) -> bool:
+        """Returns whether this rank exchanges the gradients of the current step.
+
+        A restarted rank does not while it catches up, because these steps will be undone. A rank that has caught up
+        with the final checkpoint and trains on must first reopen the training. If that fails, backward raises the
+        error.
+        """
         rounds = self._rounds
-        if rounds and rounds.is_over and not rounds.progress.returning:
+        if not rounds:
+            return True
+        if rounds.started_after_end and not rounds.progress.returning:
             try:
                 rounds.reopen()
             except BaseException as error:
-                self._raise_later(error)
+                self._raise_after_backward(error)
                 return False
-        return not (rounds and rounds.progress.returning)
+        return not rounds.progress.returning
 
-    def _use_bucket(self, buffer: torch.Tensor, parameters: Sequence[torch.Tensor]) -> bool:
-        """Makes a bucket the array of a part, if it is exactly that."""
+    def _use_bucket_as_part(self, buffer: torch.Tensor, parameters: Sequence[torch.Tensor]) -> bool:
+        """Makes a bucket the array of a part, which saves a copy. Returns False if the two do not match exactly."""
         part, _ = self._places[id(parameters[0])]
-        if not (
-            self._may_use_buckets
-            and buffer.dtype == torch.float32
-            and buffer.device == self._device
-            and not parameters[0].is_complex()
-            and buffer.numel() == self._sizes[part]
-            and [*map(id, parameters)] == [*map(id, self._members[part])]
-        ):
+        if not self._may_use_buckets:
             return False
-        self._parts[part], self._missing[part] = buffer, 0
-        self._in_place.append(part)
+        if buffer.dtype != torch.float32 or buffer.device != self._device or parameters[0].is_complex():
+            return False
+        if buffer.numel() != self._part_sizes[part]:
+            return False
+        if list(map(id, parameters)) != list(map(id, self._part_parameters[part])):
+            return False
+        self._parts[part] = buffer
+        self._missing_gradients[part] = 0
+        self._in_place_parts.append(part)
         return True
 
-    def _copy_gradient(self, parameter: torch.Tensor, gradient: torch.Tensor) -> None:
+    def _stage_gradient(self, parameter: torch.Tensor, gradient: torch.Tensor) -> None:
+        """Copies a gradient into the staging array of its part. The array is allocated at its first use."""
         part, elements = self._places[id(parameter)]
-        if part not in self._arrays:
-            size = self._sizes[part]
-            on_gpu = self._device.type == "cuda"
-            self._arrays[part] = _zeros(size, self._device) if on_gpu else self._group.zeros(size, torch.float32)
-        self._parts[part] = self._arrays[part]
-        place = self._parts[part][elements]
-        place.copy_(gradient)
-        self._delivered.append((gradient, place))
-        self._missing[part] -= 1
+        if part not in self._staging_arrays:
+            size = self._part_sizes[part]
+            if self._device.type == "cuda":
+                self._staging_arrays[part] = _zeros(size, self._device)
+            else:
+                self._staging_arrays[part] = self._group.zeros(size, torch.float32)
+        self._parts[part] = self._staging_arrays[part]
+        staged = self._parts[part][elements]
+        staged.copy_(gradient)
+        self._staged_gradients.append((gradient, staged))
+        self._missing_gradients[part] -= 1
 
     def report_usage(self, used: torch.Tensor) -> Any:
-        """Takes 1 for each parameter that this rank has used, otherwise 0. Returns a future, at
-        whose end ``used`` says the same about all ranks."""
-        future = _future(used)
-        if not self._takes_part():
+        """Stands in for the all-reduce with which torch finds unused parameters. The usage travels in the metadata.
+
+        Args:
+            used: 1 for each parameter that this rank has used, otherwise 0.
+
+        Returns:
+            A future. When it completes, ``used`` has 1 for each parameter that any rank has used.
+        """
+        future = _make_future(used)
+        if not self._takes_part_in_step():
             future.set_result([used])
             return future
-        self._used = used.float().cpu()
-        self._reported = (used, future)
-        self._complete()
+        self._local_usage = used.float().cpu()
+        self._usage_report = _UsageReport(used, future)
+        self._finish_step_if_ready()
         return future
 
-    def _complete(self) -> None:
-        """If all gradients are there, exchanges them and gives torch the results."""
-        if any(self._missing) or self.waits_for_usage and not self._reported:
+    def _finish_step_if_ready(self) -> None:
+        """Finishes the exchange and completes torch's futures, once torch has delivered everything for this step."""
+        if any(self._missing_gradients):
             return
-        waiting, reported = self._buckets, self._reported
+        if self.waits_for_usage and not self._usage_report:
+            return
+        pending_buckets = self._pending_buckets
+        usage_report = self._usage_report
         try:
-            if self._failed:
+            if self._has_unfinished_exchange:
                 raise Cancelled(
                     "an exchange of gradients was interrupted, so this rank has missed a step: restart the program"
                 )
-            self._failed = True
-            if self._device.type == "cuda":  # the rest of backward must not count as the time of the exchange
+            self._has_unfinished_exchange = True
+            if self._device.type == "cuda":
+                # The rest of backward must not count as the time of the exchange.
                 stream: Any = torch.cuda.current_stream(self._device)
                 stream.synchronize()
             self._exchange()
-            self._failed = False
+            self._has_unfinished_exchange = False
             activity.count_step()
         except BaseException as error:
-            self._loans.end()
-            self._raise_later(error)
-        self._begin()
-        for future, buffer in waiting:
+            self._zero_copy.release_all()
+            self._raise_after_backward(error)
+        self._reset_step()
+        for future, buffer in pending_buckets:
             future.set_result(buffer)
-        if reported:
-            reported[1].set_result([reported[0]])
+        if usage_report:
+            usage_report.future.set_result([usage_report.used])
 
-    def _raise_later(self, error: BaseException) -> None:
-        """Raises an error at the end of backward. From here it would get there as a RuntimeError."""
+    def _raise_after_backward(self, error: BaseException) -> None:
+        """Raises an error at the end of backward. If the hook raised the error, it would become a RuntimeError."""
 
         def throw() -> None:
             raise error
@@ -237,192 +313,261 @@ class Gradients:
 
     # ---- the exchange ----
 
-    def _reduce(self, name: str, array: torch.Tensor, codec: str) -> Call[Any]:
+    def _start_all_reduce(self, name: str, array: torch.Tensor, codec: str) -> Call[Any]:
+        """Starts to average an array in place. If ranks can restart, the call has the number of the open round."""
         call: Call[Any] = self._group.all_reduce(
             array,
             name=f"{self._name}.{name}",
             codec=codec,
             async_op=True,
-            step=self._rounds.ended + 1 if self._rounds else None,
+            step=self._rounds.ended_rounds + 1 if self._rounds else None,
         )
         return call
 
-    def _send(self, part: int) -> None:
-        if not part:
-            self._sample = self._parts[0][:1024].clone()
+    def _send_part(self, part: int) -> None:
+        """Starts the all-reduce of a part. First records what the checksum and the check for spikes need."""
+        if part == 0:
+            self._gradient_sample = self._parts[0][:_SAMPLE_SIZE].clone()
         self._gradient_spikes.measure(part, self._parts[part])
-        self._loans.lend(self._parts[part])
-        self._calls.append(self._reduce(str(part), self._parts[part], self._codec))
+        self._zero_copy.register(self._parts[part])
+        self._calls.append(self._start_all_reduce(str(part), self._parts[part], self._codec))
 
     @activity.exchanging
     def _exchange(self) -> None:
-        """Sends the notes, waits for the results, and writes them into the buckets."""
+        """Waits for the means of this step, and writes them into torch's buckets and the model's buffers.
+
+        If a rank has restarted meanwhile, the exchange does not count, and is repeated with that rank.
+        """
         if self._rounds:
-            self._rounds.begin()
-        while True:
-            checksum = 1 + self._checksum() % 64  # small: sums are exact
-            writes = bool(self._rounds and self._rounds.wants_checkpoint())
-            self._write_header(Header(1, int(writes), int(self._offers_to_confirm), checksum, checksum**2))
-            self._write_end()
-            self._buffer_spikes.measure(0, self._notes[self._changes])
-            changes = self._notes[self._changes].clone()
-            for call in [self._reduce(self._header_codec.name, self._notes, "none"), *self._calls]:
-                call.wait()
-            if self._header.checksum > checksum:  # another rank has gradients
-                self._check_spikes(changes)
-            if self._rounds.end(self._header.writing > 0, writes) if self._rounds else self._confirm():
-                break
-            self._calls = []
-            for part in self._in_place:
-                buckets.refill(self._parts[part], self._members[part])
-            for gradient, place in self._delivered:
-                place.copy_(gradient)
-            for part in range(len(self._sizes)):
-                self._send(part)
-        self._read_header()
-        self.exchanged()
-        scale = self._group.world_size / self.active
-        for gradient, place in self._delivered:
-            gradient.copy_(place)
-        if self.mean_of_active and scale != 1:
-            for _, buffer in self._buckets:
+            self._rounds.begin_round()
+        while not self._try_exchange():
+            self._resend_parts()
+        self._check_headers()
+        self.on_exchanged()
+        # The aggregators divide by all ranks, also by those without data.
+        scale = self._group.world_size / self.active_ranks
+        for gradient, staged in self._staged_gradients:
+            gradient.copy_(staged)
+        if self.divides_by_active and scale != 1:
+            for _, buffer in self._pending_buckets:
                 buffer.mul_(scale)
-        self._read_end(scale)
+        self._apply_buffers_and_usage(scale)
         if self._rounds:
-            self._rounds.progress.count()
+            self._rounds.progress.count_exchange()
 
-    def _check_spikes(self, changes: torch.Tensor) -> None:
-        """changes: of the buffers, as this rank has sent them."""
+    def _try_exchange(self) -> bool:
+        """Sends the metadata, and waits for its mean and for the means of all parts.
 
-        def pair(part: int) -> list[tuple[torch.Tensor, torch.Tensor]]:
-            if part not in self._in_place:
-                return self._delivered
-            own = torch.empty_like(self._parts[part])
-            buckets.refill(own, self._members[part])
-            return [(own, self._parts[part])]
-
-        self._gradient_spikes.check(pair)
-        self._buffer_spikes.check(lambda _: [(changes, self._notes[self._changes])])
-
-    def _write_header(self, header: Header) -> None:
-        self._notes.numpy()[: self._header_codec.size] = self._header_codec.encode(header)
-
-    @property
-    def _header(self) -> Header:
-        """The sum of the headers in the last exchange."""
-        return Header(**self._header_codec.decode(self._notes[: self._header_codec.size].tolist()))
-
-    def _confirm(self) -> bool:
-        """Ends an exchange without a vote. If the parts are lent, waits until all ranks have the results."""
-        if self._offers_to_confirm:  # all ranks have the same header, so they decide alike
-            self._loans.enabled = self._header.confirming == self._group.world_size
-            self._offers_to_confirm = False
-        if self._loans.enabled:
-            self._reduce("received", _zeros(1), "none").wait()
-        self._loans.end()
+        Returns False if the exchange must be repeated, because a rank had lost its state.
+        """
+        checksum = 1 + self._compute_checksum() % _CHECKSUM_MAX
+        writes_checkpoint = bool(self._rounds and self._rounds.wants_checkpoint())
+        header = Header(
+            active=1,
+            writing=int(writes_checkpoint),
+            confirming=int(self._offers_to_confirm),
+            checksum=checksum,
+            square=checksum**2,
+        )
+        self._write_header(header)
+        self._write_buffers_and_usage()
+        self._buffer_spikes.measure(0, self._metadata[self._buffer_section])
+        sent_buffer_changes = self._metadata[self._buffer_section].clone()
+        metadata_call = self._start_all_reduce(self._header_codec.name, self._metadata, "none")
+        for call in [metadata_call, *self._calls]:
+            call.wait()
+        others_have_gradients = self._header_sum.checksum > checksum
+        if others_have_gradients:
+            self._check_spikes(sent_buffer_changes)
+        if self._rounds:
+            return self._rounds.end_round(
+                any_rank_writes=self._header_sum.writing > 0, this_rank_writes=writes_checkpoint
+            )
+        self._confirm_results()
         return True
 
-    def _checksum(self) -> int:
-        if self._rounds and self._rounds.progress.steps >= EQUAL_MAX:
-            return self._rounds.progress.holders.checksum_of_rates
-        return zlib.crc32(self._sample.cpu().numpy().tobytes())
+    def _resend_parts(self) -> None:
+        """Sends this rank's gradients again, after an exchange that does not count has overwritten the parts."""
+        self._calls = []
+        for part in self._in_place_parts:
+            buckets.refill(self._parts[part], self._part_parameters[part])
+        for gradient, staged in self._staged_gradients:
+            staged.copy_(gradient)
+        for part in range(len(self._part_sizes)):
+            self._send_part(part)
 
-    def _read_header(self) -> None:
-        self._count_active()
-        world = self._group.world_size
-        header = self._header
-        equal = header.checksum**2 == header.square * self.active
-        progress = self._rounds.progress if self._rounds else None
-        if progress and progress.steps >= EQUAL_MAX:
-            if not equal:
+    def _check_spikes(self, sent_buffer_changes: torch.Tensor) -> None:
+        """Raises :class:`Invalid` if this rank alone has sent a huge gradient, or a huge change of a buffer."""
+
+        def list_sent_and_mean(part: int) -> list[tuple[torch.Tensor, torch.Tensor]]:
+            if part not in self._in_place_parts:
+                return self._staged_gradients
+            # The mean has overwritten the bucket, but the parameters still have this rank's gradients.
+            sent = torch.empty_like(self._parts[part])
+            buckets.refill(sent, self._part_parameters[part])
+            return [(sent, self._parts[part])]
+
+        self._gradient_spikes.check(list_sent_and_mean)
+        self._buffer_spikes.check(lambda _: [(sent_buffer_changes, self._metadata[self._buffer_section])])
+
+    def _write_header(self, header: Header) -> None:
+        """Encodes this rank's header at the beginning of the metadata array."""
+        self._metadata.numpy()[: self._header_codec.size] = self._header_codec.encode(header)
+
+    @property
+    def _header_sum(self) -> Header:
+        """The sum of the headers of all ranks in the last exchange."""
+        means = self._metadata[: self._header_codec.size].tolist()
+        return Header(**self._header_codec.decode(means))
+
+    def _confirm_results(self) -> None:
+        """Ends an exchange of a training whose ranks cannot restart, and therefore do not vote.
+
+        If libnexus keeps no copy of the results, it waits until all ranks have them: only then may the parts change.
+        The first exchange decides whether the ranks work in that way.
+        """
+        if self._offers_to_confirm:
+            # All ranks have the same sum of headers, so they decide alike.
+            self._zero_copy.enabled = self._header_sum.confirming == self._group.world_size
+            self._offers_to_confirm = False
+        if self._zero_copy.enabled:
+            self._start_all_reduce("received", _zeros(1), "none").wait()
+        self._zero_copy.release_all()
+
+    def _compute_checksum(self) -> int:
+        """Returns the number that the ranks compare in this step.
+
+        At first it covers some gradients, which should differ between the ranks. If ranks can restart, it later covers
+        the learning rates, which must be equal.
+        """
+        if self._rounds and self._rounds.progress.steps >= EQUAL_MAX:
+            return self._rounds.progress.train_state.checksum_of_rates
+        return zlib.crc32(self._gradient_sample.cpu().numpy().tobytes())
+
+    def _check_headers(self) -> None:
+        """Counts the step, and compares the checksums of the ranks.
+
+        Raises an error if the learning rates differ. Warns if all ranks have had equal gradients in the first steps.
+        """
+        self._update_active_ranks()
+        world_size = self._group.world_size
+        total = self._header_sum
+        # The square of a sum of n numbers is n times the sum of their squares only if all numbers are equal.
+        checksums_are_equal = total.checksum**2 == total.square * self.active_ranks
+        compares_rates = self._rounds and self._rounds.progress.steps >= EQUAL_MAX
+        if compares_rates:
+            if not checksums_are_equal:
                 raise disagree(
                     self._group,
                     "the ranks have different learning rates, so their models drift apart. "
                     "The rate must depend neither on a rank's own loss nor on an object that a restarted "
                     f"rank loses: use a scheduler, or {REMEDY}",
                 )
-        else:
-            self._equal += equal and self.active == world
+        elif checksums_are_equal and self.active_ranks == world_size:
+            self._steps_with_equal_gradients += 1
         self.steps += 1
-        if self.steps == self._equal == EQUAL_MAX and self._group.world_size > 1:
+        if self.steps == EQUAL_MAX and self._steps_with_equal_gradients == EQUAL_MAX and world_size > 1:
             warnings.warn(
                 "all ranks train on the same data: give the loader to "
                 "nexus.torch.DistributedDataParallel, or use a DistributedSampler",
                 stacklevel=1,
             )
 
-    def _count_active(self) -> None:
-        world = self._group.world_size
-        self.active = self._header.active
-        if self.needs_all and 0 < self.active < world:
-            raise RuntimeError(f"{world - self.active} of {world} ranks have no more data")
+    def _update_active_ranks(self) -> None:
+        """Reads how many ranks had data in the last exchange. Raises an error if all are needed, but only some had."""
+        world_size = self._group.world_size
+        self.active_ranks = self._header_sum.active
+        if self.needs_all_ranks and 0 < self.active_ranks < world_size:
+            raise RuntimeError(f"{world_size - self.active_ranks} of {world_size} ranks have no more data")
 
-    def _write_end(self) -> None:
-        self._notes[self._usage] = self._used
-        if self._known:
-            device = self._known[0].device  # the host waits for it once
-            self._notes[self._changes] = torch.cat(
-                [
-                    (buffer.detach() - known).flatten().to(device, torch.float32)
-                    for buffer, known in zip(self._buffers(), self._known)
-                ]
-            ).cpu()
+    def _write_buffers_and_usage(self) -> None:
+        """Writes the used parameters, and the changes of the buffers since the last exchange, into the metadata."""
+        self._metadata[self._usage_section] = self._local_usage
+        if not self._common_buffers:
+            return
+        # The changes are joined on one device, so that the host waits for a GPU only once.
+        device = self._common_buffers[0].device
+        changes = [
+            (buffer.detach() - common).flatten().to(device, torch.float32)
+            for buffer, common in zip(self._list_buffers(), self._common_buffers)
+        ]
+        self._metadata[self._buffer_section] = torch.cat(changes).cpu()
 
-    def _read_end(self, scale: float) -> None:
-        """Changes the buffers by the mean of all ranks' changes: what no rank has changed keeps its
-        bits."""
-        if self._known:
-            changes = torch.split(
-                self._notes[self._changes].to(self._known[0].device), [one.numel() for one in self._known]
-            )
-            for buffer, known, change in zip(self._buffers(), self._known, changes):
-                known += change.view(known.shape).to(known.device, known.dtype) * scale
-                buffer.data.copy_(known)  # backward may still need the old one: .data hides the change
-        if self._reported:
-            self._reported[0].copy_(self._notes[self._usage] > 0)
+    def _apply_buffers_and_usage(self, scale: float) -> None:
+        """Applies the averaged metadata: updates the buffers, and tells torch which parameters any rank has used.
 
-    def read_buffers(self) -> None:
-        """Takes the buffers as they are now: equal on all ranks."""
-        self._known = [buffer.detach().clone() for buffer in self._buffers()]
+        A buffer becomes its last common value plus the mean of the ranks' changes. So a value that no rank has changed
+        keeps its bits.
+
+        Args:
+            scale: Turns a mean over all ranks into a mean over the ranks that had data.
+        """
+        if self._common_buffers:
+            device = self._common_buffers[0].device
+            sizes = [common.numel() for common in self._common_buffers]
+            changes = torch.split(self._metadata[self._buffer_section].to(device), sizes)
+            for buffer, common, change in zip(self._list_buffers(), self._common_buffers, changes):
+                common += change.view(common.shape).to(common.device, common.dtype) * scale
+                # Backward may still need this buffer. Writing through .data hides the change from autograd.
+                buffer.data.copy_(common)
+        if self._usage_report:
+            self._usage_report.used.copy_(self._metadata[self._usage_section] > 0)
+
+    def reset_common_buffers(self) -> None:
+        """Measures later changes of the buffers from their present values, which must be equal on all ranks."""
+        self._common_buffers = [buffer.detach().clone() for buffer in self._list_buffers()]
 
     # ---- ranks without gradients ----
 
-    def send_zeros(self, header: Header = _RETURNING, ending: bool = False) -> bool:
-        """Takes part in an exchange without gradients. Returns False if no rank is active or writes a checkpoint.
+    def send_zeros(self, header: Header = _HEADER_OF_RESTARTED_RANK, script_has_ended: bool = False) -> bool:
+        """Takes part in an exchange with zeros instead of gradients, so that the other ranks can finish their step.
 
-        ending: raises :class:`Invalid` if a rank has data."""
-        self._notes.zero_()
+        Returns:
+            False if the training is over: no rank has data, and no rank writes a checkpoint.
+
+        Raises:
+            Invalid: This rank's script has ended, but another rank still has gradients.
+        """
+        self._metadata.zero_()
         self._write_header(header)
-        self._reduce(self._header_codec.name, self._notes, "none").wait()
-        if not self._header.active and not self._header.writing:
+        self._start_all_reduce(self._header_codec.name, self._metadata, "none").wait()
+        if not self._header_sum.active and not self._header_sum.writing:
             return False
-        if ending and self._header.checksum:
+        if script_has_ended and self._header_sum.checksum:
             raise Invalid(
                 f"the script of rank {self._group.rank} has ended, but other ranks train on. All ranks must "
                 'train on the same number of batches, or their loop must be in "with model.join():"'
             )
         self._calls = []
-        for part, size in enumerate(self._sizes):
-            own = self._arrays.get(part)
-            self._parts[part] = _zeros(size, self._device) if own is None else own.zero_()
-            self._send(part)
+        for part, size in enumerate(self._part_sizes):
+            staging_array = self._staging_arrays.get(part)
+            self._parts[part] = _zeros(size, self._device) if staging_array is None else staging_array.zero_()
+            self._send_part(part)
         for call in self._calls:
             call.wait()
-        self._begin()
+        self._reset_step()
         return True
 
-    def follow(self, ending: bool = False) -> bool:
-        """Takes part in an exchange without data. Returns False when no rank has data."""
+    def exchange_without_data(self, script_has_ended: bool = False) -> bool:
+        """Takes part in one exchange, and in its vote, after this rank has run out of data.
+
+        If its script has ended, rank 0 writes the final checkpoint in such an exchange.
+
+        Returns:
+            False once no rank has data or writes a checkpoint. Until then the caller must call it again.
+        """
         rounds = self._rounds
-        writes = bool(ending and rounds and rounds.wants_checkpoint(ending))
-        if not self.send_zeros(Header(writing=int(writes)), ending):
+        writes_final = bool(script_has_ended and rounds and rounds.wants_checkpoint(script_has_ended))
+        if not self.send_zeros(Header(writing=int(writes_final)), script_has_ended):
             return False
         if not rounds:
-            self._confirm()
-        self._count_active()
+            self._confirm_results()
+        self._update_active_ranks()
         if rounds:
-            if writes:
-                rounds.write_final()
-            if rounds.vote(self._header.writing > 0) and self._header.checksum:  # other ranks have made a step
+            if writes_final:
+                rounds.write_final_checkpoint()
+            round_counts = rounds.vote(waits_for_checkpoint=self._header_sum.writing > 0)
+            # Only ranks with gradients send a checksum, so other ranks have made a step.
+            if round_counts and self._header_sum.checksum:
                 rounds.progress.steps += 1
         return True

@@ -10,30 +10,52 @@ from nexus.torch.core.rank import Feature, Hello
 
 
 class Header(NamedTuple):
-    """What one rank says, or the sum of what all ranks say. A new field goes to the end; older ranks send 0 there."""
+    """The numbers that one rank sends beside its gradients, or their sums over all ranks.
 
-    active: int = 0  # 1 from a rank that has data
-    writing: int = 0  # 1 from a rank that writes a checkpoint before its vote
-    confirming: int = 0  # in the first exchange: 1 from a rank that will confirm each result
-    checksum: int = 0  # at first of the gradients, which shows ranks with the same data; later of the learning rates
-    square: int = 0  # of the checksum; with it, the two sums show whether all checksums are equal
+    Add a new field at the end. Ranks of older releases send 0 there.
+
+    Attributes:
+        active: 1 from a rank that has data.
+        writing: 1 from a rank that writes a checkpoint before its vote.
+        confirming: In the first exchange, 1 from a rank that offers to confirm the receipt of each result.
+        checksum: In the first steps, a checksum of the gradients, which reveals ranks with the same data. Later, a
+            checksum of the learning rates. It is 0 from a rank without gradients.
+        square: The square of the checksum. The two sums together show whether all checksums are equal.
+    """
+
+    active: int = 0
+    writing: int = 0
+    confirming: int = 0
+    checksum: int = 0
+    square: int = 0
 
 
 class HeaderCodec:
-    """The header as one number for each field. The aggregators return the mean."""
+    """Converts a header to the numbers that the aggregators average, and their means back to sums.
 
-    name = "named notes"  # of the array that begins with the header
-    size = 12  # the numbers after the fields are room for later ones
+    Attributes:
+        name: The name of the all-reduced array that begins with the header.
+        size: How many numbers a header takes. The numbers after the fields are reserved for later fields.
+    """
+
+    name = "named notes"
+    size = 12
 
     def __init__(self, world: int):
-        self._world = world
+        self._world_size = world
 
     def encode(self, header: Header) -> list[float]:
-        return [*header, *[0] * (self.size - len(header))]
+        """Returns the fields of the header, padded with zeros to ``size`` numbers."""
+        padding = [0] * (self.size - len(header))
+        return [*header, *padding]
 
     def decode(self, means: Sequence[float]) -> dict[str, int]:
-        return {name: round(mean * self._world) for name, mean in zip(Header._fields, means)}
+        """Returns the sum of each field over all ranks, by name, given the means of the encoded headers."""
+        return {name: round(mean * self._world_size) for name, mean in zip(Header._fields, means)}
 
 
-def choose_codec(common: Hello, world: int) -> HeaderCodec | release_0_4.HeaderCodec:
-    return HeaderCodec(world) if Feature.NAMED_FIELDS in common.features else release_0_4.HeaderCodec(world)
+def choose_codec(common: Hello, world_size: int) -> HeaderCodec | release_0_4.HeaderCodec:
+    """Returns the header format that all ranks understand. ``common`` names the features that all ranks have."""
+    if Feature.NAMED_FIELDS in common.features:
+        return HeaderCodec(world_size)
+    return release_0_4.HeaderCodec(world_size)

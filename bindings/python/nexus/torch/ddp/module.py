@@ -27,30 +27,39 @@ from nexus.torch.core.rank import Hello, activity, ending, meet, replica, uncomp
 from nexus.torch.core.state import NamedState, SynchronousSnapshot
 from nexus.torch.core.state.revision import tell_of_early_end
 from nexus.torch.ddp import zero_copy
-from nexus.torch.ddp.buckets import Buckets, part_floats
+from nexus.torch.ddp.buckets import BucketAssigner, choose_part_size
 from nexus.torch.ddp.gradients import Gradients
 from nexus.torch.ddp.progress import Progress
 from nexus.torch.ddp.rounds import Rounds
 
-# The type hints of these lack much of what they have.
+# The type hints of these two modules lack much of what the modules have.
 dist: Any = torch.distributed
 _c10d: Any = sys.modules["torch._C._distributed_c10d"]
-_trained: list[torch.nn.Module] = []  # the model whose ranks can restart
-_compared: list[DistributedDataParallel] = []  # at the end: that one, or else the newest
-_DTYPES = (torch.float32, torch.float16, torch.bfloat16, torch.complex64)
+
+#: The model whose ranks can restart. A program has at most one such model.
+_restartable_models: list[torch.nn.Module] = []
+#: The model that the ranks compare at the end: the restartable model, or else the newest model.
+_models_to_compare: list[DistributedDataParallel] = []
+
+_SUPPORTED_DTYPES = (torch.float32, torch.float16, torch.bfloat16, torch.complex64)
+_FLOAT32_BYTES = 4
+_BUCKET_MIB_MIN = 4
 
 
-class _Alone(dist.ProcessGroup):  # type: ignore[misc]
-    """A process group of this rank alone, for the collectives of torch's own DDP.
+class _SingleRankGroup(dist.ProcessGroup):  # type: ignore[misc]
+    """A process group of this rank alone, which answers the collectives of torch's own DDP locally.
 
-    They compare and copy the model, which has happened before, and agree on buckets, which follow
-    from the model here. So a rank that restarts does not need other ranks for them.
+    Those collectives compare and copy the model, which Nexus has done before. They also agree on the buckets, which
+    here follow from the model. So a rank that restarts does not need the other ranks for them.
+
+    Attributes:
+        gradients: Averages the gradients. It is None while torch's constructor runs.
     """
 
     def __init__(self) -> None:
-        super().__init__(0, 1)
+        super().__init__(0, 1)  # rank 0 of 1
         self.gradients: Gradients | None = None
-        self.buckets = Buckets()
+        self.bucket_assigner = BucketAssigner()
         for name in ("allreduce", "broadcast", "allgather", "barrier"):
             setattr(self, name, uncompiled(getattr(self, name)))
 
@@ -60,38 +69,46 @@ class _Alone(dist.ProcessGroup):  # type: ignore[misc]
     def getGroupName(self) -> str:
         return "nexus alone"
 
-    def _answer(self, result: Any, future: Any = None) -> Any:
+    def _make_work(self, result: Any, future: Any = None) -> Any:
+        """Returns a ``Work`` that ends with the future, or without a future a ``Work`` that already has the result."""
         if future is None:
             future = torch.futures.Future()
             future.set_result(result)
-        return _c10d._create_work_from_future(future)  # it belongs to torch's C++ code
+        # The work will belong to torch's C++ code, so it must not be a Python object.
+        return _c10d._create_work_from_future(future)
 
     def allreduce(self, tensors: list[torch.Tensor], opts: Any = None) -> Any:
-        if self.gradients and tensors[0].dtype == torch.int32:  # which parameters are in use
-            return self._answer(tensors, self.gradients.report_usage(tensors[0]))
-        return self._answer(tensors)
+        """Hands torch's map of used parameters to the exchange of gradients. Leaves other tensors unchanged."""
+        if self.gradients and tensors[0].dtype == torch.int32:
+            return self._make_work(tensors, self.gradients.report_usage(tensors[0]))
+        return self._make_work(tensors)
 
     def broadcast(self, tensors: list[torch.Tensor], opts: Any = None) -> Any:
-        if self.gradients:  # the constructor is over
-            self.buckets.answer(tensors[0])
-        return self._answer(tensors)
+        """Answers the broadcasts with which torch rebuilds its buckets. Does nothing during torch's constructor."""
+        if self.gradients:
+            self.bucket_assigner.answer_broadcast(tensors[0])
+        return self._make_work(tensors)
 
     def allgather(self, outputs: list[list[torch.Tensor]], inputs: list[torch.Tensor], opts: Any = None) -> Any:
+        """Copies each input to the output for rank 0, which is the only rank of this group."""
         for targets, source in zip(outputs, inputs):
             targets[0].copy_(source)
-        return self._answer(outputs)
+        return self._make_work(outputs)
 
     def barrier(self, opts: Any = None) -> Any:
-        return self._answer([])
+        """Completes at once, because this group has no other rank."""
+        return self._make_work([])
 
 
-def _check(model: torch.nn.Module) -> None:
+def _check_model_is_supported(model: torch.nn.Module) -> None:
+    """Refuses a model whose gradients cannot be averaged as dense float32 arrays, or that is not initialized."""
     start.require_initialized([model])
     for name, parameter in model.named_parameters():
-        if parameter.requires_grad and parameter.dtype not in _DTYPES:
-            remedy = (
-                "create it with dtype=torch.complex64" if parameter.is_complex() else "convert the model with .float()"
-            )
+        if parameter.requires_grad and parameter.dtype not in _SUPPORTED_DTYPES:
+            if parameter.is_complex():
+                remedy = "create it with dtype=torch.complex64"
+            else:
+                remedy = "convert the model with .float()"
             raise ending.Refusal(
                 f"parameter {name} is {parameter.dtype}, and gradients are averaged in float32: {remedy}"
             )
@@ -109,45 +126,57 @@ def _make_rounds(
     loader: DataLoader[Any] | None,
     also: Sequence[Any],
     state: dict[str, Any],
-    lent: zero_copy.ZeroCopyResults,
+    zero_copy_results: zero_copy.ZeroCopyResults,
 ) -> Rounds | None:
-    """Returns what a rank needs to restart, or None if that is not possible."""
+    """Sets up the protocol that lets a single rank restart.
+
+    Returns None if the script has passed no optimizer and no loader. A rank can then restart only together with all
+    other ranks, under torchrun.
+    """
     if optimizer is None or loader is None:
-        if group.attempt and "TORCHELASTIC_RUN_ID" not in os.environ:
+        has_restarted_alone = group.attempt and "TORCHELASTIC_RUN_ID" not in os.environ
+        if has_restarted_alone:
             raise ending.Refusal(
                 f"rank {group.rank} has restarted, and needs the state of the others: pass the "
                 "optimizer and the loader to DistributedDataParallel"
             )
         return None
-    if _trained:
+    if _restartable_models:
         raise ending.Refusal(
             "only one model of a program can have an optimizer and a loader here: create the others without them"
         )
-    _trained.append(model)
+    _restartable_models.append(model)
     optimizers = list(optimizer) if isinstance(optimizer, (list, tuple)) else [optimizer]
     ending.check_group(group)
-    known = {id(parameter) for parameter in model.parameters()}
+    model_parameter_ids = {id(parameter) for parameter in model.parameters()}
     for name, parameter in optimized(optimizers).items():
-        if parameter.requires_grad and id(parameter) not in known and group.world_size > 1:
+        if parameter.requires_grad and id(parameter) not in model_parameter_ids and group.world_size > 1:
             raise ending.Refusal(
                 f"{name} is not in the model, so its gradient is not averaged: make it a parameter of the model"
             )
     folder = Path(os.environ["NEXUS_TASK_FILE"]).parent
-    holders = DiscoveredState((), also, state)
-    holders.take([model], optimizers)
-    return Rounds(group, Progress(group, holders, SynchronousScript(group, holders), loader, folder), lent)
+    train_state = DiscoveredState((), also, state)
+    train_state.take([model], optimizers)
+    script = SynchronousScript(group, train_state)
+    progress = Progress(group, train_state, script, loader, folder)
+    return Rounds(group, progress, zero_copy_results)
 
 
 def _keep_backward_on_this_thread(parameters: Sequence[torch.Tensor]) -> None:
-    """A rank waits for the others in backward, and only the main thread runs signal handlers. The threads of autograd let
-    several devices work at once, so one device does not need them."""
+    """Turns off the threads of autograd if the model is on one GPU, so that a waiting rank reacts to signals.
+
+    A rank waits for the other ranks in backward, and only the main thread runs signal handlers. The threads of autograd
+    let several devices work at once, so one device does not need them.
+    """
     devices = {parameter.device for parameter in parameters}
-    if len(devices) == 1 and devices.pop().type != "cpu" and hasattr(torch.autograd, "set_multithreading_enabled"):
-        torch.autograd.set_multithreading_enabled(False)
+    is_on_one_gpu = len(devices) == 1 and devices.pop().type != "cpu"
+    if is_on_one_gpu and hasattr(torch.autograd, "set_multithreading_enabled"):
+        torch.autograd.set_multithreading_enabled(mode=False)
 
 
-def _finish() -> None:
-    for model in list(_compared):
+def _finish_at_exit() -> None:
+    """Ends the training at the end of the script, unless the script has called ``finish`` itself."""
+    for model in list(_models_to_compare):
         model.finish()
 
 
@@ -160,20 +189,25 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
     all ranks are averaged, so all ranks have the same parameters after each step. Outside a job the
     program trains alone.
 
-    optimizer, loader: the loader's batches are divided among the ranks. A rank that fails is restarted, and
-        continues where the others are, without code for it. If all fail, they continue from a checkpoint that rank 0
-        writes now and then. Without these two, the script divides its data itself, and no rank can be restarted alone.
-    state: what a restarted rank needs, by name, as for :class:`DiLoCo`. The dict is the attribute ``nexus_state``. A
-        restarted rank gets the values of another one. Schedulers of the learning rate, a ``GradScaler``, the usual
-        moving averages and the numbers in the variables of the loop are found without it.
-    also: objects with ``state_dict`` and ``load_state_dict``, without names.
-    codec: how gradients are encoded on the way to other workers, for example ``"int8"``. What that loses is added to
-        the next gradient. ``"auto"``: as the job file says; by default, only slow links are encoded.
-    broadcast_buffers: averages the buffers of floating-point numbers, for example those of BatchNorm.
-    options: those of torch's class. The buckets follow from the model, not from ``bucket_cap_mb``.
+    At the end of the script the ranks compare their models again, and fail if the models differ.
 
-    Raises :class:`nexus.Invalid` on all ranks if their models differ; the text names the first tensor that
-    differs. At the end of the script the ranks compare their models again, and fail if these differ.
+    Args:
+        optimizer: An optimizer, or a list of optimizers. Pass it together with the loader.
+        loader: Its batches are divided among the ranks. With an optimizer and a loader, a rank that fails is
+            restarted, and continues where the other ranks are, without code for that. If all ranks fail, they continue
+            from a checkpoint that rank 0 writes periodically. Without these two arguments, the script divides its data
+            itself, and no rank can be restarted alone.
+        also: Objects with ``state_dict`` and ``load_state_dict`` that a restarted rank needs, without names.
+        state: What a restarted rank needs, by name, as for :class:`DiLoCo`. The dict is the attribute ``nexus_state``.
+            A restarted rank gets the values of another rank. Schedulers of the learning rate, a ``GradScaler``, the
+            usual moving averages and the numbers in the variables of the loop are found without this argument.
+        codec: How gradients are encoded on the way to other workers, for example ``"int8"``. What the encoding loses
+            is added to the next gradient. ``"auto"`` follows the job file; by default, only slow links are encoded.
+        broadcast_buffers: Whether to average the buffers of floating-point numbers, for example those of BatchNorm.
+        options: The options of torch's class. The buckets follow from the model, not from ``bucket_cap_mb``.
+
+    Raises:
+        nexus.Invalid: On all ranks, if their models differ. The text names the first tensor that differs.
     """
 
     @ending.refusing()
@@ -191,23 +225,26 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         static_graph: bool = False,
         **options: Any,
     ):
-        _check(module)
+        _check_model_is_supported(module)
         if (optimizer is None) != (loader is None):
             raise ending.Refusal("expected an optimizer and a loader, or none of them, found only one")
         if state and optimizer is None:
             raise ending.Refusal("state: a rank can only be restored if the optimizer and the loader are passed too")
         state = NamedState({} if state is None else state).values
         choose("codec", CODECS, codec)
-        alone = _Alone()
+
+        local_group = _SingleRankGroup()
         trained = [parameter for parameter in module.parameters() if parameter.requires_grad]
-        # torch.compile splits backward at this size, so that gradients travel while it runs.
-        options = {"bucket_cap_mb": max(4, 4 * part_floats(trained) >> 20), **options}
+        part_mib = (_FLOAT32_BYTES * choose_part_size(trained)) >> 20
+        # torch.compile splits backward at this size, so that gradients travel while backward runs.
+        options = {"bucket_cap_mb": max(_BUCKET_MIB_MIN, part_mib), **options}
         options.update(
-            process_group=alone,
+            process_group=local_group,
             broadcast_buffers=False,
             static_graph=static_graph,
             find_unused_parameters=find_unused_parameters,
         )
+
         if replica.size > 1:
             raise Invalid(
                 "nexus.torch.DistributedDataParallel joins ranks with one process each: remove processes from the "
@@ -215,28 +252,34 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             )
         group = join() if in_job() else None
         if group is None:
+            # Outside a job the program trains alone.
             self._init_torch(module, options)
-            self._group, self.nexus_state = None, state
+            self._group = None
+            self.nexus_state = state
             return
         if group.min_ranks:
             raise ending.Refusal(
                 "DistributedDataParallel needs all ranks in every step, but the job is elastic "
                 "(gang.elastic, --ranks MIN:MAX): use --ranks N, or nexus.torch.diloco"
             )
+
         start.greet(group.rank)
         activity.start(group, 1)
-        group.announce_model(sum(parameter.numel() for parameter in trained), merges=False)
-        self._loans = zero_copy.ZeroCopyResults(
-            group, 4 * sum(parameter.numel() for parameter in trained) >= zero_copy.BYTES_MIN
-        )
-        rounds = _make_rounds(group, module, optimizer, loader, also, state, self._loans)
+        trained_elements = sum(parameter.numel() for parameter in trained)
+        group.announce_model(trained_elements, merges=False)
+        has_large_gradients = _FLOAT32_BYTES * trained_elements >= zero_copy.BYTES_MIN
+        self._zero_copy = zero_copy.ZeroCopyResults(group, enabled=has_large_gradients)
+        rounds = _make_rounds(group, module, optimizer, loader, also, state, self._zero_copy)
+
+        # Give all ranks the model of rank 0, unless the training has already begun.
         common = meet(group)
-        equalize = partial(same_model.equalize, group, module, self._loans.lend_model, common)
+        equalize_models = partial(same_model.equalize, group, module, self._zero_copy.register_model, common)
         if rounds:
-            rounds.open(equalize)
+            rounds.open(equalize_models)
         else:
-            equalize()
-        with alone.buckets.assigning(self._find_parameters):
+            equalize_models()
+
+        with local_group.bucket_assigner.overriding_assignment(self._list_averaged_parameters):
             self._init_torch(module, options)
         if getattr(self, "_use_python_reducer", False):
             raise ending.Refusal(
@@ -244,33 +287,36 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
                 "which gradients are averaged: remove that setting"
             )
         _keep_backward_on_this_thread(trained)
-        self._group, self.nexus_state = group, state
-        self._gradients = self._prepare(group, broadcast_buffers, rounds, codec, common)
-        alone.gradients = self._gradients
-        # torch refuses a hook with type hints that are strings.
-        register: Any = self.register_comm_hook
-        on_gpu = any(parameter.is_cuda for parameter in trained)  # there a copy of a bucket waits for backward
-        add = uncompiled(self._gradients.add if on_gpu else activity.exchanging(self._gradients.add))
-        register(None, lambda state, bucket: add(bucket))
+        self._group = group
+        self.nexus_state = state
+        self._gradients = self._make_averager(group, broadcast_buffers, rounds, codec, common)
+        local_group.gradients = self._gradients
+        self._register_averaging_hook(trained)
+
         if rounds:
+            # A restarted rank gets its state here, from another rank or from a checkpoint.
             stored = rounds.find_state(self._gradients.send_zeros, common)
-            rounds.progress.begin(
-                SynchronousSnapshot.from_dict(stored) if stored else None, self._gradients.read_buffers
-            )
-        self._rounds, self._loads = rounds, Loads([module])
-        self._gradients.exchanged = self._loads.clear
-        if rounds or not _trained:
-            ending.call_at_exit(group, _finish)
-            _compared[:] = [self]
+            snapshot = SynchronousSnapshot.from_dict(stored) if stored else None
+            rounds.progress.begin(snapshot, on_model_restored=self._gradients.reset_common_buffers)
+        self._rounds = rounds
+        # Notices ``load_state_dict`` after the last exchange. Such a model is exempt from the final comparison.
+        self._loads = Loads([module])
+        self._gradients.on_exchanged = self._loads.clear
+        if rounds or not _restartable_models:
+            ending.call_at_exit(group, _finish_at_exit)
+            _models_to_compare[:] = [self]
 
     def _init_torch(self, module: torch.nn.Module, options: dict[str, Any]) -> None:
-        if "init_sync" in inspect.signature(super().__init__).parameters:  # it would copy the model for this rank alone
+        """Runs the constructor of torch's class, without its initial synchronization if torch permits that."""
+        if "init_sync" in inspect.signature(super().__init__).parameters:
+            # That synchronization would copy the model for this rank alone.
             options = {**options, "init_sync": False}
-        with warnings.catch_warnings():  # about an argument that the script has not passed
+        with warnings.catch_warnings():
+            # The warning would be about an argument that the script has not passed.
             warnings.filterwarnings("ignore", "`broadcast_buffers` is deprecated")
             super().__init__(module, **options)
 
-    def _find_parameters(self) -> list[torch.Tensor]:
+    def _list_averaged_parameters(self) -> list[torch.Tensor]:
         """Returns the parameters whose gradients are averaged."""
         ignored: Any = self.parameters_to_ignore
         return [
@@ -279,63 +325,92 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             if parameter.requires_grad and name not in ignored
         ]
 
-    def _prepare(
+    def _make_averager(
         self, group: Group, broadcast_buffers: bool, rounds: Rounds | None, codec: str, common: Hello
     ) -> Gradients:
+        """Creates the object that averages the gradients and buffers, to suit the options of torch's class."""
         module: torch.nn.Module = self.module
         ignored: Any = self.parameters_to_ignore
 
-        def buffers() -> list[torch.Tensor]:
+        def list_buffers() -> list[torch.Tensor]:
             return [
                 buffer
                 for name, buffer in module.named_buffers()
                 if broadcast_buffers and buffer.is_floating_point() and name not in ignored
             ]
 
-        some_unused = bool(self.find_unused_parameters or self.static_graph)
-        # An exchange is repeated for a restarted rank. That needs the gradients beside the buckets.
+        may_have_unused = bool(self.find_unused_parameters or self.static_graph)
+        # An exchange is repeated for a restarted rank. That needs a copy of the gradients beside the reduced arrays.
         in_place = not (rounds and self.gradient_as_bucket_view)
+        parameters = self._list_averaged_parameters()
         gradients = Gradients(
-            group, self._find_parameters(), buffers, some_unused, rounds, codec, self._loans, in_place, common
+            group, parameters, list_buffers, may_have_unused, rounds, codec, self._zero_copy, in_place, common
         )
-        gradients.waits_for_usage = some_unused and not self.static_graph
+        gradients.waits_for_usage = may_have_unused and not self.static_graph
         return gradients
+
+    def _register_averaging_hook(self, trained: Sequence[torch.Tensor]) -> None:
+        """Registers the communication hook that hands each bucket of gradients to Nexus."""
+        if any(parameter.is_cuda for parameter in trained):
+            # On a GPU, the copy of a bucket waits for backward. That wait must not count as the time of the exchange.
+            add_bucket = uncompiled(self._gradients.add_bucket)
+        else:
+            add_bucket = uncompiled(activity.exchanging(self._gradients.add_bucket))
+        # The hook is a lambda, because torch refuses a hook with type hints that are strings.
+        register_comm_hook: Any = self.register_comm_hook
+        register_comm_hook(state=None, hook=lambda state, bucket: add_bucket(bucket))
 
     @property
     def replaying(self) -> bool:
-        """Whether this rank was restarted, and its script is still on the way to where it was."""
+        """Whether this rank was restarted, and its script is still catching up with its saved position."""
         return bool(self._group and self._rounds and self._rounds.progress.returning)
 
     def finish(self) -> None:
-        """Ends the training: waits until all ranks are here, and compares their models. Raises
-        :class:`nexus.Invalid` if they differ. Without this call, that happens at the end of the script. Call it on
-        all ranks if the script then changes the model on some of them."""
-        group, rounds = self._group, self._rounds if self._group else None
-        if group is None or self not in _compared:
+        """Ends the training: waits until all ranks are here, and compares their models.
+
+        Without this call, that happens at the end of the script. Call it on all ranks if the script then changes the
+        model on some of them.
+
+        Raises:
+            nexus.Invalid: The models of the ranks differ.
+        """
+        group = self._group
+        if group is None or self not in _models_to_compare:
             return
-        _compared.clear()
-        if rounds and rounds.progress.is_resuming:
-            if not rounds.progress.skips_all:
-                rounds.progress.restore_model()
-            return tell_of_early_end(group.rank, "model")
-        if rounds and rounds.progress.skips_all:
-            return
-        if rounds and rounds.progress.returning:
-            raise ending.explain_unfinished_return(group.rank, "model")
-        if rounds and rounds.is_over:
-            return
+        rounds = self._rounds
+        _models_to_compare.clear()
+        if rounds:
+            progress = rounds.progress
+            if progress.is_resuming:
+                # The script has ended before it has reached the checkpoint of the former job.
+                if not progress.skips_all_epochs:
+                    progress.restore_model()
+                tell_of_early_end(group.rank, "model")
+                return
+            if progress.skips_all_epochs:
+                return
+            if progress.returning:
+                raise ending.explain_unfinished_return(group.rank, "model")
+            if rounds.started_after_end:
+                return
         try:
-            while self._gradients.follow(ending=True):  # a rank that was restarted needs the others
+            # A rank that was restarted needs the other ranks, so they stay until all have ended.
+            while self._gradients.exchange_without_data(script_has_ended=True):
                 pass
         except Deadline:
-            if rounds and group.rank < 2:  # the one that is still busy may be rank 0
-                rounds.write_final()
+            # Rank 1 writes too, because the rank that is still busy may be rank 0.
+            if rounds and group.rank in (0, 1):
+                rounds.write_final_checkpoint()
             raise
+        self._require_equal_models(group)
+
+    def _require_equal_models(self, group: Group) -> None:
+        """Compares the final parameters of all ranks, and raises an error if they differ."""
         ignored: Any = self.parameters_to_ignore
         parameters = {name: parameter for name, parameter in self.module.named_parameters() if name not in ignored}
-        difference = same_model.find_difference(
-            group, parameters, bool(self._loads), rounds.ended + 1 if rounds else None
-        )
+        has_loaded_weights = bool(self._loads)
+        step = self._rounds.ended_rounds + 1 if self._rounds else None
+        difference = same_model.find_difference(group, parameters, has_loaded_weights, step)
         if difference:
             raise ending.disagree(
                 group,
@@ -347,27 +422,32 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
     def join(
         self, divide_by_initial_world_size: bool = True, enable: bool = True, throw_on_early_termination: bool = False
     ) -> Iterator[None]:
-        """Lets ranks have different numbers of batches, as ``join`` of torch's class does. At the
-        end of the block, this rank takes part without data until all ranks are there. Then all have
-        the model of the last one."""
+        """Lets ranks have different numbers of batches, as ``join`` of torch's class does.
+
+        At the end of the block, this rank takes part in the exchanges without data until all ranks are there. Then all
+        ranks get the model of the rank that has made the most steps.
+        """
         group = self._group
         if group is None or not enable:
             yield
             return
         gradients = self._gradients
-        gradients.mean_of_active = not divide_by_initial_world_size
-        gradients.needs_all = throw_on_early_termination
-        before = gradients.steps
+        gradients.divides_by_active = not divide_by_initial_world_size
+        gradients.needs_all_ranks = throw_on_early_termination
+        steps_before = gradients.steps
         yield
-        if self.replaying or self._rounds and self._rounds.is_over:
+        if self.replaying or (self._rounds and self._rounds.started_after_end):
             return
-        while gradients.follow():
+        while gradients.exchange_without_data():
             pass
         if self._rounds:
-            self._rounds.vote()  # the next exchange needs another number
-        steps = group.all_gather(torch.tensor([gradients.steps - before], device="cpu")).flatten()
-        same_model.copy(
-            group, list(same_model.tensors_of(self.module).values()), int(steps.argmax()), self._loans.lend_model
-        )
-        gradients.read_buffers()
-        gradients.mean_of_active = gradients.needs_all = False
+            # End this round, because the next exchange needs another number.
+            self._rounds.vote()
+        steps_in_block = torch.tensor([gradients.steps - steps_before], device="cpu")
+        steps_by_rank = group.all_gather(steps_in_block).flatten()
+        last_rank = int(steps_by_rank.argmax())
+        tensors = list(same_model.tensors_of(self.module).values())
+        same_model.copy(group, tensors, last_rank, self._zero_copy.register_model)
+        gradients.reset_common_buffers()
+        gradients.divides_by_active = False
+        gradients.needs_all_ranks = False

@@ -42,25 +42,35 @@ from nexus.torch.core.state import (
 )
 from nexus.torch.core.state.revision import Revision
 from nexus.torch.core.state.snapshots import SavedSchedule
-from nexus.torch.ddp.frozen import OmittedParameters
+from nexus.torch.ddp.frozen import OmittedParameters, find_changed_addresses
 from nexus.torch.ddp.rng_history import RngHistory
 
 
-class ScriptObserver(Protocol):
-    """What only the interpreter knows."""
+#: The fields of a ``Position`` that a snapshot has in its ``details``.
+_POSITION_DETAILS = ("ended", "unused", "pending", "period")
 
-    def read_variables(self) -> State: ...
+
+class ScriptObserver(Protocol):
+    """Reads and restores what only the interpreter knows about a script: its variables and its loops."""
+
+    def read_variables(self) -> State:
+        """Returns the present values of the script's variables."""
 
     def find_epochs(self) -> dict[str, int]:
         """Returns the variables that may count epochs."""
 
-    def describe(self, values: State, for_others: bool) -> SavedScript: ...
+    def describe(self, values: State, for_others: bool) -> SavedScript:
+        """Returns what a snapshot saves of the script, given the values of its variables.
+
+        Args:
+            for_others: Whether other ranks may restore the snapshot.
+        """
 
     def expect(self, saved: SavedScript) -> None:
-        """Takes the state to which the script returns."""
+        """Sets the saved state of the script with which the restarted script catches up."""
 
     def watch_counts(self, position: Position, *totals: int) -> None:
-        """The script has got its variables there, after so many steps."""
+        """Reports that the script has got its variables back at this position, after so many steps."""
 
     def follow(
         self,
@@ -71,178 +81,257 @@ class ScriptObserver(Protocol):
         owner: EpochListener,
         target: Position | None,
     ) -> EpochIterator:
-        """From now on the owner is told about the passes over the loader."""
+        """Begins to tell the listener about the script's epochs and batches over the loader.
+
+        Args:
+            target: The position with which a restarted script must catch up, or None.
+        """
 
 
 class Progress:
-    """All state that a rank needs to continue: the position in the data, the model, and what the holders have.
+    """All state that a rank needs to continue: the position in the data, the model, and the train state.
 
-    The state is read in the middle of a batch, so this keeps what the script changes between its last step and there.
+    The state is read during an exchange, in the middle of a batch. So this class keeps the earlier values of what the
+    script changes between its last step and that point. It is also the ``EpochListener`` of the script's loader.
 
-    steps: how many exchanges of gradients the state includes. returning: a restarted script is not yet where it was.
+    Attributes:
+        steps: How many exchanges of gradients the state includes.
+        can_save: False once an attempt to save the state has failed.
+        returning: Whether a restarted script is still catching up with its saved position.
+        last_step: Tells whether the model still has the weights of its last step.
     """
 
-    _passes: EpochIterator  # these two from ``begin`` on
-    _on_restored: Callable[[], None]
+    # ``begin`` sets these two.
+    _epoch_iterator: EpochIterator
+    _on_model_restored: Callable[[], None]
 
     def __init__(
-        self, group: Group, holders: TrainState, script: ScriptObserver, loader: DataLoader[Any], folder: Path
+        self, group: Group, train_state: TrainState, script: ScriptObserver, loader: DataLoader[Any], folder: Path
     ):
-        self._group, self.holders, self._script, self._loader = group, holders, script, loader
-        self._model, self._frozen = holders.models[0], OmittedParameters(holders.models[0])
-        self._diary, self._starts = RngHistory(folder / "generators"), RngHistory(folder / "passes")
+        self._group = group
+        self.train_state = train_state
+        self._script = script
+        self._loader = loader
+        self._model = train_state.models[0]
+        self._omitted = OmittedParameters(self._model)
+        self._rng_after_steps = RngHistory(folder / "generators")
+        self._rng_at_epoch_starts = RngHistory(folder / "passes")
         self._data = DividedData(group, start.draw_order_seed())
-        self._stream: Stream | None = None  # that the ranks have compared in this attempt
-        self._batches: int | None = None  # of a pass, if that is known
-        self._variables: State = {}  # of the script, after the batch of the last exchange
-        self._named: State | None = None  # at the same moment
-        self._epochs: dict[str, int] = {}  # some variables, as the first pass began
-        self._position = Position(0, 0, start={})  # that the last exchange has included
-        self._gradients: ByName = {}  # averaged in that exchange, and not used by a step yet
-        self._buffers: ByName = {}  # after that exchange, before the next forward
-        self._exchanged = False  # in the present batch
-        self._end_of_pass: SavedTrainState | None = None  # until the next pass has made a step
-        self._started = -1  # the last pass in its diary
-        self._finished = 0  # batches of this pass, with all that the loop does with them
-        self._former: SavedSchedule | None = None  # of a job of another size, until the first pass begins
-        self._given = 0, 0  # the batches of the open pass, in that job and in this one
-        self._counts: list[int] | None = None  # then: the steps of the schedulers in this job
-        self._revision = Revision(holders, not RESUMED or group.oldest_release >= RELEASE_0_5)
+        # The stream that the ranks have compared in this attempt.
+        self._stream: Stream | None = None
+        self._batches_per_epoch: int | None = None
+
+        # The script's variables and its named state, after the batch of the last exchange.
+        self._variables: State = {}
+        self._named_state: State | None = None
+        # The variables that may count epochs, as the first epoch began.
+        self._first_epoch_counters: dict[str, int] = {}
+        # The position that the last exchange has included.
+        self._position = Position(0, 0, start={})
+        # The gradients that the last exchange has averaged, if no step has used them yet.
+        self._accumulated_gradients: ByName = {}
+        # The buffers after the last exchange, before the next forward.
+        self._buffers: ByName = {}
+        self._batch_has_exchanged = False
+        # The train state at the end of an epoch. It is kept until the next epoch has made a step.
+        self._state_at_epoch_end: SavedTrainState | None = None
+        # The last epoch that ``_rng_at_epoch_starts`` has.
+        self._last_recorded_epoch = -1
+        # The batches of this epoch for which the body of the loop has ended.
+        self._finished_batches = 0
+
+        # These four serve a job that resumes a job with another number of ranks. The former schedule is kept until the
+        # first epoch begins. The batches are those of the open epoch, in the former job and in this job.
+        self._former_schedule: SavedSchedule | None = None
+        self._batches_before_resize = 0
+        self._batches_after_resize = 0
+        self._resized_scheduler_steps: list[int] | None = None
+
+        self._revision = Revision(train_state, not RESUMED or group.oldest_release >= RELEASE_0_5)
         self._revision.note_loader(loader)
         self._revision.note_buffers()
-        self._made: ByName = {}  # in a resumed job, until the first pass: the model as the script has made it
-        self._saved = SynchronousSnapshot()  # of the others, if this rank has restarted
-        self._length = Length(holders)
-        self.last_step, self._finite = LastStep(self._trained), outliers.FiniteCheck(self._trained, group.rank)
-        self.last_step.watch(holders.optimizers)
-        self.steps, self.can_save, self.returning = 0, True, False
+        # In a resumed job, until the first epoch: the model as the script has created it.
+        self._script_model: ByName = {}
+        # The state of another rank or of a checkpoint, if this rank has restarted.
+        self._saved = SynchronousSnapshot()
+        self._length = Length(train_state)
+        self.last_step = LastStep(self._trained_parameters)
+        self._finite_check = outliers.FiniteCheck(self._trained_parameters, group.rank)
+        self.last_step.watch(train_state.optimizers)
+        self.steps = 0
+        self.can_save = True
+        self.returning = False
 
     @property
-    def _trained(self) -> ByName:
-        return {name: one for name, one in self._model.named_parameters() if one.requires_grad}
+    def _trained_parameters(self) -> ByName:
+        return {name: parameter for name, parameter in self._model.named_parameters() if parameter.requires_grad}
 
     def require_finite(self) -> None:
-        """All ranks have the same weights, so no restart can mend them."""
-        self._finite.require(self._trained, Refusal)
+        """Raises :class:`Refusal` if a trained weight is infinite or NaN.
 
-    def agree(self, common: Hello) -> bool:
-        """Agrees with all ranks how the data is divided. Returns whether rank 0 was restarted before that: then all ranks
-        were, or none has trained. common: what all ranks know."""
+        All ranks have the same weights, so no restart can repair them.
+        """
+        self._finite_check.require(self._trained_parameters, Refusal)
+
+    def agree_on_data(self, common: Hello) -> bool:
+        """Agrees with all ranks on the seed of the data order, and on how the data is divided.
+
+        Args:
+            common: The features that all ranks have.
+
+        Returns:
+            Whether rank 0 was restarted before this agreement. Then all ranks were restarted, or no rank has trained.
+        """
         group = self._group
         if Feature.NAMED_FIELDS in common.features:
-            own = torch.tensor([self._data.seed, has_past(group)], device="cpu")
-            seed, is_restarted = group.broadcast(own, name="start").tolist()
+            proposal = torch.tensor([self._data.seed, has_past(group)], device="cpu")
+            seed, is_restarted = group.broadcast(proposal, name="start").tolist()
             compares_streams = True
         else:
             seed, is_restarted = release_0_4.broadcast_start(group, self._data.seed, has_past(group))
             compares_streams = group.world_size <= release_0_4.RANKS_WITH_CHECKSUMS_MAX
         self._data = DividedData(group, seed)
-        if compares_streams and (stream := self._data.deal(self._loader)):
+        stream = self._data.deal(self._loader) if compares_streams else None
+        if stream:
             self._stream = stream
             stream.settle()
-        elif self._data.agree(self._loader).fingerprints and group.world_size > 1:
-            self._frozen.agree(group)
+        else:
+            division = self._data.agree(self._loader)
+            if division.fingerprints and group.world_size > 1:
+                self._omitted.agree(group)
         return bool(is_restarted)
 
-    def begin(self, saved: SynchronousSnapshot | None, on_restored: Callable[[], None]) -> None:
-        """Divides the data. saved: of another rank or of a checkpoint. on_restored: is called when the model has changed."""
-        self._on_restored = on_restored
+    def begin(self, saved: SynchronousSnapshot | None, on_model_restored: Callable[[], None]) -> None:
+        """Gives this rank its share of the data, and begins to follow the script's loop over the loader.
+
+        Args:
+            saved: The state of another rank or of a checkpoint with which the script must catch up, or None.
+            on_model_restored: Is called whenever this class has overwritten the model.
+        """
+        self._on_model_restored = on_model_restored
         if saved:
-            data = saved if saved.agreed or saved.deals is not None else None
-            if saved.schedule and saved.schedule.width != self._group.world_size:
-                before = Position(*saved.position, **saved.details)
-                position = before.resize(saved.schedule.width / self._group.world_size)
-                self._given = (0, 0) if before.ended else (before.given, position.given)
-                saved.position, saved.details, saved.gradients = (
-                    (position.number, position.given),
-                    {**saved.details, "pending": 0},
-                    {},
-                )
-                self._former = saved.schedule
-            if not self._former or resize_data(saved):  # otherwise the ranks have just compared their data
-                self._data = DividedData(self._group, saved.seed, data)
-            self._saved = saved
-            self._epochs, self._frozen.sums = saved.epochs, dict(saved.frozen)
-            self.returning = (
-                saved.steps > 0
-            )  # if all ranks have failed before a checkpoint, they share the state of one that begins
-            self._script.expect(saved.script)
-            if RESUMED and saved.is_checkpoint:
-                self._made = {name: one.detach().to("cpu", copy=True) for name, one in self._list_saved().items()}
-            if RESUMED or not saved.is_checkpoint:  # otherwise the script may have loaded one of its own
-                self.restore_model()
-            if not self.returning:
-                self._frozen.check(self._group.rank)
+            self._begin_catching_up(saved)
         stream = None if self._data.deals is None else self._data.deal(self._loader)
-        if (
-            self._stream and self._stream.is_dealt and not self._data.deals
-        ):  # the checkpoint is of a training that does not deal
+        if self._stream and self._stream.is_dealt and not self._data.deals:
+            # The checkpoint is of a training that does not deal out the batches of its stream.
             self._stream.give_whole()
         share = None if stream else self._data.divide(self._loader, has_processes=False)
         self._data.watch(stream)
         start.seed_rank(self._group.rank)
         self.keep_buffers()
-        self._batches = len(share) if share else None
-        self._passes = self._script.follow(
-            self._loader, self.holders.optimizers, share, stream, self, self._target() if self.returning else None
-        )
+        self._batches_per_epoch = len(share) if share else None
+        optimizers = self.train_state.optimizers
+        target = self._find_saved_position() if self.returning else None
+        self._epoch_iterator = self._script.follow(self._loader, optimizers, share, stream, self, target)
 
-    def _target(self) -> Position:
+    def _begin_catching_up(self, saved: SynchronousSnapshot) -> None:
+        """Takes the division of the data and the model from a snapshot. ``restore`` applies the rest of it later."""
+        has_data_division = saved.agreed or saved.deals is not None
+        if saved.schedule and saved.schedule.width != self._group.world_size:
+            self._resize_position(saved, saved.schedule)
+        # If the saved division does not fit the new number of ranks, keep the division that they have just agreed on.
+        if not self._former_schedule or resize_data(saved):
+            self._data = DividedData(self._group, saved.seed, saved if has_data_division else None)
+        self._saved = saved
+        self._first_epoch_counters = saved.epochs
+        self._omitted.checksums = dict(saved.frozen)
+        # If all ranks have failed before the first checkpoint, they share the state of a rank that has made no step.
+        self.returning = saved.steps > 0
+        self._script.expect(saved.script)
+        if RESUMED and saved.is_checkpoint:
+            self._script_model = {
+                name: tensor.detach().to("cpu", copy=True) for name, tensor in self._list_saved_tensors().items()
+            }
+        # In the remaining case, the script may have loaded a checkpoint of its own.
+        if RESUMED or not saved.is_checkpoint:
+            self.restore_model()
+        if not self.returning:
+            self._omitted.check(self._group.rank)
+
+    def _resize_position(self, saved: SynchronousSnapshot, former_schedule: SavedSchedule) -> None:
+        """Converts the position in the snapshot of a job with another number of ranks to the batches of this job.
+
+        The new position follows an optimizer step, so the accumulated gradients are dropped.
+        """
+        before = Position(*saved.position, **saved.details)
+        after = before.resize(former_schedule.width / self._group.world_size)
+        self._batches_before_resize = 0 if before.ended else before.given
+        self._batches_after_resize = 0 if before.ended else after.given
+        saved.position = (after.number, after.given)
+        saved.details = {**saved.details, "pending": 0}
+        saved.gradients = {}
+        self._former_schedule = former_schedule
+
+    def _find_saved_position(self) -> Position:
+        """Returns the position in the snapshot, with this rank's generators from the start of that epoch if known."""
         position = Position(*self._saved.position, **self._saved.details)
-        position.start = self._starts.read(position.number) or position.start
+        position.start = self._rng_at_epoch_starts.read(position.number) or position.start
         return position
 
-    def _list_saved(self) -> ByName:
-        return {name: tensor for name, tensor in tensors_of(self._model).items() if name not in self._frozen.sums}
+    def _list_saved_tensors(self) -> ByName:
+        """Returns the parameters and buffers that a snapshot contains: all but the omitted frozen parameters."""
+        return {name: tensor for name, tensor in tensors_of(self._model).items() if name not in self._omitted.checksums}
 
     def restore_model(self) -> None:
-        self._write_model(self._saved.model)
+        """Gives the model the values in the snapshot with which this rank catches up."""
+        self._load_model(self._saved.model)
 
-    def _write_model(self, values: ByName) -> None:
-        for name, tensor in self._list_saved().items():
+    def _load_model(self, values: ByName) -> None:
+        """Copies saved values into the model's parameters and buffers, and reports that the model has changed."""
+        for name, tensor in self._list_saved_tensors().items():
             loading.copy(tensor, values[name])
         self.keep_buffers()
-        self._on_restored()
+        self._on_model_restored()
 
     @property
     def is_resuming(self) -> bool:
-        """Whether the script is on its way to the state of a former job."""
+        """Whether the script is catching up with the state of a former job, not of an earlier attempt of this job."""
         return self.returning and self._revision.is_former(self._saved.settings)
 
     # ---- for the exchange of gradients ----
 
-    def write_diary(self) -> None:
-        """Must be called before an exchange can count."""
-        self._diary.write(self.steps + 1, generators.get())
-        if self._batches is None and self._started != self._passes.position.number:  # a stream may shuffle
-            self._started = self._passes.position.number
-            self._starts.write(self._started, self._passes.position.start)
+    def write_rng_history(self) -> None:
+        """Saves this rank's random generators for a restart. It must be called before an exchange can count."""
+        self._rng_after_steps.write(self.steps + 1, generators.get())
+        if self._batches_per_epoch is not None:
+            return
+        # A stream may shuffle. To repeat its order, a restarted rank needs the generators from the start of the epoch.
+        position = self._epoch_iterator.position
+        if self._last_recorded_epoch != position.number:
+            self._last_recorded_epoch = position.number
+            self._rng_at_epoch_starts.write(position.number, position.start)
 
-    def keep_generators(self) -> None:
-        """The present state becomes a checkpoint."""
-        self._diary.keep(self.steps)
-        self._starts.keep(self._position.number)
+    def keep_rng_for_checkpoint(self) -> None:
+        """Keeps this rank's generators of the last step for longer, because rank 0 writes a checkpoint of that step."""
+        self._rng_after_steps.keep(self.steps)
+        self._rng_at_epoch_starts.keep(self._position.number)
 
     def keep_buffers(self) -> None:
+        """Copies the model's buffers, because the next forward changes them before the state can be read."""
         self._buffers = {
             name: tensor.clone()
             for name, tensor in tensors_of(self._model).items()
             if not isinstance(tensor, torch.nn.Parameter)
         }
 
-    def count(self) -> None:
-        """An exchange has counted, and the model has its results."""
+    def count_exchange(self) -> None:
+        """Advances the state by one step, after an exchange has counted and the model has got its results."""
         self.steps += 1
         self.last_step.forget()
         activity.note_progress(self.steps, self._length.find(self.steps))
         activity.note_model(self.steps * self._group.world_size, self.steps)
         self.keep_buffers()
-        self._position, self._gradients, self._exchanged = replace(self._passes.position, pending=0), {}, True
-        self._end_of_pass = None
+        self._position = replace(self._epoch_iterator.position, pending=0)
+        self._accumulated_gradients = {}
+        self._batch_has_exchanged = True
+        self._state_at_epoch_end = None
 
     @contextmanager
-    def saving(self) -> Iterator[None]:
-        """Reads the state as a precaution. A training whose optimizer is sharded, for example, goes on without that."""
+    def tolerating_save_errors(self) -> Iterator[None]:
+        """Turns an error in a block that saves the state into one warning, and clears ``can_save``.
+
+        Saving is only a precaution. A training whose optimizer is sharded, for example, goes on without it.
+        """
         try:
             yield
         except Exception as error:
@@ -254,174 +343,229 @@ class Progress:
                     error,
                 )
 
-    def read(self, is_checkpoint: bool | None = None) -> State:
-        """Returns the state after the last step: plain values, and the tensors themselves."""
+    def read_state(self, is_checkpoint: bool | None = None) -> State:
+        """Returns a snapshot of the state after the last step, as a dict. Its parameters are not copied."""
         position = self._position
-        model = self._frozen.leave_out(
-            {name: one.detach() for name, one in tensors_of(self._model).items()}, self.holders.untrained
-        )
+        tensors = {name: tensor.detach() for name, tensor in tensors_of(self._model).items()}
+        model = self._omitted.leave_out(tensors, self.train_state.untrained)
         return SynchronousSnapshot(
-            **vars(self._end_of_pass or self._read_holders()),
+            **vars(self._state_at_epoch_end or self._read_train_state()),
             **vars(self._data.save()),
             model={**model, **self._buffers},
-            frozen=self._frozen.sums,
-            gradients=self._gradients,
+            frozen=self._omitted.checksums,
+            gradients=self._accumulated_gradients,
             steps=self.steps,
             seed=self._data.seed,
             agreed=self._data.is_agreed,
             position=(position.number, position.given),
-            script=self._script.describe(self._variables, True),
-            epochs=self._epochs,
-            details={name: getattr(position, name) for name in ("ended", "unused", "pending", "period")},
+            script=self._script.describe(self._variables, for_others=True),
+            epochs=self._first_epoch_counters,
+            details={name: getattr(position, name) for name in _POSITION_DETAILS},
             is_checkpoint=is_checkpoint,
-            schedule=schedules.describe(self.holders, self._group.world_size) if is_checkpoint else None,
+            schedule=schedules.describe(self.train_state, self._group.world_size) if is_checkpoint else None,
         ).to_dict()
 
     @cached_property
     def _tensors(self) -> Tensors:
-        return Tensors.find([self._model], 1, False)
+        """The model's tensors, classified as for a single rank: ``own`` has all that are not frozen."""
+        return Tensors.find([self._model], world=1, average_buffers=False)
 
     def index_model(self, stored: State) -> ModelIndex:
-        """Says where a result of ``read`` has the model."""
-        saved, world = SynchronousSnapshot.from_dict(stored), self._group.world_size
-        index = ModelIndex(
-            self._tensors,
-            "synchronous",
-            world,
-            saved.steps * world,
-            saved.schedule.loss if saved.schedule else None,
-            shorten(stored),
-        )
-        changed = {one.data_ptr() for one in self.holders.untrained.read().values() if isinstance(one, torch.Tensor)}
+        """Returns an index of the model's tensors in a result of ``read_state``.
+
+        A checkpoint ends with this index, from which the masters serve the model. The index has a frozen parameter
+        only if the training has changed it.
+        """
+        saved = SynchronousSnapshot.from_dict(stored)
+        world_size = self._group.world_size
+        loss = saved.schedule.loss if saved.schedule else None
+        index = ModelIndex(self._tensors, "synchronous", world_size, saved.steps * world_size, loss, shorten(stored))
+        changed = find_changed_addresses(self.train_state.untrained)
         self._tensors.refresh([self._model], ())
-        keys = {id(tensor): key for key, tensor in tensors_of(self._model).items()}
-        index.add(
-            {
-                name: saved.model.get(keys.get(id(one), ""))
-                for name, one in {**self._tensors.frozen, **self._tensors.own}.items()
-                if name in self._tensors.own or one.data_ptr() in changed
-            },
-            {},
-        )
+        # The snapshot may have a tensor under another name than the index.
+        saved_names = {id(tensor): name for name, tensor in tensors_of(self._model).items()}
+        indexed = {}
+        for name, tensor in {**self._tensors.frozen, **self._tensors.own}.items():
+            if name in self._tensors.own or tensor.data_ptr() in changed:
+                indexed[name] = saved.model.get(saved_names.get(id(tensor), ""))
+        index.add(indexed, {})
         return index
 
-    def check_model(self, path: Path) -> None:
+    def check_checkpoint_fits(self, path: Path) -> None:
+        """Raises :class:`Refusal` if this job resumes a former job whose checkpoint has another model."""
         if RESUMED:
             read_model(path, self._tensors)
 
-    def _read_holders(self) -> SavedTrainState:
-        held = self.holders.read()
-        held.named = held.named if self._named is None else self._named
-        held.untrained = {
-            name: one for name, one in held.untrained.items() if not isinstance(one, torch.Tensor)
-        }  # model has these
-        return SavedTrainState.from_dict(plain(held.to_dict()))
+    def _read_train_state(self) -> SavedTrainState:
+        """Returns the state of the optimizers, schedulers and named objects after the last step, as plain values."""
+        saved = self.train_state.read()
+        if self._named_state is not None:
+            saved.named = self._named_state
+        # The snapshot has the untrained tensors in its model.
+        saved.untrained = {
+            name: value for name, value in saved.untrained.items() if not isinstance(value, torch.Tensor)
+        }
+        return SavedTrainState.from_dict(plain(saved.to_dict()))
 
-    def keep_values(self) -> None:
-        """The next batch may change a named tensor before its exchange. Objects change theirs after a step."""
-        named = self.holders.named
+    def keep_script_values(self) -> None:
+        """Records the script's variables and its named state, for a snapshot during the next exchange.
+
+        Plain values and tensors are copied, because the next batch may change them before its exchange. Stateful
+        objects need no copy, because they change only after a step.
+        """
+        named = self.train_state.named
         self._variables = self._script.read_variables()
-        self._named = {
+        self._named_state = {
             name: saved if is_stateful(named.values[name]) else deepcopy(saved) for name, saved in named.read().items()
         }
 
     # ---- for the loader ----
 
     @property
-    def skips_all(self) -> bool:
-        """Whether the script has begun no pass since it has got a checkpoint. It then has one of its own."""
-        return bool(self._saved.is_checkpoint) and self._passes.position.number < 0
+    def skips_all_epochs(self) -> bool:
+        """Whether the script has begun no epoch since it got a checkpoint. It then has a checkpoint of its own."""
+        return bool(self._saved.is_checkpoint) and self._epoch_iterator.position.number < 0
 
     def begin_pass(self) -> None:
+        """Prepares for an epoch that the script is about to begin.
+
+        Before the first epoch, it also adapts a saved state to the size of this job, and notices a script that resumes
+        from a checkpoint of its own.
+        """
         activity.begin_steps()
-        self.holders.forget()
-        if self._passes.position.number >= 0:
-            if not self._passes.position.trains:
-                self._revision.find_schedulers()
-            else:
+        # The script may have created more stateful objects.
+        self.train_state.forget()
+        previous_epoch = self._epoch_iterator.position
+        if previous_epoch.number >= 0:
+            if previous_epoch.trains:
                 self._revision.close()
+            else:
+                self._revision.find_schedulers()
             return
+
         self._revision.begin_loop()
-        made, self._made = self._made, {}
-        if former := self._former:
-            resizing = schedules.Resizing(
-                self.holders, former, self._saved.position[0], former.width / self._group.world_size
-            )
-            resizing.align(self._saved.steps, *self._given)
-            resizing.move_counters(self._saved.script.variables, self._saved.steps)
-            self._former, self._counts = None, resizing.move_counts()
-        epochs = self._script.find_epochs()
-        if self._saved.is_checkpoint and any(epochs.get(name, first) != first for name, first in self._epochs.items()):
-            log.info(
-                "the script of rank %d resumes by itself, so the checkpoint of Nexus is not used", self._group.rank
-            )
-            present = self._list_saved()  # the script may also load its model after the constructor
-            if made and all(torch.equal(one.cpu(), self._saved.model[name]) for name, one in present.items()):
-                self._write_model(made)
-            self.steps, self._saved, self.returning = self._saved.steps, SynchronousSnapshot(), False
-            self._script.expect(SavedScript())
+        script_model = self._script_model
+        self._script_model = {}
+        if self._former_schedule:
+            self._resize_schedules(self._former_schedule)
+        epoch_counters = self._script.find_epochs()
+        if self._saved.is_checkpoint and self._begins_at_other_epoch(epoch_counters):
+            self._discard_checkpoint(script_model)
         if not self.returning:
-            self._epochs = epochs
+            self._first_epoch_counters = epoch_counters
+
+    def _resize_schedules(self, former_schedule: SavedSchedule) -> None:
+        """Converts the saved step counts of the schedulers and of the script to this job's number of ranks."""
+        epoch, _ = self._saved.position
+        ratio = former_schedule.width / self._group.world_size
+        resizing = schedules.Resizing(self.train_state, former_schedule, epoch, ratio)
+        resizing.align(self._saved.steps, self._batches_before_resize, self._batches_after_resize)
+        resizing.move_counters(self._saved.script.variables, self._saved.steps)
+        self._resized_scheduler_steps = resizing.move_counts()
+        self._former_schedule = None
+
+    def _begins_at_other_epoch(self, epoch_counters: dict[str, int]) -> bool:
+        """Returns whether the script's epoch counters begin with other values than in the saved training."""
+        return any(epoch_counters.get(name, first) != first for name, first in self._first_epoch_counters.items())
+
+    def _discard_checkpoint(self, script_model: ByName) -> None:
+        """Stops catching up with the checkpoint of Nexus, because the script resumes from a checkpoint of its own.
+
+        Args:
+            script_model: The model that the script had before the checkpoint overwrote it. It may be empty.
+        """
+        log.info("the script of rank %d resumes by itself, so the checkpoint of Nexus is not used", self._group.rank)
+        # The script may also have loaded its model after the constructor. That model must stay.
+        tensors = self._list_saved_tensors()
+        if script_model and all(torch.equal(tensor.cpu(), self._saved.model[name]) for name, tensor in tensors.items()):
+            self._load_model(script_model)
+        self.steps = self._saved.steps
+        self._saved = SynchronousSnapshot()
+        self.returning = False
+        self._script.expect(SavedScript())
 
     @activity.exchanging
     def after_batch(self) -> None:
-        position = self._passes.position
-        self._finished = position.given
+        """Handles the end of a batch. If the batch had an exchange, records the state that belongs to that step."""
+        position = self._epoch_iterator.position
+        self._finished_batches = position.given
         if self._data.is_watching:
-            self._data.note_batch(self._exchanged or self._passes.steps > 0, self.holders.optimizers, can_gather=False)
-        if self._exchanged:
-            self._position, self._exchanged = replace(position), False
-            self.keep_values()
-            self.last_step.note()
-            if position.pending:
-                self._gradients = {name: one.clone() for name, one in read_gradients(self.holders.optimizers).items()}
+            has_trained = self._batch_has_exchanged or self._epoch_iterator.steps > 0
+            self._data.note_batch(has_trained, self.train_state.optimizers, can_gather=False)
+        if not self._batch_has_exchanged:
+            return
+        self._position = replace(position)
+        self._batch_has_exchanged = False
+        self.keep_script_values()
+        self.last_step.note()
+        if position.pending:
+            # The script accumulates gradients, and the next backward changes them.
+            gradients = read_gradients(self.train_state.optimizers)
+            self._accumulated_gradients = {name: gradient.clone() for name, gradient in gradients.items()}
 
     def leave_pass(self) -> None:
-        """The loop has left a pass by break. That is an end like any other."""
-        self._finished = self._passes.position.given
-        self.keep_values()
+        """Handles a ``break`` out of the loop over the loader, which ends the epoch like any other end."""
+        self._finished_batches = self._epoch_iterator.position.given
+        self.keep_script_values()
         self.merge()
 
     @activity.exchanging
     def merge(self) -> None:
-        """A pass has ended, or the next one begins and its end was not seen. What the script does after a pass, a
-        restarted rank does again, with the holders as they are now. In the second case, the script has done
-        that already, so a restarted rank begins with the next pass."""
+        """Records where a restarted rank continues after the end of an epoch. The models are equal, and need no merge.
+
+        It is called when an epoch ends. A restarted rank then repeats the script's code after that epoch, and needs
+        the train state as it is at this point.
+
+        If the end of an epoch was not seen, it is called when the next epoch begins. The script has then run that code
+        already, so a restarted rank begins with the next epoch.
+        """
         activity.end_steps()
-        if self.returning or self._end_of_pass or self._passes.position.number < 0:
+        if self.returning or self._state_at_epoch_end or self._epoch_iterator.position.number < 0:
             return
-        position = self._passes.position
-        if self._finished == position.given:
-            with self.saving():
-                self._end_of_pass = self._read_holders()
-            self._length.find(self.steps)  # now the holders know their schedulers
+        position = self._epoch_iterator.position
+        has_seen_end = self._finished_batches == position.given
+        if has_seen_end:
+            with self.tolerating_save_errors():
+                self._state_at_epoch_end = self._read_train_state()
+            # The train state has just found its schedulers, which tell the length of the training.
+            self._length.find(self.steps)
             self._position.ended = self._position.number == position.number and position.ended
         else:
-            self.keep_values()
+            self.keep_script_values()
             self._variables = {}
-            self._position = Position(position.number + 1, start={}, unused=position.unused + (not position.trains))
+            epochs_without_training = position.unused if position.trains else position.unused + 1
+            self._position = Position(position.number + 1, start={}, unused=epochs_without_training)
 
     def restore(self) -> None:
-        """The loop gets its first new batch: undoes what the script did on its way there."""
+        """Loads the whole saved state when a restarted script has caught up, and gets its first new batch.
+
+        That undoes what the script has done to the model, the optimizers and the generators while it was catching up.
+        """
         if not self.returning:
             return
-        self._frozen.check(self._group.rank)
+        self._omitted.check(self._group.rank)
         self.restore_model()
-        self._position = self._target()
-        saved, self._saved, self.returning = self._saved, SynchronousSnapshot(), False
+        self._position = self._find_saved_position()
+        saved = self._saved
+        self._saved = SynchronousSnapshot()
+        self.returning = False
+
         self._script.watch_counts(self._position, saved.steps)
-        self._revision.write(saved, counts=self._counts)
-        self.steps, self._gradients = saved.steps, saved.gradients
-        write_gradients(self.holders.optimizers, self._gradients)
-        self._passes.position = replace(self._position)
-        self._finished = self._position.given
-        self.keep_values()
-        if self._position.ended or self._batches is not None and self._finished >= self._batches:
-            self._end_of_pass = self._read_holders()
-        own = self._diary.read(self.steps)
-        if own:
-            generators.set(own)
+        self._revision.write(saved, counts=self._resized_scheduler_steps)
+        self.steps = saved.steps
+        self._accumulated_gradients = saved.gradients
+        write_gradients(self.train_state.optimizers, self._accumulated_gradients)
+        self._epoch_iterator.position = replace(self._position)
+        self._finished_batches = self._position.given
+        self.keep_script_values()
+        has_all_batches = self._batches_per_epoch is not None and self._finished_batches >= self._batches_per_epoch
+        if self._position.ended or has_all_batches:
+            self._state_at_epoch_end = self._read_train_state()
+
+        rng_state = self._rng_after_steps.read(self.steps)
+        if rng_state:
+            generators.set(rng_state)
         else:
             start.seed_rank(self._group.rank + self.steps)
         log.info("rank %d continues at step %d", self._group.rank, self.steps)
-        tell_restored(self._group.rank, saved, bool(own))
+        tell_restored(self._group.rank, saved, has_generators=bool(rng_state))

@@ -1,17 +1,18 @@
 """Lets ranks that have restarted take part in synchronous training again.
 
-All ranks do each step together, so the others wait for a rank that fails. They have all that it needs:
-the parameters and the state of the optimizer are the same on each rank. Therefore each exchange of
-gradients ends with a vote, and is a *round*:
+All ranks do each step together, so the other ranks wait for a rank that fails. They have all that it needs: the
+parameters and the state of the optimizer are the same on each rank. Therefore each exchange of gradients ends with a
+vote, and is a *round*:
 
 1. The ranks exchange their gradients.
-2. If rank 0 has announced a checkpoint with them, it copies its state into a file, which the background finishes.
-3. Each rank says whether it has lost its state. If none has, the round counts.
-4. Otherwise a rank that has its state sends it to all, and the exchange is repeated. By then the
-   restarted rank has a gradient, too. If all have lost it, rank 0 sends the newest checkpoint.
+2. If rank 0 has announced a checkpoint with its gradients, it copies its state into a file, which a background thread
+   finishes.
+3. Each rank says whether it has lost its state. If no rank has, the round counts.
+4. Otherwise a rank that has its state sends it to all, and the exchange is repeated. By then the restarted rank has a
+   gradient too. If all ranks have lost their state, rank 0 sends the newest checkpoint.
 
-In its first round a restarted rank sends zeros. It finds the number of that round without the others,
-because the aggregators count the votes.
+In its first round a restarted rank sends zeros. It finds the number of that round without the other ranks, because the
+aggregators count the votes.
 
 The training ends with a round for the final checkpoint, and then an exchange in which no rank is active. A rank that
 starts after that reads the checkpoint itself.
@@ -35,52 +36,81 @@ from nexus.torch.core.state import GroupCheckpoint, State, SynchronousSnapshot, 
 from nexus.torch.ddp.progress import Progress
 from nexus.torch.ddp.zero_copy import ZeroCopyResults
 
-_LOST = "lost ranks"
+#: The name of the array on the aggregators in which the ranks vote.
+_VOTES_NAME = "lost ranks"
 #: The ranks wait so many times as long as usual while rank 0 writes or fetches a checkpoint.
-_PATIENCE = 12
+_TIMEOUTS_FOR_CHECKPOINT = 12
+#: An array of whole words travels without a copy.
+_WORD_BYTES = 4
 
 
 class Rounds:
-    """The rounds of a job's ranks. progress: what the others need to know of this rank. loans: they end
-    with each vote."""
+    """One rank's side of the protocol with which restarted ranks rejoin a synchronous training.
 
-    def __init__(self, group: Group, progress: Progress, loans: ZeroCopyResults):
-        self._group, self.progress, self._loans = group, progress, loans
+    A round is an exchange of gradients, followed by a vote on whether any rank has lost its state.
+
+    Args:
+        progress: The state of this rank, which a restarted rank or a checkpoint may need.
+        zero_copy: The results that are released with each vote.
+
+    Attributes:
+        ended_rounds: How many rounds have ended, including those that did not count.
+        started_after_end: Whether this rank has started after the end of the training.
+    """
+
+    def __init__(self, group: Group, progress: Progress, zero_copy: ZeroCopyResults):
+        self._group = group
+        self.progress = progress
+        self._zero_copy = zero_copy
         self._checkpoint = GroupCheckpoint(group, progress.index_model)
-        self._last_model, self._is_in_exchange = None if group.rank else LastModel(self._save_last), False
-        self._lost = torch.zeros(
-            group.world_size, dtype=torch.float32, device="cpu"
-        )  # 1 for each rank that has lost its state
-        self._asking = self._has_final = False
-        self._has_waited = False  # for a moment at which the last model can be saved
-        self._is_equal = False  # the result of ``equalize``
-        self.ended = 0
-        """How many rounds have ended."""
-        self.is_over = False
-        """Whether this rank has started after the end of the training."""
+        self._last_model = LastModel(self._save_last_model) if group.rank == 0 else None
+        self._is_in_exchange = False
+        # The result of the last vote: 1 for each rank that has lost its state.
+        self._lost_ranks = torch.zeros(group.world_size, dtype=torch.float32, device="cpu")
+        self._is_requesting_state = False
+        self._has_written_final = False
+        self._has_tried_last_save = False
+        # Whether this rank has got the values of rank 0 at the start.
+        self._has_initial_model = False
+        self.ended_rounds = 0
+        self.started_after_end = False
 
     # ---- the start ----
 
-    def open(self, equalize: Callable[[], bool]) -> None:
-        """Finds the present round. equalize: that of ``same_model``; it is called if the aggregators know of no round."""
+    def open(self, equalize_models: Callable[[], bool]) -> None:
+        """Asks the aggregators how many rounds have ended, and makes the models equal if no round has.
+
+        Args:
+            equalize_models: Gives all ranks the model of rank 0. Returns False if this rank still has other values.
+        """
         try:
-            self.ended = self._group.parameters(self._lost, name=_LOST)
-            if not self.ended:
-                self._is_equal = equalize()
-        except NotFound:  # ranks have ended
+            self.ended_rounds = self._group.parameters(self._lost_ranks, name=_VOTES_NAME)
+            if not self.ended_rounds:
+                self._has_initial_model = equalize_models()
+        except NotFound:
+            # Other ranks have ended. Only a restarted rank may find that.
             if not self._group.attempt:
                 raise
-            self.is_over = True
+            self.started_after_end = True
 
     def find_state(self, send_zeros: Callable[[], bool], common: Hello) -> State:
-        """Returns the state from which this rank continues; empty if it begins. send_zeros: takes part in an exchange,
-        and returns whether the training goes on. common: what all ranks know."""
-        if not self.is_over:
-            if not self.ended and not self.progress.agree(common) and self._is_equal:
-                return {}
-            with suppress(NotFound):  # the rank that should send its state has ended
-                return self._ask(send_zeros)
-        state = self._read_final()
+        """Returns the state from which this rank continues, or an empty state if the training begins.
+
+        The state comes from another rank or from a checkpoint.
+
+        Args:
+            send_zeros: Takes part in an exchange without gradients, and returns whether the training goes on.
+            common: The features that all ranks have.
+        """
+        if not self.started_after_end:
+            if not self.ended_rounds:
+                rank_0_has_restarted = self.progress.agree_on_data(common)
+                if not rank_0_has_restarted and self._has_initial_model:
+                    return {}
+            # NotFound means that the rank that should send its state has ended.
+            with suppress(NotFound):
+                return self._request_state(send_zeros)
+        state = self._read_final_checkpoint()
         if not state:
             raise Refusal(
                 f"rank {self._group.rank} was restarted after the others had ended, and finds no checkpoint: use "
@@ -88,156 +118,217 @@ class Rounds:
             )
         return state
 
-    def _ask(self, send_zeros: Callable[[], bool]) -> State:
-        self._asking = True
+    def _request_state(self, send_zeros: Callable[[], bool]) -> State:
+        """Votes "lost" in each round until another rank has sent its state, and returns that state.
+
+        If the training has ended meanwhile, it returns the final checkpoint.
+        """
+        self._is_requesting_state = True
         try:
-            state = self._share() if self._lost.any() else {}  # the others are sharing, or have done so
+            # If the last vote has found a lost rank, the other ranks are broadcasting a state, or have done so.
+            state = self._broadcast_state() if self._lost_ranks.any() else {}
             while not state:
-                if not send_zeros() and (state := self._read_final()):
-                    break
-                self._vote(lost=True)
-                state = self._share()
+                training_goes_on = send_zeros()
+                if not training_goes_on:
+                    state = self._read_final_checkpoint()
+                    if state:
+                        break
+                self._cast_vote(is_lost=True)
+                state = self._broadcast_state()
             return state
         finally:
-            self._asking = False
+            self._is_requesting_state = False
 
-    def _read_final(self) -> State:
+    def _read_final_checkpoint(self) -> State:
+        """Returns the checkpoint of a training that has ended, and remembers that end. Empty if there is none."""
         state = self._read_checkpoint()
-        self.is_over = bool(state)
+        self.started_after_end = bool(state)
         return loading.mark(state)
 
     def _read_checkpoint(self) -> State:
-        found = self._checkpoint.newest()
-        if not found:
+        """Returns the state in the job's newest checkpoint, or an empty state if there is no checkpoint."""
+        newest = self._checkpoint.newest()
+        if not newest:
             return {}
-        self.progress.check_model(self._checkpoint.path)
-        log.info(
-            "rank %d has read the checkpoint of step %d",
-            self._group.rank,
-            SynchronousSnapshot.from_dict(found[1]).steps,
-        )
-        return found[1]
+        _, state = newest
+        self.progress.check_checkpoint_fits(self._checkpoint.path)
+        steps = SynchronousSnapshot.from_dict(state).steps
+        log.info("rank %d has read the checkpoint of step %d", self._group.rank, steps)
+        return state
 
     def reopen(self) -> None:
-        """The script trains on after the final checkpoint. That is right if all ranks had left it with an error code."""
+        """Resumes the rounds, because the restarted script trains on after the final checkpoint.
+
+        That is right if all ranks had left the script with an error code, and were restarted. Raises :class:`Refusal`
+        if other ranks have really ended.
+        """
         if self.vote():
-            steps = self._group.all_gather(
-                torch.tensor([self.progress.steps + 1], device="cpu"), name="steps", step=self.ended
-            )
-            if len(set(steps.flatten().tolist())) > 1:
+            next_step = torch.tensor([self.progress.steps + 1], device="cpu")
+            next_steps = self._group.all_gather(next_step, name="steps", step=self.ended_rounds)
+            if len(set(next_steps.flatten().tolist())) > 1:
                 raise Refusal(
                     f"rank {self._group.rank} was restarted, and trains on after step {self.progress.steps}, "
                     "but other ranks have ended: use their outputs. Guard early stopping with "
                     '"if not model.replaying"'
                 )
-        self.is_over = False
+        self.started_after_end = False
 
     # ---- a round ----
 
-    def _save_last(self) -> bool:
-        """The rank ends. No optimizer may be changing the model."""
+    def _save_last_model(self) -> bool:
+        """Writes a last checkpoint when a stop signal or an error ends rank 0.
+
+        It may be called between any two instructions of the script.
+
+        Returns:
+            False if the caller must try again later, for example because an optimizer is changing the model.
+        """
         progress = self.progress
         self._checkpoint.wait()
-        if progress.returning or self._has_final or progress.steps <= self._checkpoint.written:
+        if progress.returning or self._has_written_final or progress.steps <= self._checkpoint.written:
+            # There is nothing new to save.
             return True
         # Within a batch the schedulers may lack their step. So that state serves only if the batch does not end.
-        is_whole = not progress.last_step.is_in_batch or self._has_waited and job_ends()
-        is_steady = self._is_in_exchange or is_whole and progress.last_step.is_in_model
-        self._has_waited = True
-        if is_steady:
+        accepts_moment = not progress.last_step.is_in_batch or (self._has_tried_last_save and job_ends())
+        is_consistent = self._is_in_exchange or (accepts_moment and progress.last_step.is_in_model)
+        self._has_tried_last_save = True
+        if is_consistent:
             progress.require_finite()
-            with progress.saving():
-                if progress.last_step.is_in_batch and not self._is_in_exchange:  # the script has counted that step
-                    progress.keep_values()
-                self._checkpoint.write(progress.steps, progress.read(is_checkpoint=True))
-        return is_steady
+            with progress.tolerating_save_errors():
+                if progress.last_step.is_in_batch and not self._is_in_exchange:
+                    # The variables of the script have counted that step.
+                    progress.keep_script_values()
+                self._checkpoint.write(progress.steps, progress.read_state(is_checkpoint=True))
+        return is_consistent
 
-    def begin(self) -> None:
-        """This rank has the gradients for a round."""
+    def begin_round(self) -> None:
+        """Records that this rank has the gradients for a round.
+
+        No optimizer changes the model at this point. So if a stop signal is waiting, rank 0 saves its model and ends.
+        """
         self._is_in_exchange = True
         if self._last_model:
             self._last_model.offer()
 
-    def wants_checkpoint(self, ending: bool = False) -> bool:
-        """Returns whether this rank announces a checkpoint. ending: its script has ended."""
-        is_due = not self._has_final if ending else self._checkpoint.is_due()
-        return is_due and not self._group.rank and self.progress.steps > 0 and self.progress.can_save
+    def wants_checkpoint(self, script_has_ended: bool = False) -> bool:
+        """Returns whether this rank announces a checkpoint in this round: a periodic or the final checkpoint."""
+        if script_has_ended:
+            is_due = not self._has_written_final
+        else:
+            is_due = self._checkpoint.is_due()
+        return is_due and self._group.rank == 0 and self.progress.steps > 0 and self.progress.can_save
 
-    def end(self, announced: bool, writes: bool) -> bool:
-        """Ends a round in which this rank had gradients. Returns whether it counts. If not, the exchange
-        must be repeated. announced: a rank writes a checkpoint. writes: this one does."""
-        self.progress.write_diary()
-        if announced:
-            self.progress.keep_generators()
-        if writes:
+    def end_round(self, any_rank_writes: bool, this_rank_writes: bool) -> bool:
+        """Ends a round in which this rank had gradients: saves what a restart needs, and votes.
+
+        Args:
+            any_rank_writes: Whether any rank has announced a checkpoint in this round.
+            this_rank_writes: Whether this rank has announced it.
+
+        Returns:
+            Whether the round counts. If not, the exchange must be repeated.
+        """
+        self.progress.write_rng_history()
+        if any_rank_writes:
+            self.progress.keep_rng_for_checkpoint()
+        if this_rank_writes:
             self.progress.require_finite()
-            with self.progress.saving():
-                self._checkpoint.start(self.progress.steps, self.progress.read(is_checkpoint=True))
-        counts = self.vote(announced)
-        self._is_in_exchange = not counts
-        return counts
+            with self.progress.tolerating_save_errors():
+                self._checkpoint.start(self.progress.steps, self.progress.read_state(is_checkpoint=True))
+        round_counts = self.vote(waits_for_checkpoint=any_rank_writes)
+        self._is_in_exchange = not round_counts
+        return round_counts
 
-    def write_final(self) -> None:
-        """Returns when a rank that starts anywhere finds the state of this one."""
-        if not self._has_final and self.progress.steps:
-            self._has_final = True
-            self.progress.require_finite()
-            self.progress.keep_buffers()  # the script may have loaded or computed others
-            with self.progress.saving():
-                self._checkpoint.write_final(self.progress.steps + 1, self.progress.read(is_checkpoint=True))
+    def write_final_checkpoint(self) -> None:
+        """Writes the final checkpoint once, and waits until a rank that starts on any worker can find it."""
+        if self._has_written_final or not self.progress.steps:
+            return
+        self._has_written_final = True
+        self.progress.require_finite()
+        # The script may have loaded or computed other buffers since the last step.
+        self.progress.keep_buffers()
+        with self.progress.tolerating_save_errors():
+            self._checkpoint.write_final(self.progress.steps + 1, self.progress.read_state(is_checkpoint=True))
 
-    def vote(self, is_slow: bool = False) -> bool:
-        """Says that this rank has its state. Returns True if all have. Otherwise the ranks have got the state of another
-        one. is_slow: rank 0 writes a checkpoint first."""
-        self._vote(False, is_slow)
-        if self._lost.any():
-            self._share()
+    def vote(self, waits_for_checkpoint: bool = False) -> bool:
+        """Tells all ranks that this rank has its state. If another rank has lost its state, helps to restore it.
+
+        Args:
+            waits_for_checkpoint: Whether rank 0 writes a checkpoint before it votes, which takes longer.
+
+        Returns:
+            True if all ranks had their state.
+        """
+        self._cast_vote(is_lost=False, waits_for_checkpoint=waits_for_checkpoint)
+        if self._lost_ranks.any():
+            self._broadcast_state()
             return False
         return True
 
-    def _wait(self, call: Callable[[], Any], is_slow: bool) -> None:
-        for _ in range(_PATIENCE - 1 if is_slow else 0):
+    def _run_collective(self, collective: Callable[[], Any], waits_for_checkpoint: bool) -> None:
+        """Runs a collective. While rank 0 may be busy with a checkpoint, calls it again after a timeout."""
+        retries = _TIMEOUTS_FOR_CHECKPOINT - 1 if waits_for_checkpoint else 0
+        for _ in range(retries):
             try:
-                call()
+                collective()
                 return
             except Deadline as error:
                 log.info("rank %d waits on, because rank 0 may be busy with a checkpoint: %s", self._group.rank, error)
-        call()
+        collective()
 
-    def _vote(self, lost: bool, is_slow: bool = False) -> None:
-        rank, world = self._group.rank, self._group.world_size
-        # The aggregators subtract the mean of the ranks' arrays, which are 0 except in their own place.
-        change = torch.zeros_like(self._lost)
-        change[rank] = (self._lost[rank] - int(lost)) * world
-        self._wait(
-            partial(self._group.push_pull, change, self._lost, name=_LOST, learning_rate=1.0, codec="none"), is_slow
+    def _cast_vote(self, is_lost: bool, waits_for_checkpoint: bool = False) -> None:
+        """Tells all ranks whether this rank has lost its state, reads their votes, and ends the round."""
+        rank = self._group.rank
+        # The votes are parameters on the aggregators, which subtract the mean of the ranks' changes. A rank sends 0
+        # except in its own element, and scales that element so that it becomes the new vote.
+        change = torch.zeros_like(self._lost_ranks)
+        change[rank] = (self._lost_ranks[rank] - int(is_lost)) * self._group.world_size
+        exchange_votes = partial(
+            self._group.push_pull, change, self._lost_ranks, name=_VOTES_NAME, learning_rate=1.0, codec="none"
         )
-        self.ended += 1
-        self._loans.end()  # each rank votes after it has all results
+        self._run_collective(exchange_votes, waits_for_checkpoint)
+        self.ended_rounds += 1
+        # Each rank votes only after it has all results, so no rank needs them from this rank any more.
+        self._zero_copy.release_all()
 
-    def _offer(self, all_lost: bool) -> bytes:
-        if not all_lost:
-            return b"" if self._asking else pack(self.progress.read())
+    def _pack_state(self, all_are_lost: bool) -> bytes:
+        """Returns the serialized state that this rank broadcasts to the restarted ranks.
+
+        That is its own state, or the newest checkpoint if all ranks have lost their state. It is empty if this rank
+        has restarted since the vote.
+        """
+        if not all_are_lost:
+            return b"" if self._is_requesting_state else pack(self.progress.read_state())
         state = self._read_checkpoint()
         if not state:
             log.warning("all ranks were restarted, and find no checkpoint: the training begins anew")
-        return pack(state or self.progress.read())
+        return pack(state or self.progress.read_state())
 
-    def _share(self) -> State:
-        """Sends the state of the first rank that has one to all. Returns it if this rank is asking, unless
-        that rank has failed meanwhile."""
-        lost = self._lost.bool().tolist()
-        root = 0 if all(lost) else lost.index(False)
-        state = self._offer(all(lost)) if root == self._group.rank else b""
-        note = torch.tensor([len(state), zlib.crc32(state)], device="cpu")
-        self._wait(partial(self._group.broadcast, note, root, name="state note", step=self.ended), all(lost))
-        size, checksum = note.tolist()
-        data: Any = torch.zeros(
-            (max(size, 1) + 3) // 4 * 4, dtype=torch.uint8, device="cpu"
-        )  # whole words travel without a copy
-        memoryview(data.numpy())[: min(len(state), size)] = memoryview(state)[:size]
-        del state
-        self._loans.lend(data)
-        self._group.broadcast(data, root, name="state", step=self.ended)
+    def _broadcast_state(self) -> State:
+        """Broadcasts the state of the first rank that has not lost it. All ranks take part.
+
+        Returns:
+            The state, if this rank has requested it. The result is empty on the other ranks, and also if the sender
+            has failed meanwhile.
+        """
+        is_lost = self._lost_ranks.bool().tolist()
+        all_are_lost = all(is_lost)
+        root = 0 if all_are_lost else is_lost.index(False)
+        packed = self._pack_state(all_are_lost) if root == self._group.rank else b""
+
+        size_and_checksum = torch.tensor([len(packed), zlib.crc32(packed)], device="cpu")
+        announce = partial(self._group.broadcast, size_and_checksum, root, name="state note", step=self.ended_rounds)
+        self._run_collective(announce, waits_for_checkpoint=all_are_lost)
+        size, checksum = size_and_checksum.tolist()
+
+        words = (max(size, 1) + _WORD_BYTES - 1) // _WORD_BYTES
+        data: Any = torch.zeros(words * _WORD_BYTES, dtype=torch.uint8, device="cpu")
+        memoryview(data.numpy())[: min(len(packed), size)] = memoryview(packed)[:size]
+        del packed  # It may be large.
+        self._zero_copy.register(data)
+        self._group.broadcast(data, root, name="state", step=self.ended_rounds)
+
         received = data.numpy()[:size]
-        return unpack(bytes(received.data)) if self._asking and size and zlib.crc32(received) == checksum else {}
+        if self._is_requesting_state and size and zlib.crc32(received) == checksum:
+            return unpack(bytes(received.data))
+        return {}

@@ -1,7 +1,8 @@
 """Keeps the huge gradient of one rank out of the common model.
 
-A rank compares what it sends with what it has sent before. If that is a *spike*, the mean tells whether the others have
-one too. If not, the rank fails before the exchange counts. docs/internals/aggregation.md has the whole rule.
+A rank compares what it sends with what it has sent before. If it finds a *spike*, the mean tells whether the other
+ranks have a spike too. If not, the rank fails before the exchange counts. docs/internals/aggregation.md has the whole
+rule.
 """
 
 from __future__ import annotations
@@ -21,47 +22,70 @@ GROWTH = 1024.0
 
 
 class Spikes:
-    """Watches some arrays that are averaged in each step.
+    """Detects huge values that only this rank contributes to the arrays that are averaged in each step.
 
-    what: their name in messages. path: of a file that tells the next attempt about a spike.
+    Args:
+        description: What the arrays are called in messages, such as "a gradient".
+        path: A file that tells the next attempt of this rank about a spike.
     """
 
-    def __init__(self, what: str, rank: int, world: int, path: Path):
-        self._what, self._rank, self._world, self._path = what, rank, world, path
-        self._scale = 1.0
-        self._sizes: dict[int, torch.Tensor] = {}
-        self._broken_bound = float(path.read_text() or 0) if path.exists() else 0.0
+    def __init__(self, description: str, rank: int, world_size: int, path: Path):
+        self._description = description
+        self._rank = rank
+        self._world_size = world_size
+        self._path = path
+        # The largest absolute value of all earlier steps, and at least 1.
+        self._highest_peak = 1.0
+        # The largest absolute value of each part in the current step.
+        self._peaks: dict[int, torch.Tensor] = {}
+        # The bound that the previous attempt has exceeded, or 0.
+        self._exceeded_bound = float(path.read_text() or 0) if path.exists() else 0.0
 
     def measure(self, part: int, values: torch.Tensor) -> None:
-        """Takes an array before it is sent. A spike that a restart repeats comes from the data, and becomes zeros."""
-        size = largest(values)
-        if self._broken_bound and self._broken_bound < float(size) < math.inf:
+        """Records the largest absolute value of an array before the array is sent.
+
+        A spike that comes again after a restart is caused by the data, not by the worker. The array is then zeroed.
+        """
+        peak = largest(values)
+        if self._exceeded_bound and self._exceeded_bound < float(peak) < math.inf:
             log.warning(
                 "rank %d leaves out %s of %.2g, which has come again after a restart: check the data of this step",
                 self._rank,
-                self._what,
-                float(size),
+                self._description,
+                float(peak),
             )
-            size = largest(values.zero_())
-        self._sizes[part] = size
+            peak = largest(values.zero_())
+        self._peaks[part] = peak
 
-    def check(self, pair: Callable[[int], Iterable[tuple[torch.Tensor, torch.Tensor]]]) -> None:
-        """Raises :class:`Invalid` if this rank alone has sent a spike. pair: returns the values that this rank has sent
-        in a part, each with their mean."""
-        sizes = dict(zip(self._sizes, torch.stack(list(self._sizes.values())).tolist()))
-        if not math.isfinite(sum(sizes.values())):  # a GradScaler skips this step
+    def check(self, list_sent_and_mean: Callable[[int], Iterable[tuple[torch.Tensor, torch.Tensor]]]) -> None:
+        """Raises :class:`Invalid` if this rank alone has sent a spike in the current step.
+
+        Args:
+            list_sent_and_mean: Given a part, returns pairs of the values that this rank has sent and their mean over
+                all ranks.
+        """
+        peaks = dict(zip(self._peaks, torch.stack(list(self._peaks.values())).tolist()))
+        if not math.isfinite(sum(peaks.values())):
+            # A GradScaler skips this step.
             return
-        part = max(sizes, key=sizes.__getitem__)
-        if sizes[part] > GROWTH * self._scale:
-            others = [largest(torch.sub(mean, own.to(mean), alpha=1 / self._world)) for own, mean in pair(part)]
-            bound = GROWTH * float(torch.stack(others).max().mul(self._world).clamp(min=self._scale))
-            if sizes[part] > bound:
+        part = max(peaks, key=peaks.__getitem__)
+        peak = peaks[part]
+        if peak > GROWTH * self._highest_peak:
+            bound = self._compute_bound(list_sent_and_mean(part))
+            if peak > bound:
                 self._path.write_text(repr(bound))
                 raise Invalid(
-                    f"rank {self._rank}: {self._what} has jumped to {sizes[part]:.2g} on this rank only. Its "
+                    f"rank {self._rank}: {self._description} has jumped to {peak:.2g} on this rank only. Its "
                     "worker may be broken, or its data"
                 )
-        self._scale = max(self._scale, sizes[part])
-        if self._broken_bound:
-            self._broken_bound = 0.0
+        self._highest_peak = max(self._highest_peak, peak)
+        if self._exceeded_bound:
+            self._exceeded_bound = 0.0
             self._path.unlink(missing_ok=True)
+
+    def _compute_bound(self, sent_and_mean: Iterable[tuple[torch.Tensor, torch.Tensor]]) -> float:
+        """Returns the value above which this rank is an outlier, compared with the other ranks and earlier steps."""
+        # The mean without this rank's share is what the other ranks have contributed.
+        others = [largest(torch.sub(mean, sent.to(mean), alpha=1 / self._world_size)) for sent, mean in sent_and_mean]
+        peak_of_others = torch.stack(others).max().mul(self._world_size)
+        return GROWTH * float(peak_of_others.clamp(min=self._highest_peak))

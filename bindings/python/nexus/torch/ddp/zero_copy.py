@@ -1,8 +1,8 @@
 """Lets libnexus keep the results of large exchanges where they are.
 
-If an aggregator is lost, a rank may have to hand a result to the others. So libnexus keeps the results of the last two
-steps, which for gradients is twice the size of the model. A tensor that is lent needs no such copy, but must not change
-until all ranks have the result.
+If an aggregator is lost, a rank may have to hand a result to the other ranks. So libnexus keeps the results of the
+last two steps, which for gradients is twice the size of the model. A tensor that is registered here needs no such
+copy, but must not change until all ranks have the result.
 """
 
 from __future__ import annotations
@@ -19,27 +19,42 @@ BYTES_MIN = 32 << 20
 
 
 class ZeroCopyResults:
-    """The tensors that are lent. While ``enabled`` is false, libnexus keeps copies."""
+    """The result tensors that libnexus refers to, instead of keeping a copy for the loss of an aggregator.
+
+    Attributes:
+        enabled: If false, libnexus keeps copies, except of a large model.
+    """
 
     def __init__(self, group: Group, enabled: bool):
-        self._group, self.enabled = group, enabled
+        self._group = group
+        self.enabled = enabled
         self._tensors: list[torch.Tensor] = []
 
-    def lend(self, tensor: torch.Tensor, even_if_disabled: bool = False) -> None:
-        """Lends a tensor for its next call."""
+    def register(self, tensor: torch.Tensor, even_if_disabled: bool = False) -> None:
+        """Tells libnexus not to copy the result of the next collective on this tensor, if the tensor is on the CPU.
+
+        The tensor must then stay unchanged until :meth:`release_all`.
+        """
         if (self.enabled or even_if_disabled) and tensor.device.type == "cpu":
             _library.call("nexus_lend", self._group._live(), tensor.data_ptr())
             self._tensors.append(tensor)
 
-    def lend_model(self, data: torch.Tensor) -> None:
-        """Lends the bytes of a whole model until the next exchange. A model with few gradients can be large, too."""
-        self.lend(data, len(data) >= BYTES_MIN)
+    def register_model(self, data: torch.Tensor) -> None:
+        """Registers the bytes of a whole model until the next exchange, so that libnexus does not copy them.
 
-    def end(self) -> None:
-        """Takes all tensors back. Call it after an exchange that each rank has begun after it had the results."""
+        Their size counts even if ``enabled`` is false, because a model with few gradients can be large too.
+        """
+        self.register(data, even_if_disabled=len(data) >= BYTES_MIN)
+
+    def release_all(self) -> None:
+        """Takes all tensors back from libnexus, so that they may change again.
+
+        Call it after an exchange that each rank has begun only after it had received the results.
+        """
+        # A closed group has no handle, and a forked child process must not use the handle of its parent.
         while self._tensors and self._group._handle and self._group._pid == os.getpid():
             _library.call("nexus_reclaim", self._group._handle, self._tensors[-1].data_ptr())
             self._tensors.pop()
 
     def __del__(self) -> None:
-        self.end()
+        self.release_all()
