@@ -3,8 +3,8 @@
     import nexus.torch
     torch.distributed.init_process_group("nexus")
 
-The ranks are those of the Nexus job. They need no MASTER_ADDR and no open port: all data takes the encrypted connections
-between the workers. Only a group within one worker hands its tensors on GPUs to NCCL.
+The ranks are those of the Nexus job. They need no MASTER_ADDR and no open port: all data takes the encrypted
+connections between the workers. Only a group within one worker hands its tensors on GPUs to NCCL.
 """
 
 from __future__ import annotations
@@ -21,15 +21,16 @@ from urllib.parse import parse_qs, urlparse
 from nexus import group as groups
 from nexus.errors import Invalid
 from nexus.torch.backend import compiler, nccl, profiler, store
-from nexus.torch.backend.base import DEVICES, NAME, BaseGroup, kept
+from nexus.torch.backend.base import DEVICES, NAME, BaseGroup, kept_alive
 from nexus.torch.backend.group import ProcessGroup, offer_calls_to_nccl
-from nexus.torch.backend.work import Barrier, Work, dist, hand_works_to_reducers
+from nexus.torch.backend.work import Barrier, Work, dist, convert_works_for_reducers
 from nexus.torch.core.rank import ending, versions
 
 Handler = Callable[..., Iterator[tuple[Any, int, int]]]
 
 
-def _check_size(size: int, group: groups.Group) -> None:
+def _check_world_size(size: int, group: groups.Group) -> None:
+    """Raises :class:`Invalid` if the world size that the script asks for is not the number of the job's ranks."""
     if size != group.world_size:
         raise Invalid(
             f"the world size is {size}, but that of the job is {group.world_size}: with the backend nexus, "
@@ -38,10 +39,12 @@ def _check_size(size: int, group: groups.Group) -> None:
         )
 
 
-def _join_fixed() -> groups.Group:
+def _join_fixed_job() -> groups.Group:
+    """Joins the Nexus job of this process. Refuses an elastic job, because torch.distributed needs all ranks."""
     group = groups.join()
     versions.warn_if_untested(group.rank)
-    if group.min_ranks:
+    is_elastic = bool(group.min_ranks)
+    if is_elastic:
         ending.show_errors()
         raise ending.Refusal(
             "torch.distributed needs all ranks, but the job is elastic (gang.elastic, --ranks MIN:MAX): "
@@ -50,8 +53,9 @@ def _join_fixed() -> groups.Group:
     return group
 
 
-def _join() -> groups.Group:
-    group = _join_fixed()
+def _join_unless_restarted_alone() -> groups.Group:
+    """Joins the fixed job. Refuses a rank that has restarted without the other ranks, which torchrun prevents."""
+    group = _join_fixed_job()
     if group.attempt and "TORCHELASTIC_RUN_ID" not in os.environ:
         raise Invalid(
             f"rank {group.rank} has restarted alone, and torch.distributed can't continue "
@@ -62,89 +66,109 @@ def _join() -> groups.Group:
 
 
 def _new_process_group(options: Any, _: Any) -> BaseGroup:
-    group = _join()
-    _check_size(dist.get_world_size() if dist.is_initialized() else options.group_size, group)
+    """Creates a process group of this backend. torch calls it for ``init_process_group`` and ``new_group``."""
+    group = _join_unless_restarted_alone()
+    world_size = dist.get_world_size() if dist.is_initialized() else options.group_size
+    _check_world_size(world_size, group)
+    # torch passes no ranks for the default group.
     ranks = tuple(options.global_ranks_in_group or range(group.world_size))
     compiler.register_kernels()
     return ProcessGroup(options.store, ranks, options.timeout)
 
 
 @functools.cache
-def _connect(group: groups.Group) -> store.Connection:
-    return store.Connection()
+def _connect_to_store(group: groups.Group) -> store.StoreConnection:
+    """Returns the connection to the store server on rank 0. The cache makes one connection for each joined group."""
+    return store.StoreConnection()
 
 
 def _rendezvous(url: str, **_: Any) -> Iterator[tuple[Any, int, int]]:
-    group = _join_fixed()
-    made = store.Store(_connect(group))
-    kept.add(made)
-    yield made, group.rank, group.world_size
+    """Yields a new store of Nexus, the rank and the world size, as torch expects of a rendezvous handler."""
+    group = _join_fixed_job()
+    new_store = store.Store(_connect_to_store(group))
+    kept_alive.add(new_store)
+    yield new_store, group.rank, group.world_size
 
 
 def _is_initializing_nexus() -> bool:
-    """Returns whether ``init_process_group`` is running for this backend. It does not tell that to a rendezvous."""
+    """Returns whether the caller runs within ``init_process_group`` for this backend only.
+
+    torch does not tell a rendezvous handler the backend, so this function reads that argument from the stack.
+    """
     frame = inspect.currentframe()
-    while frame and not (
-        frame.f_code.co_name == "init_process_group" and frame.f_globals is vars(dist.distributed_c10d)
-    ):
+    while frame:
+        if frame.f_code.co_name == "init_process_group" and frame.f_globals is vars(dist.distributed_c10d):
+            # The argument is a name, or a list such as "cpu:nexus,cuda:nexus".
+            entries = str(frame.f_locals.get("backend")).lower().split(",")
+            return all(entry.split(":")[-1] == NAME for entry in entries)
         frame = frame.f_back
-    return frame is not None and all(
-        entry.rpartition(":")[2] == NAME for entry in str(frame.f_locals.get("backend")).lower().split(",")
-    )
+    return False
 
 
-def _without_port(usual: Handler) -> Handler:
-    """Returns a handler that takes the store of Nexus for this backend, and the usual one for others."""
+def _prefer_nexus_store(original: Handler) -> Handler:
+    """Wraps torch's rendezvous handler for ``env://`` or ``tcp://``, so that this backend opens no port.
+
+    The new handler uses the store of Nexus for this backend, and also for any backend in a job that has no
+    ``MASTER_ADDR``. Otherwise it calls the original handler.
+    """
 
     def rendezvous(url: str, **options: Any) -> Iterator[tuple[Any, int, int]]:
         if groups.in_job() and url.startswith("env:") and "MASTER_ADDR" not in os.environ:
             return _rendezvous(url)
         if not _is_initializing_nexus():
-            return usual(url, **options)
-        if size := parse_qs(urlparse(url).query).get("world_size", [os.environ.get("WORLD_SIZE", "")])[0]:
-            _check_size(int(size), _join_fixed())
-        _connect(_join())
+            return original(url, **options)
+        query = parse_qs(urlparse(url).query)
+        world_size = query["world_size"][0] if "world_size" in query else os.environ.get("WORLD_SIZE", "")
+        if world_size:
+            _check_world_size(int(world_size), _join_fixed_job())
+        _connect_to_store(_join_unless_restarted_alone())
         return _rendezvous(url)
 
     return rendezvous
 
 
 def _permit_monitored_barrier() -> None:
-    """Before 2.14, torch's function refuses every backend but gloo, by its name."""
-    usual = dist.monitored_barrier
+    """Patches ``torch.distributed.monitored_barrier`` to accept the groups of this backend.
 
-    @functools.wraps(usual)
+    Before 2.14, torch's function checks the name of the backend, and refuses every backend but gloo.
+    """
+    original = dist.monitored_barrier
+
+    @functools.wraps(original)
     def monitored_barrier(
         group: Any = None,
         timeout: timedelta | float | None = None,
         wait_all_ranks: bool = False,
-        *others: Any,
-        **options: Any,
+        *args: Any,
+        **kwargs: Any,
     ) -> Any:
-        chosen = dist.group.WORLD if group is None else group
-        if not isinstance(chosen, BaseGroup):
-            return usual(group, timeout, wait_all_ranks, *others, **options)
-        limit = timedelta(seconds=timeout) if isinstance(timeout, (int, float)) else timeout
-        return chosen.monitored_barrier(limit, wait_all_ranks)
+        process_group = dist.group.WORLD if group is None else group
+        if not isinstance(process_group, BaseGroup):
+            return original(group, timeout, wait_all_ranks, *args, **kwargs)
+        if isinstance(timeout, (int, float)):
+            timeout = timedelta(seconds=timeout)
+        return process_group.monitored_barrier(timeout, wait_all_ranks)
 
-    dist.monitored_barrier = dist.distributed_c10d.monitored_barrier = monitored_barrier
+    dist.monitored_barrier = monitored_barrier
+    dist.distributed_c10d.monitored_barrier = monitored_barrier
 
 
 def register() -> None:
     """Registers the backend "nexus", and the ``init_method`` "nexus://" for its store."""
     handlers = sys.modules["torch.distributed.rendezvous"]._rendezvous_handlers
     for scheme in ("env", "tcp"):
-        handlers[scheme] = _without_port(handlers[scheme])
+        handlers[scheme] = _prefer_nexus_store(handlers[scheme])
     dist.register_rendezvous_handler(NAME, _rendezvous)
-    knows_devices = "devices" in inspect.signature(dist.Backend.register_backend).parameters  # torch 2
-    dist.Backend.register_backend(
-        NAME, _new_process_group, extended_api=True, **{"devices": list(DEVICES)} if knows_devices else {}
-    )
+    # Only torch 2 has the argument "devices".
+    takes_devices = "devices" in inspect.signature(dist.Backend.register_backend).parameters
+    device_options = {"devices": list(DEVICES)} if takes_devices else {}
+    dist.Backend.register_backend(NAME, _new_process_group, extended_api=True, **device_options)
     if versions.TORCH_VERSION < (2, 14):
         _permit_monitored_barrier()
-    hand_works_to_reducers()
+    convert_works_for_reducers()
     profiler.record_calls(ProcessGroup)
-    offer_calls_to_nccl()  # after the profiler: NCCL has events of its own
+    # This wraps the methods after the profiler has, because NCCL records events of its own.
+    offer_calls_to_nccl()
     nccl.prevent_splits_from_nexus()
-    for kind in (BaseGroup, ProcessGroup, Work, Barrier, store.Store):
-        compiler.not_traced(kind)
+    for cls in (BaseGroup, ProcessGroup, Work, Barrier, store.Store):
+        compiler.hide_from_dynamo(cls)

@@ -1,7 +1,7 @@
 """What torch expects of a process group, apart from its operations.
 
-Before torch 2.14, Python cannot subclass its ``Backend``. So a group is a subclass of ``ProcessGroup``, and answers the
-questions that torch would pass on to a backend.
+Before torch 2.14, Python cannot subclass its ``Backend``. So a group is a subclass of ``ProcessGroup``, and answers
+the questions that torch would pass on to a backend.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from nexus.torch.core.rank import TORCH_VERSION
 NAME = "nexus"
 DEVICES = ("cpu", "cuda")
 
-#: C++ keeps only its own half of groups and stores.
-kept: set[Any] = set()
+#: Keeps the Python objects of groups and stores alive. torch's C++ code keeps only the C++ half of such an object.
+kept_alive: set[Any] = set()
 
 
 if TORCH_VERSION >= (2, 14):
 
     class _Backend(dist.BackendBase if TORCH_VERSION >= (2, 16) else dist._Backend):  # type: ignore[misc]
-        """C++ code such as the flight recorder does not ask a group, but its backend. This one runs no operation."""
+        """A backend that runs no operation, for C++ code such as the flight recorder, which asks a group's backend."""
 
         options: Any = None
 
@@ -33,25 +33,33 @@ if TORCH_VERSION >= (2, 14):
 
 
 class BaseGroup(dist.ProcessGroup):  # type: ignore[misc]
-    supports_splitting = supports_coalescing = supports_shrinking = supports_time_estimate = False
+    """A process group in Python that also acts as its own backend. A subclass adds the operations."""
+
+    supports_splitting = False
+    supports_coalescing = False
+    supports_shrinking = False
+    supports_time_estimate = False
     options = None
 
     def __init__(self, store: Any, rank: int, size: int):
         super().__init__(rank, size)
         self._store = store
-        self._name = self._description = ""
+        self._name = ""
+        self._description = ""
         if TORCH_VERSION >= (2, 14):
-            self._backend, kind = _Backend(rank, size), dist.ProcessGroup.BackendType.CUSTOM
+            self._backend = _Backend(rank, size)
+            backend_type = dist.ProcessGroup.BackendType.CUSTOM
             for device in self._device_types:
-                self._register_backend(device, kind, self._backend)
-            self._set_default_backend(kind)
-            self._show_timeout(dist.default_pg_timeout)
-        kept.add(self)
+                self._register_backend(device, backend_type, self._backend)
+            self._set_default_backend(backend_type)
+            self._publish_timeout(dist.default_pg_timeout)
+        kept_alive.add(self)
 
-    def _show_timeout(self, timeout: timedelta) -> None:
-        """torch reads it from the options, for the groups that it derives from this one."""
+    def _publish_timeout(self, timeout: timedelta) -> None:
+        """Puts the timeout into the options, where torch reads it for the groups that it derives from this group."""
         if TORCH_VERSION >= (2, 14):
-            self.options = self._backend.options = _Backend.Options(NAME, timeout)
+            self.options = _Backend.Options(NAME, timeout)
+            self._backend.options = self.options
 
     def getBackendName(self) -> str:
         return NAME
@@ -68,15 +76,18 @@ class BaseGroup(dist.ProcessGroup):  # type: ignore[misc]
     def setGroupDesc(self, description: str) -> None:
         self._description = description
 
-    # C++ calls the methods above, Python these.
-    group_name, _set_group_name = property(getGroupName), setGroupName
-    group_desc, _set_group_desc = property(getGroupDesc), setGroupDesc
+    # C++ calls the methods above. Python uses these names.
+    group_name = property(getGroupName)
+    group_desc = property(getGroupDesc)
+    _set_group_name = setGroupName
+    _set_group_desc = setGroupDesc
 
     @property
     def _device_types(self) -> list[torch.device]:
         return [torch.device(name) for name in DEVICES]
 
     def get_backend(self, device: torch.device) -> BaseGroup:
+        """Returns the group itself, which acts as its own backend for every device."""
         return self
 
     _get_backend = get_backend
@@ -88,8 +99,11 @@ class BaseGroup(dist.ProcessGroup):  # type: ignore[misc]
         return False
 
     def _set_sequence_number_for_group(self) -> None:
-        pass
+        """Does nothing. torch may call it on a new group, but the communicator numbers its calls by itself."""
 
     def shutdown(self) -> None:
-        """``destroy_process_group`` calls it. As with gloo, the group works for as long as the script refers to it."""
-        kept.discard(self)
+        """Lets the group be collected. ``destroy_process_group`` calls this method.
+
+        As with gloo, the group works for as long as the script refers to it.
+        """
+        kept_alive.discard(self)

@@ -1,4 +1,4 @@
-"""``monitored_barrier``: the first member waits for a message of each other one, and tells them which ones are missing.
+"""Implements ``monitored_barrier``: the first member waits for each other member, and tells all which are missing.
 
 The errors begin with the words of gloo, because scripts and PyTorch's own tests look for them.
 """
@@ -12,59 +12,81 @@ from datetime import timedelta
 
 from nexus.communicator import Communicator
 from nexus.errors import Deadline, Error, Removed
-from nexus.torch.backend.work import milliseconds
+from nexus.torch.backend.work import format_milliseconds
 
 
 def _find_missing(members: Communicator, seconds: float) -> bytearray:
+    """Plays the first member of the barrier: waits so long for the other members, and sends them the outcome.
+
+    Returns:
+        One byte for each member, which is 1 if the member has not arrived in time.
+    """
     members.set_timeout(math.inf)
-    until, others = time.monotonic() + seconds, range(1, members.size)
+    deadline = time.monotonic() + seconds
+    peers = range(1, members.size)
     missing = bytearray(members.size)
-    for peer, call in [(peer, members.receive(bytearray(), peer, async_op=True)) for peer in others]:
+    arrivals = {peer: members.receive(bytearray(), peer, async_op=True) for peer in peers}
+    for peer, arrival in arrivals.items():
         try:
-            call.wait(max(until - time.monotonic(), 0))
+            arrival.wait(max(deadline - time.monotonic(), 0))
         except (Error, TimeoutError):
             missing[peer] = 1
-        missing[peer] |= seconds <= 0  # also if it has come first, so that the outcome does not depend on luck
-    for peer in others:
-        with contextlib.suppress(Error):  # it has ended
+        if seconds <= 0:
+            # Even a peer that has come first counts as missing, so that the outcome does not depend on luck.
+            missing[peer] = 1
+    for peer in peers:
+        # The peer may have ended.
+        with contextlib.suppress(Error):
             members.send(missing, peer)
     return missing
 
 
 def _ask_for_missing(members: Communicator) -> bytearray:
+    """Tells the first member that this rank has arrived. Returns its answer: 1 for each member that is missing."""
     missing = bytearray(members.size)
-    with contextlib.suppress(Removed):  # this rank is late, and the answer says so
+    # Removed means that this rank is late, and the answer says so.
+    with contextlib.suppress(Removed):
         members.send(b"", 0)
     members.receive(missing, 0)
     return missing
 
 
-def _describe(first: int, late: list[int], timeout: timedelta, as_list: bool) -> str:
+def _describe_failure(first_rank: int, late_ranks: list[int], timeout: timedelta, wait_all_ranks: bool) -> str:
+    """Returns the error text of a barrier at which ranks were late. It begins with the words of gloo."""
     if timeout <= timedelta(0):
-        return f"Rank {first} timed out in monitoredBarrier after {milliseconds(timeout)} ms: pass a timeout above zero"
-    names = ", ".join(map(str, late))
+        milliseconds = format_milliseconds(timeout)
+        return f"Rank {first_rank} timed out in monitoredBarrier after {milliseconds} ms: pass a timeout above zero"
+    names = ", ".join(map(str, late_ranks))
+    subject = f"Ranks {names}" if wait_all_ranks else f"Rank {late_ranks[0]}"
     return (
-        f"{f'Ranks {names}' if as_list else f'Rank {late[0]}'} failed to pass monitoredBarrier: these ranks have not "
+        f"{subject} failed to pass monitoredBarrier: these ranks have not "
         f"arrived within {timeout.total_seconds()} s: {names}. Read their logs, or pass a longer timeout"
     )
 
 
-def meet(members: Communicator, timeout: timedelta, wait_all_ranks: bool) -> Error | None:
-    """Returns the error of the barrier, if it has failed. It names ranks of the job, and always all that are late."""
-    first, own = members.ranks[0], members.ranks[members.rank]
-    reached = (
-        (
-            f"Rank {own} successfully reached monitoredBarrier, but received errors while waiting for send/recv from "
-            f"rank {first}: "
+def run_barrier(members: Communicator, timeout: timedelta, wait_all_ranks: bool) -> Error | None:
+    """Takes part in a monitored barrier.
+
+    Returns:
+        None if all members have arrived in time. Otherwise an error for the caller to raise. Its text always names all
+        late members, by their ranks in the job.
+    """
+    first_rank = members.ranks[0]
+    this_rank = members.ranks[members.rank]
+    is_first = members.rank == 0
+    if is_first:
+        prefix = ""
+    else:
+        prefix = (
+            f"Rank {this_rank} successfully reached monitoredBarrier, but received errors while waiting for "
+            f"send/recv from rank {first_rank}: "
         )
-        if members.rank
-        else ""
-    )
     try:
-        missing = _ask_for_missing(members) if members.rank else _find_missing(members, timeout.total_seconds())
+        missing = _find_missing(members, timeout.total_seconds()) if is_first else _ask_for_missing(members)
     except Error as error:
-        raise type(error)(f"{reached}{error}") from None
-    late = [rank for rank, is_missing in zip(members.ranks, missing, strict=True) if is_missing]
-    if not late:
+        raise type(error)(f"{prefix}{error}") from None
+    late_ranks = [rank for rank, is_missing in zip(members.ranks, missing, strict=True) if is_missing]
+    if not late_ranks:
         return None
-    return Deadline(("" if own in late else reached) + _describe(first, late, timeout, wait_all_ranks))
+    description = _describe_failure(first_rank, late_ranks, timeout, wait_all_ranks)
+    return Deadline(description if this_rank in late_ranks else prefix + description)
