@@ -499,7 +499,7 @@ def compare_loaders():
 
     def division(data, **options):
         found = agree(Renamed(str(next(numbers))), DataLoader(data, 8, **options), 7)
-        return found.own, found.batches
+        return found.is_divided_by_script, found.batches_max
 
     torch.manual_seed(RANK)
     assert division(DATA, shuffle=True) == (False, 0)

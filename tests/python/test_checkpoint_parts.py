@@ -19,7 +19,7 @@ from torch.utils.data import DataLoader
 import nexus.torch
 from nexus.errors import Corrupt
 from nexus.torch.core.exchange import fragments
-from nexus.torch.core.state import SavedTrainState, TrainState, group_checkpoint, shorten
+from nexus.torch.core.state import SavedTrainState, TrainState, group_checkpoint, make_lean
 from nexus.torch.core.state.regions import CHUNK_BYTES, Regions
 from nexus.torch.core.state.state_file import Draft, RegionSplit, read_state
 
@@ -96,7 +96,7 @@ def test_a_restart_prefers_the_checkpoint_with_optimizers(
         write(path := rank.folder / f"{progress}-0.state", suffices)
         if progress == 2 or not has_whole:
             leave_out_optional(path)
-    progress, state = rank.checkpoint.newest()
+    progress, state = rank.checkpoint.read_newest()
     assert progress == expected and state["name"] == rank.checkpoint.path.name == f"{expected}-0.state"
     assert len(warnings) == (not has_whole)
 
@@ -115,7 +115,7 @@ def test_an_optimizer_without_its_moments_keeps_its_rate_and_trains(kind: Any) -
     after.optimizers[0].step()
     weight.data.zero_()
     weight.grad = torch.ones(3)
-    after.write(SavedTrainState.from_dict(shorten(before.read().to_dict())))
+    after.write(SavedTrainState.from_dict(make_lean(before.read().to_dict())))
     after.optimizers[0].step()
     assert weight.tolist() == pytest.approx([-0.25] * 3)
 

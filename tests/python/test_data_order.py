@@ -26,7 +26,7 @@ from nexus.torch.auto.discovered_state import DiscoveredState, find_schedulers
 from nexus.torch.auto.epochs import ScriptEpochs
 from nexus.torch.core.data.epochs import Position
 from nexus.torch.core.data.loaders import as_loader, can_divide, copy_loader
-from nexus.torch.core.data.share import Division, divide, explain_stream, find_divider
+from nexus.torch.core.data.share import Division, divide, explain_undivided, find_divider
 from nexus.torch.elastic.batches import LeasedBatches
 from nexus.torch.core.state.packing import pack, unpack
 from nexus.torch.auto.steps import call_after_step
@@ -142,7 +142,7 @@ def test_a_rank_returns_to_its_position(workers: int) -> None:
     third = iter(loader)
     for _ in range(5):
         next(third)
-    position = replace(passes.position, pending=0)
+    position = replace(passes.position, pending_batches=0)
     rest = [batch.tolist() for batch, in third]
 
     loader = start()
@@ -165,7 +165,7 @@ def test_a_pass_that_was_left_is_over() -> None:
     passes = ScriptEpochs(loader, divide(loader, 0, 2, Division(7)), Loop(), None, Mock())
     for batch in loader:
         break
-    assert passes.position.ended and passes.position.given == 1
+    assert passes.position.ended and passes.position.batches_given == 1
     loader = make()
     loop = observe(loader, 0, 2, replace(passes.position))
     assert len(list(loader)) == 1 and not loop.returning
@@ -203,7 +203,7 @@ def test_enumerate_continues_after_a_restart(pending: int) -> None:
     other = enumerate("ab")
     for wrap in (iter, wrapped):
         loader = make()
-        loop = observe(loader, 0, 2, Position(0, 20, pending=pending))
+        loop = observe(loader, 0, 2, Position(0, 20, pending_batches=pending))
         numbers = [number for number, _ in enumerate(wrap(loader), 1) if not loop.returning]
         assert numbers == list(range(21, len(loader) + 1))
     assert next(other) == (0, "a")
@@ -269,12 +269,12 @@ def test_an_order_in_blocks_is_the_whole_order(small_blocks):
         observe(loader, rank, 3)
         batches = iter(loader)
         for _ in range(len(loader)):
-            before = pack({"all": generators.get(), "own": sampler.generator.get_state()})
+            before = pack({"all": generators.get_state(), "own": sampler.generator.get_state()})
             seen += next(batches)[0].tolist()
             after = unpack(before)
             assert torch.equal(after["own"], sampler.generator.get_state())
             drawn = random.random(), numpy.random.rand(), float(torch.rand(()))
-            generators.set(after["all"])
+            generators.set_state(after["all"])
             assert drawn == (random.random(), numpy.random.rand(), float(torch.rand(())))
             torch.rand(1, generator=sampler.generator)
         assert seen == [item for place in range(rank, 63, 3) for item in whole[16 * place:16 * place + 16]]
@@ -294,7 +294,7 @@ def test_a_rank_returns_into_an_endless_pass(small_blocks, world, has_length):
     passes = ScriptEpochs(loader, divide(loader, 0, world, Division(7)), Loop(), None, Mock())
     batches = iter(loader)
     first(batches, 40)
-    position, rest = replace(passes.position, pending=0), first(batches, 10)
+    position, rest = replace(passes.position, pending_batches=0), first(batches, 10)
     loader = start()
     observe(loader, 0, world, position)
     assert first(loader, 10) == rest
@@ -498,12 +498,12 @@ def test_random_generators_continue() -> None:
         return (float(torch.rand(())), random.random(), random.gauss(0, 1), float(numpy.random.rand()))
 
     random.gauss(0, 1)  # the generator keeps the second number of a pair
-    state = unpack(pack(generators.get()))
+    state = unpack(pack(generators.get_state()))
     expected = draw()
     with generators.seeded(5):
         assert draw() != expected
     assert draw() != expected
-    generators.set(state)
+    generators.set_state(state)
     assert draw() == expected
 
 
@@ -511,5 +511,5 @@ def test_random_generators_continue() -> None:
     ("fastai.data.load", "DataLoader", True), ("ultralytics.data.build", "InfiniteDataLoader", True),
     ("script", "DataLoader", False)])
 def test_the_user_of_a_framework_is_not_told_to_divide_its_loader(module: str, name: str, has_callbacks: bool) -> None:
-    text = explain_stream(type("Derived", (type(name, (), {"__module__": module}),), {})(), 2)
+    text = explain_undivided(type("Derived", (type(name, (), {"__module__": module}),), {})(), 2)
     assert ("docs/use/frameworks.md" in text, "the script must give" in text) == (has_callbacks, not has_callbacks)

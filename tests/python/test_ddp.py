@@ -221,7 +221,7 @@ def test_the_start_makes_one_copy_of_the_model() -> None:
     tensors = [torch.ones(3, dtype=torch.bool), torch.ones(size // 4), torch.ones(2, 3).t()]
     Path("/proc/self/clear_refs").write_text("5")  # resets the peak
     before = resident("VmRSS")
-    same_model.copy(SimpleNamespace(rank=0, broadcast=lambda data, _: data.zero_()), tensors)
+    same_model.broadcast_tensors(SimpleNamespace(rank=0, broadcast=lambda data, _: data.zero_()), tensors)
     assert resident("VmHWM") - before < 1.5 * size
     assert not any(tensor.any() for tensor in tensors)
 

@@ -10,7 +10,7 @@ from test_outliers import OPTIMIZERS, SCHEDULES, Net
 
 import nexus
 import nexus.torch
-from nexus.torch.ddp.spikes import Spikes
+from nexus.torch.ddp.spikes import SpikeDetector
 
 
 def exchange(ranks, gradients):
@@ -23,7 +23,7 @@ def exchange(ranks, gradients):
 
 
 def start(folder, world=2):
-    return [Spikes("a gradient", rank, world, folder / str(rank)) for rank in range(world)]
+    return [SpikeDetector("a gradient", rank, world, folder / str(rank)) for rank in range(world)]
 
 
 @pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16])

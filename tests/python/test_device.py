@@ -23,7 +23,7 @@ import nexus.torch
 from nexus import _staging
 from nexus.torch.core.exchange.fragments import Fragments
 from nexus.torch.core.state import generators, reseed
-from nexus.torch.core.model.tensors import Tensors
+from nexus.torch.core.model.tensors import ModelTensors
 
 RANK, ATTEMPT = int(os.environ.get("NEXUS_RANK", "0")), int(os.environ.get("NEXUS_ATTEMPT", "0"))
 RESTART = {"attempts": 1, "delay": "100ms"}
@@ -53,13 +53,15 @@ def check_the_checksum():
     weights = torch.randn(300_000)
     there = weights.to("cuda")
     standin.waits.clear()
-    assert Tensors(frozen={"one": there}).describe_frozen() == Tensors(frozen={"one": weights}).describe_frozen()
+    assert (
+        ModelTensors(frozen={"one": there}).checksum_frozen() == ModelTensors(frozen={"one": weights}).checksum_frozen()
+    )
     assert standin.waits["bytes"] == 8
 
 
 def check_the_generators():
     torch.manual_seed(1)
-    own = generators.get()
+    own = generators.get_state()
     first = draw()
     other = torch.cuda.get_rng_state()
     earlier = {key: value for key, value in own.items() if key != "current gpu"}
@@ -69,16 +71,16 @@ def check_the_generators():
         {**earlier, "cuda": [*own["cuda"], other]},  # the rank has seen two GPUs
         {**own, "cuda": [other, *own["cuda"]], "current gpu": 1},
     ):
-        generators.set(state)
+        generators.set_state(state)
         assert draw() == first
     drawn = [first]
     for offset in (1, 2):  # two ranks get the state of a third one
         state = {"generators": own, "at step": {"generators": own}}
-        generators.set(own)
+        generators.set_state(own)
         reseed(state, offset)
         assert draw() == first
         for part in (state, state["at step"]):
-            generators.set(part["generators"])
+            generators.set_state(part["generators"])
             drawn.append(draw())
     assert len(set(map(tuple, drawn))) == 5
 
@@ -105,7 +107,9 @@ def use_the_second_gpu():
     weights = torch.ones(5, device="cuda")
     fragments = Fragments({"weights": weights}, {})
     [fragment] = fragments.trained
-    assert fragments.apply(fragment, fragments.take(fragment), compares=True).result() and standin.contexts() == [1]
+    assert fragments.apply(
+        fragment, fragments.stage_for_sending(fragment), compares=True
+    ).result() and standin.contexts() == [1]
     on_new_thread(_staging.copy_back, weights, torch.zeros(5), _staging.current_stream(weights))
     assert weights.tolist() == [0] * 5 and standin.contexts() == [1]
     on_new_thread(torch.cuda.current_stream().record_event().synchronize)
@@ -265,7 +269,7 @@ def count_waits():
     from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
     from nexus.torch.fixed.journal import Journal
 
-    fragments.FRAGMENT_ELEMENTS, weights.Undoing._CHECKS = 20, 1
+    fragments.FRAGMENT_ELEMENTS, weights.UndoDetector._CHECKS = 20, 1
     Journal.has_time_for_snapshot, GroupCheckpoint.is_due = False, lambda _: False
     model = nn.Sequential(nn.Linear(4, 8), nn.Linear(8, 1).bfloat16()).to("cuda")
     optimizer, waits = torch.optim.SGD(model.parameters(), 0.1), {}

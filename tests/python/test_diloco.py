@@ -17,7 +17,7 @@ from torch.nn import functional as F
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
-from nexus.torch.auto.discovered_state import longest
+from nexus.torch.auto.discovered_state import guess_scheduler_length
 
 
 def digest(model: nn.Module) -> str:
@@ -73,9 +73,9 @@ def test_schedulers_that_count_batches_are_recognized() -> None:
     optimizer = torch.optim.SGD(nn.Linear(2, 2).parameters(), lr=1.0)
     kinds = torch.optim.lr_scheduler
     total = 900
-    assert longest(kinds.OneCycleLR(optimizer, 1.0, total_steps=800)) == 800
-    assert longest(kinds.LambdaLR(optimizer, lambda step: 1 - step / total)) == 900
-    assert longest(kinds.StepLR(optimizer, step_size=1)) < 10
+    assert guess_scheduler_length(kinds.OneCycleLR(optimizer, 1.0, total_steps=800)) == 800
+    assert guess_scheduler_length(kinds.LambdaLR(optimizer, lambda step: 1 - step / total)) == 900
+    assert guess_scheduler_length(kinds.StepLR(optimizer, step_size=1)) < 10
 
 
 def test_wrong_arguments() -> None:

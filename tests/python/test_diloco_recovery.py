@@ -25,10 +25,10 @@ from nexus.torch.core.rank.ending import Refusal
 from nexus.torch.fixed.exchange import Cycle, Digest
 from nexus.torch.fixed import handover, journal, streaming
 from nexus.torch.fixed.journal import Journal
-from nexus.torch.fixed.transfer import busy_seconds, plan
+from nexus.torch.fixed.transfer import busy_seconds, plan_events
 from nexus.torch.core.exchange.policy import Overrides
 from nexus.torch.core.state.state_file import write_state
-from nexus.torch.core.model.tensors import Tensors
+from nexus.torch.core.model.tensors import ModelTensors
 
 STEPS = 16
 MOMENTUM, MEAN = Overrides(3, 2, 0.7, 0.9, "none"), Overrides(3, 2, 1.0, 0.0, "none")
@@ -80,14 +80,14 @@ def train(
     exchange = streaming.StreamingExchange(
         rank,
         Journal(rank.folder, rank.rank),  # type: ignore[arg-type]
-        Tensors({"weights": weights}, {"mean": mean}, frozen=dict(enumerate(frozen[::-1]))),
+        ModelTensors({"weights": weights}, {"mean": mean}, frozen=dict(enumerate(frozen[::-1]))),
         wishes,
     )
     own = exchange.join(lambda: None)
     exchange.write_model()
 
     def read() -> dict[str, Any]:
-        return {**own, "weights": weights, "mean": mean, "frozen": frozen, "pace": exchange.pace_state}
+        return {**own, "weights": weights, "mean": mean, "frozen": frozen, "pace": exchange.interval_state}
 
     def advance(hurry: bool, can_continue: bool) -> bool:
         ended = exchange.advance(own["since"], hurry, True)
@@ -108,7 +108,7 @@ def train(
         mean.copy_(own["mean"])
         for tensor, saved in zip(frozen, own["frozen"]):
             tensor.copy_(saved)
-        exchange.pace_state = own["pace"]
+        exchange.interval_state = own["pace"]
     else:
         own.update(steps=0, since=0, speed=0.0)
         exchange.save(read, True)
@@ -293,11 +293,11 @@ def test_the_aggregators_get_the_momentum_of_release_0_1(tmp_path: Path, donor: 
 
     def start(rank: Rank) -> None:
         files, cycle = Journal(rank.folder, rank.rank), 5 + (rank.rank == donor)
-        if not files.find_trail():
+        if not files.find_replay_range():
             files.write_snapshot(
                 cycle, dict, journal.CycleResult(torch.ones(3) * cycle, torch.ones(1), momentum=torch.ones(3) / 4)
             )
-        tensors = Tensors({"weights": torch.zeros(3)}, {"mean": torch.zeros(1)})
+        tensors = ModelTensors({"weights": torch.zeros(3)}, {"mean": torch.zeros(1)})
         exchange = streaming.StreamingExchange(rank, files, tensors, MOMENTUM)
         exchange.join(lambda: None)
         exchange.write_model()
@@ -437,7 +437,7 @@ def test_a_replay_that_the_others_would_not_wait_for(
 @pytest.mark.parametrize("count", [1, 2, 16])
 @pytest.mark.parametrize("overlap", [0, 1, 9, 100])
 def test_two_buffers_suffice(count: int, overlap: int) -> None:
-    events, travelling = plan(count, overlap), set()
+    events, travelling = plan_events(count, overlap), set()
     for event in events:
         travelling.add(event.fragment) if event.leaves else travelling.remove(event.fragment)
         assert len(travelling) <= 2
@@ -475,8 +475,8 @@ def test_a_log_that_is_too_large_ends_until_the_next_snapshot(tmp_path: Path, mo
         for cycle in range(first + 1, first + 13):
             assert files.has_time_for_snapshot == (cycle - first >= 4)
             files.append(cycle, result, 1 << 29)
-        files.settle()
-        assert Journal(tmp_path, 0).find_trail() == journal.Trail(first, first + 8, 8.0)
+        files.wait_for_writes()
+        assert Journal(tmp_path, 0).find_replay_range() == journal.ReplayRange(first, first + 8, 8.0)
 
 
 def test_a_state_from_a_file_is_written_without_staying_in_memory(tmp_path: Path) -> None:

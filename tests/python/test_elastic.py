@@ -22,19 +22,19 @@ from torch.utils.data import DataLoader, DistributedSampler, IterableDataset, Su
 import nexus.torch
 from nexus.elastic import Lease
 from nexus.torch.auto import steps as auto_steps
-from nexus.torch.core.model import Writes
+from nexus.torch.core.model import StepDetector
 from nexus.torch.core.rank.replica import replica
-from nexus.torch.elastic.batches import LeasedBatches, Leases, StreamBatches
-from nexus.torch.trainers.common import find_step
+from nexus.torch.elastic.batches import LeasedBatches, LeaseQueue, StreamBatches
+from nexus.torch.trainers.common import find_next_step
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.auto.elastic_loops import intercept_steps
 from nexus.torch.core.state import SavedVariables
-from nexus.torch.elastic.rates import Rates
+from nexus.torch.elastic.rates import GroupLearningRates
 from nexus.torch.elastic.step_counter import StepCounter
-from nexus.torch.auto.replay import Replay
+from nexus.torch.auto.replay import ReplayGuard
 from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.core.data.share import find_divider
-from nexus.torch.trainers.common import Meter
+from nexus.torch.trainers.common import MetricReporter
 
 ATTEMPT = int(os.environ.get("NEXUS_ATTEMPT", "0"))
 TARGETS = INPUTS[:, :1] - INPUTS[:, 1:2]
@@ -68,7 +68,7 @@ class Coordinator:
 def test_the_leases_of_a_pass_give_each_batch_of_the_loader_once(options):
     loader = DataLoader(range(30), shuffle="batch_sampler" not in options, **options)
     coordinator, found = Coordinator(), []
-    batches, leases = LeasedBatches(loader, 4), Leases(coordinator, 2, lambda unit: False)
+    batches, leases = LeasedBatches(loader, 4), LeaseQueue(coordinator, 2, lambda unit: False)
     assert len(batches) == len(loader)
     for start, stop in ((3, len(loader)), (0, 1), (1, 3)):  # the sampler ends each time, and does not wait
         coordinator.leases += [Lease(1, 1, 0, 2), Lease(2, 2, start, stop)]
@@ -86,7 +86,7 @@ def test_a_step_of_a_replica_has_a_unit_for_each_process(monkeypatch, process, e
     coordinator = Coordinator()
     coordinator.leases, leases = (
         [Lease(2, 2, 0, 2), Lease(2, 2, 2, 9)],
-        Leases(coordinator, 2, lambda unit: not unit[2]),
+        LeaseQueue(coordinator, 2, lambda unit: not unit[2]),
     )
     assert [[unit[2] for unit in leases] for _ in range(2)] == expected
     assert [len(step) for step in leases.steps] == [2]  # the repeated unit does not count
@@ -100,12 +100,12 @@ def test_the_batches_of_a_step_are_counted_whoever_accumulates_them(calls_each):
         if calls_each or not number % 4:
             tally.end_step(True, has_written=not number % 4)
             tally.take_pending()
-    assert tally.period == 4
+    assert tally.batches_per_update == 4
 
 
 def test_all_ranks_draw_the_same_order_and_each_pass_another():
     one, other = (LeasedBatches(DataLoader(range(30), 4, shuffle=True), 2) for _ in range(2))
-    assert one.order(0) != one.order(1) == other.order(1)
+    assert one.identify_order(0) != one.identify_order(1) == other.identify_order(1)
     assert one.identity == other.identity != LeasedBatches(DataLoader(range(1, 31), 4), 2).identity
 
 
@@ -115,7 +115,7 @@ def test_a_trainer_leases_whole_steps_of_a_loader_or_a_stream():
 
     assert load(LeasedBatches(DataLoader(range(8)), 2, size=3), 2, 0) == [[6, 7], [0, 1, 2]]
     assert load(StreamBatches(range(9), 2, 20), 1, 3, 0, 5) == [[2, 3], [6, 7], [0, 1], [1, 2]]
-    assert [find_step(old, reached, [10, 0, 25]) for old, reached in ((3, 7), (18, 28), (20, 28), (9, 8))] == [
+    assert [find_next_step(old, reached, [10, 0, 25]) for old, reached in ((3, 7), (18, 28), (20, 28), (9, 8))] == [
         7,
         20,
         25,
@@ -152,7 +152,7 @@ def curve(schedule, steps):
 
 
 def make_rates(optimizer, progress=int, tally=None):
-    rates = Rates(
+    rates = GroupLearningRates(
         DiscoveredState([optimizer], []),
         tally or StepCounter(),
         progress,
@@ -210,14 +210,14 @@ def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_pat
     path, best, bad = tmp_path / "best.pt", float("inf"), 0
     if has_files:
         torch.save("better", path)
-    replay = Replay([], tmp_path / "marker")
-    replay.begin()
+    replay = ReplayGuard([], tmp_path / "marker")
+    replay.record_initial()
     scope = f"{__name__}.{test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model.__name__}"
     saved = SavedVariables({f"{scope}:best": 0.2, f"{scope}:bad": 1})
-    replay.files.spare()
+    replay.files.protect()
     try:
         for _ in range(6):
-            replay.repeat_pass(saved, 6)
+            replay.end_replayed_epoch(saved, 6)
             if best > 0.3:
                 best, bad = 0.3, 0
                 torch.save("newest", path)
@@ -226,20 +226,20 @@ def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_pat
             assert bad < 2
     finally:
         replay.end()
-    replay.arrive(saved, [])
+    replay.restore_caught_up(saved, [])
     assert (torch.load(path), best, bad) == (("better", 0.2, 1) if has_files else ("newest", 0.3, 1))
 
 
 def test_a_replaying_script_is_warned_of_each_file_that_it_writes(tmp_path, monkeypatch, caplog):
     monkeypatch.chdir(tmp_path)
-    replay, old = Replay([], tmp_path / "trained"), ("old.pt", "summary.csv", "data.txt")
+    replay, old = ReplayGuard([], tmp_path / "trained"), ("old.pt", "summary.csv", "data.txt")
     for name in old:
         Path(name).touch()
-    replay.files.spare()
+    replay.files.protect()
     try:
         Path("arguments.yaml").touch()
         for _ in range(2):
-            replay.repeat_pass(None, 2)
+            replay.end_replayed_epoch(None, 2)
             torch.save(1, "old.pt")
             torch.save(1, "new.pt")
             with open("summary.csv", "a") as file:
@@ -265,10 +265,10 @@ def test_ranks_that_give_a_scheduler_different_values_are_warned(caplog, share):
 def test_a_void_step_adds_nothing_to_the_mean_loss():
     reports = []
     learner = SimpleNamespace(is_void=False, report=lambda **values: reports.append(float(values["loss"])))
-    meter = Meter(learner)
+    meter = MetricReporter(learner)
     for learner.is_void, value in [(True, 9.0), (False, 2.0), (True, 9.0)]:
-        meter.add(torch.tensor(value), 0)
-        meter.count()
+        meter.add_loss(torch.tensor(value), 0)
+        meter.count_step()
     meter.report_loss(now=True)
     assert reports == [2.0]
 
@@ -501,7 +501,7 @@ def loss_of_all(folder, moment):
     learner = next(thing for thing in gc.get_objects() if type(thing) is nexus.torch.elastic.learner.ElasticLearner)
     if moment == (1, 20):
         learner.merge()
-        learner._timeline.save(learner.update())
+        learner._timeline.save_checkpoint(learner.refresh_status())
         learner._timeline._checkpoint.is_due = lambda: False
     learner.coordinator.report_lost()
 
@@ -756,14 +756,14 @@ needs_fused = pytest.mark.skipif(torch.__version__ < "2.4", reason="this PyTorch
 
 @pytest.mark.parametrize("options", [{}, pytest.param({"fused": True}, marks=needs_fused)])
 def test_the_step_of_each_optimizer_is_a_write(options):
-    model, writes = torch.nn.Linear(2, 1), Writes()
+    model, writes = torch.nn.Linear(2, 1), StepDetector()
     optimizer = torch.optim.AdamW(model.parameters(), **options)
     for _ in range(2):
         writes.begin([optimizer])
         model(torch.ones(2)).backward()
-        assert not writes.has_written
+        assert not writes.has_stepped
         optimizer.step()
-        assert writes.has_written
+        assert writes.has_stepped
 
 
 def skip_a_batch():

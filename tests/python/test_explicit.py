@@ -24,7 +24,7 @@ from nexus.torch.core.state.named_state import NamedState
 from nexus.torch.core.state.train_state import TrainState
 from nexus.torch.core.state.untrained import UntrainedState
 from nexus.torch.core.state.state_file import read_state, write_state
-from nexus.torch.core.model.weights import Undoing
+from nexus.torch.core.model.weights import UndoDetector
 
 ATTEMPT = int(os.environ.get("NEXUS_ATTEMPT", "0"))
 
@@ -122,7 +122,7 @@ def test_schedulers_count_also_in_a_list():
 
 def test_a_reported_loss_outlasts_the_next_run_of_a_cuda_graph():
     holders, output = TrainState([make()[1]]), torch.tensor(2.0)
-    holders.note_loss(output)
+    holders.record_loss(output)
     output.zero_()
     if hasattr(torch._C, "_set_storage_access_error_msg"):  # as mode="reduce-overhead" does
         torch._C._set_storage_access_error_msg(output, "overwritten")
@@ -145,7 +145,7 @@ def test_an_optimizer_that_undoes_exchanges_is_noticed(kind, every, keeps_copy):
     weights = [torch.zeros(50, 40) for _ in range(2)]
     copies = [one.clone() if keeps_copy else one for one in weights]
     optimizers, targets = [kind([one], 0.02) for one in copies], torch.randn(2, 50, 40, generator=chance)
-    undoing, noticed = Undoing({"weight": weights[0]}), False
+    undoing, noticed = UndoDetector({"weight": weights[0]}), False
     for step in range(1, 30 * every):
         undoing.before_step()
         for weight, own, optimizer, target in zip(weights, copies, optimizers, targets):

@@ -43,7 +43,7 @@ def test_fragments_cover_the_model(model):
 
 def test_a_result_keeps_what_was_learned_meanwhile(model):
     found = fragments.Fragments(model, {})
-    sent = [found.take(one) for one in found]
+    sent = [found.stage_for_sending(one) for one in found]
     before = flat(model)
     with torch.no_grad():
         model["plain"] += 1
@@ -61,10 +61,10 @@ def test_buffers_are_used_again(model):
     found = fragments.Fragments(model, {})
     addresses = set()
     for one in found.trained * 2:
-        sent = found.take(one)
+        sent = found.stage_for_sending(one)
         assert torch.equal(sent, one.base)
         addresses.add(sent.data_ptr())
-        found.release(one, sent)
+        found.release_buffer(one, sent)
     assert len(addresses) == 1
 
 
@@ -74,7 +74,7 @@ def test_a_complex_number_travels_as_two_real_ones(model):
     before = waves.detach().clone()
     assert len(found.base) == 1 + 90 + 77 and torch.equal(found.find(waves), before)
     assert torch.equal(found.find(model["plain"]), model["plain"])
-    sent = [found.take(one) for one in found.trained]
+    sent = [found.stage_for_sending(one) for one in found.trained]
     found.base.mul_(2)
     assert "waves" in found.find_changes()
     for one, values in zip(found.trained, sent):
@@ -91,13 +91,13 @@ def test_rounding_to_16_bits_does_not_count_as_learned(dtype):
     found.base.add_(0.25 * step)
     weights[1] += step
     weights[2] = 2.0**-12  # is set, and must not get the rest of a much larger number
-    sent = found.take(one)
+    sent = found.stage_for_sending(one)
     assert (sent - found.base)[:2].tolist() == [0, step] and sent[2] == 2.0**-12
     weights[0] += 2 * step  # while the fragment travels
     found.base.copy_(torch.tensor([1.5 - 0.375 * step, 1.5 + 0.75 * step, 2.0**-12]))
     found.apply(one, sent)
     assert weights.tolist() == [1.5 + 2 * step, 1.5 + step, 2.0**-12]
-    assert (found.take(one) - found.base).tolist() == [2 * step, 0, 0]
+    assert (found.stage_for_sending(one) - found.base).tolist() == [2 * step, 0, 0]
 
 
 @pytest.mark.parametrize("late", [0, 2])
@@ -114,7 +114,7 @@ def test_the_base_of_16_bit_weights_follows_that_of_32_bit_ones(late):
             movers = torch.randint(40, (64,), generator=chance)
             for number, one in enumerate(weights):
                 one += (movers == number) / 128
-            sent = [rank.take(rank.trained[0]) for rank in ranks]
+            sent = [rank.stage_for_sending(rank.trained[0]) for rank in ranks]
             pushes = [rank.base - values for rank, values in zip(ranks, sent)]
             mean, waiting = sum(waiting + pushes[late:]) / 4, pushes[:late]
             momentum = 0.8 * momentum + mean
@@ -134,7 +134,7 @@ def test_16_bit_weights_stand_still_if_no_rank_learns():
     found.base += torch.linspace(-0.45, 0.45, 64) / 128
     momentum = late = 0
     for _ in range(50):
-        sent = found.take(found.trained[0])
+        sent = found.stage_for_sending(found.trained[0])
         mean, late = (found.base - sent + late) / 2, found.base - sent
         momentum = 0.8 * momentum + mean
         found.base -= 0.8 * (mean + 0.8 * momentum)

@@ -17,9 +17,9 @@ import pytest
 import torch
 
 from nexus.torch.auto import frames
-from nexus.torch.auto.files import Files
+from nexus.torch.auto.files import FileGuard
 from nexus.torch.auto.discovered_state import DiscoveredState
-from nexus.torch.auto.variables import Variables
+from nexus.torch.auto.variables import ScriptVariables
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.core.state.packing import pack, unpack
 
@@ -103,10 +103,10 @@ def test_an_untested_interpreter_is_named(monkeypatch, caplog, version, name, wa
 
 def restart(script, models=()):
     """Runs a script twice. Where the first run calls ``there``, the second one gets its variables."""
-    first, second, saved = Variables(models), Variables(models), []
-    script(0, first.begin, lambda: saved.append(pack(first.describe().to_dict())))
-    result = script(1, second.begin, lambda: second.write(SavedVariables.from_dict(unpack(saved[0]))))
-    second.tell()
+    first, second, saved = ScriptVariables(models), ScriptVariables(models), []
+    script(0, first.record_initial, lambda: saved.append(pack(first.describe().to_dict())))
+    result = script(1, second.record_initial, lambda: second.write(SavedVariables.from_dict(unpack(saved[0]))))
+    second.log_restored()
     return result
 
 
@@ -166,8 +166,8 @@ def test_what_belongs_to_the_process_stays(tmp_path, caplog, monkeypatch, small_
 
 def test_a_sum_returns_to_the_device_of_the_model():
     """The device "meta" has no values, but it is another one."""
-    variables, total = Variables([torch.nn.Linear(1, 1, device="meta")]), 0.0
-    variables.begin()
+    variables, total = ScriptVariables([torch.nn.Linear(1, 1, device="meta")]), 0.0
+    variables.record_initial()
     total = torch.ones((), device="meta")
     saved, total = variables.describe(), 0.0
     variables.write(replace(saved, numbers={name: torch.ones(()) for name in saved.devices}))
@@ -181,14 +181,14 @@ def test_an_overwritten_output_of_a_cuda_graph_is_left_out():
         def clone(self):
             raise RuntimeError("accessing tensor output of CUDAGraphs that has been overwritten by a subsequent run")
 
-    variables, _stale, fresh = Variables([]), torch.ones(()).as_subclass(Overwritten), torch.ones(())
+    variables, _stale, fresh = ScriptVariables([]), torch.ones(()).as_subclass(Overwritten), torch.ones(())
     assert [name.rpartition(":")[2] for name in variables.describe().devices] == ["fresh"] and fresh
 
 
 def test_only_files_of_an_earlier_attempt_are_spared(tmp_path):
-    files, paths = Files(), [tmp_path / "old.pt", tmp_path / "new.pt"]
+    files, paths = FileGuard(), [tmp_path / "old.pt", tmp_path / "new.pt"]
     torch.save(0, paths[0])
-    files.spare()
+    files.protect()
     try:
         for epoch, path in itertools.product((1, 2), paths):
             torch.save(epoch, path)
@@ -243,8 +243,8 @@ def test_the_variables_that_hold_unsaved_state_are_named():
         meter.total += next(counter) + of_numpy.random() + of_python.random()
         array[number % 3] += 1
         best = copy.deepcopy(model.state_dict()) if number == 3 else best
-        holders.changes.step()
-    holders.changes.end()
+        holders.change_detector.step()
+    holders.change_detector.end_round()
     assert holders.find_unsaved() == [
         "array",
         "best",

@@ -18,8 +18,8 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
-from nexus.torch.core.model import sample
-from nexus.torch.core.model.tensors import Tensors
+from nexus.torch.core.model import sample_weights
+from nexus.torch.core.model.tensors import ModelTensors
 
 RANK, PROCESS, ATTEMPT = (int(os.environ.get(f"NEXUS_{name}", "0")) for name in ("RANK", "PROCESS", "ATTEMPT"))
 RESTART = {"attempts": 1, "delay": "100ms"}
@@ -29,7 +29,7 @@ EPOCHS = 8
 
 def test_each_level_is_an_end_of_the_model_with_twice_the_elements():
     sizes = {"a": 50, "b": 9, "c": 1, "steps": 1000, "d": 3, "e": 4}
-    tensors = Tensors(
+    tensors = ModelTensors(
         frozen={
             name: torch.zeros(size, dtype=torch.int8 if name == "steps" else torch.float32)
             for name, size in sizes.items()
@@ -38,7 +38,7 @@ def test_each_level_is_an_end_of_the_model_with_twice_the_elements():
     assert ["".join(names) for names in tensors.list_levels()] == ["", "e", "bcde", "abcde"]
     tensors.set_level(2)
     tensors.frozen["a"].requires_grad_(True), tensors.frozen["c"].requires_grad_(True)
-    assert (list(tensors.trained), tensors.find_thawed()) == (list("bcde"), ["a"])
+    assert (list(tensors.trained), tensors.find_unfrozen()) == (list("bcde"), ["a"])
     tensors.set_level(1)
     assert list(tensors.trained) == ["e"]
 
@@ -66,7 +66,7 @@ class Quantized(torch.Tensor):
 @pytest.mark.parametrize("size", [4, 70_000])
 def test_quantized_and_offloaded_weights_are_compared_and_never_sent(size):
     def make(code, scale):
-        return Tensors(
+        return ModelTensors(
             frozen={
                 "quantized": Quantized(torch.full((size,), code).char(), torch.tensor(scale)),
                 "offloaded": torch.empty(size, device="meta"),
@@ -77,14 +77,17 @@ def test_quantized_and_offloaded_weights_are_compared_and_never_sent(size):
     sums = [make(*values).describe_frozen()[0] for values in ((1, 1.0), (1, 1.0), (2, 1.0), (1, 3.0))]
     assert sums[0] == sums[1] and len(set(sums)) == 3
     tensors = make(2, 1.0)
-    assert sample(tensors.frozen.values())[:, 0].tolist() == [2, 0, 1] and tensors.list_levels() == [[], ["plain"]]
+    assert sample_weights(tensors.frozen.values())[:, 0].tolist() == [2, 0, 1] and tensors.list_levels() == [
+        [],
+        ["plain"],
+    ]
     with pytest.raises(nexus.Invalid, match="quantized or offloaded"):
         tensors.select_frozen(["quantized"])
 
 
 def test_small_tensors_with_equal_sums_have_different_checksums():
     one, other = (
-        Tensors(frozen={"bias": torch.tensor(values, dtype=torch.uint8)}).describe_frozen()
+        ModelTensors(frozen={"bias": torch.tensor(values, dtype=torch.uint8)}).checksum_frozen()
         for values in ([1, 3], [2, 2])
     )
     assert one[0] == other[0] and one[1] != other[1]

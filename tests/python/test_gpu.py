@@ -216,8 +216,8 @@ def through_main_memory() -> None:
     """Without the module, torch tensors on a GPU still work."""
     import torch
 
-    from nexus.torch.core.rank import meet
-    from nexus.torch.ddp.gradients import Gradients
+    from nexus.torch.core.rank import negotiate
+    from nexus.torch.ddp.gradients import GradientAverager
     from nexus.torch.ddp.zero_copy import ZeroCopyResults
 
     group = nexus.join()
@@ -229,7 +229,7 @@ def through_main_memory() -> None:
         parameters = GpuTensor(torch.full((5,), 3.0 + group.rank))
         group.parameters(parameters)
         assert group.push_pull(tensor, parameters, learning_rate=1).values.tolist() == [2] * 5
-        gradients = Gradients(group, [parameters], list, False, None, "auto", ZeroCopyResults(group, False), True, meet(group))
+        gradients = GradientAverager(group, [parameters], list, False, None, "auto", ZeroCopyResults(group, False), True, negotiate(group))
         assert gradients._device.type == "cpu"
     print("done")
 

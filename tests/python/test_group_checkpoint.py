@@ -19,7 +19,7 @@ import torch
 
 from nexus.errors import Cancelled, Corrupt, Invalid
 from nexus.torch.core.state import group_checkpoint
-from nexus.torch.core.state.group_checkpoint import GroupCheckpoint, choose_first_copy, choose_pause
+from nexus.torch.core.state.group_checkpoint import GroupCheckpoint, choose_first_copy_delay, choose_pause
 from nexus.torch.core.state.state_file import read_state, write_state
 
 
@@ -168,7 +168,7 @@ def test_the_newest_whole_file_counts(
         rank.checkpoint.write(progress, {"at": progress})
         if not whole:
             os.truncate(rank.folder / f"{progress}-0.state", 40)
-    assert rank.checkpoint.newest() == (expected and (expected, {"at": expected})) and rank.fetched == fetched
+    assert rank.checkpoint.read_newest() == (expected and (expected, {"at": expected})) and rank.fetched == fetched
 
 
 def test_only_the_first_start_asks_nobody(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -178,10 +178,10 @@ def test_only_the_first_start_asks_nobody(tmp_path: Path, monkeypatch: pytest.Mo
         ("late", {"rank": 1, "min_ranks": 1}, True),
     ):
         rank = Rank(tmp_path / name, monkeypatch, attempt=0, **fields)
-        assert rank.checkpoint.newest() is None and bool(rank.fetched) == asks
+        assert rank.checkpoint.read_newest() is None and bool(rank.fetched) == asks
     rank.group.stopping = True
     with pytest.raises(Cancelled):
-        rank.checkpoint.newest()
+        rank.checkpoint.read_newest()
 
 
 def test_two_files_of_each_rank_stay_until_the_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -190,7 +190,7 @@ def test_two_files_of_each_rank_stay_until_the_end(tmp_path: Path, monkeypatch: 
     for progress in (8, 9, 10):
         first.checkpoint.write(progress, {"at": progress})
     assert not first.checkpoint.is_due()
-    assert second.checkpoint.newest() == (10, {"at": 10}) and not second.fetched
+    assert second.checkpoint.read_newest() == (10, {"at": 10}) and not second.fetched
     assert sorted(os.listdir(first.folder)) == ["1-1.state", "10-0.state", "9-0.state"]
 
 
@@ -215,8 +215,8 @@ def test_the_final_state_on_a_shared_disk_serves_only_its_job(tmp_path: Path, mo
     rank.checkpoint.write(6, {})
     rank.checkpoint.write_final(7, {"at": 7})
     assert sorted(os.listdir(rank.folder)) == ["7-0.state", "final"]
-    assert Rank(tmp_path / "1", monkeypatch, tmp_path / "job", rank=1).checkpoint.newest() == (7, {"at": 7})
-    assert Rank(tmp_path / "2", monkeypatch, tmp_path / "job", attempt=0).checkpoint.newest() is None
+    assert Rank(tmp_path / "1", monkeypatch, tmp_path / "job", rank=1).checkpoint.read_newest() == (7, {"at": 7})
+    assert Rank(tmp_path / "2", monkeypatch, tmp_path / "job", attempt=0).checkpoint.read_newest() is None
 
 
 def test_a_disk_that_refuses_causes_a_warning(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -231,5 +231,5 @@ def test_a_disk_that_refuses_causes_a_warning(tmp_path: Path, monkeypatch: pytes
 def test_writing_takes_a_bounded_share_of_the_time() -> None:
     assert [choose_pause(seconds) for seconds in (0.01, 1, 30, 100)] == [5, 50, 600, 1000]
     assert [choose_pause(2, before) for before in (0.01, 1, 30)] == [20, 50, 100]
-    assert [choose_first_copy(10**8, 4, rate) for rate in (0, 10**8, 2_500_000, 1000)] == [0, 0, 100, 600]
+    assert [choose_first_copy_delay(10**8, 4, rate) for rate in (0, 10**8, 2_500_000, 1000)] == [0, 0, 100, 600]
     assert [choose_pause(2, 2, age) for age in (4, 44, 500)] == [20, 44, 100]

@@ -53,9 +53,9 @@ def make_model(scales=SCALES):
 
 
 def find(model, world=2):
-    from nexus.torch.core.model.tensors import Tensors
+    from nexus.torch.core.model.tensors import ModelTensors
 
-    return Tensors.find([model], world, True)
+    return ModelTensors.find([model], world, True)
 
 
 def test_only_registered_buffers_are_averaged_unless_the_layout_is_the_former_one():
@@ -70,7 +70,7 @@ def test_only_registered_buffers_are_averaged_unless_the_layout_is_the_former_on
     lean = layout.fragments.buffers.base.clone()
     former = torch.cat([model[0].scales, model[0].level, model[1].running_mean, model[1].running_var])
     for stored in (former, lean):
-        layout.fit(stored)
+        layout.match_stored_buffers(stored)
         assert torch.equal(layout.fragments.buffers.base, stored)
 
 
@@ -131,7 +131,7 @@ def test_equal_models_need_no_copy_at_the_start_of_ddp():
     )
     Path("/proc/self/clear_refs").write_text("5")  # resets the peak
     before = resident("VmRSS")
-    assert same_model.equalize(group, model, lambda _: None, hello.OWN)
+    assert same_model.equalize(group, model, lambda _: None, hello.OWN_HELLO)
     assert resident("VmHWM") - before < 16 << 20
 
 

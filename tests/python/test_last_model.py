@@ -18,8 +18,8 @@ from torch.utils.data import DataLoader
 
 import nexus.torch
 from nexus.torch.core.exchange import Fragments, final_weights, fragments, momentum, outliers
-from nexus.torch.core.model import Tensors
-from nexus.torch.core.model.last_step import LastStep
+from nexus.torch.core.model import ModelTensors
+from nexus.torch.core.model.last_step import LastStepWeights
 from nexus.torch.core.rank import log
 from nexus.torch.elastic import rates
 
@@ -35,9 +35,9 @@ GANGS = {
 
 def test_weights_of_a_step_are_told_from_others():
     small, large = torch.zeros(2), torch.zeros(9)
-    step = LastStep({"small": small, "large": large})
+    step = LastStepWeights({"small": small, "large": large})
     assert not step.is_in_model
-    step.note()
+    step.record()
     assert step.is_in_model
     large.data += 1  # a test swaps in averaged weights, and back
     assert not step.is_in_model
@@ -352,7 +352,7 @@ def test_counters_schedulers_and_frozen_weights_continue(cluster, tmp_path, kind
 def test_pruning_after_the_start_gets_a_warning(monkeypatch):
     lines, model = [], nn.Linear(2, 2)
     monkeypatch.setattr(log, "warning", lambda text, *values: lines.append(text % values))
-    found = Tensors.find([model], 2, True)
+    found = ModelTensors.find([model], 2, True)
     found.refresh([model], [])
     assert not lines
     prune.l1_unstructured(model, "weight", 0.5)

@@ -9,9 +9,9 @@ import pytest
 import torch
 from torch import nn
 
-from nexus.torch.core.model import Tensors
+from nexus.torch.core.model import ModelTensors
 from nexus.torch.core.state import Draft, TrainState, ModelIndex, read_model
-from nexus.torch.core.state.export import Export, contents, named_base
+from nexus.torch.core.state.export import Exporter, contents, named_base
 from nexus.torch.core.state.export.average import read_average
 from nexus.torch.core.state.regions import CHUNK_BYTES
 from nexus.torch.core.state.state_file import RegionSplit, read_state
@@ -19,16 +19,16 @@ from nexus.torch.core.state.state_file import RegionSplit, read_state
 
 class Training:
     def __init__(self, model, path, **state):
-        self.path, self.export, self.holders = path / "state", Export(0), TrainState(state=state)
-        self.holders.take([model], [])
-        self.tensors = Tensors.find([model], 1, False)
+        self.path, self.export, self.holders = path / "state", Exporter(0), TrainState(state=state)
+        self.holders.set_models_and_optimizers([model], [])
+        self.tensors = ModelTensors.find([model], 1, False)
 
     def save(self, is_permitted=True, **more):
         """Returns the index, with its tensors by name."""
-        state = {**more, "own": {name: one.detach() for name, one in self.tensors.own.items()}}
+        state = {**more, "own": {name: one.detach() for name, one in self.tensors.local.items()}}
         index = ModelIndex(self.tensors, "fixed", 1, 1, None, state)
-        index.add(state["own"], {})
-        split = RegionSplit(state, (), False, *index.complete(self.export, is_permitted))
+        index.add_unexchanged(state["own"], {})
+        split = RegionSplit(state, (), False, *index.add_export(self.export, is_permitted))
         Draft(self.path, state, (), lambda *places: index.encode(*places, False), split).finish(flush=False)
         assert read_state(self.path).keys() == state.keys()
         self.data = self.path.read_bytes()

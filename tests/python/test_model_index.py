@@ -8,7 +8,7 @@ import torch
 from torch import nn
 
 from nexus.torch.core.exchange import Fragments
-from nexus.torch.core.model import Tensors
+from nexus.torch.core.model import ModelTensors
 from nexus.torch.core.rank import Refusal
 from nexus.torch.core.state import Draft, ModelIndex, UntrainedState, read_model
 from nexus.torch.core.state.state_file import read_state
@@ -29,15 +29,15 @@ def make(width=6):
 
 
 def write(path, model, loss):
-    tensors, untrained = Tensors.find([model], 2, True), UntrainedState([model])
+    tensors, untrained = ModelTensors.find([model], 2, True), UntrainedState([model])
     untrained.watch(tensors)
     untrained.begin()
     model[4].bias.add_(1)
-    fragments, own, changed = Fragments(tensors.trained, tensors.averaged), tensors.own, untrained.read()
+    fragments, own, changed = Fragments(tensors.trained, tensors.averaged), tensors.local, untrained.read()
     index = ModelIndex(tensors, "fixed", 2, 30, loss, lean={})
     index.add_base(tensors.trained, fragments.base)
     index.add_base(tensors.averaged, fragments.buffers.base)
-    index.add(own, changed)
+    index.add_unexchanged(own, changed)
     state = {"all": [own, changed, fragments.base, fragments.buffers.base]}
     Draft(path, state, make_end=lambda offsets, regions: index.encode(offsets, regions, False)).finish()
     data = path.read_bytes()
@@ -58,11 +58,11 @@ def test_it_has_what_the_training_has_changed_under_the_names_of_the_plain_model
     assert [
         (entries[name]["dtype"], entries[name]["stored"]) for name in ("2.bias", "3.bias", "1.num_batches_tracked")
     ] == [("BF16", "F32"), ("C64", "C64"), ("I64", "I64")]
-    for name, values in read_model(tmp_path / "state", Tensors.find([model], 1, True)).items():
+    for name, values in read_model(tmp_path / "state", ModelTensors.find([model], 1, True)).items():
         assert torch.equal(values.to(model.state_dict()[name].dtype), model.state_dict()[name]), name
 
 
 def test_another_model_is_refused(tmp_path):
     assert write(tmp_path / "state", make(), 0.5)["loss"] == 0.5
     with pytest.raises(Refusal, match="another model: it differs in 0.weight"):
-        read_model(tmp_path / "state", Tensors.find([make(7)], 2, True))
+        read_model(tmp_path / "state", ModelTensors.find([make(7)], 2, True))

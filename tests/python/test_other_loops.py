@@ -16,15 +16,15 @@ from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
-from nexus.torch.auto.counts import WHILE, Counts
-from nexus.torch.auto.engines import Engines
+from nexus.torch.auto.counts import WHILE_ADVICE, StepVariableCheck
+from nexus.torch.auto.engines import RestoredEngines
 from nexus.torch.auto.discovered_state import DiscoveredState
-from nexus.torch.auto.last_batch import LastBatch
+from nexus.torch.auto.last_batch import EvaluationDetector
 from nexus.torch.auto.epochs import ScriptEpochs
 from nexus.torch.auto.script import ScriptState
 from nexus.torch.core import start
 from nexus.torch.core.data.share import Division, divide
-from nexus.torch.core.model.tensors import Tensors
+from nexus.torch.core.model.tensors import ModelTensors
 from nexus.torch.core.rank import Refusal
 from nexus.torch.core.state import SavedTrainState, TrainState, NamedState, SavedVariables, pack, unpack
 
@@ -120,11 +120,11 @@ def test_the_average_of_a_progress_bar_is_no_state():
 
 def test_a_frozen_parameter_with_a_gradient_has_thawed_if_an_optimizer_has_it():
     model = nn.Linear(4, 1).requires_grad_(False)
-    tensors, optimizers = Tensors.find([model], 2, True), [torch.optim.SGD([model.weight], 0.1)]
-    assert not tensors.find_thawed(optimizers)
+    tensors, optimizers = ModelTensors.find([model], 2, True), [torch.optim.SGD([model.weight], 0.1)]
+    assert not tensors.find_unfrozen(optimizers)
     model.requires_grad_(True)(X).sum().backward()
     model.requires_grad_(False)
-    assert tensors.find_thawed(optimizers) == ["weight"]
+    assert tensors.find_unfrozen(optimizers) == ["weight"]
 
 
 # ---- refusals ----
@@ -163,7 +163,7 @@ def test_the_advice_for_an_optimizer_fits_the_mistake():
 )
 def test_a_count_that_falls_after_a_restart(caplog, before, values, outcome):
     saved = SavedVariables({"main:step": 100, "main:size": 50}, first={"main:step": 0})
-    counts = Counts({"main:step": before, "main:size": 1}, saved, [100], 3, WHILE, harmless=20)
+    counts = StepVariableCheck({"main:step": before, "main:size": 1}, saved, [100], 3, WHILE_ADVICE, harmless_fall=20)
     try:
         for value in values:
             counts.check({"main:step": value, "main:size": 2}.copy)
@@ -179,16 +179,16 @@ def follow(folder, monkeypatch, loader, model, saved=None, target=None, last_bat
     holders.untrained.models = [model]
     script = ScriptState(SimpleNamespace(rank=0, world_size=2), holders)
     if saved:
-        script.expect(saved)
+        script.set_target(saved)
     share = divide(loader, 0, 2, Division(7))
-    return ScriptEpochs(loader, share, owner, target, script, last_batch=last_batch), script
+    return ScriptEpochs(loader, share, owner, target, script, test_detector=last_batch), script
 
 
 @pytest.mark.parametrize("logs", [False, True])
 @pytest.mark.parametrize("counts", [False, True])
 def test_only_a_test_within_the_last_batch_begins_an_exchange(tmp_path, monkeypatch, counts, logs):
     (model, optimizer, loader), events = make(), []
-    last_batch = LastBatch([model], lambda: events.append("exchange"))
+    last_batch = EvaluationDetector([model], lambda: events.append("exchange"))
     passes, _ = follow(tmp_path, monkeypatch, loader, model, last_batch=last_batch)
     for _ in range(2):
         batches = iter(loader)
@@ -252,7 +252,7 @@ class Engine:
 def test_only_an_engine_that_has_counted_the_training_gets_its_state_early():
     trainer, tester = Engine(), Engine()
     saved = {name: ("object", {"iteration": count, "epoch_length": 8}) for name, count in (("a", 19), ("b", 3))}
-    engines = Engines(NamedState({"a": trainer, "b": tester}), {**saved, "c": 19}, 19)
+    engines = RestoredEngines(NamedState({"a": trainer, "b": tester}), {**saved, "c": 19}, 19)
     assert (engines.names, trainer.epoch, tester.iteration) == (["a"], 2, 0)
     engines.require_position()
     trainer.iteration = 0

@@ -148,7 +148,7 @@ def test_an_elastic_rank_sends_only_a_plausible_jump(size, attempt, cycle, is_se
     with pytest.raises(nexus.Invalid, match="on this rank only" if is_sent else "If all ranks report this"):
         merger.start()
         merger.collect()
-    assert [call.kwargs["weight"] for call in group.merge.call_args_list] == [5 * outliers.JUMP_WEIGHT] * is_sent
+    assert [call.kwargs["weight"] for call in group.merge.call_args_list] == [5 * outliers.OUTLIER_WEIGHT] * is_sent
 
 
 # ---- on a cluster --------------------------------------------------------------------------------------------
@@ -159,7 +159,7 @@ def jump_together():
     group = nexus.join()
     for codec in ("none", "int8", "int2"):
         bases = [torch.ones(999), torch.ones(999)]
-        for base, weight in zip(bases, (1.0, outliers.JUMP_WEIGHT)):
+        for base, weight in zip(bases, (1.0, outliers.OUTLIER_WEIGHT)):
             group.base(base, name=f"{codec} {weight}")
             sent = torch.randn(999, generator=torch.Generator().manual_seed(RANK)) * torch.logspace(-6, 9, 999)
             group.merge(

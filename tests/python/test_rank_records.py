@@ -34,7 +34,9 @@ NOTES = SyncHeaders(
         1: SyncHeader(
             RankStatus.TRAINING, **COMMON, grows=True, is_set=True, step_seconds=0.25, outer_lr=0.75, outer_momentum=0.5
         ),
-        3: SyncHeader(RankStatus.FINISHED, **COMMON).end_with(Digest(True, 0, 0, 5, (1.0, -2.0, 3.0, 4.0, 5.0))),
+        3: SyncHeader(RankStatus.FINISHED, **COMMON).with_final_digest(
+            Digest(True, 0, 0, 5, (1.0, -2.0, 3.0, 4.0, 5.0))
+        ),
         4: SyncHeader(RankStatus.LOST, has_state=True),
         5: SyncHeader(RankStatus.OFFER, **COMMON, has_state=True, is_lean=True, has_momentum=True),
     }
@@ -68,10 +70,10 @@ def test_ranks_use_what_all_know(tmp_path):
             own = table.SharedTable(rank, "hello of 2 ranks", len(later))
             own.read()
             return own.start_writing(later).wait()
-        return hello.meet(rank), hello.meet(rank)  # the second call is that of a restarted rank
+        return hello.negotiate(rank), hello.negotiate(rank)  # the second call is that of a restarted rank
 
-    assert fake_job.Job(tmp_path, 2, meet).run()[0] == (hello.OWN, hello.OWN)
-    assert hello.find_common([hello.OWN, Hello(6, frozenset({"new"}))]) == Hello(5, frozenset())
+    assert fake_job.Job(tmp_path, 2, meet).run()[0] == (hello.OWN_HELLO, hello.OWN_HELLO)
+    assert hello.find_common([hello.OWN_HELLO, Hello(6, frozenset({"new"}))]) == Hello(5, frozenset())
 
 
 @pytest.mark.parametrize("is_met_later", [False, True])
@@ -83,9 +85,9 @@ def test_only_an_older_rank_ends_the_wait_for_the_first_record(is_met_later):
     group = SimpleNamespace(rank=1, world_size=2, base=base, require_release=lambda _: next(answers))
     if is_met_later:
         with pytest.raises(Unavailable):
-            hello.meet(group)
+            hello.negotiate(group)
     else:
-        assert hello.meet(group) == Hello(4, frozenset())
+        assert hello.negotiate(group) == Hello(4, frozenset())
 
 
 def test_notes_have_room_for_later_fields():
@@ -96,10 +98,10 @@ def test_notes_have_room_for_later_fields():
 
 
 def test_notes_of_release_0_4():
-    assert release_0_4.encode_notes(NOTES.ranks) == ROWS_OF_0_4
-    assert CycleResult.from_dict({"notes": ROWS_OF_0_4}).notes == NOTES
-    stored = CycleResult(notes=NOTES).to_dict()
-    assert stored.pop("notes") == ROWS_OF_0_4 and CycleResult.from_dict(stored).notes == NOTES
+    assert release_0_4.encode_sync_headers(NOTES.ranks) == ROWS_OF_0_4
+    assert CycleResult.from_dict({"notes": ROWS_OF_0_4}).headers == NOTES
+    stored = CycleResult(headers=NOTES).to_dict()
+    assert stored.pop("notes") == ROWS_OF_0_4 and CycleResult.from_dict(stored).headers == NOTES
 
 
 def test_stored_notes_with_a_rank_of_release_0_3_have_no_slow_link():
@@ -108,7 +110,7 @@ def test_stored_notes_with_a_rank_of_release_0_3_have_no_slow_link():
     assert NOTES.is_slow and not SyncHeaders.decode_legacy(bytes(rows)).is_slow
 
 
-@pytest.mark.parametrize("codec", [HeaderCodec, release_0_4.HeaderCodec])
+@pytest.mark.parametrize("codec", [HeaderCodec, release_0_4.PackedHeaderCodec])
 def test_the_mean_of_headers_gives_their_sum(codec):
     chance = random.Random(1)
     for world in (1, 2, 3, 33, 512):

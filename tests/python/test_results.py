@@ -14,12 +14,12 @@ from torch.nn.parallel import DistributedDataParallel
 from torch.utils.data import DataLoader, IterableDataset, TensorDataset
 
 import nexus.torch
-from nexus.torch.auto.variables import find_counters
-from nexus.torch.core.outcome import File, explain
+from nexus.torch.auto.variables import find_epoch_counters
+from nexus.torch.core.outcome import File, explain_unsaved_model
 from nexus.torch.core.outcome import ScheduleWatch
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.core.state.untrained import UntrainedState
-from nexus.torch.core.model.weights import are_close, sketch
+from nexus.torch.core.model.weights import sketches_are_close, sketch_weights
 
 RANK, PROCESS, ATTEMPT = (int(os.environ.get(f"NEXUS_{name}", "0")) for name in ("RANK", "PROCESS", "ATTEMPT"))
 RESTART = {"attempts": 2, "delay": "100ms"}
@@ -32,9 +32,11 @@ def test_a_model_file_from_before_the_end_is_named():
         File(15, "early.pt", 400),
         File(21, "late.pt", 400),
     )
-    assert "early.pt before the training has ended" in explain([data, log, early], 10, 20, 100, False)
-    assert not explain([data, log, early, late], 10, 20, 100, True) and not explain([data, log], 10, 20, 100, False)
-    assert "has saved no model" in explain([data, log], 10, 20, 100, True)
+    assert "early.pt before the training has ended" in explain_unsaved_model([data, log, early], 10, 20, 100, False)
+    assert not explain_unsaved_model([data, log, early, late], 10, 20, 100, True) and not explain_unsaved_model(
+        [data, log], 10, 20, 100, False
+    )
+    assert "has saved no model" in explain_unsaved_model([data, log], 10, 20, 100, True)
 
 
 @pytest.mark.parametrize(
@@ -66,19 +68,23 @@ def test_moving_averages_are_close_and_other_models_are_not():
     torch.manual_seed(0)
     weights = list(nn.Linear(30, 30).parameters())
     near, far = ([one + scale * torch.randn_like(one) for one in weights] for scale in (0.002, 0.2))
-    assert are_close([sketch(weights), sketch(near)]) and not are_close([sketch(weights), sketch(near), sketch(far)])
-    assert not are_close([sketch(weights), (0.0,) * 5])  # of an earlier release
+    assert sketches_are_close([sketch_weights(weights), sketch_weights(near)]) and not sketches_are_close(
+        [sketch_weights(weights), sketch_weights(near), sketch_weights(far)]
+    )
+    assert not sketches_are_close([sketch_weights(weights), (0.0,) * 5])  # of an earlier release
 
 
 def test_a_variable_that_grows_with_the_passes_counts_epochs():
     saved = SavedVariables({"m:e": 4, "m:steps": 30, "m:epochs": 9}, first={"m:e": 1, "m:steps": 0, "m:epochs": 9})
-    assert find_counters(saved, 3) == {"m:e": 1} and not find_counters(SavedVariables(), 3)
+    assert find_epoch_counters(saved, 3) == {"m:e": 1} and not find_epoch_counters(SavedVariables(), 3)
 
 
 def test_a_reference_model_is_saved_once_it_changes():
     model, reference, restarted = nn.Linear(2, 2), nn.Linear(2, 2), nn.Linear(2, 2)
     rest, other = UntrainedState([model]), UntrainedState([model])
-    rest.others, other.others = ({"reference": nn.Sequential(one, model)} for one in (reference, restarted))
+    rest.other_modules, other.other_modules = (
+        {"reference": nn.Sequential(one, model)} for one in (reference, restarted)
+    )
     assert not rest.read()
     reference.weight.data.add_(1), model.weight.data.add_(1)
     other.write(rest.read())

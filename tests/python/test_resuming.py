@@ -43,10 +43,10 @@ def schedule(curve, total, steps):
 @pytest.mark.parametrize("curve", CURVES)
 @pytest.mark.parametrize(("total", "scale"), [(200, 0.5), (400, 1), (1200, 3)])
 def test_a_schedule_continues_at_the_same_place_of_its_curve(curve, total, scale):
-    saved, holders = schedules.describe(schedule(CURVES[curve], 400, 100), 2), schedule(CURVES[curve], total, 1)
-    resizing = schedules.Resizing(holders, saved, passes=1, default=0.5, ratio=3 if scale == 3 else 0.5)
+    saved, holders = schedules.read_schedule(schedule(CURVES[curve], 400, 100), 2), schedule(CURVES[curve], total, 1)
+    resizing = schedules.Resizing(holders, saved, finished_epochs=1, default=0.5, ratio=3 if scale == 3 else 0.5)
     assert resizing.scale == scale
-    moved = schedules.replay(holders, schedules.read_rates(holders), resizing.move_counts() or [100])
+    moved = schedules.replay(holders, schedules.read_rates(holders), resizing.convert_scheduler_steps() or [100])
     assert schedules.read_rates(holders) == schedules.read_rates(schedule(CURVES[curve], total, 1))
     assert moved == schedules.read_rates(schedule(CURVES[curve], total, round(100 * scale)))
 
@@ -56,30 +56,34 @@ def test_the_last_step_is_that_of_the_schedule(given):
     """A pass has 3,400 batches: 1,700 for each of two ranks, and 1,134 for each of three."""
     curve, moved = CURVES["one cycle"], given * 2 // 3
     resizing = schedules.Resizing(
-        schedule(curve, 3 * 1134, 0), schedules.describe(schedule(curve, 3 * 1700, 1700 + given), 2), 1, 2 / 3
+        schedule(curve, 3 * 1134, 0), schedules.read_schedule(schedule(curve, 3 * 1700, 1700 + given), 2), 1, 2 / 3
     )
     resizing.align(1700 + given, given, moved)
-    assert resizing.move_counts() == [1134 + moved]
+    assert resizing.convert_scheduler_steps() == [1134 + moved]
 
 
 @pytest.mark.parametrize("total", [100, 250, 600])
 def test_more_or_fewer_epochs_do_not_move_the_place_at_another_size(total):
-    saved = schedules.describe(schedule(CURVES["cosine"], 400, 150), 2)
-    assert schedules.Resizing(schedule(CURVES["cosine"], total, 0), saved, passes=1, default=0.5).move_counts() == [75]
+    saved = schedules.read_schedule(schedule(CURVES["cosine"], 400, 150), 2)
+    assert schedules.Resizing(
+        schedule(CURVES["cosine"], total, 0), saved, finished_epochs=1, default=0.5
+    ).convert_scheduler_steps() == [75]
 
 
 def test_the_epochs_of_a_trainer_tell_its_size_from_its_length():
     holders = schedule(CURVES["cosine"], 400, 150)
-    assert schedules.Resizing(holders, schedules.describe(holders, 2, 400), 0, 0.5, total=400, stretch=2).scale == 0.5
+    assert (
+        schedules.Resizing(holders, schedules.read_schedule(holders, 2, 400), 0, 0.5, total=400, stretch=2).scale == 0.5
+    )
 
 
 def test_only_what_counts_steps_is_moved():
     by_pass = lambda one, _: StepLR(one, 2)
-    saved = schedules.describe(schedule(by_pass, 0, 3), 2)
-    resizing = schedules.Resizing(schedule(by_pass, 0, 0), saved, passes=3, default=2)
+    saved = schedules.read_schedule(schedule(by_pass, 0, 3), 2)
+    resizing = schedules.Resizing(schedule(by_pass, 0, 0), saved, finished_epochs=3, default=2)
     variables = SavedVariables({"epoch": 3, "step": 101, "best": 17}, first={"epoch": 0, "step": 1, "best": 0})
-    resizing.move_counters(variables, 100)
-    assert resizing.move_counts() is None and variables.numbers == {"epoch": 3, "step": 201, "best": 17}
+    resizing.convert_script_counters(variables, 100)
+    assert resizing.convert_scheduler_steps() is None and variables.numbers == {"epoch": 3, "step": 201, "best": 17}
 
 
 # ---- with a cluster ------------------------------------------------------------------------------------------

@@ -66,7 +66,7 @@ class Script:
     def train(self, steps, *arguments):
         """Returns the rate of each step."""
         rates = []
-        self.revision.complete(searches=False)
+        self.revision.complete_recording(searches=False)
         for _ in range(steps):
             self.weight.grad = torch.ones(2)
             rates.append(float(self.group["lr"]))
@@ -155,7 +155,7 @@ def test_changes_apply_once_through_restarts_and_further_resumes(told):
 def test_a_rate_that_the_script_sets_before_its_loop_counts():
     script = Script("second")
     script.revision = Revision(script.holders, is_resumed=True)
-    script.revision.look()
+    script.revision.record_settings()
     script.group["lr"] = 0.003
     script.revision.begin_loop()
     script.group["lr"] = 1e-9  # its loop warms up
@@ -201,8 +201,8 @@ def test_another_optimizer_begins_anew_on_the_same_curve(told):
 def test_another_constant_in_a_buffer_gets_a_warning(told):
     first, second = Script("first"), Script("second")
     for script, weight in ((first, 1.0), (second, 5.0)):
-        script.holders.take([nn.CrossEntropyLoss(torch.tensor([weight]))], [script.optimizer])
-        script.revision.note_buffers()
+        script.holders.set_models_and_optimizers([nn.CrossEntropyLoss(torch.tensor([weight]))], [script.optimizer])
+        script.revision.record_buffers()
     second.resume(first.save())
     assert len(told) == 1 and "other values in the buffer weight" in told[0]
 
@@ -211,8 +211,8 @@ def test_a_variable_follows_a_new_learning_rate(monkeypatch):
     monkeypatch.setattr(variables, "RESUMED", "first")
 
     def run(lr, saved=None):
-        known = variables.Variables([])
-        known.begin()
+        known = variables.ScriptVariables([])
+        known.record_initial()
         lr *= 0.5
         if saved:
             known.write(saved)
@@ -224,7 +224,7 @@ def test_a_variable_follows_a_new_learning_rate(monkeypatch):
 def test_another_batch_size_gets_a_warning(told):
     first, second = Script("first"), Script("second")
     for script, size in ((first, 2), (second, 4)):
-        script.revision.note_loader(torch.utils.data.DataLoader(range(8), size))
+        script.revision.record_batch_size(torch.utils.data.DataLoader(range(8), size))
     first.train(3)
     second.resume(first.save())
     assert len(told) == 1 and told[0].startswith("the batch size was 2, and is 4 now")
@@ -245,7 +245,7 @@ def test_a_rate_that_the_script_has_loaded_is_not_taken_for_a_change(told):
     first.group["lr"] = 0.025
     second = Script("second")
     second.optimizer.load_state_dict(own_checkpoint)
-    second.revision.look()
+    second.revision.record_settings()
     assert second.resume(first.save()).group["lr"] == 0.025
     assert len(told) == 1
     assert "begins with the learning rate 0.05, but the training continues with the saved 0.025" in told[0]

@@ -13,7 +13,7 @@ from torch.utils.data import ConcatDataset, DataLoader, Subset, SubsetRandomSamp
 import nexus.torch
 from nexus.torch.core.data import fingerprint
 from nexus.torch.core.state import generators
-from nexus.torch.core.data.checksums import describe
+from nexus.torch.core.data.checksums import describe_loader
 from nexus.torch.core.data.fingerprint import Fingerprint, DifferenceKind, take_fingerprint
 from nexus.torch.core.data.share import Division, check_again
 from nexus.torch.elastic.batches import LeasedBatches
@@ -48,7 +48,7 @@ class Arrays(Files):
 
 def take(data, **options):
     loader = DataLoader(data, 8, **options)
-    return Fingerprint.decode(take_fingerprint(loader, 2, describe(loader, 2)).encode())
+    return Fingerprint.decode(take_fingerprint(loader, 2, describe_loader(loader, 2)).encode())
 
 
 def compare(one, other):
@@ -134,7 +134,7 @@ def test_a_slow_rank_compares_what_it_has_read(monkeypatch):
             raise OSError("a damaged file")
         return X[index]
 
-    quick, before = take(Files(X.__getitem__)), generators.get()
+    quick, before = take(Files(X.__getitem__)), generators.get_state()
     slow = take(Files(read))
     assert 16 < sum(map(bool, slow.samples)) <= 31 and slow.compare(quick) is None
     assert slow.compare(take(Files(lambda index: X[index] + (index % 4 == 0)))).kind is DifferenceKind.COPY

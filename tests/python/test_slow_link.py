@@ -25,7 +25,7 @@ from nexus.torch.core.exchange import (
     policy,
 )
 from nexus.torch.core.exchange.unsent import CommonValues, UnsentUpdate
-from nexus.torch.elastic.first_offer import FirstOffer
+from nexus.torch.elastic.first_upload import FirstModelUpload
 from nexus.torch.elastic.merger import Merger
 from nexus.torch.fixed.exchange import Clock
 
@@ -33,8 +33,8 @@ from nexus.torch.fixed.exchange import Clock
 def judge(rates, round_seconds=()):
     """Returns the codec and the steps of an exchange that an elastic rank finds for each rate."""
     group, parts, found = Mock(), Fragments({"weights": torch.ones(40_000)}, {}), []
-    merger = Merger(group, Mock(), parts, Mock(thawed=[]), Overrides(), Mock(), FirstOffer(parts))
-    merger._seconds.extend(round_seconds)
+    merger = Merger(group, Mock(), parts, Mock(thawed=[]), Overrides(), Mock(), FirstModelUpload(parts))
+    merger._round_seconds.extend(round_seconds)
     for _ in range(9):
         merger.count_step()
     for rate in rates:
@@ -123,7 +123,7 @@ def test_a_rank_says_how_long_its_first_model_travels(monkeypatch):
     lines, told = [], threading.Event()
     monkeypatch.setattr(advice, "_NOTICE_S", 0)
     monkeypatch.setattr(advice.log, "warning", lambda text, *values: (lines.append(text % values), told.set()))
-    with advice.giving_model(Mock(link_rate=12_500_000), 10**9):
+    with advice.warn_if_first_model_is_slow(Mock(link_rate=12_500_000), 10**9):
         assert told.wait(60)
     assert "4000 MB at 100 Mbit/s take up to 11 min, and each later exchange at least 44.8 s" in lines[0]
 
@@ -147,8 +147,8 @@ def test_an_elastic_rank_keeps_its_steps_if_others_merge_while_it_gives_the_firs
     monkeypatch.setattr(momentum, "own_folder", lambda: tmp_path)
     weights, call = torch.arange(6.0), Offer()
     fragments = Fragments({"weights": weights}, {})
-    offer = FirstOffer(fragments)
-    offer.begin([call], first_model.know_all(fragments.trained, True))
+    offer = FirstModelUpload(fragments)
+    offer.begin([call], first_model.mark_all_blocks(fragments.trained, True))
     weights += 1
     fragments.base += 10
     offer.collect()
@@ -160,8 +160,8 @@ def test_an_elastic_rank_keeps_its_steps_if_others_merge_while_it_gives_the_firs
 
 def test_an_elastic_rank_waits_for_a_first_model_that_it_lacks():
     fragments, call = Fragments({"weights": torch.ones(6)}, {}), Offer()
-    offer = FirstOffer(fragments)
-    offer.begin([call], first_model.know_all(fragments.trained, False))
+    offer = FirstModelUpload(fragments)
+    offer.begin([call], first_model.mark_all_blocks(fragments.trained, False))
     assert call.waits and not offer.is_open
 
 
@@ -209,7 +209,7 @@ def test_a_rank_gets_its_steps_back_after_a_test(tmp_path, monkeypatch):
     unsent = UnsentUpdate([CommonValues(parts, one, one.base) for one in parts])
     assert weights.tolist() == pytest.approx([0, 1, 2, 3], abs=0.002)
     weights[3] = 1  # the script clips a weight
-    unsent.give_back()
+    unsent.restore()
     assert weights.tolist() == [0.5, 1.5, 2.5, 1.5]
 
 
@@ -217,7 +217,7 @@ def test_the_steps_before_a_test_count_for_the_time_of_a_step(monkeypatch):
     now = [0]
     monkeypatch.setattr(time, "perf_counter", lambda: now[0])
     clock = Clock()
-    for seconds, event in ((3, clock.keep), (50, clock.resume)):
+    for seconds, event in ((3, clock.keep_step_time), (50, clock.resume)):
         now[0] += seconds
         event()
     now[0] += 1

@@ -45,8 +45,13 @@ def test_a_snapshot_of_another_release_opens():
         "at step": {"variables": {"in place": ["x"]}, "generators": {}},
     }
     snapshot = Snapshot.from_dict(stored)
-    held = snapshot.find_held(optimizers=1, also=1)
-    assert (held.optimizers, held.found, held.also, held.kinds) == (["optimizer"], ["scheduler"], ["average"], None)
+    held = snapshot.extract_train_state(optimizers=1, also=1)
+    assert (held.optimizers, held.found, held.also, held.found_classes) == (
+        ["optimizer"],
+        ["scheduler"],
+        ["average"],
+        None,
+    )
     assert (
         snapshot.steps,
         snapshot.release,

@@ -8,9 +8,9 @@ import nexus
 from nexus.torch.core.state import SavedTrainState, loading
 from nexus.torch.core.state.train_state import TrainState
 from nexus.torch.core.state.state_file import write_state
-from nexus.torch.core.model.tensors import Tensors, read_gradients
+from nexus.torch.core.model.tensors import ModelTensors, read_gradients
 from nexus.torch.core.state.loading import write_gradients
-from nexus.torch.core.model.weights import sample
+from nexus.torch.core.model.weights import sample_weights
 
 
 def through_a_file(folder, state):
@@ -34,24 +34,24 @@ def test_the_checksum_of_frozen_weights_is_that_of_earlier_releases():
         for number, one in enumerate(frozen, 1)
         if one.numel()
     )
-    assert Tensors(frozen=dict(enumerate(frozen))).describe_frozen()[0] == expected
-    assert Tensors().describe_frozen()[0] == 0
+    assert ModelTensors(frozen=dict(enumerate(frozen))).checksum_frozen()[0] == expected
+    assert ModelTensors().checksum_frozen()[0] == 0
 
 
 def test_the_advice_for_a_refused_type_works():
     with pytest.raises(
         nexus.Invalid, match=r"weight is torch.float64, .* dtype=torch.float32, or convert the model with .float"
     ):
-        Tensors.find([nn.Linear(2, 2).double()], 2, True)
+        ModelTensors.find([nn.Linear(2, 2).double()], 2, True)
     with pytest.raises(nexus.Invalid, match=r"weight is torch.complex128, .* create it with dtype=torch.complex64$"):
-        Tensors.find([nn.Linear(2, 2, dtype=torch.complex128)], 2, True)
+        ModelTensors.find([nn.Linear(2, 2, dtype=torch.complex128)], 2, True)
     for model in (nn.Linear(2, 2).double().float(), nn.Linear(2, 2, dtype=torch.complex64)):
-        assert list(Tensors.find([model], 2, True).trained) == ["weight", "bias"]
+        assert list(ModelTensors.find([model], 2, True).trained) == ["weight", "bias"]
 
 
 def test_a_sample_sees_imaginary_parts_and_sparse_values():
-    assert not torch.equal(sample([torch.tensor([1 + 1j])]), sample([torch.tensor([1 + 2j])]))
-    assert not torch.equal(sample([torch.eye(3).to_sparse()]), sample([2 * torch.eye(3).to_sparse()]))
+    assert not torch.equal(sample_weights([torch.tensor([1 + 1j])]), sample_weights([torch.tensor([1 + 2j])]))
+    assert not torch.equal(sample_weights([torch.eye(3).to_sparse()]), sample_weights([2 * torch.eye(3).to_sparse()]))
 
 
 class Wrapped(torch.optim.Adam):

@@ -17,7 +17,7 @@ from torch.utils.data import DataLoader
 
 import nexus.torch
 from nexus.group import BETWEEN_STEPS, IN_EXCHANGE, IN_STEPS
-from nexus.torch.core.length import Length
+from nexus.torch.core.length import LengthEstimator
 from nexus.torch.core.rank.activity import Activity
 
 EPOCHS, BATCHES = 1000, len(DATA) // 8
@@ -48,7 +48,7 @@ def test_only_the_outer_call_of_an_exchange_counts():
     with pytest.raises(KeyboardInterrupt):
         merge(True)
     activity.begin_steps()
-    activity.note_progress(3, 9.9)
+    activity.record_progress(3, 9.9)
     activity.count_step()
     assert told == [(0,), IN_EXCHANGE, BETWEEN_STEPS, IN_STEPS, (4, 3, 10)]
 
@@ -57,7 +57,7 @@ def test_a_model_is_sure_to_have_the_steps_before_the_former_exchange():
     activity, told = Activity(), {}
     activity.start(SimpleNamespace(count_steps=lambda *_: None, note_progress=told.__setitem__), 1)
     for progress in range(101, 114):  # after a restart; an exchange ends after each fourth step
-        activity.note_model(progress, (progress - 1) // 4)
+        activity.report_model_progress(progress, (progress - 1) // 4)
     assert [told[progress] for progress in (101, 105, 108, 109, 112, 113)] == [0, 0, 0, 104, 104, 108]
 
 
@@ -67,10 +67,10 @@ def test_a_scheduler_tells_the_length(period, warm_up):
     first = LinearLR(optimizer, total_iters=warm_up)
     cosine = CosineAnnealingLR(optimizer, 100 // period - warm_up)
     scheduler = SequentialLR(optimizer, [first, cosine], [warm_up]) if warm_up else cosine
-    length, found = Length(SimpleNamespace(has_searched=True, schedulers=[first, cosine])), []
+    length, found = LengthEstimator(SimpleNamespace(has_searched=True, schedulers=[first, cosine])), []
     for done in range(1, 61):
         optimizer.step()
-        found.append(length.find(done))
+        found.append(length.estimate(done))
         if not done % period:
             scheduler.step()
     assert all(100 <= total <= 104 for total in found[max(period, warm_up, 25) + 1 :]), found
@@ -80,11 +80,11 @@ def test_a_scheduler_tells_the_length(period, warm_up):
 def test_the_length_keeps_no_scheduler_alive():
     """The search of the two lines would find one that the script has replaced."""
     holders = SimpleNamespace(has_searched=True, schedulers=[CosineAnnealingLR(make()[1], 10)])
-    length = Length(holders)
-    length.find(1)
+    length = LengthEstimator(holders)
+    length.estimate(1)
     scheduler = weakref.ref(holders.schedulers.pop())
     gc.collect()
-    assert scheduler() is None and length.find(2) == 0
+    assert scheduler() is None and length.estimate(2) == 0
 
 
 # ---- ranks: a step of rank 1 takes three times as long ----

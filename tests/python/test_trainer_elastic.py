@@ -253,7 +253,7 @@ def test_a_void_batch_of_lightning_with_a_scaler_changes_no_weight(fused):
     """On processors Lightning replaces 16-mixed by bfloat16, so the test gives it a scaler."""
     import lightning.pytorch as lightning
 
-    from nexus.torch.trainers.lightning import _Elastic
+    from nexus.torch.trainers.lightning import _ElasticLightningCallback
 
     hooks, changes = Mock(), []
 
@@ -270,7 +270,7 @@ def test_a_void_batch_of_lightning_with_a_scaler_changes_no_weight(fused):
             return None if index == 3 else (self.weight * batch).sum()
 
         def on_before_optimizer_step(self, optimizer):
-            _Elastic.on_before_optimizer_step(hooks, self.trainer, self, optimizer)
+            _ElasticLightningCallback.on_before_optimizer_step(hooks, self.trainer, self, optimizer)
 
         def on_train_batch_end(self, *_):
             changes.append(self.weight.tolist() != self.before)

@@ -35,7 +35,7 @@ def newest_values(cluster, job):
 def connect(trainer, every):
     """A rank that is killed gets no help from the search of the two lines: the callback must name all state."""
     if RANK:
-        nexus.torch.trainers.find(trainer)(nexus.torch.DiLoCo(every=every), trainer)
+        nexus.torch.trainers.find_connect_function(trainer)(nexus.torch.DiLoCo(every=every), trainer)
     else:
         nexus.torch.diloco(trainer, every=every)
 

@@ -14,7 +14,7 @@ def test_only_copies_that_drift_apart_cause_a_warning(monkeypatch, kind, options
     monkeypatch.setattr(weights.log, "warning", lambda text, *values: warned.append(text % values))
     models, slow = [torch.zeros(200) for _ in range(2)], torch.zeros(2, 200)
     copies = [one.clone() if how == "keeps a copy" else one for one in models]
-    optimizers, undoing = [kind([one], 0.02, **options) for one in copies], weights.Undoing({"weight": models[0]})
+    optimizers, undoing = [kind([one], 0.02, **options) for one in copies], weights.UndoDetector({"weight": models[0]})
     for step in range(1, 200):
         undoing.before_step()
         for model, own, optimizer, target, behind in zip(models, copies, optimizers, targets, slow):
@@ -31,7 +31,7 @@ def test_only_copies_that_drift_apart_cause_a_warning(monkeypatch, kind, options
 def test_a_converged_model_may_undo_the_rounding_of_an_exchange():
     target = torch.tensor([1.0, 2.0, 3.0, 4.0])
     model = target.clone()
-    undoing = weights.Undoing({"weight": model})
+    undoing = weights.UndoDetector({"weight": model})
     for step in range(20):
         if step % 4 == 3:
             model.copy_(torch.nextafter(model, model + 1))

@@ -92,7 +92,9 @@ def offload(problem: Problem) -> None:
     _form_replica(problem, problem.device == "cuda")
     fixed(problem)
     weight = problem.model.weight
-    moment = loading.copy_beside(weight, whole(problem.optimizer.state[weight]["momentum_buffer"]), weight.device)
+    moment = loading.copy_like_parameter(
+        weight, whole(problem.optimizer.state[weight]["momentum_buffer"]), weight.device
+    )
     if local(moment).is_cuda:
         sys.exit("a restart would put the state of the optimizer on the GPU")
 

@@ -15,7 +15,7 @@ import torch
 from nexus.group import Group, in_job
 from nexus.torch.core.data import Share, Stream, find_length
 from nexus.torch.core.driver import Driver, EpochLoop, JobDriver, Loop
-from nexus.torch.core.model import sample
+from nexus.torch.core.model import sample_weights
 from nexus.torch.core.rank import DifferentWeights, Refusal, log, refusing, replica
 from nexus.torch.core.run import Run
 from nexus.torch.core.start import Options, as_list, join_once
@@ -148,7 +148,7 @@ class DiLoCo(Run):
         options = Options(every, overlap, outer_lr, outer_momentum, codec, buffers)
         # Only nexus.torch.diloco() passes a frontend, because it finds the state and the loop of a script by itself.
         frontend = _frontend or _make_frontend(TrainState((), (), state), has_model)
-        self._take(self._make_driver(options, frontend))
+        self._use_driver(self._make_driver(options, frontend))
         self.is_elastic = self._driver.is_elastic
 
         # The loop behind ``epochs`` and ``batches``. It is None if a framework or nexus.torch.diloco() runs the loop.
@@ -218,15 +218,15 @@ class DiLoCo(Run):
         if self._has_started:
             return
         if self._epoch_loop:
-            self._driver.holders.named.complete()
+            self._driver.train_state.named.refuse_new_objects()
         else:
             self._require_framework("start")
         self._has_started = True
         if in_job() and self.rank == 0:
-            unsaved = self._driver.holders.find_unsaved()
+            unsaved = self._driver.train_state.find_unsaved()
             if unsaved:
                 log.warning("a restarted rank would lose %s: %s", ", ".join(unsaved), REMEDY)
-        self._driver.note_start()
+        self._driver.on_run_start()
         self._driver.loop.start()
         if self._epoch_loop and self.attempt == 0:
             # With this sample, ``finish`` can warn of a loop that has changed no weight.
@@ -234,7 +234,7 @@ class DiLoCo(Run):
 
     def finish(self) -> None:
         """Ends the training, and gives all ranks the common model. The end of the ``with`` statement calls this."""
-        if self._driver.loop.is_guessed:
+        if self._driver.loop.is_inferred:
             # A script that uses nexus.torch.diloco() saves its model itself, even if the rank must stop.
             if self._driver.is_attached:
                 self._finish_training()
@@ -259,7 +259,7 @@ class DiLoCo(Run):
 
     def _sample_weights(self) -> torch.Tensor:
         """Returns a few values of the parameters of all models, which show whether the training has changed them."""
-        return sample(chain.from_iterable(model.parameters() for model in self._driver.holders.models))
+        return sample_weights(chain.from_iterable(model.parameters() for model in self._driver.train_state.models))
 
     # ---- the loop ----
 
@@ -270,9 +270,9 @@ class DiLoCo(Run):
         """
         self.start()
         self._epoch_count = count
-        self._driver.note_length(0, count)  # Only the epochs are known, not the steps.
+        self._driver.record_length(0, count)  # Only the epochs are known, not the steps.
         loop = self._require_epoch_loop()
-        loop.expect_epochs()
+        loop.on_epochs_requested()
         try:
             while not loop.is_over:
                 number = self._advance_epoch()
@@ -338,8 +338,8 @@ class DiLoCo(Run):
         else:
             self._last_epoch_with_batches = self._yielded_epoch
             total_batches = self._epoch_count * (length or 0)
-        self._driver.expect(total_batches)
-        self._batch_iterator = self._yield_and_check(loop.give(data, length))
+        self._driver.set_expected_batches(total_batches)
+        self._batch_iterator = self._yield_and_check(loop.iterate_batches(data, length))
         return self._batch_iterator
 
     def _yield_and_check(self, batches: Generator[Any, None, None]) -> Generator[Any, None, None]:
@@ -375,7 +375,7 @@ class DiLoCo(Run):
 
     def step(self) -> None:
         """Tells the run that the optimizers have made a step, or that a ``GradScaler`` has skipped a step."""
-        if self._driver.loop.is_guessed:
+        if self._driver.loop.is_inferred:
             # A script that uses nexus.torch.diloco() may make steps outside its loop, and after the end.
             self._driver.loop.count_step()
             return
@@ -389,7 +389,7 @@ class DiLoCo(Run):
             raise Refusal("call run.begin_step() before each step, and run.step() after it")
         if not self._has_stepped:
             # State that cannot be saved raises its error here, and not only at the first save.
-            self._driver.holders.named.read()
+            self._driver.train_state.named.read()
         self._batches_since_step = 0
         self._has_stepped = True
         self._is_in_step = False
@@ -436,10 +436,10 @@ class DiLoCo(Run):
         if not models and not optimizers:
             raise Refusal("run.attach: expected a model, found none")
         self._require_framework("attach", needs_model=False)
-        self._driver.holders.untrained.others.update(others or {})
-        self._driver.note_length(total, epochs)
+        self._driver.train_state.untrained.other_modules.update(others or {})
+        self._driver.record_length(total, epochs)
         self._driver.attach(models, optimizers, total)
-        return self._driver.loop.exchange_position(read_loop)
+        return self._driver.loop.connect_position(read_loop)
 
     @refusing()
     def divide(self, loader: Any, *, may_change: bool = False, together: int = 1) -> Share | None:

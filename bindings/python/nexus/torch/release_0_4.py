@@ -24,7 +24,7 @@ GATHER_MARK = 0.375
 # ---- DiLoCo in a fixed job ----
 
 #: The name of the header table on the aggregators.
-NOTES_NAME = "notes"
+HEADER_TABLE_NAME = "notes"
 
 #: The possible sync intervals after the start of a training, in steps.
 _INTERVALS = (20, 30, 50, 70, 100, 150, 200, 300, 500)
@@ -121,7 +121,7 @@ def choose_cycle(overlap: int | None, measurements: Any, is_slow: bool) -> tuple
     return max(interval, 1), 0
 
 
-def encode_note(header: Any) -> bytes:
+def encode_sync_header(header: Any) -> bytes:
     """Encodes a ``SyncHeader`` as a row of release 0.4.0, which packs some facts into signs, bits and other fields."""
     row = sync_header.Row(**{name: getattr(header, name) for name in sync_header.Row._fields})
     packed_seed = header.seed | (header.level << sync_header.SEED_BITS)
@@ -147,14 +147,14 @@ def encode_note(header: Any) -> bytes:
     return sync_header.ROW.pack(*row)
 
 
-def encode_notes(headers: Mapping[int, Any]) -> bytes:
+def encode_sync_headers(headers: Mapping[int, Any]) -> bytes:
     """Encodes sync headers, given by rank, as a header table that a rank of 0.4.0 can read in a checkpoint.
 
     A rank without a header gets a row of zeros.
     """
     row_count = max(headers, default=-1) + 1
     empty_row = bytes(sync_header.ROW.size)
-    return b"".join(encode_note(headers[rank]) if rank in headers else empty_row for rank in range(row_count))
+    return b"".join(encode_sync_header(headers[rank]) if rank in headers else empty_row for rank in range(row_count))
 
 
 # ---- DistributedDataParallel ----
@@ -195,7 +195,7 @@ def broadcast_start(group: Group, seed: int, is_restarted: bool) -> tuple[int, b
     return received % _RESTARTED_MARK, received >= _RESTARTED_MARK
 
 
-class HeaderCodec:
+class PackedHeaderCodec:
     """The codec for the header that precedes the gradients of each step, in the form of release 0.4.0.
 
     The header has three numbers. The first counts the active ranks, and has two marks in its fraction.

@@ -9,7 +9,7 @@ from typing import Any
 
 from nexus.torch.core.state import TrainState
 from nexus.torch.explicit import Run
-from nexus.torch.trainers.common import Meter
+from nexus.torch.trainers.common import MetricReporter
 
 
 class _AcceleratorState:
@@ -56,14 +56,14 @@ def connect(run: Run, train_state: TrainState) -> None:
     if accelerator is None:
         return
     train_state.libraries["accelerate"] = _AcceleratorState(accelerator)
-    meter = Meter(run)
+    meter = MetricReporter(run)
     original_backward = accelerator.backward
     original_log = accelerator.log
 
     @functools.wraps(original_backward)
     def backward_and_report(loss: Any, *arguments: Any, **options: Any) -> None:
         original_backward(loss, *arguments, **options)
-        meter.add(loss)
+        meter.add_loss(loss)
         meter.report_loss(now=accelerator.gradient_state.end_of_dataloader)
 
     @functools.wraps(original_log)

@@ -19,7 +19,7 @@ class StandaloneLoop(Loop):
     The batches of an iteration count only once the iteration makes a step: the script may also test with its loader.
     """
 
-    is_guessed = True
+    is_inferred = True
 
     def __init__(self, loader: Any, run: DiLoCo, driver: Driver):
         super().__init__(driver)
@@ -33,7 +33,7 @@ class StandaloneLoop(Loop):
 
     def start(self) -> None:
         """Begins to count the steps of the last optimizer, if there is an optimizer."""
-        optimizers = self._driver.holders.optimizers
+        optimizers = self._driver.train_state.optimizers
         if optimizers:
             call_after_step(optimizers[-1], self.count_step)
 
@@ -62,7 +62,7 @@ class StandaloneLoop(Loop):
 class StandaloneTrainerLoop(Loop):
     """The loop of a trainer of Hugging Face or Lightning that runs outside a job. The trainer counts its own steps."""
 
-    is_guessed = True
+    is_inferred = True
 
     def __init__(self, trainer: Any, run: DiLoCo, driver: Driver):
         super().__init__(driver)

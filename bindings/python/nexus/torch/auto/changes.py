@@ -23,7 +23,7 @@ from torch.utils.data import DataLoader, Dataset
 
 from nexus.torch.auto import frames
 from nexus.torch.auto.variables import Values, count_writes, find_model_copies, format_names, is_number
-from nexus.torch.core.model import differ, sample
+from nexus.torch.core.model import rows_differ, sample_weights
 from nexus.torch.core.rank import activity
 from nexus.torch.core.state import TimeBudget, TrainState, is_stateful
 
@@ -143,13 +143,15 @@ class ValueProbe:
     def __init__(self, value: Any, skipped_ids: set[int]):
         self.markers: list[Any] = []
         self.sizes: list[int] = []
-        self.samples = sample(())
+        self.samples = sample_weights(())
         with suppress(Exception):  # A script may have any object, and another thread may change it.
             parts = list(itertools.islice(_walk(value, skipped_ids), _PARTS_MAX))
             tensors = [part for part in parts if issubclass(type(part), torch.Tensor) and part.grad_fn is None]
             self.markers = [marker for marker in map(_make_change_marker, parts) if marker is not None]
             self.sizes = _list_float_sizes(tensors)
-            self.samples = sample(tensor for tensor in tensors[:_SAMPLED_TENSORS_MAX] if not tensor.is_complex())
+            self.samples = sample_weights(
+                tensor for tensor in tensors[:_SAMPLED_TENSORS_MAX] if not tensor.is_complex()
+            )
         try:
             self.get_value: Any = weakref.ref(value)
         except TypeError:
@@ -168,7 +170,7 @@ class ValueProbe:
             return False
         if torch.equal(self.samples, old.samples):
             return False
-        return not differ(old.samples.view(1, -1), self.samples.view(1, -1), _CLOSE_TOLERANCE).any()
+        return not rows_differ(old.samples.view(1, -1), self.samples.view(1, -1), _CLOSE_TOLERANCE).any()
 
 
 class ChangeDetector:
@@ -299,10 +301,10 @@ class ChangeDetector:
     def find_unsaved(self) -> list[str]:
         """Returns the names of all variables with unsaved state found so far. If there is time, compares once more."""
         if self._steps_in_round > 1 and self._time_budget.has_room:
-            self.end()
+            self.end_round()
         return format_names(self._unsaved_keys)
 
-    def end(self) -> None:
+    def end_round(self) -> None:
         """Ends the round with a last comparison. What the script changes before the next step does not count."""
         if self._steps_in_round > 1:
             with self._time_budget.spending():

@@ -17,7 +17,7 @@ from nexus.torch.core.state import SavedVariables
 #: A step variable may differ by so many steps from the count of Nexus.
 _TOLERANCE_STEPS = 2
 #: The advice for a loop with a loader.
-WHILE = (
+WHILE_ADVICE = (
     "write `{name} = 0` and `while {name} < total:`, with `{name} += 1` last in the loop. Keep that name. With a "
     "loader, a range from run.steps does not help"
 )
@@ -32,7 +32,7 @@ class RestoredInteger(NamedTuple):
     restored: int
 
 
-class Counts:
+class StepVariableCheck:
     """A check that the restored step variables of a script do not fall back in the first batches after a restart.
 
     A step variable is an integer that has grown about as much as the number of steps or batches.
@@ -53,7 +53,7 @@ class Counts:
         totals: Sequence[int],
         checks: int,
         advice: str,
-        harmless: float = math.inf,
+        harmless_fall: float = math.inf,
     ):
         self._step_variables: dict[str, RestoredInteger] = {}
         for key, value in saved.numbers.items():
@@ -63,7 +63,7 @@ class Counts:
                     self._step_variables[key] = RestoredInteger(before[key], value)
         self._checks_left = checks
         self._advice = advice
-        self._harmless_fall = harmless
+        self._harmless_fall = harmless_fall
 
     def check(self, read_variables: Callable[[], Values]) -> None:
         """Warns if a step variable has fallen below its restored value. Call it after each batch.

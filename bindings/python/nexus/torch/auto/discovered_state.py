@@ -19,8 +19,8 @@ from nexus.torch.auto.changes import ChangeDetector
 from nexus.torch.auto.variables import is_number
 from nexus.torch.core.model import shards
 from nexus.torch.core.rank import activity, log
-from nexus.torch.core.state import TrainState, plain
-from nexus.torch.core.state.differences import CHANGING
+from nexus.torch.core.state import TrainState, to_plain
+from nexus.torch.core.state.differences import SCHEDULER_PROGRESS_KEYS
 from nexus.torch.core.state.export import is_processor
 
 #: Moving averages and scalers have a state, but no reference to the optimizer. Their class names identify them.
@@ -68,9 +68,9 @@ def _make_sort_key(stateful: Any) -> str:
     constants = {
         name: value
         for name, value in getattr(stateful, "__dict__", {}).items()
-        if name not in CHANGING and isinstance(value, (int, float, str, list, tuple))
+        if name not in SCHEDULER_PROGRESS_KEYS and isinstance(value, (int, float, str, list, tuple))
     }
-    settings = sorted(plain(constants).items()) if _is_scheduler(stateful) else ""
+    settings = sorted(to_plain(constants).items()) if _is_scheduler(stateful) else ""
     return f"{type(stateful).__name__} {settings}"
 
 
@@ -104,7 +104,7 @@ def find_schedulers(optimizers: Sequence[Any]) -> list[Any]:
     return _search_heap(optimizers, with_scalers_and_averages=False)
 
 
-def longest(scheduler: Any) -> int:
+def guess_scheduler_length(scheduler: Any) -> int:
     """Guesses for how many steps a scheduler was made: the largest integer in its attributes and its lambdas."""
     values = list(vars(scheduler).values())
     for function in getattr(scheduler, "lr_lambdas", ()):
@@ -118,7 +118,7 @@ def warn_of_schedulers(optimizers: Sequence[Any], whole_length: int, divided_len
     if whole_length == divided_length:
         return
     for scheduler in find_schedulers(optimizers):
-        steps = longest(scheduler)
+        steps = guess_scheduler_length(scheduler)
         if steps >= whole_length:
             log.warning(
                 "%s was made for %d steps. If it steps after each batch, make it after the call of diloco: then "
@@ -140,14 +140,14 @@ class DiscoveredState(TrainState):
     _averages: list[Any]  # From the same search.
 
     @functools.cached_property
-    def changes(self) -> ChangeDetector:
+    def change_detector(self) -> ChangeDetector:
         """The detector of variables that the training changes, and that nothing restores."""
         return ChangeDetector(self)
 
     @property
-    def batch(self) -> int:
+    def batch_checksum(self) -> int:
         """A checksum of an early batch, as far as the variables of the script show it, or 0 if it is not known."""
-        return self.changes.batch_checksum
+        return self.change_detector.batch_checksum
 
     def read_loss(self) -> float | None:
         """Returns the last loss that the script has reported.
@@ -167,7 +167,7 @@ class DiscoveredState(TrainState):
         """Whether the result of a search of the heap is cached."""
         return self._found is not None
 
-    def forget(self) -> None:
+    def invalidate_search(self) -> None:
         """Drops the cached result of the search, because the script may have made more stateful objects."""
         self._found = None
         self._averages = []
@@ -186,7 +186,7 @@ class DiscoveredState(TrainState):
             class_names = [type(stateful).__name__ for stateful in (*self._found, *self._averages)]
             if len(set(class_names)) < len(class_names):
                 # Of two objects of a class, one may be garbage: the script has replaced it, but it is not freed yet.
-                self.forget()
+                self.invalidate_search()
                 gc.collect()
                 self._found = self._search()
         return self._found
@@ -230,9 +230,9 @@ class DiscoveredState(TrainState):
 
     def find_unsaved(self) -> list[str]:
         """Returns the names of the script's variables that the training changes, and that no snapshot contains."""
-        return self.changes.find_unsaved()
+        return self.change_detector.find_unsaved()
 
-    def match_found(self, count: int, kinds: list[str] | None) -> list[Any]:
+    def match_found(self, count: int, class_names: list[str] | None) -> list[Any]:
         """Searches the heap again, and returns the object for each saved state of a found object.
 
         Args:
@@ -242,8 +242,8 @@ class DiscoveredState(TrainState):
         Raises:
             Invalid: If the restarted script has no object for a saved state.
         """
-        self.forget()
-        if kinds is None:
+        self.invalidate_search()
+        if class_names is None:
             schedulers = [stateful for stateful in self.found if _is_scheduler(stateful)]
             if len(schedulers) == count:
                 return schedulers
@@ -253,7 +253,7 @@ class DiscoveredState(TrainState):
         # Release 0.2.0 has saved the objects that trainers name as found objects.
         unmatched = [*self.found, *self.given]
         matches = []
-        for class_name in kinds:
+        for class_name in class_names:
             match = next((stateful for stateful in unmatched if type(stateful).__name__ == class_name), None)
             if match is None:
                 raise Invalid(

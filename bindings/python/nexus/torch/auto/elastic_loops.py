@@ -14,9 +14,9 @@ from typing import Any, NamedTuple, cast
 import torch
 
 from nexus.torch.auto import frames
-from nexus.torch.auto.counts import WHILE, Counts, RestoredInteger
+from nexus.torch.auto.counts import WHILE_ADVICE, RestoredInteger, StepVariableCheck
 from nexus.torch.auto.discovered_state import DiscoveredState, warn_of_schedulers
-from nexus.torch.auto.replay import Replay
+from nexus.torch.auto.replay import ReplayGuard
 from nexus.torch.auto.steps import (
     CAPTURED_STEP_MESSAGE,
     STEPS_OUTSIDE_MAX,
@@ -33,7 +33,7 @@ from nexus.torch.core.state import SavedVariables
 from nexus.torch.elastic.driver import ElasticDriver, ElasticLoop
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.epochs import GroupEpoch
-from nexus.torch.elastic.rates import Rates
+from nexus.torch.elastic.rates import GroupLearningRates
 from nexus.torch.explicit import DiLoCo
 
 #: In an epoch with so few steps, any variable may grow by their number by chance.
@@ -60,7 +60,7 @@ class _EpochStartCounts(NamedTuple):
 
 
 @functools.cache
-def intercept_steps(rates: Rates, scheduler_class: Any) -> None:
+def intercept_steps(rates: GroupLearningRates, scheduler_class: Any) -> None:
     """Patches ``step`` of a scheduler class, so that ``rates`` steps those schedulers that follow the group's progress.
 
     The class is patched, because a method of the instance would become part of the scheduler's ``state_dict``.
@@ -69,7 +69,7 @@ def intercept_steps(rates: Rates, scheduler_class: Any) -> None:
 
     @functools.wraps(original_step)
     def step(scheduler: Any, *arguments: Any, **options: Any) -> Any:
-        if arguments or options or not rates.follows(scheduler):
+        if arguments or options or not rates.should_intercept(scheduler):
             return original_step(scheduler, *arguments, **options)
         return rates.step(scheduler)
 
@@ -81,19 +81,19 @@ class ReplayLoop(ElasticLoop):
 
     def join(self) -> None:
         """Prepares the replay. If the rank has to catch up, protects the files of its earlier attempts."""
-        self._replay = Replay(self._driver.holders.models, task_path(self._driver.group, "trained"))
-        if self._driver.returning:
-            self._replay.files.spare()
+        self._replay = ReplayGuard(self._driver.train_state.models, task_path(self._driver.group, "trained"))
+        if self._driver.is_catching_up:
+            self._replay.files.protect()
 
     def may_save(self, path: str | os.PathLike[str]) -> bool:
         """Returns whether ``run.save`` may write a file. A rank that catches up replaces no earlier attempt's file."""
-        is_blocked = self._driver.returning and self._replay.files.blocks_save(path)
+        is_blocked = self._driver.is_catching_up and self._replay.files.blocks_save(path)
         if shards.is_in_use():
             # All processes take part in saving a sharded model, so process 0 decides for them.
             return not replica.lead("run.save", lambda: is_blocked)
         return not is_blocked
 
-    def arrive(self, record: EpochRecord | None) -> None:
+    def on_caught_up(self, record: EpochRecord | None) -> None:
         """Ends the replay when the script has caught up with the group.
 
         With an epoch record, the script gets the group's variables, and its moving averages restart from the model.
@@ -101,14 +101,14 @@ class ReplayLoop(ElasticLoop):
         self._replay.end()
         if not record:
             return
-        train_state = self._driver.holders
+        train_state = self._driver.train_state
         model_copies = []
         for average in train_state.averages:
             for _, module in find_model_copies(train_state.models, vars(average)):
                 if not any(module is given for given in train_state.given):
                     model_copies.append(module)
         variables = record.variables or SavedVariables()
-        self._replay.arrive(variables, [*train_state.found, *train_state.also, *model_copies])
+        self._replay.restore_caught_up(variables, [*train_state.found, *train_state.also, *model_copies])
 
 
 class _ElasticScriptLoop(ReplayLoop):
@@ -118,12 +118,12 @@ class _ElasticScriptLoop(ReplayLoop):
     """
 
     is_framework = False
-    is_guessed = True
+    is_inferred = True
 
     def __init__(self, run: DiLoCo, driver: ElasticDriver):
         super().__init__(driver)
         self._run = run
-        self._train_state = cast(DiscoveredState, driver.holders)
+        self._train_state = cast(DiscoveredState, driver.train_state)
 
     def start(self) -> None:
         """Hooks into the steps of all optimizers."""
@@ -138,7 +138,7 @@ class _ElasticScriptLoop(ReplayLoop):
     def finish(self) -> None:
         """Does nothing: unlike a framework, a script cannot skip to the end of the training."""
 
-    def note_scheduler(self, scheduler: Any) -> None:
+    def on_scheduler_found(self, scheduler: Any) -> None:
         """Takes over the steps of a scheduler, which follows the progress of the group from here on."""
         if hasattr(scheduler, "step"):
             intercept_steps(self._driver.rates, cast(Any, type(scheduler)))
@@ -154,7 +154,7 @@ class _ElasticScriptLoop(ReplayLoop):
 
     def _end_replayed_epoch(self, record: EpochRecord) -> None:
         """Adjusts the script's variables after a replayed epoch, according to the group's newest epoch record."""
-        self._replay.repeat_pass(record.variables, record.number)
+        self._replay.end_replayed_epoch(record.variables, record.number)
 
     def _prepare_step(self) -> None:
         """Runs before each step. A subclass joins the group's epoch here, because a step shows that the loop trains."""
@@ -173,19 +173,19 @@ class _ElasticScriptLoop(ReplayLoop):
             return
         if is_capturing():
             raise Refusal(CAPTURED_STEP_MESSAGE)
-        driver.raise_postponed()
-        driver.revision.complete()
+        driver.raise_postponed_error()
+        driver.revision.complete_recording()
         self._prepare_step()
         self._run.begin_step()
-        if driver.tally.steps_outside > STEPS_OUTSIDE_MAX * max(len(self._train_state.optimizers), 1):
+        if driver.counter.steps_without_batch > STEPS_OUTSIDE_MAX * max(len(self._train_state.optimizers), 1):
             raise Refusal(STEPS_OUTSIDE_MESSAGE)
-        if driver.tally.is_void:
+        if driver.counter.is_void:
             # Accelerate's scaler steps later, and must have seen gradients by then.
             if getattr(optimizer, "scaler", None):
                 with suppress(RuntimeError):  # The scaler has already seen the gradients.
                     optimizer.scaler.unscale_(optimizer.optimizer)
             drop_gradients(self._train_state.optimizers)
-        driver.rates.lower(optimizer)
+        driver.rates.lower_for_warm_up(optimizer)
 
     def _after_step(self, is_last: bool) -> None:
         """Runs after each ``optimizer.step``: undoes the lowering of the learning rate, and counts the step.
@@ -195,10 +195,10 @@ class _ElasticScriptLoop(ReplayLoop):
         """
         if self._driver.is_finished:
             return
-        self._driver.rates.raise_again(has_stepped=True)
+        self._driver.rates.restore_after_step(has_stepped=True)
         self._driver.step(is_last)
         if is_last and not self._run.replaying:
-            self._train_state.changes.step()
+            self._train_state.change_detector.step()
 
 
 class ElasticLoaderLoop(_ElasticScriptLoop):
@@ -212,28 +212,28 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
     def __init__(self, loader: Any, run: DiLoCo, driver: ElasticDriver):
         super().__init__(run, driver)
         whole_length = len(loader)
-        batches = driver.prepare(loader)
+        batches = driver.prepare_batches(loader)
         assert batches is not None
-        warn_of_schedulers(driver.holders.optimizers, whole_length, len(loader))
+        warn_of_schedulers(driver.train_state.optimizers, whole_length, len(loader))
         self._batches = batches
         self._has_warned_of_step_variable = False
         self._training_sites: set[_LoopSite | None] = set()  # The loops of the script that have trained.
         self._latest_epoch: GroupEpoch | None = None
         self._on_step: Callable[[], None] | None = None  # Turns the present preview into an epoch.
-        self._step_variable_check: Counts | None = None
+        self._step_variable_check: StepVariableCheck | None = None
         replace_iteration(loader, lambda _: self._iterate())
 
-    def arrive(self, record: EpochRecord | None) -> None:
+    def on_caught_up(self, record: EpochRecord | None) -> None:
         """Ends the replay, and begins to check that the loop continues from its restored step variables."""
         if record and record.variables:
-            self._step_variable_check = Counts(
+            self._step_variable_check = StepVariableCheck(
                 self._replay.variables.read(),
                 record.variables,
                 totals=[record.steps],
                 checks=len(self._train_state.optimizers) + 2,  # Reaches into the next iteration of the loop.
-                advice=WHILE,
+                advice=WHILE_ADVICE,
             )
-        super().arrive(record)
+        super().on_caught_up(record)
 
     def _prepare_step(self) -> None:
         """Checks the restored step variables. If the loop has only previewed batches so far, begins its epoch."""
@@ -267,12 +267,12 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         if self._latest_epoch:
             self._latest_epoch.end()  # The epoch is still open if the script has kept its iterator.
         self._driver.stop_signal.install()
-        has_model_changed, record, newest_epoch = self._driver.enter()
+        has_model_changed, record, newest_epoch = self._driver.enter_timeline()
         if self._latest_epoch:
             number = self._latest_epoch.number + 1
         else:
             number = self._find_first_epoch(record, newest_epoch)
-        epoch = self._driver.make_pass(self._batches, number, variables, self._end_replayed_epoch)
+        epoch = self._driver.make_epoch(self._batches, number, variables, self._end_replayed_epoch)
         self._latest_epoch = epoch
         has_changed = epoch.open() or has_model_changed
         return epoch, has_changed
@@ -284,7 +284,7 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         """
         skipped = 0
         if record and record.variables:
-            skipped = self._replay.variables.count_skipped(record.variables, record.number)
+            skipped = self._replay.variables.count_skipped_epochs(record.variables, record.number)
         if newest_epoch < skipped:
             log.warning(
                 "the script of rank %d skips %d epochs, but the group has trained only %d, so the model lacks the "
@@ -299,7 +299,7 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         """Warns once, after an epoch, if a variable of the script counts only this rank's part of the group's steps."""
         driver = self._driver
         present = self._replay.variables.read_step_counts()
-        batches = driver.tally.batches - start.rank_batches
+        batches = driver.counter.batches - start.rank_batches
         steps = driver.steps - start.rank_steps
         group_batches = driver.progress - start.group_progress
         names = format_names(
@@ -324,14 +324,14 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         """
         driver = self._driver
         site = self._find_loop_site()
-        driver.raise_postponed()
-        driver.note_loop()
+        driver.raise_postponed_error()
+        driver.on_loop_start()
         if not self._latest_epoch:
-            self._replay.begin()
+            self._replay.record_initial()
         self._replay.begin_epoch()
         variables = self._replay.read_changed()
         start_counts = _EpochStartCounts(
-            self._replay.variables.read_step_counts(), driver.tally.batches, driver.steps, driver.progress
+            self._replay.variables.read_step_counts(), driver.counter.batches, driver.steps, driver.progress
         )
         previewed_batches = 0
         epoch: GroupEpoch | None = None  # Set once this iteration is known to train.
@@ -342,7 +342,7 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
             nonlocal epoch
             self._training_sites.add(site)
             epoch, has_changed = self._begin_epoch(variables)
-            epoch.keep(previewed_batches, not has_changed)
+            epoch.count_unleased_step(previewed_batches, not has_changed)
 
         try:
             if site in self._training_sites and not driver.is_finished:
@@ -359,7 +359,7 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
                             break
             if not epoch:
                 return
-            with closing(epoch.give()) as leased:
+            with closing(epoch.iterate_batches()) as leased:
                 for (batch,) in leased:
                     self._on_step = None
                     yield batch
@@ -371,13 +371,13 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
             self._warn_of_step_variable(start_counts)
         except GeneratorExit:
             if epoch and not is_finalizing() and frames.left_on_purpose():
-                driver.leave_pass(epoch.end)
+                driver.leave_epoch(epoch.end)
             raise
         finally:
             if self._on_step is turn_preview_into_epoch:
                 self._on_step = None
             if not is_finalizing() and (not self._latest_epoch or self._latest_epoch.is_closed):
-                self._batches.end_pass()
+                self._batches.end_epoch()
 
 
 class UnleasedLoop(_ElasticScriptLoop):
@@ -394,14 +394,14 @@ class UnleasedLoop(_ElasticScriptLoop):
         self._raised_integers: dict[str, RestoredInteger] = {}  # The variables that joining the group has raised.
         self._joined_at_step = 0
         if loader is not None:
-            division.require_whole(loader, driver.rank, driver.world)
+            division.require_all_data(loader, driver.rank, driver.world)
             replace_iteration(loader, functools.partial(self._iterate, type(loader).__iter__))
 
     def join(self) -> None:
         """Prepares the replay, records the script's settings, and makes the object that follows the group's epochs."""
         super().join()
-        self._driver.revision.look()
-        self._epochs = self._driver.make_free_passes(self._replay.read_changed, self._end_replayed_epoch)
+        self._driver.revision.record_settings()
+        self._epochs = self._driver.make_unleased_epochs(self._replay.read_changed, self._end_replayed_epoch)
 
     def read_progress(self) -> int:
         """Returns ``run.progress``. If the script asks before its first step, its schedulers follow that count too."""
@@ -412,17 +412,17 @@ class UnleasedLoop(_ElasticScriptLoop):
     def read_steps(self) -> int:
         """Returns ``run.steps``. A loop without a loader begins at that step, so its first call enters the group."""
         if not self._has_loader and not self._driver.has_entered:
-            self._replay.begin()
+            self._replay.record_initial()
             self._may_begin_anew = False
             self._epochs.enter()
             # If the group has no position yet, the rank gets its position only with its first step.
             self._may_begin_anew = self._joined_at_step == 0
         return self._driver.steps
 
-    def arrive(self, record: EpochRecord | None) -> None:
+    def on_caught_up(self, record: EpochRecord | None) -> None:
         """Ends the replay. If the loop has not asked for its position, prepares the check whether it begins anew."""
         before = self._replay.variables.read() if self._may_begin_anew else {}
-        super().arrive(record)
+        super().on_caught_up(record)
         if not record:
             return
         self._joined_at_step = record.steps
@@ -436,10 +436,10 @@ class UnleasedLoop(_ElasticScriptLoop):
             if not numbers:
                 self._warn_of_loop_beginning_anew()
 
-    def note_merge(self) -> None:
+    def on_merge_requested(self) -> None:
         """Records the position of a loop without a loader when the script merges, because the loop may have ended."""
         if not self._has_loader:
-            self._epochs.note_position()
+            self._epochs.publish_position()
 
     def _check_step_variables(self) -> None:
         """Warns if the script's loop has begun anew, although the rank has joined the group at a later step.
@@ -473,8 +473,8 @@ class UnleasedLoop(_ElasticScriptLoop):
     def _prepare_step(self) -> None:
         """Joins the group's epoch at the first step of an iteration. At later steps, checks the restored variables."""
         if not self._has_loader and not self._driver.has_entered:
-            self._replay.begin()
-        if not self._epochs.is_in_pass:
+            self._replay.record_initial()
+        if not self._epochs.is_in_epoch:
             self._driver.stop_signal.install()
         elif self._raised_integers:
             self._check_step_variables()
@@ -493,14 +493,14 @@ class UnleasedLoop(_ElasticScriptLoop):
         """
         driver = self._driver
         epochs = self._epochs
-        driver.raise_postponed()
-        driver.note_loop()
-        if driver.is_finished or (epochs.is_in_pass and not torch.is_grad_enabled()):
+        driver.raise_postponed_error()
+        driver.on_loop_start()
+        if driver.is_finished or (epochs.is_in_epoch and not torch.is_grad_enabled()):
             yield from original_iter(stream)
             return
-        epochs.end_pass()
+        epochs.end_epoch()
         if not epochs.has_begun:
-            self._replay.begin()
+            self._replay.record_initial()
         self._replay.begin_epoch()
         if hasattr(stream, "iteration"):
             # Accelerate passes this number on to data that shuffles itself. Each rank and attempt gets its own order.
@@ -508,10 +508,10 @@ class UnleasedLoop(_ElasticScriptLoop):
         activity.begin_steps()
         is_finalizing = sys.is_finalizing  # A script may keep its iterator until the modules are gone.
         try:
-            yield from epochs.give(original_iter(stream), loaders.find_length(stream))
+            yield from epochs.iterate_batches(original_iter(stream), loaders.find_length(stream))
         except GeneratorExit:
             if not is_finalizing() and frames.left_on_purpose():
-                driver.leave_pass(epochs.end_pass)
+                driver.leave_epoch(epochs.end_epoch)
             raise
         activity.end_steps()
-        epochs.end_pass()
+        epochs.end_epoch()

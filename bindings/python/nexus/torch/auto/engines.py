@@ -29,7 +29,7 @@ def _read_batch_count(saved: Any) -> int | None:
     return None
 
 
-class Engines:
+class RestoredEngines:
     """The engines, such as Ignite's, that run the training loop of a restarted script. The constructor restores them.
 
     A named object is such an engine if it has counted all batches of the training, and knows the length of an epoch.

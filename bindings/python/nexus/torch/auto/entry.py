@@ -79,7 +79,7 @@ def diloco(
         Invalid: On all ranks, if their models differ. At the end of the script the ranks compare their models again,
             and fail if these differ.
     """
-    connect_trainer = trainers.find(model)
+    connect_trainer = trainers.find_connect_function(model)
     if connect_trainer and (optimizer or loader is not None):
         raise Invalid("a trainer has its own optimizer and loader: call diloco(trainer)")
     models = [] if connect_trainer else as_list("model", model, "parameters")
@@ -111,7 +111,7 @@ def diloco(
     make_fixed_loop: Any = fixed_loops.FixedStepLoop if loader is None else partial(fixed_loops.FixedLoaderLoop, loader)
     can_lease_batches = loader is not None and can_divide(loader)
     elastic_loop_class = elastic_loops.ElasticLoaderLoop if can_lease_batches else elastic_loops.UnleasedLoop
-    train_state.take((), optimizers)
+    train_state.set_models_and_optimizers((), optimizers)
     frontend = Frontend(
         train_state,
         alone=partial(StandaloneLoop, loader),

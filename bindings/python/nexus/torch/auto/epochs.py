@@ -17,7 +17,7 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.auto import frames
-from nexus.torch.auto.last_batch import LastBatch
+from nexus.torch.auto.last_batch import EvaluationDetector
 from nexus.torch.auto.script import ScriptState
 from nexus.torch.auto.steps import STEPS_OUTSIDE_MAX, STEPS_OUTSIDE_MESSAGE, call_after_step, replace_iteration
 from nexus.torch.auto.variables import Values, find_present_epoch_variables
@@ -54,17 +54,17 @@ class ScriptEpochs(EpochIterator):
         script: ScriptState,
         stream: Stream | None = None,
         on_self_resume: Callable[[], None] | None = None,
-        last_batch: LastBatch | None = None,
+        test_detector: EvaluationDetector | None = None,
     ):
         # This object keeps no reference to the loader, so the loader ends its workers as soon as the script drops it.
         super().__init__(share, stream)
-        self.owner = listener
+        self.listener = listener
         self.target = target
         self._script = script
         self._on_self_resume = on_self_resume
         self._loop_has_batch = False
         self._before_skip: Callable[[], None] | None = None  # Set if the script replays no epochs.
-        self._test_detector = last_batch
+        self._test_detector = test_detector
         self._most_steps_per_batch = 0
         original_iter = type(loader).__iter__
         replace_iteration(loader, lambda watched: self._begin_epoch(watched, partial(original_iter, watched)))
@@ -85,10 +85,10 @@ class ScriptEpochs(EpochIterator):
             raise Invalid(STEPS_OUTSIDE_MESSAGE)
         if self._test_detector and self.share and self._loop_has_batch:
             self._most_steps_per_batch = max(self._most_steps_per_batch, self.steps, optimizers)
-            batches_left = len(self.share) - self.position.given
-            is_catching_up = self.owner.returning
+            batches_left = len(self.share) - self.position.batches_given
+            is_catching_up = self.listener.is_catching_up
             is_last_step_of_batch = self.steps == self._most_steps_per_batch
-            if is_last_step_of_batch and (batches_left <= self.position.period or is_catching_up):
+            if is_last_step_of_batch and (batches_left <= self.position.batches_per_step or is_catching_up):
                 self._test_detector.watch(is_last=batches_left == 0 and not is_catching_up)
 
     @property
@@ -96,7 +96,7 @@ class ScriptEpochs(EpochIterator):
         """Whether the loop has the last batch of an epoch that trains."""
         if not (self._loop_has_batch and self.position.trains):
             return False
-        return self.share is not None and self.position.given == len(self.share)
+        return self.share is not None and self.position.batches_given == len(self.share)
 
     def skip_to_target(self, before: Callable[[], None]) -> None:
         """Makes the next epoch that of the saved position, without a replay, for a loop that knows its own position.
@@ -118,12 +118,12 @@ class ScriptEpochs(EpochIterator):
         gives its remaining batches.
         """
         self._stop_test_detector()
-        self.owner.merge()  # The previous epoch may have left unmerged steps, if its end was not seen.
-        self.owner.begin_pass()
-        number = self.position.number + 1
-        target = self.target if self.owner.returning else None
-        if not target and not self.position.given and not self.position.trains:
-            self._script.record_empty_epoch(self.position.number)
+        self.listener.merge()  # The previous epoch may have left unmerged steps, if its end was not seen.
+        self.listener.begin_epoch()
+        number = self.position.epoch + 1
+        target = self.target if self.listener.is_catching_up else None
+        if not target and not self.position.batches_given and not self.position.trains:
+            self._script.record_empty_epoch(self.position.epoch)
         self._script.begin_epoch(number, self.position.trains)
 
         if self._before_skip and target:
@@ -131,27 +131,27 @@ class ScriptEpochs(EpochIterator):
             return self._continue_at_target(loader, make_iterator, target)
         if self._on_self_resume and target:
             # The script may have loaded a checkpoint of its own, and skip epochs.
-            number = self._script.find_first_epoch(number, target.number)
-            self.position.number = number - 1
-            if number > target.number:
+            number = self._script.find_first_epoch(number, target.epoch)
+            self.position.epoch = number - 1
+            if number > target.epoch:
                 self._on_self_resume()
                 self._script.files.release()
                 target = None
 
         self.begin(trains=False)
         if target:
-            if number < target.number and self._script.is_spare(number):
+            if number < target.epoch and self._script.is_empty_epoch(number):
                 return self._replay_empty_epoch(loader, make_iterator)
             if hasattr(loader, "iteration"):  # Accelerate counts only the epochs that reach their end.
                 loader.set_epoch(number)
-            if number < target.number or self._is_at_epoch_end(target, loader):
+            if number < target.epoch or self._is_at_epoch_end(target, loader):
                 self.position.trains = self._script.has_trained(number)
-                return self._replay_finished_epoch(make_iterator, target.number)
+                return self._replay_finished_epoch(make_iterator, target.epoch)
         return self._yield_batches(*self.open(make_iterator, target))
 
     def _is_at_epoch_end(self, position: Position, loader: Any) -> bool:
         """Returns whether the loop had left the epoch of a position, or had got all batches of that epoch."""
-        return position.ended or (bool(self.share) and position.given >= len(loader))
+        return position.ended or (bool(self.share) and position.batches_given >= len(loader))
 
     def _continue_at_target(self, loader: Any, make_iterator: MakeIterator, target: Position) -> Iterator[Any]:
         """Returns the batches after the saved position, without a replay: the rest of its epoch, or the next epoch."""
@@ -174,7 +174,7 @@ class ScriptEpochs(EpochIterator):
         The batch is needed because scripts use the variables of their loop after the loop.
         """
         if divided_data := self.share or self.stream:
-            divided_data.begin(self.position.number)
+            divided_data.begin(self.position.epoch)
         position = self.position
         try:
             for batch in islice(make_iterator(), 1):
@@ -184,22 +184,22 @@ class ScriptEpochs(EpochIterator):
         finally:
             self._loop_has_batch = False
             self._stop_test_detector()
-            if self.owner.returning and position.number >= target_epoch:
+            if self.listener.is_catching_up and position.epoch >= target_epoch:
                 self._restore()
                 self._end_epoch()
-            elif self.owner.returning and position.trains:
-                self._script.end_replayed_epoch(position.number, target_epoch, self.owner.restore_model)
+            elif self.listener.is_catching_up and position.trains:
+                self._script.end_replayed_epoch(position.epoch, target_epoch, self.listener.restore_model)
 
     def _restore(self) -> None:
         """Ends the catching up, if the rank is catching up: restores the script's variables, then the train state."""
-        if self.owner.returning:
+        if self.listener.is_catching_up:
             self._script.restore()
-        self.owner.restore()
+        self.listener.restore()
 
     def _end_epoch(self) -> None:
         """Adds the state after the present epoch to the script's history, if the epoch has trained."""
         if self.position.trains:
-            self._script.end_epoch(self.position.number)
+            self._script.end_epoch(self.position.epoch)
 
     def _align_accumulation(self, batch: Any, target: Position) -> Generator[Any, None, int]:
         """Yields the same batch until the loop is as far from its next step as it was before the restart.
@@ -211,7 +211,9 @@ class ScriptEpochs(EpochIterator):
         """
         batches_since_step = -math.inf  # Not known until a step is seen.
         repeats = 0
-        while batches_since_step != target.pending and repeats < min(target.given, 2 * target.period + target.pending):
+        while batches_since_step != target.pending_batches and repeats < min(
+            target.batches_given, 2 * target.batches_per_step + target.pending_batches
+        ):
             self.steps = 0
             repeats += 1
             yield batch
@@ -234,8 +236,10 @@ class ScriptEpochs(EpochIterator):
         is_finalizing = sys.is_finalizing  # A script may keep its iterator until the modules are gone.
         try:
             # A restarted loop has not seen the batches before the saved position, but its own counts may need them.
-            unseen = position.given if self.owner.returning and not self._before_skip else 0
-            if unseen and (position.period > 1 or position.pending):  # The script accumulates gradients.
+            unseen = position.batches_given if self.listener.is_catching_up and not self._before_skip else 0
+            if unseen and (
+                position.batches_per_step > 1 or position.pending_batches
+            ):  # The script accumulates gradients.
                 peeked = [] if last_skipped else list(islice(batches, 1))
                 unseen -= yield from self._align_accumulation((last_skipped or peeked)[0], position)
                 batches = chain(peeked, batches)
@@ -251,17 +255,17 @@ class ScriptEpochs(EpochIterator):
                 self._script.check_step_variables()  # Before a snapshot can get a wrong count.
                 if position.trains or torch.is_grad_enabled():  # Otherwise the script tests the model.
                     self.end_batch(position)
-                    self._script.changes.step()
-                    self.owner.after_batch()
+                    self._script.change_detector.step()
+                    self.listener.after_batch()
         except GeneratorExit:
             # The loop has dropped its iterator. That ends the epoch, unless the cause may be an exception.
             if is_finalizing():
                 raise
-            has_trained_all = self.share is not None and position.given == len(self.share) and self.steps > 0
-            is_live_epoch = position is self.position and not self.owner.returning
+            has_trained_all = self.share is not None and position.batches_given == len(self.share) and self.steps > 0
+            is_live_epoch = position is self.position and not self.listener.is_catching_up
             if is_live_epoch and (has_trained_all or frames.left_by_break()):
                 position.ended = True
-                self.owner.leave_pass()
+                self.listener.leave_epoch()
                 self._end_epoch()
             raise
         finally:
@@ -270,7 +274,7 @@ class ScriptEpochs(EpochIterator):
                 self._loop_has_batch = False
                 self.steps = 0
                 self._stop_test_detector()
-        self.owner.merge()
+        self.listener.merge()
         self._end_epoch()
         if self.share and not position.trains:
             self._script.warn_of_test()
@@ -283,7 +287,7 @@ class SynchronousScript(ScriptState):
         """Returns the script's variables that hold a number or a module."""
         return self.variables.read()
 
-    def find_epochs(self) -> dict[str, int]:
+    def find_epoch_variables(self) -> dict[str, int]:
         """Returns the script's variables that may count epochs. They show whether the script resumes by itself."""
         return find_present_epoch_variables(self.variables.read())
 
@@ -293,7 +297,7 @@ class SynchronousScript(ScriptState):
         optimizers: list[Any],
         share: Share | None,
         stream: Stream | None,
-        owner: EpochListener,
+        listener: EpochListener,
         target: Position | None,
     ) -> EpochIterator:
         """Hooks into the loader and the optimizers, so that the listener is told about each batch and epoch.
@@ -301,7 +305,7 @@ class SynchronousScript(ScriptState):
         Returns:
             The object that knows the position of the loop in the data.
         """
-        epochs = ScriptEpochs(loader, share, owner, target, self, stream)
+        epochs = ScriptEpochs(loader, share, listener, target, self, stream)
         for optimizer in optimizers:
             call_after_step(optimizer, lambda: epochs.count_step(len(optimizers)))
         return epochs

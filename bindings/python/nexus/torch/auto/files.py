@@ -12,7 +12,7 @@ from nexus.torch.core.outcome import File, list_files
 from nexus.torch.core.rank import RESUMED, log
 
 
-class Files:
+class FileGuard:
     """A guard that keeps a script from replacing the files of an earlier attempt while the script catches up.
 
     The earlier attempt had the right model and optimizer when it wrote these files.
@@ -29,7 +29,7 @@ class Files:
         self._original_save: Any = None  # Set while the guard is active.
         self._guarded_save: Any = None
 
-    def spare(self) -> None:
+    def protect(self) -> None:
         """Patches ``torch.save``, so that it skips each file that an earlier attempt of the script has written."""
         if self._original_save:
             return

@@ -13,18 +13,18 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.auto.changes import ValueProbe
-from nexus.torch.auto.counts import RANGE_ADVICE, Counts
+from nexus.torch.auto.counts import RANGE_ADVICE, StepVariableCheck
 from nexus.torch.auto.discovered_state import DiscoveredState, warn_of_schedulers
-from nexus.torch.auto.engines import Engines
+from nexus.torch.auto.engines import RestoredEngines
 from nexus.torch.auto.epochs import ScriptEpochs
-from nexus.torch.auto.last_batch import LastBatch
+from nexus.torch.auto.last_batch import EvaluationDetector
 from nexus.torch.auto.last_epoch import LastEpoch
 from nexus.torch.auto.script import ScriptState
 from nexus.torch.auto.steps import call_after_skipped_step, call_after_step
-from nexus.torch.auto.variables import Variables
+from nexus.torch.auto.variables import ScriptVariables
 from nexus.torch.core import start
 from nexus.torch.core.data import Position, can_divide
-from nexus.torch.core.model import ByName, read_gradients
+from nexus.torch.core.model import TensorsByName, read_gradients
 from nexus.torch.core.rank import RESUMED, ending, log, uncompiled
 from nexus.torch.core.state import SavedScript, SavedStep, Snapshot, State, generators, has_only_schedulers
 from nexus.torch.explicit import DiLoCo
@@ -53,7 +53,7 @@ class FixedLoaderLoop(FixedLoop):
     """
 
     is_framework = False
-    is_guessed = True
+    is_inferred = True
 
     def __init__(self, loader: Any, run: DiLoCo, driver: FixedDriver):
         super().__init__(driver)
@@ -62,12 +62,12 @@ class FixedLoaderLoop(FixedLoop):
         self._has_saved_first_state = False
         self._is_batch_counted = False  # The exchange at the end of the epoch has already counted the present batch.
         self.restore_model = driver.load_model
-        self.leave_pass = partial(driver.leave_pass, self.merge)
+        self.leave_epoch = partial(driver.leave_epoch, self.merge)
 
     def start(self) -> None:
         """Divides the loader among the ranks, and hooks into its iteration and into the steps of the optimizers."""
         run = self._run
-        train_state = cast(DiscoveredState, self._driver.holders)
+        train_state = cast(DiscoveredState, self._driver.train_state)
         saved = self._driver.saved
         loader = self._loader
         self._loader = None  # A reference would keep the loader's workers alive.
@@ -79,10 +79,10 @@ class FixedLoaderLoop(FixedLoop):
         self._batches_per_epoch = len(loader) if share else 0
 
         self._script = ScriptState(self._driver.group, train_state)
-        self._script.expect(saved.script if saved and saved.script else SavedScript())
+        self._script.set_target(saved.script if saved and saved.script else SavedScript())
         # A process may test alone while the others of its rank wait for it, so it must not begin an exchange there.
         merges_before_test = run.world > 1 and run.processes == 1
-        last_batch = LastBatch(train_state.models, self._merge_before_test) if merges_before_test else None
+        last_batch = EvaluationDetector(train_state.models, self._merge_before_test) if merges_before_test else None
         self._epochs = ScriptEpochs(
             loader,
             share,
@@ -91,7 +91,7 @@ class FixedLoaderLoop(FixedLoop):
             script=self._script,
             stream=stream,
             on_self_resume=self._driver.drop_saved,
-            last_batch=last_batch,
+            test_detector=last_batch,
         )
         self._last_epoch = LastEpoch(train_state, self._script.variables)
         self._script.on_epoch_end = lambda: self._last_epoch.capture(self._epochs.position)
@@ -112,15 +112,15 @@ class FixedLoaderLoop(FixedLoop):
                 "the checkpoint has no variables of the script, as after sys.exit within an epoch. A "
                 "variable that counts steps will be too low: use run.steps instead"
             )
-        if not self._driver.former_width:
+        if not self._driver.former_process_count:
             # An engine, such as Ignite's, continues at its own saved position, and repeats no epoch.
-            engines = Engines(self._driver.holders.named, saved.named, _count_saved_batches(saved))
+            engines = RestoredEngines(self._driver.train_state.named, saved.named, _count_saved_batches(saved))
             self._engine_names = engines.names
             if engines.names:
                 self._epochs.skip_to_target(engines.require_position)
         ending.call_at_any_exit(_explain_short_epoch)
         # Files need protection even before the first epoch: a script may save its first model as the best model.
-        self._script.files.spare()
+        self._script.files.protect()
         log.info(
             "rank %d %s. It runs the script again, but skips most batches before step %d: ignore the losses that it "
             "prints again",
@@ -137,17 +137,17 @@ class FixedLoaderLoop(FixedLoop):
     @property
     def until_epoch_end(self) -> int:
         """The number of batches until the next end of an epoch, or 0 if that is not known."""
-        return self._epochs.until_end
+        return self._epochs.batches_until_end
 
     @property
     def can_rewind(self) -> bool:
         """Whether a snapshot would get the state from the end of the last epoch, because no training has followed."""
         return self._last_epoch.is_captured
 
-    def begin_pass(self) -> None:
+    def begin_epoch(self) -> None:
         """Tells the driver that the script begins to iterate over its loader."""
         self._is_batch_counted = False
-        self._driver.begin_pass()
+        self._driver.begin_epoch()
 
     def _save_first_state(self) -> None:
         """Saves the state at the beginning of the training, once.
@@ -166,7 +166,7 @@ class FixedLoaderLoop(FixedLoop):
     def merge(self) -> None:
         """Merges the models of the ranks at the end of an epoch."""
         # A loop whose steps Nexus cannot see, such as that of Keras, has trained its last batch too.
-        shows_steps = self._driver.holders.optimizers or self._driver.steps
+        shows_steps = self._driver.train_state.optimizers or self._driver.steps
         if self._epochs.is_in_last_batch and not shows_steps and not self._is_batch_counted:
             self._is_batch_counted = True
             self._driver.end_batch()
@@ -180,7 +180,7 @@ class FixedLoaderLoop(FixedLoop):
     def count_step(self) -> None:
         """Runs after each ``optimizer.step``, and counts the step in the epoch and in the driver."""
         self._is_batch_counted = False
-        self._epochs.count_step(max(len(self._driver.holders.optimizers), 1))
+        self._epochs.count_step(max(len(self._driver.train_state.optimizers), 1))
         self._driver.step()
         self._last_epoch.discard()
 
@@ -193,13 +193,13 @@ class FixedLoaderLoop(FixedLoop):
         self._is_batch_counted = False
         self._driver.save_state()
 
-    def offer_saving(self, own: ByName) -> None:
+    def offer_saving(self, local_tensors: TensorsByName) -> None:
         """Saves a snapshot after an exchange if the epoch has ended. Otherwise the end of the batch saves it."""
         # A restarted script could not continue in the middle of the body of its loop.
         if self._epochs.position.ended:
             self._driver.save_state()
 
-    def describe(self, snapshot: Snapshot, for_others: bool) -> None:
+    def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
         """Adds the position in the data, the script's variables and any accumulated gradients to a snapshot.
 
         Args:
@@ -213,7 +213,7 @@ class FixedLoaderLoop(FixedLoop):
             values = None
         snapshot.position = position.encode()
         snapshot.script = self._script.describe(values, for_others)
-        snapshot.gradients = read_gradients(self._driver.holders.optimizers) if position.pending else {}
+        snapshot.gradients = read_gradients(self._driver.train_state.optimizers) if position.pending_batches else {}
 
     def restore(self) -> None:
         """Restores the saved state just before the loop gets its first new batch.
@@ -228,13 +228,13 @@ class FixedLoaderLoop(FixedLoop):
             return
         position = Position(*saved.position)
         self._epochs.position = position
-        self._script.watch_counts(position, saved.steps, _count_saved_batches(saved))
+        self._script.watch_step_variables(position, saved.steps, _count_saved_batches(saved))
         # The engines were restored before the loop.
         named = {name: value for name, value in saved.named.items() if name not in self._engine_names}
         self._driver.restore(named=named)
-        if position.ended or (self._epochs.share and position.given >= self._batches_per_epoch):
+        if position.ended or (self._epochs.share and position.batches_given >= self._batches_per_epoch):
             position.ended = True
-            self.leave_pass()  # The state may be from before the last exchange of the epoch.
+            self.leave_epoch()  # The state may be from before the last exchange of the epoch.
 
 
 def _call_before_forward(function: Callable[[], None]) -> Callable[[], None]:
@@ -271,23 +271,23 @@ class FixedStepLoop(FixedLoop):
     restarted loop begins with the early values as they were after the last step.
     """
 
-    has_passes = False
-    is_guessed = True
+    has_epochs = False
+    is_inferred = True
 
     def __init__(self, run: DiLoCo, driver: FixedDriver):
         super().__init__(driver)
         self._run = run
-        self._train_state = cast(DiscoveredState, driver.holders)
+        self._train_state = cast(DiscoveredState, driver.train_state)
         # From an exchange to the next step: a copy of what the next batch and forward pass change.
         self._after_exchange: Snapshot | None = None
         self._restore_now: Callable[[], None] = lambda: None
-        self._step_variable_check: Counts | None = None
+        self._step_variable_check: StepVariableCheck | None = None
 
     def start(self) -> None:
         """Hooks into the steps of the optimizers. A restarted rank also gets what it needs to draw its next batch."""
         train_state = self._train_state
         saved = self._driver.saved
-        self._variables = Variables(train_state.models)
+        self._variables = ScriptVariables(train_state.models)
         self._saved = saved
         self._early_names = list(saved.early) if saved and saved.early else []
         # The first step compares the named values with these probes, to find the early values.
@@ -302,13 +302,13 @@ class FixedStepLoop(FixedLoop):
             call_after_step(optimizer, partial(self.count_step, is_last), self._before_step)
             if is_last:
                 call_after_skipped_step(optimizer, self._count_skipped_step)
-        self._driver.revision.look()
+        self._driver.revision.record_settings()
         if any(map(has_only_schedulers, self._run.state.values())):
             # Named schedulers are restored below, so the script's settings must be recorded before that.
-            self._driver.revision.close()
+            self._driver.revision.stop_recording()
 
         if not saved:
-            self._driver.resume()
+            self._driver.restore_or_save()
             return
         self._driver.load_model()
         self._driver.set_steps(saved.steps)
@@ -316,7 +316,7 @@ class FixedStepLoop(FixedLoop):
         for name, value in named.items():
             with suppress(Invalid):  # The script names that object later.
                 train_state.named.write({name: value})
-        generators.set(saved.generators)
+        generators.set_state(saved.generators)
         self._restore_now = _call_before_forward(self._restore)
 
     def _restore(self) -> None:
@@ -325,9 +325,11 @@ class FixedStepLoop(FixedLoop):
         The loop has already drawn a batch with those, so they keep their present state.
         """
         assert self._saved
-        self._driver.restore(generators=generators.get(), named={**self._saved.named, **self._read_early_values()})
+        self._driver.restore(
+            generators=generators.get_state(), named={**self._saved.named, **self._read_early_values()}
+        )
 
-    def arrive(self) -> None:
+    def restore_early(self) -> None:
         """Restores the saved state at once, if a restarted rank is still waiting for its first forward pass."""
         self._restore_now()
 
@@ -336,7 +338,7 @@ class FixedStepLoop(FixedLoop):
         named = self._train_state.named.read() if self._early_names else {}
         return deepcopy({name: named[name] for name in self._early_names if name in named})
 
-    def offer_saving(self, own: ByName) -> None:
+    def offer_saving(self, local_tensors: TensorsByName) -> None:
         """Prepares the snapshot of an exchange that has just ended.
 
         The snapshot is written just before the next step, when the schedulers have stepped. So this method copies what
@@ -349,13 +351,15 @@ class FixedStepLoop(FixedLoop):
             self._driver.save_state()
             return
         # A forward pass may change buffers, but no parameters.
-        own = {
+        local_tensors = {
             name: tensor.detach() if isinstance(tensor, torch.nn.Parameter) else tensor.clone()
-            for name, tensor in own.items()
+            for name, tensor in local_tensors.items()
         }
-        self._after_exchange = Snapshot(generators=generators.get(), own=own, early=self._read_early_values())
+        self._after_exchange = Snapshot(
+            generators=generators.get_state(), own=local_tensors, early=self._read_early_values()
+        )
 
-    def describe(self, snapshot: Snapshot, for_others: bool) -> None:
+    def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
         """Completes a snapshot with the values that were copied after the last exchange and before the next step."""
         if copied := self._after_exchange:
             snapshot.generators = copied.generators
@@ -375,38 +379,38 @@ class FixedStepLoop(FixedLoop):
         self._has_reached_first_step = True
         self._saved = None
         self._initial_probes = {}
-        self._variables.begin()
+        self._variables.record_initial()
         if saved and saved.at_step:
-            self._step_variable_check = Counts(
-                self._variables.first,
+            self._step_variable_check = StepVariableCheck(
+                self._variables.initial_numbers,
                 saved.at_step.variables,
                 totals=[saved.steps],
                 checks=len(self._train_state.optimizers) + 2,  # Reaches into the next iteration of the loop.
                 advice=RANGE_ADVICE,
             )
             self._variables.write(saved.at_step.variables)
-            self._variables.tell()
+            self._variables.log_restored()
             self._train_state.named.write(saved.named)
             self._train_state.untrained.write(saved.untrained)
-            generators.set(saved.at_step.generators)  # The script may have seeded them again.
+            generators.set_state(saved.at_step.generators)  # The script may have seeded them again.
 
     def _before_step(self) -> None:
         """Runs before each ``optimizer.step``: completes a restore, and lets the run write a pending snapshot."""
-        self.arrive()
+        self.restore_early()
         if not self._has_reached_first_step:
             self._before_first_step()
         if self._step_variable_check:
             self._step_variable_check.check(self._variables.read)
         if self._after_exchange:
-            self._after_exchange.at_step = SavedStep(self._variables.describe(), generators.get())
+            self._after_exchange.at_step = SavedStep(self._variables.describe(), generators.get_state())
         self._run.begin_step()
         self._after_exchange = None
 
     def count_step(self, is_last: bool = True) -> None:
         """Runs after each ``optimizer.step``, and tells the driver. The step of the last optimizer ends the batch."""
-        self.arrive()
+        self.restore_early()
         if is_last:
-            self._train_state.changes.step()
+            self._train_state.change_detector.step()
         self._driver.step(is_last)
 
     def _count_skipped_step(self) -> None:

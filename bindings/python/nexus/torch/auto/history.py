@@ -14,8 +14,8 @@ from typing import Any
 import torch
 
 from nexus.errors import Corrupt
-from nexus.torch.auto.variables import Variables, keep_changed
-from nexus.torch.core.model import ByName, optimized, shards
+from nexus.torch.auto.variables import ScriptVariables, keep_changed
+from nexus.torch.core.model import TensorsByName, optimized_tensors, shards
 from nexus.torch.core.rank import replica
 from nexus.torch.core.state import (
     JointState,
@@ -26,7 +26,7 @@ from nexus.torch.core.state import (
     TrainState,
     count_bytes,
     loading,
-    select_own,
+    select_process_state,
     write_state,
 )
 
@@ -49,7 +49,7 @@ class _AfterEpoch(Record):
 class EpochHistory:
     """A folder with one file per epoch, which has the models, stateful objects and variables after that epoch."""
 
-    def __init__(self, train_state: TrainState, variables: Variables, folder: Path):
+    def __init__(self, train_state: TrainState, variables: ScriptVariables, folder: Path):
         self._train_state = train_state
         self._variables = variables
         self._folder = folder
@@ -58,18 +58,18 @@ class EpochHistory:
         self._time_budget = TimeBudget(_TIME_SHARE, _FREE_SECONDS)
         self._joint_state = JointState("history", self._read_present_state)
 
-    def _list_tensors(self) -> ByName:
+    def _list_tensors(self) -> TensorsByName:
         """Returns the buffers of the models, and all trainable tensors of the models and the optimizers.
 
         Frozen parameters are left out. If they change, the train state saves them.
         """
         shards.reshard()
-        tensors: ByName = {}
+        tensors: TensorsByName = {}
         for index, model in enumerate(self._train_state.models):
             for name, tensor in (*model.named_parameters(), *model.named_buffers()):
                 tensors[f"{index}.{name}"] = tensor
         model_tensor_ids = set(map(id, tensors.values()))
-        for index, tensor in enumerate(optimized(self._train_state.optimizers).values()):
+        for index, tensor in enumerate(optimized_tensors(self._train_state.optimizers).values()):
             if id(tensor) not in model_tensor_ids:
                 tensors[f"optimized {index}"] = tensor
         return {
@@ -114,7 +114,7 @@ class EpochHistory:
 
     def load(self, epoch: int) -> bool:
         """Gives the script the state that it had after an epoch. Returns False if that state was not kept."""
-        saved = select_own(replica.lead("the history", lambda: self._read_file(epoch) or {}))
+        saved = select_process_state(replica.lead("the history", lambda: self._read_file(epoch) or {}))
         if not saved:
             return False
         for name, tensor in self._list_tensors().items():
@@ -137,4 +137,4 @@ class EpochHistory:
         for epoch, state in states.items():
             if not (self._folder / str(int(epoch))).exists():
                 self._write_file(int(epoch), state)
-            loading.release(state)
+            loading.release_pages(state)

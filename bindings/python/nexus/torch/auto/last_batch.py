@@ -15,7 +15,7 @@ import torch
 from nexus.torch.core.rank import uncompiled
 
 
-class LastBatch:
+class EvaluationDetector:
     """A detector of the test that follows the last step of an epoch, so that the ranks can merge before that test.
 
     Its forward hook exists only from a step to the end of the batch, so ``torch.compile`` does not see the hook in the

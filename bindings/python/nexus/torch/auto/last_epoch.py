@@ -11,9 +11,9 @@ from copy import deepcopy
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from nexus.torch.auto.variables import Values, Variables
+from nexus.torch.auto.variables import ScriptVariables, Values
 from nexus.torch.core.data import Position
-from nexus.torch.core.state import SavedRates, Snapshot, State, TrainState, plain
+from nexus.torch.core.state import SavedRates, Snapshot, State, TrainState, to_plain
 from nexus.torch.core.state.schedules import read_groups
 
 
@@ -33,7 +33,7 @@ class LastEpoch:
     It searches the heap for schedulers only once, because a search takes long. It keeps no scheduler alive.
     """
 
-    def __init__(self, train_state: TrainState, variables: Variables):
+    def __init__(self, train_state: TrainState, variables: ScriptVariables):
         self._train_state = train_state
         self._variables = variables
         self._scheduler_refs: list[weakref.ref[Any]] | None = None
@@ -47,7 +47,7 @@ class LastEpoch:
         scheduler_states = []
         for reference in self._scheduler_refs:
             if scheduler := reference():
-                scheduler_states.append((reference, deepcopy(plain(scheduler.state_dict()))))
+                scheduler_states.append((reference, deepcopy(to_plain(scheduler.state_dict()))))
         self._captured = _EpochEnd(
             position=replace(position),
             variables=self._variables.read(),
@@ -82,6 +82,6 @@ class LastEpoch:
             states_by_id.get(id(scheduler), present_state)
             for scheduler, present_state in zip(self._train_state.schedulers, present.states)
         ]
-        snapshot.schedule.rates = SavedRates(groups, present.kinds, states)
+        snapshot.schedule.rates = SavedRates(groups, present.scheduler_classes, states)
         snapshot.named = captured.named
         return captured.position, captured.variables

@@ -23,7 +23,7 @@ _CLOCKS = {"time": time.time, "monotonic": time.monotonic}
 _CLOCKS_AT_IMPORT = {name: read() for name, read in _CLOCKS.items()}
 _CLOCK_MARGIN_MAX_SECONDS = 86400
 #: A count may equal a process ID up to this value by chance: in a container, threads and children have small IDs.
-_CHANCE_MAX = 1000
+_ACCIDENTAL_PID_MAX = 1000
 #: The limit of Linux for process IDs. Ports and descriptors are smaller.
 _ID_MAX = 1 << 22
 _STDERR = 2
@@ -135,7 +135,7 @@ def find_roles(values: dict[str, Any]) -> dict[str, list[str]]:
             roles[name] += roles_by_number.get(value, [])
     for name, value in integers.items():
         if _is_related_process(value):
-            if value == os.getpid() or value > _CHANCE_MAX:
+            if value == os.getpid() or value > _ACCIDENTAL_PID_MAX:
                 roles[name].append("process")
             roles[name] += _find_program_roles(value)
     return {name: found for name, found in roles.items() if found}

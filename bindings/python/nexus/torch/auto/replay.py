@@ -13,8 +13,8 @@ from typing import Any
 
 import torch
 
-from nexus.torch.auto.files import Files
-from nexus.torch.auto.variables import Values, Variables, format_names, keep_changed
+from nexus.torch.auto.files import FileGuard
+from nexus.torch.auto.variables import ScriptVariables, Values, format_names, keep_changed
 from nexus.torch.core.rank import RESUMED, activity, log, replica
 from nexus.torch.core.state import SavedVariables
 
@@ -22,7 +22,7 @@ from nexus.torch.core.state import SavedVariables
 _LISTED_FILES_MAX = 10
 
 
-class Replay:
+class ReplayGuard:
     """The guard of a script's variables and files while a late rank of an elastic job replays the finished epochs.
 
     Args:
@@ -33,19 +33,19 @@ class Replay:
     def __init__(self, models: Sequence[torch.nn.Module], marker: Path):
         self._models = models
         self._marker = marker
-        self.variables = Variables(models)
+        self.variables = ScriptVariables(models)
         self._initial_numbers: Values = {}
         self._integers_before_epoch: Values = {}
-        self.files = Files()
+        self.files = FileGuard()
         self._has_trained_here = marker.exists()
 
     def _has_earlier_files(self) -> bool:
         """Returns whether the script has the files of an earlier attempt, to which the group's best loss belongs."""
         return replica.lead("the files", lambda: self._has_trained_here or self.files.has_blocked_save)
 
-    def begin(self) -> None:
+    def record_initial(self) -> None:
         """Records the script's variables before the training has changed any."""
-        self.variables.begin()
+        self.variables.record_initial()
         self._initial_numbers = self.variables.describe().numbers
 
     @activity.exchanging
@@ -63,7 +63,7 @@ class Replay:
         """Assigns ``numbers`` to the script's variables, in place of the numbers in ``saved``."""
         self.variables.write(replace(saved, numbers=numbers, changed=list(numbers)))
 
-    def repeat_pass(self, saved: SavedVariables | None, epochs: int) -> None:
+    def end_replayed_epoch(self, saved: SavedVariables | None, epochs: int) -> None:
         """Sets the script's variables after a replayed epoch, so that it neither stops early nor loses its best model.
 
         Integers that grow by less than 1 per epoch are reset: they count the epochs without improvement. A script that
@@ -98,7 +98,7 @@ class Replay:
         }
         self._assign_numbers(saved, untouched_by_epoch)
 
-    def arrive(self, saved: SavedVariables, stateful_objects: Sequence[Any]) -> None:
+    def restore_caught_up(self, saved: SavedVariables, stateful_objects: Sequence[Any]) -> None:
         """Gives a script that has caught up the group's variables, and restarts its moving averages from the model.
 
         Args:
@@ -109,7 +109,7 @@ class Replay:
         # A float may be the best loss, which is valid only together with the file of the best model.
         numbers = {key: value for key, value in saved.numbers.items() if isinstance(value, int) or has_files}
         self._assign_numbers(saved, numbers)
-        self.variables.tell()
+        self.variables.log_restored()
         if unrestored := saved.numbers.keys() - numbers:
             log.info(
                 "these variables are not restored, because they may belong to files on another worker: %s",

@@ -6,11 +6,11 @@ from collections.abc import Callable
 from itertools import count, islice
 
 from nexus.group import Group
-from nexus.torch.auto.counts import WHILE, Counts
+from nexus.torch.auto.counts import WHILE_ADVICE, StepVariableCheck
 from nexus.torch.auto.discovered_state import DiscoveredState
-from nexus.torch.auto.files import Files
+from nexus.torch.auto.files import FileGuard
 from nexus.torch.auto.history import EpochHistory
-from nexus.torch.auto.variables import Values, Variables
+from nexus.torch.auto.variables import ScriptVariables, Values
 from nexus.torch.core.data import Position
 from nexus.torch.core.rank import RESUMED, activity, log, task_path
 from nexus.torch.core.state import SavedScript, SavedVariables
@@ -29,21 +29,21 @@ class ScriptState:
     """
 
     def __init__(self, group: Group, train_state: DiscoveredState):
-        self.variables = Variables(train_state.models)
-        self.changes = train_state.changes
+        self.variables = ScriptVariables(train_state.models)
+        self.change_detector = train_state.change_detector
         self._untrained = train_state.untrained
         self.history = EpochHistory(train_state, self.variables, task_path(group, "history"))
         self._idle_epochs: list[int] = []
         self._empty_epochs: list[int] = []  # Idle epochs of which the script took no batch.
         self._saved_variables = SavedVariables()  # What ``restore`` will write.
-        self.files = Files()
+        self.files = FileGuard()
         self._has_begun_training = False
         self._has_warned_of_history = False
         self._should_warn_of_test = not group.rank and group.world_size > 1
         self._integers_before_epoch: Values = {}
         self._integers_before_restore: Values = {}  # As the restarted script has set them itself.
         self._restored_variables = SavedVariables()
-        self._step_variable_check: Counts | None = None
+        self._step_variable_check: StepVariableCheck | None = None
         self.on_epoch_end: Callable[[], None] = lambda: None
 
     def describe(self, values: Values | None = None, for_others: bool = False) -> SavedScript:
@@ -60,11 +60,11 @@ class ScriptState:
             self._empty_epochs or None,
         )
 
-    def expect(self, saved: SavedScript) -> None:
+    def set_target(self, saved: SavedScript) -> None:
         """Sets the saved state to which the script catches up. The variables are written later, by ``restore``."""
         self._saved_variables = saved.variables
         self._idle_epochs = saved.idle
-        self._empty_epochs = saved.spare or []
+        self._empty_epochs = saved.unread or []
         self.history.add_missing(saved.history)
 
     @activity.exchanging
@@ -76,7 +76,7 @@ class ScriptState:
             elif number - 1 not in self._idle_epochs:
                 self._idle_epochs.append(number - 1)
         if not self._has_begun_training:
-            self.variables.begin()
+            self.variables.record_initial()
             self._untrained.begin()
         if RESUMED and self._saved_variables.first:
             self._integers_before_epoch = self._read_integers()
@@ -100,7 +100,7 @@ class ScriptState:
         """
         if self._has_begun_training or not self.has_trained(number):
             return number
-        skipped = self.variables.count_skipped(self._saved_variables, self._count_trained_epochs(target_epoch))
+        skipped = self.variables.count_skipped_epochs(self._saved_variables, self._count_trained_epochs(target_epoch))
         training_epochs = filter(self.has_trained, count(number))
         return next(islice(training_epochs, skipped, None))
 
@@ -108,7 +108,7 @@ class ScriptState:
     def end_epoch(self, number: int) -> None:
         """Saves the state after an epoch that has trained, so that a restarted script can see that state again."""
         # A restarted script repeats the code after the epoch, so the changes of that code are not lost.
-        self.changes.end()
+        self.change_detector.end_round()
         self.history.write(number)
         self.on_epoch_end()
 
@@ -121,7 +121,7 @@ class ScriptState:
                 "to test on all of it, make a second loader"
             )
 
-    def is_spare(self, number: int) -> bool:
+    def is_empty_epoch(self, number: int) -> bool:
         """Returns whether the script has opened this epoch without taking a batch."""
         return number in self._empty_epochs
 
@@ -144,7 +144,7 @@ class ScriptState:
             target_epoch: The epoch of the saved state.
             restore_model: Loads the newest model.
         """
-        self.files.spare()
+        self.files.protect()
         self._integers_before_restore = self._read_integers()
         if self.history.load(number):
             return
@@ -169,7 +169,7 @@ class ScriptState:
         """
         saved = self._saved_variables
         present = self.variables.read()
-        initial = self.variables.first
+        initial = self.variables.initial_numbers
         resets = {}
         for name, before_epoch in self._integers_before_epoch.items():
             is_integer = type(initial.get(name)) is int and type(saved.numbers.get(name)) is int
@@ -182,16 +182,21 @@ class ScriptState:
         if resets:
             self.variables.write(SavedVariables(resets, changed=list(resets)))
 
-    def watch_counts(self, position: Position, *totals: int) -> None:
+    def watch_step_variables(self, position: Position, *totals: int) -> None:
         """Begins to check that the script's loop continues from its restored step variables. Call it after ``restore``.
 
         Args:
             position: Where the training continues.
             totals: The numbers of steps and of batches so far. A variable near such a number counts steps.
         """
-        checks = 2 * position.period + 1  # A loop over steps may take several batches in each step.
-        self._step_variable_check = Counts(
-            self._integers_before_restore, self._restored_variables, totals, checks, WHILE, harmless=position.given
+        checks = 2 * position.batches_per_step + 1  # A loop over steps may take several batches in each step.
+        self._step_variable_check = StepVariableCheck(
+            self._integers_before_restore,
+            self._restored_variables,
+            totals,
+            checks,
+            WHILE_ADVICE,
+            harmless_fall=position.batches_given,
         )
         self._integers_before_restore = {}
         self._restored_variables = SavedVariables()
@@ -207,6 +212,6 @@ class ScriptState:
         self._integers_before_restore = self._integers_before_restore or self._read_integers()
         self._restored_variables = self._saved_variables
         self.variables.write(self._saved_variables)
-        self.variables.tell()
+        self.variables.log_restored()
         self._saved_variables = SavedVariables()
         self._has_begun_training = True

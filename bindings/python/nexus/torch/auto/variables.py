@@ -16,7 +16,7 @@ from typing import Any
 import torch
 
 from nexus.torch.auto import frames, process
-from nexus.torch.core.model import sample, shards
+from nexus.torch.core.model import sample_weights, shards
 from nexus.torch.core.rank import RESUMED, log
 from nexus.torch.core.state import SavedVariables, loading
 
@@ -99,7 +99,7 @@ def format_names(keys: Iterable[str]) -> list[str]:
     return sorted(names)
 
 
-class Variables:
+class ScriptVariables:
     """The numbers and modules in the variables of the user's script. It saves and restores them through stack frames.
 
     Args:
@@ -121,7 +121,7 @@ class Variables:
         self._process_keys: set[str] = set()
 
     @property
-    def first(self) -> Values:
+    def initial_numbers(self) -> Values:
         """The numbers in the script's variables before the training."""
         return self._initial_numbers
 
@@ -145,17 +145,17 @@ class Variables:
             if type(value) is int and (value != 0 or re.search("step|iter", _strip_scope(key)))
         }
 
-    def begin(self) -> None:
+    def record_initial(self) -> None:
         """Records the variables before the training, so that later calls can tell what the training has changed."""
         values = self.read()
         self._initial_numbers = {key: value for key, value in values.items() if is_number(value)}
         self._initial_write_counts = {key: count_writes(value) for key, value in self._initial_numbers.items()}
         self._initial_samples = {
-            key: sample(module.parameters()) for key, module in find_model_copies(self._models, values)
+            key: sample_weights(module.parameters()) for key, module in find_model_copies(self._models, values)
         }
         self._initial_descriptors = process.list_descriptors()
 
-    def count_skipped(self, saved: SavedVariables, epochs: int) -> int:
+    def count_skipped_epochs(self, saved: SavedVariables, epochs: int) -> int:
         """Returns how many epochs a restarted script leaves out, because it has loaded a checkpoint of its own.
 
         Such a script begins with a higher epoch counter than the original script did. The counter then gets its
@@ -167,7 +167,7 @@ class Variables:
         """
         original_starts = {
             key: start
-            for key, start in find_counters(saved, epochs).items()
+            for key, start in find_epoch_counters(saved, epochs).items()
             if type(self._initial_numbers.get(key)) is int
         }
         head_starts = [self._initial_numbers[key] - start for key, start in original_starts.items()]
@@ -219,7 +219,7 @@ class Variables:
         states = {}
         for key, module in find_model_copies(self._models, values):
             is_new = key not in self._initial_samples
-            if is_new or not torch.equal(sample(module.parameters()), self._initial_samples[key]):
+            if is_new or not torch.equal(sample_weights(module.parameters()), self._initial_samples[key]):
                 states[key] = module.state_dict()
         return states
 
@@ -296,7 +296,7 @@ class Variables:
                         variables[name] = self._restore_number(saved, key, value)
                         self._restored_keys.add(key)
 
-    def tell(self) -> None:
+    def log_restored(self) -> None:
         """Logs which variables the last call of ``write`` has restored, and which it has left to the process."""
         if self._restored_keys:
             log.info("these variables of the script are restored: %s", ", ".join(format_names(self._restored_keys)))
@@ -327,7 +327,7 @@ def find_present_epoch_variables(variables: Values) -> dict[str, int]:
     }
 
 
-def find_counters(saved: SavedVariables, epochs: int) -> dict[str, int]:
+def find_epoch_counters(saved: SavedVariables, epochs: int) -> dict[str, int]:
     """Returns the initial values of the script's epoch counters: integers that have grown by 1 in each epoch.
 
     Variables with "epoch" in their names are preferred. With fewer than two epochs, only the name identifies a counter.

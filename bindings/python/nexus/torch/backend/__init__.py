@@ -23,7 +23,7 @@ from nexus.errors import Invalid
 from nexus.torch.backend import compiler, nccl, profiler, store
 from nexus.torch.backend.base import DEVICES, NAME, BaseGroup, kept_alive
 from nexus.torch.backend.group import ProcessGroup, offer_calls_to_nccl
-from nexus.torch.backend.work import Barrier, Work, dist, convert_works_for_reducers
+from nexus.torch.backend.work import Barrier, Work, convert_works_for_reducers, dist
 from nexus.torch.core.rank import ending, versions
 
 Handler = Callable[..., Iterator[tuple[Any, int, int]]]
@@ -45,7 +45,7 @@ def _join_fixed_job() -> groups.Group:
     versions.warn_if_untested(group.rank)
     is_elastic = bool(group.min_ranks)
     if is_elastic:
-        ending.show_errors()
+        ending.report_errors_at_exit()
         raise ending.Refusal(
             "torch.distributed needs all ranks, but the job is elastic (gang.elastic, --ranks MIN:MAX): "
             "add --processes and use nexus.torch.diloco, or add --launch torchrun"

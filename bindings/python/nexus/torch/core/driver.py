@@ -20,8 +20,8 @@ from nexus.errors import Invalid
 from nexus.group import Group
 from nexus.torch.core import start
 from nexus.torch.core.data import Share, Stream, find_length
-from nexus.torch.core.length import Length
-from nexus.torch.core.outcome import SavedModel, ScheduleWatch
+from nexus.torch.core.length import LengthEstimator
+from nexus.torch.core.outcome import SavedModelCheck, ScheduleWatch
 from nexus.torch.core.rank import RESUMED, activity, ending, log, own_folder, replica
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.rank.last_model import LastModel
@@ -34,11 +34,11 @@ class Loop:
 
     Attributes:
         is_framework: The loop calls only ``begin_step`` and ``step``, so these calls also stand for its batches.
-        is_guessed: The loop belongs to ``nexus.torch.diloco()``, which finds the steps of a script by itself.
+        is_inferred: The loop belongs to ``nexus.torch.diloco()``, which finds the steps of a script by itself.
     """
 
     is_framework = True
-    is_guessed = False
+    is_inferred = False
 
     def __init__(self, driver: Driver):
         self._driver = driver
@@ -46,7 +46,7 @@ class Loop:
     def join(self) -> None:
         """Is called when the driver has joined the other ranks. A subclass may load the saved model here."""
 
-    def exchange_position(self, read: Callable[[], State] | None) -> State:
+    def connect_position(self, read: Callable[[], State] | None) -> State:
         """Registers how to read a framework's position, and returns the saved position at which it must continue.
 
         Args:
@@ -101,14 +101,14 @@ class EpochLoop(Loop):
         length = data if isinstance(data, int) else find_length(data)
         return data, length
 
-    def expect_epochs(self) -> None:
+    def on_epochs_requested(self) -> None:
         """Is called when the script uses ``run.epochs``, and so takes the numbers of its epochs from the run."""
 
     def end_epoch(self, number: int) -> None:
         """Records that the script has done all the work of the epochs up to and including ``number``."""
         self.epoch = number + 1
 
-    def give(self, data: Any, length: int | None, /) -> Generator[Any, None, None]:
+    def iterate_batches(self, data: Any, length: int | None, /) -> Generator[Any, None, None]:
         """Yields the batches that this rank must train in the epoch. If ``data`` is a number, each batch is None."""
         batches = repeat(None, data) if isinstance(data, int) else data
         for batch in batches:
@@ -129,7 +129,7 @@ class Driver:
     attempt = 0
 
     def __init__(self, train_state: TrainState, make_loop: Callable[[Any], Loop]):
-        self.holders = train_state
+        self.train_state = train_state
         self.is_attached = False
         self._steps = 0
         self._batches = 0
@@ -152,14 +152,14 @@ class Driver:
         return 0
 
     @property
-    def returning(self) -> bool:
+    def is_catching_up(self) -> bool:
         """Whether a restarted or new rank is still catching up with the training. That happens only in a job."""
         return False
 
     @property
     def is_void(self) -> bool:
         """Whether the current batch does not train the model, as while the rank catches up with the training."""
-        return self.returning
+        return self.is_catching_up
 
     @property
     def stopping(self) -> bool:
@@ -172,7 +172,7 @@ class Driver:
 
     def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
         """Registers the models and optimizers to train. Only a driver in a job uses ``total``, the number of steps."""
-        self.holders.take([start.unwrap(model) for model in models], optimizers)
+        self.train_state.set_models_and_optimizers([start.unwrap(model) for model in models], optimizers)
         self.is_attached = True
 
     def divide(self, loader: Any, is_first: bool, together: int) -> Share | None:
@@ -183,17 +183,17 @@ class Driver:
         """Divides a stream among the ranks, and returns this rank's part. A single rank has nothing to divide."""
         return None
 
-    def expect(self, batches: int) -> None:
+    def set_expected_batches(self, batches: int) -> None:
         """Records the length of the training, in batches as a scheduler counts them. It is only shown to users."""
         self._expected_batches = batches
 
-    def note_length(self, total: float, epochs: float) -> None:
+    def record_length(self, total: float, epochs: float) -> None:
         """Records the planned steps or epochs, for a job that resumes this job. Does nothing outside a job."""
 
-    def note_start(self) -> None:
+    def on_run_start(self) -> None:
         """Is called when the script starts its run. Does nothing outside a job."""
 
-    def note_loop(self) -> None:
+    def on_loop_start(self) -> None:
         """Is called when the script asks where its loop must begin. Does nothing outside a job."""
 
     def begin_step(self) -> None:
@@ -214,7 +214,7 @@ class Driver:
     def report(self, values: dict[str, float]) -> None:
         """Reports metrics of the current step to the job. Does nothing outside a job."""
 
-    def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
+    def find_common_values(self, tensor: torch.Tensor) -> torch.Tensor | None:
         """Returns the values of a model's tensor that the ranks have in common, or None if it is not exchanged."""
         return None
 
@@ -232,10 +232,10 @@ class JobDriver(Driver):
         self.world = group.world_size
         # The job that this job resumes counts as one earlier attempt.
         self.attempt = group.attempt + 1 if RESUMED else group.attempt
-        self._saved_model = SavedModel(own_folder() / "began")
-        self._schedule = ScheduleWatch(train_state, is_enabled=self.rank == 0)
-        self._total = 0.0  # The steps of the whole training, if a framework announces them.
-        self._length_estimator = Length(train_state)
+        self._saved_model_check = SavedModelCheck(own_folder() / "began")
+        self._schedule_watch = ScheduleWatch(train_state, is_enabled=self.rank == 0)
+        self._total_steps = 0.0  # The steps of the whole training, if a framework announces them.
+        self._length_estimator = LengthEstimator(train_state)
         self._postponed_error: BaseException | None = None  # The script has not received this error yet.
         self._has_script_read_stopping = False
         # A resumed job applies the changed settings of its script only if no rank is older than release 0.5.0.
@@ -254,25 +254,25 @@ class JobDriver(Driver):
                 RESUMED,
             )
 
-    def note_length(self, total: float, epochs: float) -> None:
+    def record_length(self, total: float, epochs: float) -> None:
         """Records the planned steps and epochs (0 if unknown), so that a job that resumes this job can compare them."""
-        self.revision.note_length(total, epochs)
+        self.revision.record_length(total, epochs)
 
-    def note_start(self) -> None:
+    def on_run_start(self) -> None:
         """Records the script's initial settings, such as its learning rates, when the script starts its run.
 
         A job that resumes this job compares its own settings with them.
         """
         # nexus.torch.diloco() records the settings later, when the script's loop begins.
-        if not self.loop.is_guessed:
-            self.revision.complete()
+        if not self.loop.is_inferred:
+            self.revision.complete_recording()
 
-    def note_loop(self) -> None:
+    def on_loop_start(self) -> None:
         """Records the initial settings of a script that uses ``nexus.torch.diloco()``, because its loop begins.
 
         A job that resumes this job compares its own settings, such as its learning rates, with them.
         """
-        if self.is_attached and self.loop.is_guessed:
+        if self.is_attached and self.loop.is_inferred:
             self.revision.begin_loop()
 
     def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
@@ -281,11 +281,11 @@ class JobDriver(Driver):
         Args:
             total: The steps of the whole training, or 0 if they are not known.
         """
-        self._total = total or self._total
-        self.holders.take([start.unwrap(model) for model in models], optimizers)
-        start.check_models(self.holders.models)
+        self._total_steps = total or self._total_steps
+        self.train_state.set_models_and_optimizers([start.unwrap(model) for model in models], optimizers)
+        start.check_models(self.train_state.models)
         if not self.is_attached:
-            self.revision.note_buffers()
+            self.revision.record_buffers()
             self._join()
             self.is_attached = True
             self.loop.join()
@@ -300,11 +300,11 @@ class JobDriver(Driver):
         Args:
             done: The batches so far, in the same unit as the length of the training.
         """
-        length = self._total or self._expected_batches or self._length_estimator.find(done)
-        activity.note_progress(done, length)
+        length = self._total_steps or self._expected_batches or self._length_estimator.estimate(done)
+        activity.record_progress(done, length)
         # With a single rank, each step gives a new common model.
         is_single_rank = self.world == 1 and not self.is_elastic
-        activity.note_model(self.progress, done if is_single_rank else self.version)
+        activity.report_model_progress(self.progress, done if is_single_rank else self.version)
         activity.count_step()
 
     @property
@@ -312,10 +312,10 @@ class JobDriver(Driver):
         """Whether the job is being stopped. After the first read, the stop signal no longer ends the script."""
         if not self._has_script_read_stopping:
             self._has_script_read_stopping = True
-            self._outlive_signal()
+            self._ignore_stop_signal()
         return replica.has_to_stop()
 
-    def _outlive_signal(self) -> None:
+    def _ignore_stop_signal(self) -> None:
         """Makes the process ignore SIGTERM, unless the script has installed its own handler.
 
         A script that asks whether it must stop ends by itself, so the signal must not end it first.
@@ -326,11 +326,11 @@ class JobDriver(Driver):
         if handler_ends_process and threading.current_thread() is threading.main_thread():
             signal.signal(signal.SIGTERM, lambda *_: None)
 
-    def leave_pass(self, end: Callable[[], None]) -> None:
+    def leave_epoch(self, end: Callable[[], None]) -> None:
         """Ends an epoch whose iterator the script has dropped, as with ``break``, unless the rank must stop.
 
         Python ignores exceptions while it finalizes an iterator. So an exception of ``end`` is kept, and
-        ``raise_postponed`` raises it later.
+        ``raise_postponed_error`` raises it later.
 
         Args:
             end: Does the work at the end of an epoch, such as a merge.
@@ -341,7 +341,7 @@ class JobDriver(Driver):
         except BaseException as error:
             self._postponed_error = error
 
-    def raise_postponed(self) -> None:
+    def raise_postponed_error(self) -> None:
         """Raises, once, the error that ``leave_epoch`` could not raise while Python finalized a dropped iterator."""
         error = self._postponed_error
         self._postponed_error = None
@@ -349,7 +349,7 @@ class JobDriver(Driver):
             raise error
 
     @property
-    def _has_loaded(self) -> bool:
+    def _has_script_loaded_weights(self) -> bool:
         """Whether the script has loaded weights into the model since the last exchange."""
         raise NotImplementedError
 
@@ -364,6 +364,6 @@ class JobDriver(Driver):
         parameter_count = finish()
         is_first_process_of_job = self.rank == 0 and replica.process == 0
         # Weights that the script has loaded come from a file that it has saved earlier on purpose.
-        if is_first_process_of_job and not self._has_loaded:
+        if is_first_process_of_job and not self._has_script_loaded_weights:
             has_rejoined = self.is_elastic and self.group.attempt > 0
-            self._saved_model.tell(parameter_count, has_rejoined)
+            self._saved_model_check.warn_if_outdated(parameter_count, has_rejoined)

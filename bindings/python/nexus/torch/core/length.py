@@ -49,7 +49,7 @@ class _ScheduleEstimate:
         self._current_step = scheduler_step
 
 
-class Length:
+class LengthEstimator:
     """An estimator of the length of a training, which follows the learning rate schedulers of the train state.
 
     It never starts a search for schedulers, because a search takes long. It keeps no scheduler alive.
@@ -61,7 +61,7 @@ class Length:
         self._next_refresh_time = 0.0
         self._progress_at_refresh = 0
 
-    def find(self, progress: int) -> float:
+    def estimate(self, progress: int) -> float:
         """Returns the progress at which the longest schedule will end, or 0 if that is not known.
 
         Call it after each step, with the current progress of the training.

@@ -34,7 +34,7 @@ _REACHED_SHARE_MIN = 0.7
 class File(NamedTuple):
     """A file with its modification time, its absolute path and its size in bytes. Files sort by their time."""
 
-    changed: float
+    modified_time: float
     path: str
     size: int
 
@@ -66,7 +66,9 @@ def list_files() -> set[File]:
     return set(islice(_walk_working_directory(), _FILES_MAX))
 
 
-def explain(files: Iterable[File], began: float, changed: float, parameters: int, has_returned: bool) -> str:
+def explain_unsaved_model(
+    files: Iterable[File], began: float, changed: float, parameters: int, has_returned: bool
+) -> str:
     """Returns a warning if the files suggest that the script has not saved the final model, or else an empty string.
 
     Args:
@@ -76,9 +78,9 @@ def explain(files: Iterable[File], began: float, changed: float, parameters: int
         parameters: The number of trained parameters. A saved model has at least one byte for each parameter.
         has_returned: Rank 0 has joined again after a restart, so it may have missed the line that saves the model.
     """
-    possible_models = (file for file in files if file.changed >= began and file.size >= parameters)
+    possible_models = (file for file in files if file.modified_time >= began and file.size >= parameters)
     newest = max(possible_models, default=None)
-    if newest and newest.changed < changed - _FILE_CLOCK_TOLERANCE_S:
+    if newest and newest.modified_time < changed - _FILE_CLOCK_TOLERANCE_S:
         return (
             f"the script has saved {os.path.relpath(newest.path)} before the training has ended, so that is not the "
             "final model. If it should be, save after the loop"
@@ -90,7 +92,7 @@ def explain(files: Iterable[File], began: float, changed: float, parameters: int
     return ""
 
 
-class SavedModel:
+class SavedModelCheck:
     """A check that the model file which the script has saved is not older than the last change of the model.
 
     Args:
@@ -106,18 +108,20 @@ class SavedModel:
             marker.open("a").close()  # This creates the file, and leaves the time of an existing file unchanged.
             self._training_start_time = marker.stat().st_mtime
 
-    def note_change(self) -> None:
+    def record_model_change(self) -> None:
         """Records that the training has just changed the model, so that files which were saved before are outdated."""
         self._model_change_time = time.time()
 
-    def tell(self, parameters: int, has_returned: bool = False) -> None:
+    def warn_if_outdated(self, parameters: int, has_returned: bool = False) -> None:
         """Logs a warning if the script, which has ended, seems not to have saved the final model.
 
         Args:
             parameters: The number of trained parameters.
             has_returned: Rank 0 has joined again after a restart.
         """
-        warning = explain(list_files(), self._training_start_time, self._model_change_time, parameters, has_returned)
+        warning = explain_unsaved_model(
+            list_files(), self._training_start_time, self._model_change_time, parameters, has_returned
+        )
         if warning:
             log.warning("%s", warning)
 

@@ -33,13 +33,13 @@ class Run:
     processes = replica.size
 
     def __init__(self, models: list[torch.nn.Module]):
-        self._take(Driver(TrainState(), Loop))
+        self._use_driver(Driver(TrainState(), Loop))
         self._driver.attach(models, ())
 
-    def _take(self, driver: Driver) -> None:
+    def _use_driver(self, driver: Driver) -> None:
         """Makes this driver carry out the calls of the run, and copies the public attributes from it."""
         self._driver = driver
-        self.state = driver.holders.named.values
+        self.state = driver.train_state.named.values
         self.rank = driver.rank
         self.world = driver.world
         self.attempt = driver.attempt
@@ -50,7 +50,7 @@ class Run:
     @property
     def steps(self) -> int:
         """How many steps this rank has made, including the steps before a restart."""
-        self._driver.note_loop()  # A script that reads this value may be asking where its loop must begin.
+        self._driver.on_loop_start()  # A script that reads this value may be asking where its loop must begin.
         return self._driver.loop.read_steps()
 
     @steps.setter
@@ -60,7 +60,7 @@ class Run:
     @property
     def progress(self) -> int:
         """How many batches all ranks have trained together; without a loader or with a trainer, how many steps."""
-        self._driver.note_loop()  # A script that reads this value may be asking where its loop must begin.
+        self._driver.on_loop_start()  # A script that reads this value may be asking where its loop must begin.
         return self._driver.loop.read_progress()
 
     @property
@@ -79,7 +79,7 @@ class Run:
     @property
     def replaying(self) -> bool:
         """Whether this rank was restarted, and its script is still catching up with its former position."""
-        return self._driver.returning
+        return self._driver.is_catching_up
 
     @property
     def is_void(self) -> bool:
@@ -89,7 +89,7 @@ class Run:
     def report(self, **values: float) -> None:
         """Reports metrics of this step, for example ``report(loss=0.3)``. ``nexus job metrics`` shows them."""
         if "loss" in values and not self.is_void:
-            self._driver.holders.note_loss(values["loss"])
+            self._driver.train_state.record_loss(values["loss"])
         self._driver.report(values)
 
     def step(self) -> None:
@@ -124,7 +124,7 @@ class Run:
         for name, tensor in state.items():
             if not isinstance(tensor, torch.Tensor):
                 continue
-            common = self._driver.find_common(tensor) if is_leader else None
+            common = self._driver.find_common_values(tensor) if is_leader else None
             if shards.is_distributed(tensor):
                 # If the leader has no common values, all processes must help to assemble the tensor from its shards.
                 leader_lacks_values = replica.gather("run.save", common is None)[0]
@@ -143,7 +143,7 @@ class Run:
         list. An existing file is replaced when the new file is complete. The first process of a rank writes the file,
         with whole tensors; with FSDP2 all processes must call this method.
         """
-        models = self._driver.holders.models
+        models = self._driver.train_state.models
         if not models:
             raise Invalid("this run belongs to a trainer: let the trainer save the model")
         if not self._driver.loop.may_save(path):

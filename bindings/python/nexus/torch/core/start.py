@@ -54,7 +54,7 @@ class Options:
         choose("codec", MERGE_CODECS, self.codec)
         choose("buffers", ("mean", "local"), self.buffers)
 
-    def find_wishes(self, group: Group) -> Overrides:
+    def make_overrides(self, group: Group) -> Overrides:
         """Returns what the script and the job file prescribe for the exchanges. The policy chooses the rest."""
         return Overrides(self.every, self.overlap, self.outer_lr, self.outer_momentum, self.codec, group.codec)
 
@@ -117,7 +117,7 @@ def _join_as_leader() -> _FollowerGroup:
     )
 
 
-def greet(rank: int) -> None:
+def start_logging(rank: int) -> None:
     """Turns on the log of Nexus, and warns of an untested PyTorch. Each kind of training calls this at its start."""
     show_log()
     versions.warn_if_untested(rank)
@@ -131,7 +131,7 @@ def join_once() -> Group:
     if _joined:
         raise Invalid("diloco was called before: pass models and optimizers that train together as lists")
     _tools.note_join()
-    ending.show_errors()
+    ending.report_errors_at_exit()
     if replica.size > 1:
         socket_folder = os.path.dirname(os.environ["NEXUS_TASK_FILE"])
         replica.connect(socket_folder, os.environ.get("NEXUS_ATTEMPT", "0"))
@@ -139,7 +139,7 @@ def join_once() -> Group:
     if replica.process != 0:
         log.setLevel(logging.ERROR)  # The leader logs the same messages.
         _joined.append(cast(Group, follower_group))
-    greet(follower_group.rank)
+    start_logging(follower_group.rank)
     return _joined[0]
 
 
@@ -171,8 +171,8 @@ def require_initialized(models: Sequence[torch.nn.Module]) -> None:
 def check_models(models: Sequence[torch.nn.Module]) -> None:
     """Raises :class:`Invalid` if a model is still lazy, or if the processes of this rank have different models."""
     require_initialized(models)
-    shards.take(models)
-    own_checksums = tuple(map(same_model.checksum, models))
+    shards.register_models(models)
+    own_checksums = tuple(map(same_model.checksum_layout, models))
     checksums_by_process = replica.gather("the model", own_checksums)
     if len(set(checksums_by_process)) > 1:
         raise Invalid(
@@ -181,7 +181,7 @@ def check_models(models: Sequence[torch.nn.Module]) -> None:
         )
 
 
-def draw_order_seed() -> int:
+def propose_order_seed() -> int:
     """Returns the seed that this rank proposes for shuffling the data. All ranks use the seed of the first rank."""
     return torch.initial_seed() & _ORDER_SEED_MASK
 
@@ -189,7 +189,7 @@ def draw_order_seed() -> int:
 def seed_rank(rank: int) -> None:
     """Gives the ranks different random numbers, for dropout and augmentation. Rank 0 keeps the script's seed."""
     if rank != 0:
-        generators.seed(torch.initial_seed() + rank * generators.STRIDE)
+        generators.seed(torch.initial_seed() + rank * generators.SEED_STRIDE)
 
 
 def seed_attempt(seed: int, rank: int, attempt: int) -> None:

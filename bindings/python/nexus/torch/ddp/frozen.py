@@ -5,7 +5,7 @@ from __future__ import annotations
 import torch
 
 from nexus.group import Group
-from nexus.torch.core.model import ByName, sum_bytes, tensors_of
+from nexus.torch.core.model import TensorsByName, sum_bytes, tensors_of
 from nexus.torch.core.rank import Refusal, gather_durable
 from nexus.torch.core.state import UntrainedState
 
@@ -34,7 +34,7 @@ class OmittedParameters:
         # The checksum of the values that this script has created, before rank 0 overwrites them with its own.
         self._initial_checksum = sum(map(sum_bytes, frozen.values())) if frozen_bytes >= _BYTES_MIN else None
 
-    def _find_frozen(self) -> ByName:
+    def _find_frozen(self) -> TensorsByName:
         return {
             name: tensor
             for name, tensor in tensors_of(self._model).items()
@@ -50,7 +50,7 @@ class OmittedParameters:
         if len(distinct_checksums) == 1:
             self.checksums = dict.fromkeys(self._find_frozen(), _NOT_COMPUTED)
 
-    def leave_out(self, tensors: ByName, untrained: UntrainedState) -> ByName:
+    def leave_out(self, tensors: TensorsByName, untrained: UntrainedState) -> TensorsByName:
         """Returns the tensors without the omitted parameters, and computes the checksums that are missing.
 
         A parameter that the training has unfrozen or changed is never omitted again.

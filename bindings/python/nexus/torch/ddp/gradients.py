@@ -25,12 +25,12 @@ from nexus._call import Call
 from nexus.errors import Cancelled, Invalid
 from nexus.group import Group
 from nexus.torch.core.model import count_floats
-from nexus.torch.core.rank import Hello, activity, disagree, task_path
+from nexus.torch.core.rank import Hello, activity, record_disagreement, task_path
 from nexus.torch.core.state import REMEDY
 from nexus.torch.ddp import buckets
 from nexus.torch.ddp.header import Header, choose_codec
 from nexus.torch.ddp.rounds import Rounds
-from nexus.torch.ddp.spikes import Spikes
+from nexus.torch.ddp.spikes import SpikeDetector
 from nexus.torch.ddp.zero_copy import ZeroCopyResults
 
 #: After so many equal checksums of gradients in a row, the ranks train on the same data.
@@ -64,7 +64,7 @@ def _make_future(tensor: torch.Tensor) -> Any:
     return torch.futures.Future(devices=devices)
 
 
-class Gradients:
+class GradientAverager:
     """Averages the gradients and the buffers of one model across the ranks, as the communication hook of torch's DDP.
 
     Args:
@@ -147,10 +147,10 @@ class Gradients:
         self.needs_all_ranks = False
         self.waits_for_usage = False
 
-    def _make_spike_detector(self, description: str) -> Spikes:
+    def _make_spike_detector(self, description: str) -> SpikeDetector:
         """Returns a detector of huge values, with a file of its own that survives a restart of this rank."""
         path = task_path(self._group, f"spike of {description} in {self._name}")
-        return Spikes(description, self._group.rank, self._group.world_size, path)
+        return SpikeDetector(description, self._group.rank, self._group.world_size, path)
 
     def _assign_places(self) -> list[int]:
         """Gives the gradient of each parameter a slice of its part. Returns the sizes of the parts."""
@@ -215,13 +215,13 @@ class Gradients:
         rounds = self._rounds
         if not rounds:
             return True
-        if rounds.started_after_end and not rounds.progress.returning:
+        if rounds.started_after_end and not rounds.progress.is_catching_up:
             try:
                 rounds.reopen()
             except BaseException as error:
                 self._raise_after_backward(error)
                 return False
-        return not rounds.progress.returning
+        return not rounds.progress.is_catching_up
 
     def _use_bucket_as_part(self, buffer: torch.Tensor, parameters: Sequence[torch.Tensor]) -> bool:
         """Makes a bucket the array of a part, which saves a copy. Returns False if the two do not match exactly."""
@@ -457,7 +457,7 @@ class Gradients:
         compares_rates = self._rounds and self._rounds.progress.steps >= EQUAL_MAX
         if compares_rates:
             if not checksums_are_equal:
-                raise disagree(
+                raise record_disagreement(
                     self._group,
                     "the ranks have different learning rates, so their models drift apart. "
                     "The rate must depend neither on a rank's own loss nor on an object that a restarted "

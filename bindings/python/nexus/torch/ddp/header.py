@@ -54,8 +54,8 @@ class HeaderCodec:
         return {name: round(mean * self._world_size) for name, mean in zip(Header._fields, means)}
 
 
-def choose_codec(common: Hello, world_size: int) -> HeaderCodec | release_0_4.HeaderCodec:
+def choose_codec(common: Hello, world_size: int) -> HeaderCodec | release_0_4.PackedHeaderCodec:
     """Returns the header format that all ranks understand. ``common`` names the features that all ranks have."""
     if Feature.NAMED_FIELDS in common.features:
         return HeaderCodec(world_size)
-    return release_0_4.HeaderCodec(world_size)
+    return release_0_4.PackedHeaderCodec(world_size)

@@ -22,13 +22,13 @@ from nexus.group import CODECS, Group, choose, in_job, join
 from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.epochs import SynchronousScript
 from nexus.torch.core import start
-from nexus.torch.core.model import Loads, optimized, same_model
-from nexus.torch.core.rank import Hello, activity, ending, meet, replica, uncompiled
+from nexus.torch.core.model import LoadDetector, optimized_tensors, same_model
+from nexus.torch.core.rank import Hello, activity, ending, negotiate, replica, uncompiled
 from nexus.torch.core.state import NamedState, SynchronousSnapshot
-from nexus.torch.core.state.revision import tell_of_early_end
+from nexus.torch.core.state.revision import warn_of_early_end
 from nexus.torch.ddp import zero_copy
 from nexus.torch.ddp.buckets import BucketAssigner, choose_part_size
-from nexus.torch.ddp.gradients import Gradients
+from nexus.torch.ddp.gradients import GradientAverager
 from nexus.torch.ddp.progress import Progress
 from nexus.torch.ddp.rounds import Rounds
 
@@ -58,7 +58,7 @@ class _SingleRankGroup(dist.ProcessGroup):  # type: ignore[misc]
 
     def __init__(self) -> None:
         super().__init__(0, 1)  # rank 0 of 1
-        self.gradients: Gradients | None = None
+        self.gradients: GradientAverager | None = None
         self.bucket_assigner = BucketAssigner()
         for name in ("allreduce", "broadcast", "allgather", "barrier"):
             setattr(self, name, uncompiled(getattr(self, name)))
@@ -149,14 +149,14 @@ def _make_rounds(
     optimizers = list(optimizer) if isinstance(optimizer, (list, tuple)) else [optimizer]
     ending.check_group(group)
     model_parameter_ids = {id(parameter) for parameter in model.parameters()}
-    for name, parameter in optimized(optimizers).items():
+    for name, parameter in optimized_tensors(optimizers).items():
         if parameter.requires_grad and id(parameter) not in model_parameter_ids and group.world_size > 1:
             raise ending.Refusal(
                 f"{name} is not in the model, so its gradient is not averaged: make it a parameter of the model"
             )
     folder = Path(os.environ["NEXUS_TASK_FILE"]).parent
     train_state = DiscoveredState((), also, state)
-    train_state.take([model], optimizers)
+    train_state.set_models_and_optimizers([model], optimizers)
     script = SynchronousScript(group, train_state)
     progress = Progress(group, train_state, script, loader, folder)
     return Rounds(group, progress, zero_copy_results)
@@ -263,7 +263,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
                 "(gang.elastic, --ranks MIN:MAX): use --ranks N, or nexus.torch.diloco"
             )
 
-        start.greet(group.rank)
+        start.start_logging(group.rank)
         activity.start(group, 1)
         trained_elements = sum(parameter.numel() for parameter in trained)
         group.announce_model(trained_elements, merges=False)
@@ -272,7 +272,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         rounds = _make_rounds(group, module, optimizer, loader, also, state, self._zero_copy)
 
         # Give all ranks the model of rank 0, unless the training has already begun.
-        common = meet(group)
+        common = negotiate(group)
         equalize_models = partial(same_model.equalize, group, module, self._zero_copy.register_model, common)
         if rounds:
             rounds.open(equalize_models)
@@ -300,7 +300,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             rounds.progress.begin(snapshot, on_model_restored=self._gradients.reset_common_buffers)
         self._rounds = rounds
         # Notices ``load_state_dict`` after the last exchange. Such a model is exempt from the final comparison.
-        self._loads = Loads([module])
+        self._loads = LoadDetector([module])
         self._gradients.on_exchanged = self._loads.clear
         if rounds or not _restartable_models:
             ending.call_at_exit(group, _finish_at_exit)
@@ -327,7 +327,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
 
     def _make_averager(
         self, group: Group, broadcast_buffers: bool, rounds: Rounds | None, codec: str, common: Hello
-    ) -> Gradients:
+    ) -> GradientAverager:
         """Creates the object that averages the gradients and buffers, to suit the options of torch's class."""
         module: torch.nn.Module = self.module
         ignored: Any = self.parameters_to_ignore
@@ -343,7 +343,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         # An exchange is repeated for a restarted rank. That needs a copy of the gradients beside the reduced arrays.
         in_place = not (rounds and self.gradient_as_bucket_view)
         parameters = self._list_averaged_parameters()
-        gradients = Gradients(
+        gradients = GradientAverager(
             group, parameters, list_buffers, may_have_unused, rounds, codec, self._zero_copy, in_place, common
         )
         gradients.waits_for_usage = may_have_unused and not self.static_graph
@@ -363,7 +363,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
     @property
     def replaying(self) -> bool:
         """Whether this rank was restarted, and its script is still catching up with its saved position."""
-        return bool(self._group and self._rounds and self._rounds.progress.returning)
+        return bool(self._group and self._rounds and self._rounds.progress.is_catching_up)
 
     def finish(self) -> None:
         """Ends the training: waits until all ranks are here, and compares their models.
@@ -385,12 +385,12 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
                 # The script has ended before it has reached the checkpoint of the former job.
                 if not progress.skips_all_epochs:
                     progress.restore_model()
-                tell_of_early_end(group.rank, "model")
+                warn_of_early_end(group.rank, "model")
                 return
             if progress.skips_all_epochs:
                 return
-            if progress.returning:
-                raise ending.explain_unfinished_return(group.rank, "model")
+            if progress.is_catching_up:
+                raise ending.explain_unfinished_catch_up(group.rank, "model")
             if rounds.started_after_end:
                 return
         try:
@@ -412,7 +412,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         step = self._rounds.ended_rounds + 1 if self._rounds else None
         difference = same_model.find_difference(group, parameters, has_loaded_weights, step)
         if difference:
-            raise ending.disagree(
+            raise ending.record_disagreement(
                 group,
                 f"the ranks end with different models: {difference}. Only the optimizer may "
                 "change parameters, in the same way on all ranks",
@@ -447,7 +447,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         steps_by_rank = group.all_gather(steps_in_block).flatten()
         last_rank = int(steps_by_rank.argmax())
         tensors = list(same_model.tensors_of(self.module).values())
-        same_model.copy(group, tensors, last_rank, self._zero_copy.register_model)
+        same_model.broadcast_tensors(group, tensors, last_rank, self._zero_copy.register_model)
         gradients.reset_common_buffers()
         gradients.divides_by_active = False
         gradients.needs_all_ranks = False

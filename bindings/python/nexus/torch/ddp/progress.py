@@ -18,10 +18,10 @@ from nexus.torch import release_0_4
 from nexus.torch.core import start
 from nexus.torch.core.data import DividedData, EpochIterator, EpochListener, Position, Share, Stream, resize_data
 from nexus.torch.core.exchange import outliers
-from nexus.torch.core.length import Length
-from nexus.torch.core.model import ByName, Tensors, read_gradients, tensors_of
-from nexus.torch.core.model.last_step import LastStep
-from nexus.torch.core.rank import RESUMED, Feature, Hello, Refusal, activity, has_past, log
+from nexus.torch.core.length import LengthEstimator
+from nexus.torch.core.model import ModelTensors, TensorsByName, read_gradients, tensors_of
+from nexus.torch.core.model.last_step import LastStepWeights
+from nexus.torch.core.rank import RESUMED, Feature, Hello, Refusal, activity, log, may_have_trained_before
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import (
     ModelIndex,
@@ -33,11 +33,11 @@ from nexus.torch.core.state import (
     generators,
     is_stateful,
     loading,
-    plain,
+    log_restored,
+    make_lean,
     read_model,
     schedules,
-    shorten,
-    tell_restored,
+    to_plain,
     write_gradients,
 )
 from nexus.torch.core.state.revision import Revision
@@ -45,9 +45,19 @@ from nexus.torch.core.state.snapshots import SavedSchedule
 from nexus.torch.ddp.frozen import OmittedParameters, find_changed_addresses
 from nexus.torch.ddp.rng_history import RngHistory
 
+#: The fields of a ``Position`` that a snapshot has in its ``details``, by their stored keys.
+_POSITION_DETAILS = {
+    "ended": "ended",
+    "unused": "untrained_epochs",
+    "pending": "pending_batches",
+    "period": "batches_per_step",
+}
 
-#: The fields of a ``Position`` that a snapshot has in its ``details``.
-_POSITION_DETAILS = ("ended", "unused", "pending", "period")
+
+def _read_position(saved: SynchronousSnapshot) -> Position:
+    """Returns the position in the data that a snapshot has. The position has this rank's present generators."""
+    details = {_POSITION_DETAILS[key]: value for key, value in saved.details.items()}
+    return Position(*saved.position, **details)
 
 
 class ScriptObserver(Protocol):
@@ -56,7 +66,7 @@ class ScriptObserver(Protocol):
     def read_variables(self) -> State:
         """Returns the present values of the script's variables."""
 
-    def find_epochs(self) -> dict[str, int]:
+    def find_epoch_variables(self) -> dict[str, int]:
         """Returns the variables that may count epochs."""
 
     def describe(self, values: State, for_others: bool) -> SavedScript:
@@ -66,10 +76,10 @@ class ScriptObserver(Protocol):
             for_others: Whether other ranks may restore the snapshot.
         """
 
-    def expect(self, saved: SavedScript) -> None:
+    def set_target(self, saved: SavedScript) -> None:
         """Sets the saved state of the script with which the restarted script catches up."""
 
-    def watch_counts(self, position: Position, *totals: int) -> None:
+    def watch_step_variables(self, position: Position, *totals: int) -> None:
         """Reports that the script has got its variables back at this position, after so many steps."""
 
     def follow(
@@ -78,7 +88,7 @@ class ScriptObserver(Protocol):
         optimizers: list[Any],
         share: Share | None,
         stream: Stream | None,
-        owner: EpochListener,
+        listener: EpochListener,
         target: Position | None,
     ) -> EpochIterator:
         """Begins to tell the listener about the script's epochs and batches over the loader.
@@ -97,7 +107,7 @@ class Progress:
     Attributes:
         steps: How many exchanges of gradients the state includes.
         can_save: False once an attempt to save the state has failed.
-        returning: Whether a restarted script is still catching up with its saved position.
+        is_catching_up: Whether a restarted script is still catching up with its saved position.
         last_step: Tells whether the model still has the weights of its last step.
     """
 
@@ -116,7 +126,7 @@ class Progress:
         self._omitted = OmittedParameters(self._model)
         self._rng_after_steps = RngHistory(folder / "generators")
         self._rng_at_epoch_starts = RngHistory(folder / "passes")
-        self._data = DividedData(group, start.draw_order_seed())
+        self._data = DividedData(group, start.propose_order_seed())
         # The stream that the ranks have compared in this attempt.
         self._stream: Stream | None = None
         self._batches_per_epoch: int | None = None
@@ -127,11 +137,11 @@ class Progress:
         # The variables that may count epochs, as the first epoch began.
         self._first_epoch_counters: dict[str, int] = {}
         # The position that the last exchange has included.
-        self._position = Position(0, 0, start={})
+        self._position = Position(0, 0, start_generators={})
         # The gradients that the last exchange has averaged, if no step has used them yet.
-        self._accumulated_gradients: ByName = {}
+        self._accumulated_gradients: TensorsByName = {}
         # The buffers after the last exchange, before the next forward.
-        self._buffers: ByName = {}
+        self._buffers: TensorsByName = {}
         self._batch_has_exchanged = False
         # The train state at the end of an epoch. It is kept until the next epoch has made a step.
         self._state_at_epoch_end: SavedTrainState | None = None
@@ -148,22 +158,22 @@ class Progress:
         self._resized_scheduler_steps: list[int] | None = None
 
         self._revision = Revision(train_state, not RESUMED or group.oldest_release >= RELEASE_0_5)
-        self._revision.note_loader(loader)
-        self._revision.note_buffers()
+        self._revision.record_batch_size(loader)
+        self._revision.record_buffers()
         # In a resumed job, until the first epoch: the model as the script has created it.
-        self._script_model: ByName = {}
+        self._script_model: TensorsByName = {}
         # The state of another rank or of a checkpoint, if this rank has restarted.
         self._saved = SynchronousSnapshot()
-        self._length = Length(train_state)
-        self.last_step = LastStep(self._trained_parameters)
+        self._length = LengthEstimator(train_state)
+        self.last_step = LastStepWeights(self._trained_parameters)
         self._finite_check = outliers.FiniteCheck(self._trained_parameters, group.rank)
         self.last_step.watch(train_state.optimizers)
         self.steps = 0
         self.can_save = True
-        self.returning = False
+        self.is_catching_up = False
 
     @property
-    def _trained_parameters(self) -> ByName:
+    def _trained_parameters(self) -> TensorsByName:
         return {name: parameter for name, parameter in self._model.named_parameters() if parameter.requires_grad}
 
     def require_finite(self) -> None:
@@ -184,17 +194,17 @@ class Progress:
         """
         group = self._group
         if Feature.NAMED_FIELDS in common.features:
-            proposal = torch.tensor([self._data.seed, has_past(group)], device="cpu")
+            proposal = torch.tensor([self._data.seed, may_have_trained_before(group)], device="cpu")
             seed, is_restarted = group.broadcast(proposal, name="start").tolist()
             compares_streams = True
         else:
-            seed, is_restarted = release_0_4.broadcast_start(group, self._data.seed, has_past(group))
+            seed, is_restarted = release_0_4.broadcast_start(group, self._data.seed, may_have_trained_before(group))
             compares_streams = group.world_size <= release_0_4.RANKS_WITH_CHECKSUMS_MAX
         self._data = DividedData(group, seed)
         stream = self._data.deal(self._loader) if compares_streams else None
         if stream:
             self._stream = stream
-            stream.settle()
+            stream.decide_dealing()
         else:
             division = self._data.agree(self._loader)
             if division.fingerprints and group.world_size > 1:
@@ -211,17 +221,17 @@ class Progress:
         self._on_model_restored = on_model_restored
         if saved:
             self._begin_catching_up(saved)
-        stream = None if self._data.deals is None else self._data.deal(self._loader)
-        if self._stream and self._stream.is_dealt and not self._data.deals:
+        stream = None if self._data.deals_stream is None else self._data.deal(self._loader)
+        if self._stream and self._stream.is_dealt and not self._data.deals_stream:
             # The checkpoint is of a training that does not deal out the batches of its stream.
-            self._stream.give_whole()
+            self._stream.stop_dealing()
         share = None if stream else self._data.divide(self._loader, has_processes=False)
-        self._data.watch(stream)
+        self._data.watch_stream(stream)
         start.seed_rank(self._group.rank)
         self.keep_buffers()
         self._batches_per_epoch = len(share) if share else None
         optimizers = self.train_state.optimizers
-        target = self._find_saved_position() if self.returning else None
+        target = self._find_saved_position() if self.is_catching_up else None
         self._epoch_iterator = self._script.follow(self._loader, optimizers, share, stream, self, target)
 
     def _begin_catching_up(self, saved: SynchronousSnapshot) -> None:
@@ -236,8 +246,8 @@ class Progress:
         self._first_epoch_counters = saved.epochs
         self._omitted.checksums = dict(saved.frozen)
         # If all ranks have failed before the first checkpoint, they share the state of a rank that has made no step.
-        self.returning = saved.steps > 0
-        self._script.expect(saved.script)
+        self.is_catching_up = saved.steps > 0
+        self._script.set_target(saved.script)
         if RESUMED and saved.is_checkpoint:
             self._script_model = {
                 name: tensor.detach().to("cpu", copy=True) for name, tensor in self._list_saved_tensors().items()
@@ -245,7 +255,7 @@ class Progress:
         # In the remaining case, the script may have loaded a checkpoint of its own.
         if RESUMED or not saved.is_checkpoint:
             self.restore_model()
-        if not self.returning:
+        if not self.is_catching_up:
             self._omitted.check(self._group.rank)
 
     def _resize_position(self, saved: SynchronousSnapshot, former_schedule: SavedSchedule) -> None:
@@ -253,22 +263,22 @@ class Progress:
 
         The new position follows an optimizer step, so the accumulated gradients are dropped.
         """
-        before = Position(*saved.position, **saved.details)
+        before = _read_position(saved)
         after = before.resize(former_schedule.width / self._group.world_size)
-        self._batches_before_resize = 0 if before.ended else before.given
-        self._batches_after_resize = 0 if before.ended else after.given
-        saved.position = (after.number, after.given)
+        self._batches_before_resize = 0 if before.ended else before.batches_given
+        self._batches_after_resize = 0 if before.ended else after.batches_given
+        saved.position = (after.epoch, after.batches_given)
         saved.details = {**saved.details, "pending": 0}
         saved.gradients = {}
         self._former_schedule = former_schedule
 
     def _find_saved_position(self) -> Position:
         """Returns the position in the snapshot, with this rank's generators from the start of that epoch if known."""
-        position = Position(*self._saved.position, **self._saved.details)
-        position.start = self._rng_at_epoch_starts.read(position.number) or position.start
+        position = _read_position(self._saved)
+        position.start_generators = self._rng_at_epoch_starts.read(position.epoch) or position.start_generators
         return position
 
-    def _list_saved_tensors(self) -> ByName:
+    def _list_saved_tensors(self) -> TensorsByName:
         """Returns the parameters and buffers that a snapshot contains: all but the omitted frozen parameters."""
         return {name: tensor for name, tensor in tensors_of(self._model).items() if name not in self._omitted.checksums}
 
@@ -276,7 +286,7 @@ class Progress:
         """Gives the model the values in the snapshot with which this rank catches up."""
         self._load_model(self._saved.model)
 
-    def _load_model(self, values: ByName) -> None:
+    def _load_model(self, values: TensorsByName) -> None:
         """Copies saved values into the model's parameters and buffers, and reports that the model has changed."""
         for name, tensor in self._list_saved_tensors().items():
             loading.copy(tensor, values[name])
@@ -286,25 +296,25 @@ class Progress:
     @property
     def is_resuming(self) -> bool:
         """Whether the script is catching up with the state of a former job, not of an earlier attempt of this job."""
-        return self.returning and self._revision.is_former(self._saved.settings)
+        return self.is_catching_up and self._revision.is_of_former_job(self._saved.settings)
 
     # ---- for the exchange of gradients ----
 
     def write_rng_history(self) -> None:
         """Saves this rank's random generators for a restart. It must be called before an exchange can count."""
-        self._rng_after_steps.write(self.steps + 1, generators.get())
+        self._rng_after_steps.write(self.steps + 1, generators.get_state())
         if self._batches_per_epoch is not None:
             return
         # A stream may shuffle. To repeat its order, a restarted rank needs the generators from the start of the epoch.
         position = self._epoch_iterator.position
-        if self._last_recorded_epoch != position.number:
-            self._last_recorded_epoch = position.number
-            self._rng_at_epoch_starts.write(position.number, position.start)
+        if self._last_recorded_epoch != position.epoch:
+            self._last_recorded_epoch = position.epoch
+            self._rng_at_epoch_starts.write(position.epoch, position.start_generators)
 
     def keep_rng_for_checkpoint(self) -> None:
         """Keeps this rank's generators of the last step for longer, because rank 0 writes a checkpoint of that step."""
         self._rng_after_steps.keep(self.steps)
-        self._rng_at_epoch_starts.keep(self._position.number)
+        self._rng_at_epoch_starts.keep(self._position.epoch)
 
     def keep_buffers(self) -> None:
         """Copies the model's buffers, because the next forward changes them before the state can be read."""
@@ -318,10 +328,10 @@ class Progress:
         """Advances the state by one step, after an exchange has counted and the model has got its results."""
         self.steps += 1
         self.last_step.forget()
-        activity.note_progress(self.steps, self._length.find(self.steps))
-        activity.note_model(self.steps * self._group.world_size, self.steps)
+        activity.record_progress(self.steps, self._length.estimate(self.steps))
+        activity.report_model_progress(self.steps * self._group.world_size, self.steps)
         self.keep_buffers()
-        self._position = replace(self._epoch_iterator.position, pending=0)
+        self._position = replace(self._epoch_iterator.position, pending_batches=0)
         self._accumulated_gradients = {}
         self._batch_has_exchanged = True
         self._state_at_epoch_end = None
@@ -357,18 +367,18 @@ class Progress:
             steps=self.steps,
             seed=self._data.seed,
             agreed=self._data.is_agreed,
-            position=(position.number, position.given),
+            position=(position.epoch, position.batches_given),
             script=self._script.describe(self._variables, for_others=True),
             epochs=self._first_epoch_counters,
-            details={name: getattr(position, name) for name in _POSITION_DETAILS},
+            details={key: getattr(position, name) for key, name in _POSITION_DETAILS.items()},
             is_checkpoint=is_checkpoint,
-            schedule=schedules.describe(self.train_state, self._group.world_size) if is_checkpoint else None,
+            schedule=schedules.read_schedule(self.train_state, self._group.world_size) if is_checkpoint else None,
         ).to_dict()
 
     @cached_property
-    def _tensors(self) -> Tensors:
+    def _tensors(self) -> ModelTensors:
         """The model's tensors, classified as for a single rank: ``own`` has all that are not frozen."""
-        return Tensors.find([self._model], world=1, average_buffers=False)
+        return ModelTensors.find([self._model], world=1, average_buffers=False)
 
     def index_model(self, stored: State) -> ModelIndex:
         """Returns an index of the model's tensors in a result of ``read_state``.
@@ -379,16 +389,16 @@ class Progress:
         saved = SynchronousSnapshot.from_dict(stored)
         world_size = self._group.world_size
         loss = saved.schedule.loss if saved.schedule else None
-        index = ModelIndex(self._tensors, "synchronous", world_size, saved.steps * world_size, loss, shorten(stored))
+        index = ModelIndex(self._tensors, "synchronous", world_size, saved.steps * world_size, loss, make_lean(stored))
         changed = find_changed_addresses(self.train_state.untrained)
         self._tensors.refresh([self._model], ())
         # The snapshot may have a tensor under another name than the index.
         saved_names = {id(tensor): name for name, tensor in tensors_of(self._model).items()}
         indexed = {}
-        for name, tensor in {**self._tensors.frozen, **self._tensors.own}.items():
-            if name in self._tensors.own or tensor.data_ptr() in changed:
+        for name, tensor in {**self._tensors.frozen, **self._tensors.local}.items():
+            if name in self._tensors.local or tensor.data_ptr() in changed:
                 indexed[name] = saved.model.get(saved_names.get(id(tensor), ""))
-        index.add(indexed, {})
+        index.add_unexchanged(indexed, {})
         return index
 
     def check_checkpoint_fits(self, path: Path) -> None:
@@ -405,7 +415,7 @@ class Progress:
         saved.untrained = {
             name: value for name, value in saved.untrained.items() if not isinstance(value, torch.Tensor)
         }
-        return SavedTrainState.from_dict(plain(saved.to_dict()))
+        return SavedTrainState.from_dict(to_plain(saved.to_dict()))
 
     def keep_script_values(self) -> None:
         """Records the script's variables and its named state, for a snapshot during the next exchange.
@@ -424,9 +434,9 @@ class Progress:
     @property
     def skips_all_epochs(self) -> bool:
         """Whether the script has begun no epoch since it got a checkpoint. It then has a checkpoint of its own."""
-        return bool(self._saved.is_checkpoint) and self._epoch_iterator.position.number < 0
+        return bool(self._saved.is_checkpoint) and self._epoch_iterator.position.epoch < 0
 
-    def begin_pass(self) -> None:
+    def begin_epoch(self) -> None:
         """Prepares for an epoch that the script is about to begin.
 
         Before the first epoch, it also adapts a saved state to the size of this job, and notices a script that resumes
@@ -434,13 +444,13 @@ class Progress:
         """
         activity.begin_steps()
         # The script may have created more stateful objects.
-        self.train_state.forget()
+        self.train_state.invalidate_search()
         previous_epoch = self._epoch_iterator.position
-        if previous_epoch.number >= 0:
+        if previous_epoch.epoch >= 0:
             if previous_epoch.trains:
-                self._revision.close()
+                self._revision.stop_recording()
             else:
-                self._revision.find_schedulers()
+                self._revision.record_new_schedulers()
             return
 
         self._revision.begin_loop()
@@ -448,10 +458,10 @@ class Progress:
         self._script_model = {}
         if self._former_schedule:
             self._resize_schedules(self._former_schedule)
-        epoch_counters = self._script.find_epochs()
+        epoch_counters = self._script.find_epoch_variables()
         if self._saved.is_checkpoint and self._begins_at_other_epoch(epoch_counters):
             self._discard_checkpoint(script_model)
-        if not self.returning:
+        if not self.is_catching_up:
             self._first_epoch_counters = epoch_counters
 
     def _resize_schedules(self, former_schedule: SavedSchedule) -> None:
@@ -460,15 +470,15 @@ class Progress:
         ratio = former_schedule.width / self._group.world_size
         resizing = schedules.Resizing(self.train_state, former_schedule, epoch, ratio)
         resizing.align(self._saved.steps, self._batches_before_resize, self._batches_after_resize)
-        resizing.move_counters(self._saved.script.variables, self._saved.steps)
-        self._resized_scheduler_steps = resizing.move_counts()
+        resizing.convert_script_counters(self._saved.script.variables, self._saved.steps)
+        self._resized_scheduler_steps = resizing.convert_scheduler_steps()
         self._former_schedule = None
 
     def _begins_at_other_epoch(self, epoch_counters: dict[str, int]) -> bool:
         """Returns whether the script's epoch counters begin with other values than in the saved training."""
         return any(epoch_counters.get(name, first) != first for name, first in self._first_epoch_counters.items())
 
-    def _discard_checkpoint(self, script_model: ByName) -> None:
+    def _discard_checkpoint(self, script_model: TensorsByName) -> None:
         """Stops catching up with the checkpoint of Nexus, because the script resumes from a checkpoint of its own.
 
         Args:
@@ -481,31 +491,31 @@ class Progress:
             self._load_model(script_model)
         self.steps = self._saved.steps
         self._saved = SynchronousSnapshot()
-        self.returning = False
-        self._script.expect(SavedScript())
+        self.is_catching_up = False
+        self._script.set_target(SavedScript())
 
     @activity.exchanging
     def after_batch(self) -> None:
         """Handles the end of a batch. If the batch had an exchange, records the state that belongs to that step."""
         position = self._epoch_iterator.position
-        self._finished_batches = position.given
+        self._finished_batches = position.batches_given
         if self._data.is_watching:
             has_trained = self._batch_has_exchanged or self._epoch_iterator.steps > 0
-            self._data.note_batch(has_trained, self.train_state.optimizers, can_gather=False)
+            self._data.record_batch(has_trained, self.train_state.optimizers, can_gather=False)
         if not self._batch_has_exchanged:
             return
         self._position = replace(position)
         self._batch_has_exchanged = False
         self.keep_script_values()
-        self.last_step.note()
-        if position.pending:
+        self.last_step.record()
+        if position.pending_batches:
             # The script accumulates gradients, and the next backward changes them.
             gradients = read_gradients(self.train_state.optimizers)
             self._accumulated_gradients = {name: gradient.clone() for name, gradient in gradients.items()}
 
-    def leave_pass(self) -> None:
+    def leave_epoch(self) -> None:
         """Handles a ``break`` out of the loop over the loader, which ends the epoch like any other end."""
-        self._finished_batches = self._epoch_iterator.position.given
+        self._finished_batches = self._epoch_iterator.position.batches_given
         self.keep_script_values()
         self.merge()
 
@@ -520,43 +530,43 @@ class Progress:
         already, so a restarted rank begins with the next epoch.
         """
         activity.end_steps()
-        if self.returning or self._state_at_epoch_end or self._epoch_iterator.position.number < 0:
+        if self.is_catching_up or self._state_at_epoch_end or self._epoch_iterator.position.epoch < 0:
             return
         position = self._epoch_iterator.position
-        has_seen_end = self._finished_batches == position.given
+        has_seen_end = self._finished_batches == position.batches_given
         if has_seen_end:
             with self.tolerating_save_errors():
                 self._state_at_epoch_end = self._read_train_state()
             # The train state has just found its schedulers, which tell the length of the training.
-            self._length.find(self.steps)
-            self._position.ended = self._position.number == position.number and position.ended
+            self._length.estimate(self.steps)
+            self._position.ended = self._position.epoch == position.epoch and position.ended
         else:
             self.keep_script_values()
             self._variables = {}
-            epochs_without_training = position.unused if position.trains else position.unused + 1
-            self._position = Position(position.number + 1, start={}, unused=epochs_without_training)
+            epochs_without_training = position.untrained_epochs if position.trains else position.untrained_epochs + 1
+            self._position = Position(position.epoch + 1, start_generators={}, untrained_epochs=epochs_without_training)
 
     def restore(self) -> None:
         """Loads the whole saved state when a restarted script has caught up, and gets its first new batch.
 
         That undoes what the script has done to the model, the optimizers and the generators while it was catching up.
         """
-        if not self.returning:
+        if not self.is_catching_up:
             return
         self._omitted.check(self._group.rank)
         self.restore_model()
         self._position = self._find_saved_position()
         saved = self._saved
         self._saved = SynchronousSnapshot()
-        self.returning = False
+        self.is_catching_up = False
 
-        self._script.watch_counts(self._position, saved.steps)
+        self._script.watch_step_variables(self._position, saved.steps)
         self._revision.write(saved, counts=self._resized_scheduler_steps)
         self.steps = saved.steps
         self._accumulated_gradients = saved.gradients
         write_gradients(self.train_state.optimizers, self._accumulated_gradients)
         self._epoch_iterator.position = replace(self._position)
-        self._finished_batches = self._position.given
+        self._finished_batches = self._position.batches_given
         self.keep_script_values()
         has_all_batches = self._batches_per_epoch is not None and self._finished_batches >= self._batches_per_epoch
         if self._position.ended or has_all_batches:
@@ -564,8 +574,8 @@ class Progress:
 
         rng_state = self._rng_after_steps.read(self.steps)
         if rng_state:
-            generators.set(rng_state)
+            generators.set_state(rng_state)
         else:
             start.seed_rank(self._group.rank + self.steps)
         log.info("rank %d continues at step %d", self._group.rank, self.steps)
-        tell_restored(self._group.rank, saved, has_generators=bool(rng_state))
+        log_restored(self._group.rank, saved, has_generators=bool(rng_state))

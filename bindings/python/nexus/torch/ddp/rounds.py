@@ -30,7 +30,7 @@ import torch
 
 from nexus.errors import Deadline, NotFound
 from nexus.group import Group
-from nexus.torch.core.rank import Hello, Refusal, job_ends, log
+from nexus.torch.core.rank import Hello, Refusal, is_job_ending, log
 from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.state import GroupCheckpoint, State, SynchronousSnapshot, loading, pack, unpack
 from nexus.torch.ddp.progress import Progress
@@ -143,11 +143,11 @@ class Rounds:
         """Returns the checkpoint of a training that has ended, and remembers that end. Empty if there is none."""
         state = self._read_checkpoint()
         self.started_after_end = bool(state)
-        return loading.mark(state)
+        return loading.mark_mapped(state)
 
     def _read_checkpoint(self) -> State:
         """Returns the state in the job's newest checkpoint, or an empty state if there is no checkpoint."""
-        newest = self._checkpoint.newest()
+        newest = self._checkpoint.read_newest()
         if not newest:
             return {}
         _, state = newest
@@ -185,11 +185,11 @@ class Rounds:
         """
         progress = self.progress
         self._checkpoint.wait()
-        if progress.returning or self._has_written_final or progress.steps <= self._checkpoint.written:
+        if progress.is_catching_up or self._has_written_final or progress.steps <= self._checkpoint.written_progress:
             # There is nothing new to save.
             return True
         # Within a batch the schedulers may lack their step. So that state serves only if the batch does not end.
-        accepts_moment = not progress.last_step.is_in_batch or (self._has_tried_last_save and job_ends())
+        accepts_moment = not progress.last_step.is_in_batch or (self._has_tried_last_save and is_job_ending())
         is_consistent = self._is_in_exchange or (accepts_moment and progress.last_step.is_in_model)
         self._has_tried_last_save = True
         if is_consistent:
@@ -208,7 +208,7 @@ class Rounds:
         """
         self._is_in_exchange = True
         if self._last_model:
-            self._last_model.offer()
+            self._last_model.save_and_exit_if_signalled()
 
     def wants_checkpoint(self, script_has_ended: bool = False) -> bool:
         """Returns whether this rank announces a checkpoint in this round: a periodic or the final checkpoint."""
@@ -234,7 +234,7 @@ class Rounds:
         if this_rank_writes:
             self.progress.require_finite()
             with self.progress.tolerating_save_errors():
-                self._checkpoint.start(self.progress.steps, self.progress.read_state(is_checkpoint=True))
+                self._checkpoint.start_write(self.progress.steps, self.progress.read_state(is_checkpoint=True))
         round_counts = self.vote(waits_for_checkpoint=any_rank_writes)
         self._is_in_exchange = not round_counts
         return round_counts

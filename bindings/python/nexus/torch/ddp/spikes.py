@@ -14,14 +14,14 @@ from pathlib import Path
 import torch
 
 from nexus.errors import Invalid
-from nexus.torch.core.exchange import largest
+from nexus.torch.core.exchange import largest_magnitude
 from nexus.torch.core.rank import log
 
 #: A spike is so many times as large as all values before it.
 GROWTH = 1024.0
 
 
-class Spikes:
+class SpikeDetector:
     """Detects huge values that only this rank contributes to the arrays that are averaged in each step.
 
     Args:
@@ -46,7 +46,7 @@ class Spikes:
 
         A spike that comes again after a restart is caused by the data, not by the worker. The array is then zeroed.
         """
-        peak = largest(values)
+        peak = largest_magnitude(values)
         if self._exceeded_bound and self._exceeded_bound < float(peak) < math.inf:
             log.warning(
                 "rank %d leaves out %s of %.2g, which has come again after a restart: check the data of this step",
@@ -54,7 +54,7 @@ class Spikes:
                 self._description,
                 float(peak),
             )
-            peak = largest(values.zero_())
+            peak = largest_magnitude(values.zero_())
         self._peaks[part] = peak
 
     def check(self, list_sent_and_mean: Callable[[int], Iterable[tuple[torch.Tensor, torch.Tensor]]]) -> None:
@@ -86,6 +86,9 @@ class Spikes:
     def _compute_bound(self, sent_and_mean: Iterable[tuple[torch.Tensor, torch.Tensor]]) -> float:
         """Returns the value above which this rank is an outlier, compared with the other ranks and earlier steps."""
         # The mean without this rank's share is what the other ranks have contributed.
-        others = [largest(torch.sub(mean, sent.to(mean), alpha=1 / self._world_size)) for sent, mean in sent_and_mean]
+        others = [
+            largest_magnitude(torch.sub(mean, sent.to(mean), alpha=1 / self._world_size))
+            for sent, mean in sent_and_mean
+        ]
         peak_of_others = torch.stack(others).max().mul(self._world_size)
         return GROWTH * float(peak_of_others.clamp(min=self._highest_peak))

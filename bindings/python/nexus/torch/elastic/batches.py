@@ -25,8 +25,8 @@ from nexus.torch.core.data import (
     Fingerprint,
     Order,
     checksum,
-    describe,
-    identify,
+    describe_loader,
+    identify_batch,
     loaders,
     share,
     take_fingerprint,
@@ -93,9 +93,9 @@ class LeasedBatches:
         self._idle_loader: Any = None  # a copy of the loader with running workers, and its sampler
         base_loader = loaders.base_loader(self._loader)
         self._share = share.Share(base_loader, 0, 1, share.Division(0))  # the share of a single rank: all the data
-        description = describe(base_loader, world)
+        description = describe_loader(base_loader, world)
         self.seed = 0
-        self.identity = checksum([len(self), description.number])
+        self.identity = checksum([len(self), description.checksum])
         self.fingerprint = [len(self), *take_fingerprint(base_loader, world, description).encode()]
 
     def __len__(self) -> int:
@@ -123,7 +123,7 @@ class LeasedBatches:
         """
         base_loader = loaders.base_loader(self._loader)
         other_world = 2 if self._world == 1 else 1
-        return take_fingerprint(base_loader, other_world, describe(base_loader, other_world))
+        return take_fingerprint(base_loader, other_world, describe_loader(base_loader, other_world))
 
     def compare(self, identity: int, fingerprint: list[int]) -> Difference | None:
         """Returns how this rank's data differs from the data of another rank, or None if both are equal.
@@ -143,11 +143,11 @@ class LeasedBatches:
             return Difference(DifferenceKind.OTHER)
         if identity != self.identity:
             # Release 0.2.0 describes all indices of a long sampler, not only the first ones.
-            full_description = describe(loaders.base_loader(self._loader), self._world, math.inf)
-            self.identity = checksum([len(self), full_description.number])
+            full_description = describe_loader(loaders.base_loader(self._loader), self._world, math.inf)
+            self.identity = checksum([len(self), full_description.checksum])
         return Difference(DifferenceKind.OTHER) if identity != self.identity else None
 
-    def order(self, epoch: int) -> list[Any]:
+    def identify_order(self, epoch: int) -> list[Any]:
         """Returns the first items in the order of an epoch, by which ranks check that they shuffle alike."""
         return self._get_order(epoch).head
 
@@ -220,7 +220,7 @@ class LeasedBatches:
             raise
         self._idle_loader = loader, sampler
 
-    def end_pass(self) -> None:
+    def end_epoch(self) -> None:
         """Ends the workers, as the script's loader would: new workers see what the script has changed in its data."""
         if not loaders.base_loader(self._loader).persistent_workers:
             self._idle_loader = None
@@ -261,7 +261,7 @@ class StreamBatches:
         """Returns a difference if another rank's stream has another length. A stream has no fingerprint."""
         return Difference(DifferenceKind.OTHER) if identity != self.identity else None
 
-    def order(self, epoch: int) -> list[Any]:
+    def identify_order(self, epoch: int) -> list[Any]:
         """Opens the stream and returns a checksum of its first batch, by which ranks check that they read alike.
 
         The batch stays in the stream. The list is empty if the batch has nothing that identifies it.
@@ -270,7 +270,7 @@ class StreamBatches:
         with self._stream_generators:
             first_batch = next(stream)
         self._stream = chain([first_batch], stream)
-        batch_checksum = identify(first_batch)
+        batch_checksum = identify_batch(first_batch)
         return [batch_checksum] if batch_checksum else []
 
     def _open(self, epoch: int) -> Iterator[Any]:
@@ -314,7 +314,7 @@ class StreamBatches:
             self._read_seconds = self._read_seconds + time.monotonic() - began
             yield unit, batches
 
-    def end_pass(self) -> None:
+    def end_epoch(self) -> None:
         """Drops the open stream, so that the next epoch begins it anew."""
         self._stream = None
 
@@ -328,7 +328,7 @@ def divide_units(epoch: int, unit_count: int) -> Iterator[Unit]:
     return (Unit(lease=None, epoch=epoch, position=(start + replica.process) % unit_count) for start in step_starts)
 
 
-class Leases:
+class LeaseQueue:
     """The queue of units that this rank has leased in an epoch. A step takes one unit for each process.
 
     Args:

@@ -9,9 +9,9 @@ from typing import Any, NamedTuple, Protocol
 from nexus.elastic import Coordinator, Status
 from nexus.group import Group
 from nexus.torch.core.exchange import Fragments, final_weights, momentum
-from nexus.torch.core.model import ByName, Tensors
-from nexus.torch.core.rank import job_ends
-from nexus.torch.core.state import GroupCheckpoint, ModelIndex, Parts, Record, SavedTrainState, State
+from nexus.torch.core.model import ModelTensors, TensorsByName
+from nexus.torch.core.rank import is_job_ending
+from nexus.torch.core.state import AggregatorParts, GroupCheckpoint, ModelIndex, Record, SavedTrainState, State
 from nexus.torch.elastic.late_parameters import LateParameters, SavedLots
 
 #: So many ranks write the final checkpoint, beside the leader: the script of any single rank may still test the model.
@@ -48,7 +48,7 @@ class ElasticCheckpoint(Record):
     late: SavedLots = field(default_factory=SavedLots)
     time: float = 0.0
     state: SavedTrainState | None = None
-    local_buffers: ByName = field(default_factory=dict)
+    local_buffers: TensorsByName = field(default_factory=dict)
     momentum: Any = None
     is_changed: bool | None = None
 
@@ -97,7 +97,7 @@ class CheckpointWriter:
         late: LateParameters,
         model_hash: int,
         shapes_hash: int,
-        tensors: Tensors,
+        tensors: ModelTensors,
         source: StateSource,
     ):
         self._group = group
@@ -116,22 +116,22 @@ class CheckpointWriter:
         """Returns whether this rank writes the checkpoints, and the group has trained since the last checkpoint."""
         return status.is_leader and status.progress > self.saved_progress
 
-    def _locate_on_aggregators(self, timeline: int) -> Parts:
+    def _locate_on_aggregators(self, timeline: int) -> AggregatorParts:
         """Returns, for each array of common values, the names and sizes of its fragments on the aggregators."""
-        arrays = [(lot.base, lot.trained) for lot in (self._fragments, *self._late.thawed)]
+        arrays = [(lot.base, lot.trained) for lot in (self._fragments, *self._late.unfrozen_lots)]
         arrays.append((self._fragments.buffers.base, [self._fragments.buffers]))
         located = []
         for array, fragments in arrays:
             if len(array):
                 sizes = {fragment.name: len(fragment.base) for fragment in fragments}
                 located.append((array, sizes))
-        return Parts(located, timeline)
+        return AggregatorParts(located, timeline)
 
     def _record_exchange(self, status: Status) -> None:
         """Tells the worker which model the aggregators have, so that it can save that model if this rank is killed."""
         self._recorded_exchange = _ExchangeId.from_status(status)
         parts = self._locate_on_aggregators(status.timeline)
-        self.checkpoint.note_exchange(parts, status.progress, self._source.read_loss())
+        self.checkpoint.record_exchange(parts, status.progress, self._source.read_loss())
 
     def _update_recorded_exchange(self, status: Status) -> None:
         """Records each new cycle for the worker while this rank leads the group, and withdraws the record after."""
@@ -168,20 +168,20 @@ class CheckpointWriter:
             fragments = self._fragments
             self.saved_progress = status.progress
             # These tensors do not change until the background thread has copied them.
-            steady_tensors = [fragments.base, fragments.buffers.base, *(lot.base for lot in self._late.thawed)]
+            steady_tensors = [fragments.base, fragments.buffers.base, *(lot.base for lot in self._late.unfrozen_lots)]
             outer_momentum = None
-            if job_ends():
+            if is_job_ending():
                 outer_momentum = momentum.read(self._group, fragments, lambda fragment: fragment.name, status.timeline)
             if outer_momentum is not None:
                 steady_tensors.append(outer_momentum)
-            self.checkpoint.start(
+            self.checkpoint.start_write(
                 status.progress,
                 self._make_checkpoint(position, outer_momentum).to_dict(),
                 steady_tensors,
                 fragments.background,
             )
             self._record_exchange(self._coordinator.status())
-        if waits or job_ends():
+        if waits or is_job_ending():
             self.checkpoint.wait()
 
     def finish(self, status: Status) -> None:
@@ -228,7 +228,7 @@ class CheckpointWriter:
             late=self._late.to_saved(),
             time=time.time(),
             state=SavedTrainState.from_dict(self._source.read_joint_state()),
-            local_buffers=dict(self._tensors.own),
+            local_buffers=dict(self._tensors.local),
             momentum=outer_momentum,
         )
 
@@ -246,12 +246,12 @@ class CheckpointWriter:
             status.progress,
             self._source.read_loss(),
             lean.to_dict(),
-            Parts() if saved.is_changed else self._locate_on_aggregators(status.timeline),
+            AggregatorParts() if saved.is_changed else self._locate_on_aggregators(status.timeline),
         )
         bases = [(self._tensors.trained, saved.base), (self._tensors.averaged, saved.buffers)]
         for number, lot in self._late.lots.items():
             bases.append((lot.trained[0].tensors, saved.late.lots[number]))
         for tensors, base in bases:
             index.add_base(tensors, base)
-        index.add(saved.local_buffers, saved.state.untrained if saved.state else {})
+        index.add_unexchanged(saved.local_buffers, saved.state.untrained if saved.state else {})
         return index

@@ -74,7 +74,7 @@ class StreamClaims:
 
     def _choose_claim_size(self, min_batches: int) -> int:
         """Returns the batches for the next claim: about a second of work, rounded down to whole optimizer steps."""
-        batches_per_update = self._counter.period
+        batches_per_update = self._counter.batches_per_update
         size = min(int(_CLAIM_S / self._median_batch_seconds()), _CLAIM_BATCHES_MAX)
         rounded_size = size // batches_per_update * batches_per_update
         return max(rounded_size, batches_per_update, min_batches)
@@ -103,7 +103,7 @@ class StreamClaims:
         while self._rank in (self._record.claims or {}) and not self._is_epoch_over:
             self._write_record(self._record.batches_given, self._claims_of_other_ranks())
         began = time.monotonic()
-        claim_seconds = max(_CLAIM_S, self._median_batch_seconds() * self._counter.period)
+        claim_seconds = max(_CLAIM_S, self._median_batch_seconds() * self._counter.batches_per_update)
         deadline = began + _END_WAIT_CLAIMS * claim_seconds
 
         def may_stop_waiting(_: Status) -> bool:

@@ -53,11 +53,11 @@ def _find_position(saved: Snapshot) -> Position:
     epoch. A script with the ``DiLoCo`` class saves after that code, so it continues with the next epoch.
     """
     position = Position(*saved.position)
-    position = replace(position, number=position.number - position.unused)
+    position = replace(position, epoch=position.epoch - position.untrained_epochs)
     has_left_epoch = position.ended and not saved.script
-    is_before_first_epoch = position.number < 0
+    is_before_first_epoch = position.epoch < 0
     if has_left_epoch or is_before_first_epoch:
-        return Position(position.number + 1)
+        return Position(position.epoch + 1)
     return position
 
 
@@ -68,7 +68,7 @@ def find_first_epoch(saved: Snapshot, total_steps: float) -> int:
         total_steps: The steps of the whole training, if a trainer tells them.
     """
     if saved.position:
-        return _find_position(saved).number
+        return _find_position(saved).epoch
     if saved.schedule and saved.schedule.total != total_steps:
         return _SavedTrainerPosition.from_dict(saved.framework or {}).epoch
     return 0
@@ -113,11 +113,11 @@ def convert(
     resizing = Resizing(
         train_state,
         saved.schedule,
-        position.number,
+        position.epoch,
         data_scale,
         total_steps,
         former_processes,
-        revision.find_stretch(saved.settings),
+        revision.find_epoch_ratio(saved.settings),
     )
 
     if saved.framework is not None and batches:  # a trainer's position follows from its step
@@ -125,8 +125,8 @@ def convert(
         epoch, batches_given = divmod(progress, len(batches))
     else:
         progress = batches_per_process * former_processes
-        epoch = position.number
-        batches_given = (position.given - position.pending) * data_scale
+        epoch = position.epoch
+        batches_given = (position.batches_given - position.pending_batches) * data_scale
     units = len(batches) if batches else 0
     done_units = 0
     if units:
@@ -136,7 +136,7 @@ def convert(
     variables = _convert_variables(saved)
     rates = saved.schedule.rates
     settings = saved.settings
-    scheduler_steps = resizing.move_counts(done_units / max(batches_per_process, 1))
+    scheduler_steps = resizing.convert_scheduler_steps(done_units / max(batches_per_process, 1))
     if scheduler_steps and train_state.schedulers:  # otherwise each rank revises the rates when it takes them
         rates = revision.revise(settings, rates, scheduler_steps)
         settings = train_state.settings
@@ -152,7 +152,7 @@ def convert(
         has_ended=position.ended,
         rank=NO_RANK,
         has_large_state=True,
-        unfrozen=saved.thawed,
+        unfrozen=saved.unfrozen,
         claims={} if saved.deals else None,
         settings=settings,
     )

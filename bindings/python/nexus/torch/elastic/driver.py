@@ -12,18 +12,18 @@ import torch
 from nexus.errors import Invalid
 from nexus.group import Group
 from nexus.torch.core import driver, start
-from nexus.torch.core.data import division, loaders, make_whole
-from nexus.torch.core.rank import RESUMED, Refusal, activity, ending, job_ends, log, replica
+from nexus.torch.core.data import division, loaders, undo_process_division
+from nexus.torch.core.rank import RESUMED, Refusal, activity, ending, is_job_ending, log, replica
 from nexus.torch.core.state import SavedVariables, Snapshot, TrainState
-from nexus.torch.core.state.revision import tell_of_early_end
+from nexus.torch.core.state.revision import warn_of_early_end
 from nexus.torch.elastic import conversion
 from nexus.torch.elastic.batches import LeasedBatches, StreamBatches, Unit, divide_units
+from nexus.torch.elastic.duplicate_batches import DuplicateBatchCheck
 from nexus.torch.elastic.epoch_record import NO_RANK, EpochRecord
 from nexus.torch.elastic.epochs import Epoch, GroupEpoch
-from nexus.torch.elastic.first_step import FirstStep
 from nexus.torch.elastic.learner import ElasticLearner
 from nexus.torch.elastic.member import GroupMember
-from nexus.torch.elastic.rates import Rates
+from nexus.torch.elastic.rates import GroupLearningRates
 from nexus.torch.elastic.step_counter import StepCounter
 from nexus.torch.elastic.stop import StopSignal
 from nexus.torch.elastic.unleased import UnleasedEpochs
@@ -69,16 +69,16 @@ class ElasticLoop(driver.Loop):
     def finish(self) -> None:
         self._driver.skip_to_end()
 
-    def note_scheduler(self, scheduler: Any) -> None:
+    def on_scheduler_found(self, scheduler: Any) -> None:
         """Is called for each scheduler that follows the progress of the group from now on."""
 
-    def note_step(self) -> None:
+    def on_optimizer_step(self) -> None:
         """Is called after an optimizer has made a step."""
 
-    def note_merge(self) -> None:
+    def on_merge_requested(self) -> None:
         """Is called when the script asks for the common model, after which it may not train on."""
 
-    def arrive(self, record: EpochRecord | None) -> None:
+    def on_caught_up(self, record: EpochRecord | None) -> None:
         """Is called when the script has caught up with the group, with the record whose state the script gets."""
 
 
@@ -108,25 +108,27 @@ class ElasticDriver(driver.JobDriver):
                 "remove one of the two"
             )
         self._script_seed = torch.initial_seed()
-        self.seed = replica.lead("the seed", start.draw_order_seed)
-        self.tally = StepCounter()
+        self.seed = replica.lead("the seed", start.propose_order_seed)
+        self.counter = StepCounter()
         self._prepared_loader: _PreparedLoader | None = None  # of the last call of ``lease``
         self._leased_epoch: Epoch | None = None  # the last result of ``lease``
-        self._epoch_batches: LeasedBatches | StreamBatches | None = None  # the last result of ``prepare``
+        self._epoch_batches: LeasedBatches | StreamBatches | None = None  # the last result of ``prepare_batches``
         self._step_context = ExitStack()  # closing it ends the current step of a framework
         super().__init__(group, options, train_state, make_loop)
-        self.rates = Rates(train_state, self.tally, lambda: self._learner.status.progress, self.loop.note_scheduler)
+        self.rates = GroupLearningRates(
+            train_state, self.counter, lambda: self._learner.status.progress, self.loop.on_scheduler_found
+        )
         self.stop_signal = StopSignal(self._prepare_stop)
         replica.is_stopping = lambda: self.stop_signal.has_arrived or group.stopping
 
     def _join(self) -> None:
         """Connects this rank to the coordinator, and registers what must run when the script exits."""
-        self._learner = ElasticLearner(self.group, self._options, self.holders, self)
+        self._learner = ElasticLearner(self.group, self._options, self.train_state, self)
         self._member = GroupMember(
             self._learner,
-            self.tally,
+            self.counter,
             self.rates,
-            self.holders,
+            self.train_state,
             self.rank,
             is_restarted=self.attempt > 0,
             on_caught_up=self._on_caught_up,
@@ -138,7 +140,7 @@ class ElasticDriver(driver.JobDriver):
         ending.call_at_exit(
             self.group,
             lambda: self._end_script(self._finish_at_exit),
-            lambda: self._learner.has_unmerged_batches or self.tally.has_batch,
+            lambda: self._learner.has_unmerged_batches or self.counter.has_batch,
         )
         if replica.size == 1:
             ending.call_at_any_exit(self._learner.drain_after_error)
@@ -156,7 +158,7 @@ class ElasticDriver(driver.JobDriver):
             return True
         if activity.is_exchanging or replica.size > 1:
             # Saving is not possible here. If the whole job ends, the checkpoint is worth waiting for the next step.
-            return not job_ends()
+            return not is_job_ending()
         self._learner.save_last_checkpoint()
         return True
 
@@ -167,16 +169,16 @@ class ElasticDriver(driver.JobDriver):
         progress = self._learner.status.progress
         if not progress:
             return
-        self.rates.warm_up(int(self._total))
+        self.rates.warm_up(int(self._total_steps))
         has_new_optimizer = not RESUMED or self.group.attempt > 0
         remark = ", with a new optimizer that warms up" if has_new_optimizer else ""
         log.info("rank %d joins after %d batches of the group%s", self.rank, progress, remark)
 
     def _on_caught_up(self, record: EpochRecord | None) -> None:
         """Tells the loop that the script is where the group is."""
-        self.loop.arrive(record)
-        if self.returning:  # a file that the script has saved on its way does not have the current model
-            self._saved_model.note_change()
+        self.loop.on_caught_up(record)
+        if self.is_catching_up:  # a file that the script has saved on its way does not have the current model
+            self._saved_model_check.record_model_change()
 
     @property
     def has_entered(self) -> bool:
@@ -189,10 +191,10 @@ class ElasticDriver(driver.JobDriver):
 
     @property
     def steps(self) -> int:
-        return self.tally.steps
+        return self.counter.steps
 
     def set_steps(self, steps: int) -> None:
-        self.tally.set_steps(steps)
+        self.counter.set_steps(steps)
 
     @property
     def progress(self) -> int:
@@ -202,7 +204,7 @@ class ElasticDriver(driver.JobDriver):
     @property
     def script_progress(self) -> int:
         """The group's progress; but while the script replays finished epochs, the progress at the replayed epoch."""
-        return self._member.replayed_progress if self.returning else self.progress
+        return self._member.replayed_progress if self.is_catching_up else self.progress
 
     @property
     def version(self) -> int:
@@ -210,31 +212,31 @@ class ElasticDriver(driver.JobDriver):
         return self._learner.status.cycle if self.has_entered else 0
 
     @property
-    def returning(self) -> bool:
+    def is_catching_up(self) -> bool:
         """Whether the script of a new or restarted rank is still on its way to where the group is."""
         return self.is_attached and self._member.is_catching_up
 
     @property
     def is_void(self) -> bool:
         """Whether the current batch does not count, so that the model will not keep its step."""
-        return self.returning or (self.tally.has_batch and self.tally.is_void)
+        return self.is_catching_up or (self.counter.has_batch and self.counter.is_void)
 
     @property
     def total(self) -> int | None:
         """The batches of the whole training, if a framework or a scheduler tells them."""
-        return int(self._total) or self.rates.total
+        return int(self._total_steps) or self.rates.total
 
     def report(self, values: dict[str, float]) -> None:
         """Sends metrics to the job, unless they come from a replayed or void batch."""
         # A framework also tests the model in a void batch, and these results count.
-        is_ignored = self.returning if self.loop.is_framework else self.is_void
+        is_ignored = self.is_catching_up if self.loop.is_framework else self.is_void
         if not is_ignored:
             self.group.report(self.progress, **values)
 
-    def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
+    def find_common_values(self, tensor: torch.Tensor) -> torch.Tensor | None:
         return self._learner.find_common(tensor)
 
-    def _outlive_signal(self) -> None:
+    def _ignore_stop_signal(self) -> None:
         """Keeps SIGTERM from ending the process, because the script watches ``run.stopping`` and ends by itself."""
         self.stop_signal.leave_to_script()
 
@@ -242,10 +244,12 @@ class ElasticDriver(driver.JobDriver):
 
     def divide(self, loader: Any, is_first: bool, together: int) -> None:
         """Lets the loader give all the data. An elastic job divides the data by leases, not into fixed shares."""
-        self.revision.note_loader(loader)
-        make_whole(loader)
+        self.revision.record_batch_size(loader)
+        undo_process_division(loader)
 
-    def prepare(self, loader: Any, size: int = 1, limit: int | None = None) -> LeasedBatches | StreamBatches | None:
+    def prepare_batches(
+        self, loader: Any, size: int = 1, limit: int | None = None
+    ) -> LeasedBatches | StreamBatches | None:
         """Wraps a loader so that its batches can be leased. Returns None for a stream without a known end.
 
         Args:
@@ -256,8 +260,8 @@ class ElasticDriver(driver.JobDriver):
         if isinstance(loader, int):
             self._epoch_batches = StreamBatches(repeat(None), size, loader)
             return self._epoch_batches
-        self.revision.note_loader(loader)
-        division.require_whole(loader, self.rank, self.world)
+        self.revision.record_batch_size(loader)
+        division.require_all_data(loader, self.rank, self.world)
         length = limit or loaders.find_length(loader)
         if loaders.can_divide(loader):
             self._epoch_batches = LeasedBatches(loader, self.world, size, length)
@@ -269,7 +273,7 @@ class ElasticDriver(driver.JobDriver):
 
     def convert_snapshot(self, saved: Snapshot) -> conversion.Conversion:
         """Returns the point at which this job continues the snapshot of a fixed job."""
-        return conversion.convert(saved, self.holders, self._epoch_batches, self._total, self.revision)
+        return conversion.convert(saved, self.train_state, self._epoch_batches, self._total_steps, self.revision)
 
     @activity.exchanging
     def lease(self, loader: Any, epoch: int, size: int, limit: int | None) -> Epoch:
@@ -282,7 +286,7 @@ class ElasticDriver(driver.JobDriver):
             return loader, size, limit, loaders.find_length(loader)
 
         if not self._prepared_loader or self._prepared_loader.arguments != describe_arguments():
-            batches = self.prepare(loader, size, limit)
+            batches = self.prepare_batches(loader, size, limit)
             if batches is None:
                 raise Refusal(
                     "with gang.elastic the ranks must know where a stream ends: give its dataset a length, "
@@ -291,12 +295,12 @@ class ElasticDriver(driver.JobDriver):
             self._prepared_loader = _PreparedLoader(describe_arguments(), batches)
         if self._leased_epoch is not None:
             self._leased_epoch.close()
-        self.rates.search()
+        self.rates.find_schedulers()
         self._leased_epoch = Epoch(self._member, self._prepared_loader.batches, epoch, size, self._step_context)
         self.epoch = epoch
         return self._leased_epoch
 
-    def make_pass(
+    def make_epoch(
         self,
         batches: LeasedBatches | StreamBatches,
         epoch: int,
@@ -306,15 +310,15 @@ class ElasticDriver(driver.JobDriver):
         """Returns an epoch with leases that is not open yet. :class:`GroupEpoch` describes the arguments."""
         return GroupEpoch(self._member, batches, epoch, variables, on_replayed)
 
-    def make_first_step(self) -> FirstStep:
+    def make_duplicate_check(self) -> DuplicateBatchCheck:
         """Returns a check that warns if two ranks draw the same batches."""
-        return FirstStep(self.group, self.holders, lambda: self._learner.timeline)
+        return DuplicateBatchCheck(self.group, self.train_state, lambda: self._learner.timeline)
 
-    def make_free_passes(
+    def make_unleased_epochs(
         self, read_variables: Callable[[], SavedVariables], on_replayed: Callable[[EpochRecord], None]
     ) -> UnleasedEpochs:
         """Returns the epochs of a loop without leases. :class:`UnleasedEpochs` describes the arguments."""
-        return UnleasedEpochs(self._member, self.make_first_step(), read_variables, on_replayed)
+        return UnleasedEpochs(self._member, self.make_duplicate_check(), read_variables, on_replayed)
 
     def preview(
         self, batches: LeasedBatches | StreamBatches, epoch: int
@@ -324,10 +328,10 @@ class ElasticDriver(driver.JobDriver):
         batches.seed = status.seed if status.timeline else self.seed
         return batches.load(divide_units(epoch, len(batches)))
 
-    def enter(self) -> GroupEntry:
+    def enter_timeline(self) -> GroupEntry:
         """Gives the model the parameters of the group, and returns where the group is."""
         has_model_changed = self._learner.enter_timeline()
-        status = self._learner.update()
+        status = self._learner.refresh_status()
         newest_epoch = max(status.passes, status.note_pass, 0)
         return GroupEntry(has_model_changed, self._learner.record, newest_epoch)
 
@@ -335,7 +339,7 @@ class ElasticDriver(driver.JobDriver):
         """Sets ``epoch`` to the newest epoch of the group, or to that of the fixed job which this job continues."""
         fixed_snapshot = self._learner.peek_fixed_position()
         if fixed_snapshot:
-            self.epoch = conversion.find_first_epoch(fixed_snapshot, self._total)
+            self.epoch = conversion.find_first_epoch(fixed_snapshot, self._total_steps)
         else:
             self.epoch = self._member.skip_to_newest_epoch()
 
@@ -343,7 +347,7 @@ class ElasticDriver(driver.JobDriver):
         """Closes the last epoch. If the training was over before this rank came, the rank gets the final state."""
         if self._leased_epoch is not None:
             self._leased_epoch.close()
-        if self.returning:
+        if self.is_catching_up:
             self._member.finish_catching_up(self._learner.record)
             self._learner.merge_all(request_cycle=True)
 
@@ -353,8 +357,8 @@ class ElasticDriver(driver.JobDriver):
     def begin_step(self) -> None:
         """Prepares the rank for an optimizer step. In a framework, the schedulers follow the group during the step."""
         self._step_context.close()
-        self.tally.begin_step(self.returning)
-        if not self.tally.is_void:
+        self.counter.begin_step(self.is_catching_up)
+        if not self.counter.is_void:
             activity.begin_steps()
         self._learner.before_step()
         if self.loop.is_framework:
@@ -367,13 +371,13 @@ class ElasticDriver(driver.JobDriver):
         Args:
             is_last: The optimizer is the last of the script's optimizers.
         """
-        has_trained = self._learner.after_step(is_last, is_known_update=self.loop.is_guessed)
+        has_trained = self._learner.after_step(is_last, is_known_update=self.loop.is_inferred)
         if has_trained:
-            self._saved_model.note_change()
-            self._schedule.step()
+            self._saved_model_check.record_model_change()
+            self._schedule_watch.step()
             if is_last:
                 self._report_step(self.progress)
-        self.loop.note_step()
+        self.loop.on_optimizer_step()
         self._step_context.close()
 
     def end_batch(self) -> None:
@@ -385,13 +389,13 @@ class ElasticDriver(driver.JobDriver):
         Args:
             may_lag: The parameters of the last rounds may suffice, although they lack the newest steps.
         """
-        self.raise_postponed()
+        self.raise_postponed_error()
         if self.loop.is_framework:  # a framework merges before it tests or saves the model
             activity.end_steps()
         if not self.is_attached:
             return
         if not may_lag and not self.is_finished:
-            self.loop.note_merge()
+            self.loop.on_merge_requested()
         self._learner.merge(may_lag)
 
     # ---- the end ----
@@ -403,7 +407,7 @@ class ElasticDriver(driver.JobDriver):
         self._leave_group()
 
     @property
-    def _has_loaded(self) -> bool:
+    def _has_script_loaded_weights(self) -> bool:
         return self._learner.has_loaded_weights
 
     def _finish_at_exit(self) -> int:
@@ -420,11 +424,11 @@ class ElasticDriver(driver.JobDriver):
 
     def _ends_before_resumed_position(self) -> bool:
         """Returns whether the script has fewer epochs than the job that it resumes has already trained."""
-        if not RESUMED or not self.returning:
+        if not RESUMED or not self.is_catching_up:
             return False
-        self._learner.update()
+        self._learner.refresh_status()
         record = self._learner.record
-        return not record or record.rank == NO_RANK or self.revision.is_former(record.settings)
+        return not record or record.rank == NO_RANK or self.revision.is_of_former_job(record.settings)
 
     def _leave_group(self) -> None:
         """Ends this rank's part in the training, unless it has ended already or the rank is being stopped.
@@ -438,13 +442,13 @@ class ElasticDriver(driver.JobDriver):
             if self.has_entered and self._learner.record:
                 self._member.load_state(self._learner.record)  # for the final checkpoint
                 self._learner.merge_all(request_cycle=True)
-            tell_of_early_end(self.rank)
+            warn_of_early_end(self.rank)
         status = self._learner.stop_training()
-        activity.note_end()
+        activity.report_end()
         if not status.progress and self._learner.has_trained_unseen():
             raise Refusal(_UNSEEN_STEPS)
-        if self.returning and status.progress and not ends_early:
-            raise ending.explain_unfinished_return(self.rank)
+        if self.is_catching_up and status.progress and not ends_early:
+            raise ending.explain_unfinished_catch_up(self.rank)
         has_group_model = self._learner.leave(status)
         if has_group_model:
-            self._schedule.end()
+            self._schedule_watch.end()

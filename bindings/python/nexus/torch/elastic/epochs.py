@@ -11,11 +11,11 @@ from collections.abc import Callable, Generator
 from contextlib import ExitStack, closing
 from typing import Any
 
-from nexus.torch.core.data import GIVE_ALL, DifferenceKind
+from nexus.torch.core.data import GIVE_ALL_DATA_ADVICE, DifferenceKind
 from nexus.torch.core.model import drop_gradients
 from nexus.torch.core.rank import activity, log, replica
 from nexus.torch.core.state import SavedVariables
-from nexus.torch.elastic.batches import UNKNOWN_ORDER, LeasedBatches, Leases, StreamBatches, Unit
+from nexus.torch.elastic.batches import UNKNOWN_ORDER, LeasedBatches, LeaseQueue, StreamBatches, Unit
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.member import GroupMember
 
@@ -54,7 +54,7 @@ class GroupEpoch:
         self.number = number
         self._variables = variables
         self._on_replayed = on_replayed
-        self._leases = Leases(member.learner.coordinator, number, self._count_if_trained)
+        self._leases = LeaseQueue(member.learner.coordinator, number, self._count_if_trained)
         self._timeline = 0  # the timeline in which the epoch was opened
         self._trained_before_lease: set[int] = set()  # the positions of units that the loop has trained in advance
         self._steps_made = 0  # by this rank in this epoch, void steps included
@@ -90,14 +90,14 @@ class GroupEpoch:
             learner.check_weights_unchanged()
         has_changed = learner.enter_timeline()
         while self._timeline != learner.timeline:
-            status = learner.update()
+            status = learner.refresh_status()
             if max(status.passes, status.note_pass) < self.number:
                 learner.require_timeline(0)  # raises: the group has returned to an epoch that the script has left
             self._timeline = learner.timeline
             if batches.seed != status.seed:
                 has_changed = True
             batches.seed = status.seed
-            self._leases = Leases(learner.coordinator, self.number, self._count_if_trained)
+            self._leases = LeaseQueue(learner.coordinator, self.number, self._count_if_trained)
             self._trained_before_lease = set()
             self._has_merged_at_end = False
             if status.note_pass <= self.number:
@@ -113,8 +113,8 @@ class GroupEpoch:
     def _make_record(self) -> EpochRecord:
         """Returns the epoch record that the group gets if this rank is the first to begin the epoch."""
         batches = self._batches
-        self._rates.search()
-        order_checksum = zlib.crc32(repr(batches.order(self.number)).encode())
+        self._rates.find_schedulers()
+        order_checksum = zlib.crc32(repr(batches.identify_order(self.number)).encode())
         if isinstance(batches, StreamBatches) and self.number == 0:
             process_checksums = set(replica.gather("the stream", order_checksum))
             if len(process_checksums) > 1:
@@ -151,7 +151,7 @@ class GroupEpoch:
         text = difference.explain(f"rank {self._member.rank}", "the ranks before it")
         if difference.kind is DifferenceKind.OTHER:
             self._learner.fail_all_ranks(
-                f"{text}. With gang.elastic any rank must be able to train any batch: {GIVE_ALL}"
+                f"{text}. With gang.elastic any rank must be able to train any batch: {GIVE_ALL_DATA_ADVICE}"
             )
         elif difference.kind is not DifferenceKind.ORDER:
             self._learner.fail_all_ranks(text)
@@ -167,7 +167,7 @@ class GroupEpoch:
         self._check_same_data(record)
         self._member.finish_catching_up(record if self._member.is_catching_up else None)
         self._member.load_rates(record)
-        self._rates.follow(record.progress)
+        self._rates.begin_epoch(record.progress)
         proposed = self._proposed_record
         if not proposed or record.order_checksum == UNKNOWN_ORDER:
             return
@@ -180,7 +180,7 @@ class GroupEpoch:
                 self._member.rank,
             )
 
-    def keep(self, batches_given: int, is_unchanged: bool) -> None:
+    def count_unleased_step(self, batches_given: int, is_unchanged: bool) -> None:
         """Accounts for a step that the loop makes with the first batches of the epoch, before it has any lease.
 
         The step counts if this rank gets the first lease of the epoch. Otherwise the step stays void.
@@ -218,7 +218,7 @@ class GroupEpoch:
                 self.open()
         return not self.is_over
 
-    def give(self) -> Generator[list[Any], None, None]:
+    def iterate_batches(self) -> Generator[list[Any], None, None]:
         """Yields the batches of each unit that this rank trains, then void batches if needed, and ends the epoch."""
         learner = self._learner
         batches = self._batches
@@ -288,13 +288,13 @@ class GroupEpoch:
             return
         self.is_closed = True
         self._counter.leave_batch()
-        self._batches.end_pass()
+        self._batches.end_epoch()
         if self._member.is_catching_up:
             drop_gradients(self._member.train_state.optimizers)
         else:
             self._end_at_coordinator_and_merge()
         learner.reset_model_to_base()
-        self._rates.release(self.progress)
+        self._rates.end_epoch(self.progress)
         if self._member.is_catching_up and learner.record:
             self._on_replayed(learner.record)
 
@@ -328,7 +328,7 @@ class Epoch(GroupEpoch):
         self.open()
         joins_here = is_new_rank and not member.is_catching_up
         self.joined = member.learner.status.progress if joins_here else None
-        self._step_batches = self.give()
+        self._step_batches = self.iterate_batches()
 
     def __len__(self) -> int:
         return self._length

@@ -97,7 +97,7 @@ class IntervalProposer:
             total=(self._get_total() or 0) / processes,
             step_seconds=statistics.median(self._counter.batch_seconds or [_UNKNOWN_STEP_S]),
             rate_share=self._train_state.read_rate_share(),
-            period=self._counter.period,
+            period=self._counter.batches_per_update,
             inner_momentum=self._train_state.momentum,
         )
         return self._merger.add_costs(measurements)
@@ -135,5 +135,5 @@ class IntervalProposer:
         is_near_end = self._is_near_end(status)
         if is_near_end and status.is_leader and not self._has_logged_skip:
             self._has_logged_skip = True
-            advice.tell_of_skipped_exchange()
+            advice.log_skipped_exchange()
         self._merger.start(is_empty=is_near_end)

@@ -23,7 +23,7 @@ from nexus.elastic import Coordinator
 from nexus.errors import Conflict, Error, NotFound
 from nexus.group import Group
 from nexus.torch.core.exchange import Fragments, count_elements
-from nexus.torch.core.model import SEED, Tensors, name_some
+from nexus.torch.core.model import SEED_ADVICE, ModelTensors, abbreviate_names
 from nexus.torch.core.rank import Refusal, log, patience_s
 from nexus.torch.core.state import Record
 
@@ -80,7 +80,7 @@ class LateParameters:
         self,
         group: Group,
         coordinator: Coordinator,
-        tensors: Tensors,
+        tensors: ModelTensors,
         checksums: dict[str, int],
         main_fragments: Fragments,
     ):
@@ -98,7 +98,7 @@ class LateParameters:
         self._next_poll_time = 0.0
 
     @property
-    def thawed(self) -> list[Fragments]:
+    def unfrozen_lots(self) -> list[Fragments]:
         """The lots that have an unfrozen parameter. They are merged in the rounds."""
         numbers = {row.lot for row in self._rows.values() if row.is_unfrozen}
         return [lot for number, lot in self._lots.items() if number in numbers]
@@ -107,7 +107,7 @@ class LateParameters:
     def merged_names(self) -> set[str]:
         """The names of the formerly frozen parameters that are merged in the rounds."""
         names: set[str] = set()
-        for lot in self.thawed:
+        for lot in self.unfrozen_lots:
             names.update(lot.trained[0].tensors)
         return names
 
@@ -204,7 +204,7 @@ class LateParameters:
                 last_saw_ranks = began
             if self._coordinator.status().ranks:
                 last_saw_ranks = time.monotonic()
-            log.info("rank %d waits until another one sends the frozen %s", self._group.rank, name_some(names))
+            log.info("rank %d waits until another one sends the frozen %s", self._group.rank, abbreviate_names(names))
         return False
 
     def _report_lost_values(self, names: list[str]) -> None:
@@ -214,15 +214,15 @@ class LateParameters:
         most half of the frozen elements.
         """
         if any(self._rows[name].is_unfrozen for name in names):
-            raise NotFound(f"the aggregators have lost {name_some(names)}")
+            raise NotFound(f"the aggregators have lost {abbreviate_names(names)}")
         text = (
-            f"the script of rank {self._group.rank} has made other values for the frozen {name_some(names)} than the "
+            f"the script of rank {self._group.rank} has made other values for the frozen {abbreviate_names(names)} than the "
             "training had, and no rank has those any more"
         )
         lost_elements = count_elements(self._tensors.select_frozen(names))
         if 2 * lost_elements > count_elements(self._tensors.frozen):
-            raise Refusal(f"{text}: {SEED}")
-        log.warning("%s. If the model uses them, it has changed: %s", text, SEED)
+            raise Refusal(f"{text}: {SEED_ADVICE}")
+        log.warning("%s. If the model uses them, it has changed: %s", text, SEED_ADVICE)
 
     def _differs_from_group(self, name: str) -> bool:
         """Returns whether the group has trained a frozen parameter, or has other values for it than this rank."""

@@ -17,18 +17,18 @@ from nexus.errors import Conflict, Error, Invalid, NoAggregators, NotFound, Unav
 from nexus.group import Group
 from nexus.torch.core.exchange import BufferLayout, LinkWatch, Overrides, advice, copies, count_elements
 from nexus.torch.core.model import (
-    UNDONE,
-    Loads,
-    Tensors,
-    Undoing,
-    Writes,
+    UNDONE_MESSAGE,
+    LoadDetector,
+    ModelTensors,
+    StepDetector,
+    UndoDetector,
     as_real,
-    differ,
     explain_drift,
+    rows_differ,
     same_model,
-    sample,
+    sample_weights,
 )
-from nexus.torch.core.rank import RESUMED, Refusal, activity, job_ends, log, replica
+from nexus.torch.core.rank import RESUMED, Refusal, activity, is_job_ending, log, replica
 from nexus.torch.core.rank.ending import has_failed
 from nexus.torch.core.rank.last_model import SAVE_ERRORS
 from nexus.torch.core.start import Options
@@ -37,7 +37,7 @@ from nexus.torch.core.state.revision import load_model
 from nexus.torch.elastic.checkpoints import ElasticCheckpoint
 from nexus.torch.elastic.conversion import CheckpointToConvert, Conversion
 from nexus.torch.elastic.epoch_record import EpochRecord
-from nexus.torch.elastic.first_offer import FirstOffer
+from nexus.torch.elastic.first_upload import FirstModelUpload
 from nexus.torch.elastic.interval import IntervalProposer
 from nexus.torch.elastic.late_parameters import LateParameters, agree_on_checksum
 from nexus.torch.elastic.merger import MIRRORED_ATTRIBUTES, Merger
@@ -71,7 +71,7 @@ class _LeaderParts(NamedTuple):
 class ElasticLearnerOwner(Protocol):
     """What a learner needs of its driver."""
 
-    tally: StepCounter
+    counter: StepCounter
     stop_signal: StopSignal
     seed: int  # of the order of the data, if this rank creates the timeline
 
@@ -101,20 +101,22 @@ class ElasticLearner:
 
     def __init__(self, group: Group, options: Options, train_state: TrainState, owner: ElasticLearnerOwner):
         self._group = group
-        self._overrides = options.find_wishes(group)
+        self._overrides = options.make_overrides(group)
         self._train_state = train_state
         self._owner = owner
-        self._counter = owner.tally
+        self._counter = owner.counter
         self._stop_signal = owner.stop_signal
 
         # Other ranks may join at any time, so even a single rank treats its tensors as one of several.
-        tensors = Tensors.find(train_state.models, world=2, average_buffers=True, optimizers=train_state.optimizers)
+        tensors = ModelTensors.find(
+            train_state.models, world=2, average_buffers=True, optimizers=train_state.optimizers
+        )
         self._tensors = tensors
-        tensors.spare_masks()
+        tensors.exclude_masks()
         train_state.untrained.watch(tensors)
-        self._weight_loads = Loads(train_state.models)  # true if the script has called load_state_dict
-        self._undo_detector = Undoing(tensors.trained)
-        copies.follow(tensors)
+        self._weight_loads = LoadDetector(train_state.models)  # true if the script has called load_state_dict
+        self._undo_detector = UndoDetector(tensors.trained)
+        copies.register_follower_handlers(tensors)
 
         # These three attributes make the learner a TimelineSource.
         joint_state = JointState("state", lambda: self.read_state().to_dict(), has_followers=False)
@@ -135,9 +137,9 @@ class ElasticLearner:
             self._overrides, self.coordinator, self._merger, self._counter, train_state, lambda: owner.total
         )
         self._common_sample: torch.Tensor | None = None  # of the weights, while the model should equal the base
-        self._initial_sample = sample(tensors.trained.values())  # of the weights before the training
+        self._initial_sample = sample_weights(tensors.trained.values())  # of the weights before the training
         self._trained_batches = 0  # since this rank started
-        self._weight_writes = Writes()
+        self._weight_writes = StepDetector()
         self._is_in_rounds = False
         self._is_drained = False  # the rank has sent everything, because it must stop
         self._saves_optimizers = False  # the job ends, so checkpoints have the optimizers for a job that resumes it
@@ -149,8 +151,8 @@ class ElasticLearner:
         """Connects to the coordinator, which checks that all ranks have one model, and makes the leader's parts."""
         layout = BufferLayout(self._tensors)
         self._group.announce_model(len(layout.fragments.base), merges=True)
-        shapes = [*map(same_model.checksum, self._train_state.models), len(layout.fragments.base)]
-        frozen_checksum, parameter_checksums = self._tensors.describe_frozen()
+        shapes = [*map(same_model.checksum_layout, self._train_state.models), len(layout.fragments.base)]
+        frozen_checksum, parameter_checksums = self._tensors.checksum_frozen()
         if parameter_checksums:
             frozen_checksum = agree_on_checksum(self._group, frozen_checksum)
         model_hash = _hash_to_64_bits([*shapes, frozen_checksum])
@@ -172,7 +174,7 @@ class ElasticLearner:
         late = LateParameters(self._group, coordinator, self._tensors, parameter_checksums, layout.fragments)
         # The watch gets no overrides: with ``every`` the ranks do not wait, and exchange as often as the link permits.
         link_watch = LinkWatch(Overrides(), lambda: self._proposer.measurements if self.status.is_leader else None)
-        upload = FirstOffer(layout.fragments)
+        upload = FirstModelUpload(layout.fragments)
         merger = Merger(self._group, coordinator, layout.fragments, late, self._overrides, link_watch, upload)
         shapes_hash = _hash_to_64_bits(shapes)
         timeline = Timeline(
@@ -182,7 +184,7 @@ class ElasticLearner:
 
     def _sample_weights(self) -> torch.Tensor:
         """Returns a few values of each trained parameter, which are enough to notice a change of the weights."""
-        return sample(self._tensors.trained.values())
+        return sample_weights(self._tensors.trained.values())
 
     @property
     def timeline(self) -> int:
@@ -229,7 +231,7 @@ class ElasticLearner:
         """Tells the coordinator that this rank takes part in the rounds from now on, unless it does already."""
         if self._is_in_rounds:
             return
-        self.update()
+        self.refresh_status()
         self._is_in_rounds = True
         self.coordinator.train(on=True)
         self._proposer.propose(self.status)
@@ -240,11 +242,11 @@ class ElasticLearner:
         The base has aged while it was read, and while the script replayed epochs. So the aggregators might reject what
         the rank learns first.
         """
-        if not self._is_in_rounds and self.update().cycle > self._entry_cycle + _BASE_AGE_MAX_CYCLES:
+        if not self._is_in_rounds and self.refresh_status().cycle > self._entry_cycle + _BASE_AGE_MAX_CYCLES:
             self.merge_all(request_cycle=True)
         self._join_rounds()
 
-    def update(self) -> Status:
+    def refresh_status(self) -> Status:
         """Refreshes ``status`` and ``record`` from the coordinator, and returns the status.
 
         If the group has a newer timeline, the model gets the parameters of that timeline.
@@ -253,7 +255,7 @@ class ElasticLearner:
         self.status = status
         if self.timeline and status.timeline != self.timeline:
             self._switch_timeline()
-            return self.update()
+            return self.refresh_status()
         record_key = (status.timeline, status.note_pass)
         if self._record_key != record_key:
             # If decode raises a refusal, the key stays as it is, so that each later call raises too.
@@ -287,7 +289,7 @@ class ElasticLearner:
         wait = LoggedWait(self.coordinator, self._group.rank, reason)
         timeline = self.timeline
         self._counter.stop_clock()
-        while not condition(self.update()) and self.timeline == timeline:
+        while not condition(self.refresh_status()) and self.timeline == timeline:
             self.serve_rounds()
             self._wait_briefly(wait)
 
@@ -304,7 +306,7 @@ class ElasticLearner:
         with suppress(Refusal):  # reading the status raises it when the group has the record
             while time.monotonic() < deadline:
                 # This holds at first, and again if the record of another rank has taken the offered number.
-                if self.update().note_pass >= offered_number:
+                if self.refresh_status().note_pass >= offered_number:
                     offered_number = self.status.note_pass + 1
                     self.coordinator.begin_pass(offered_number, 0, EpochRecord(refusal=reason).encode())
                 self.coordinator.wait(_REFUSAL_POLL_S)
@@ -341,7 +343,7 @@ class ElasticLearner:
         if record.has_large_state:
             return True
         # The record of the first epoch cannot know yet whether the training changes frozen parameters.
-        if record.number == 0 and (self._tensors.frozen or self._train_state.untrained.others):
+        if record.number == 0 and (self._tensors.frozen or self._train_state.untrained.other_modules):
             return True
         # The last checkpoint of a former job also has the optimizers.
         return bool(RESUMED) and self._group.attempt == 0
@@ -350,11 +352,11 @@ class ElasticLearner:
         """Returns the train state in the newest checkpoint, or None if there is none or the record has everything."""
         if not self.status.progress or not self._may_lack_state(record):
             return None
-        stored = loading.mark(self._timeline.read_newest_checkpoint())
+        stored = loading.mark_mapped(self._timeline.read_newest_checkpoint())
         if not is_fixed_checkpoint(stored):
             return ElasticCheckpoint.from_dict(stored).state
         snapshot = CheckpointToConvert.from_dict(stored).state
-        optimizer_states = snapshot.holders[: len(self._train_state.optimizers)]
+        optimizer_states = snapshot.object_states[: len(self._train_state.optimizers)]
         return SavedTrainState(
             optimizer_states, named=snapshot.named, untrained=snapshot.untrained, settings=snapshot.settings
         )
@@ -376,7 +378,7 @@ class ElasticLearner:
                 self._refuse_changed_weights()
             self._end_lag()
         self._tensors.joined = self._merger.merged_frozen_names
-        if self.timeline and (unfrozen := self._tensors.find_thawed(self._train_state.optimizers)):
+        if self.timeline and (unfrozen := self._tensors.find_unfrozen(self._train_state.optimizers)):
             self._call_or_switch_timeline(lambda: self._merger.unfreeze(unfrozen))
             log.info("parameters have thawed: rank %d exchanges %d more tensors", self._group.rank, len(unfrozen))
         self._train_state.untrained.begin()
@@ -392,7 +394,7 @@ class ElasticLearner:
         """
         is_training = not self._counter.is_void and self.timeline > 0
         self._counter.end_step(
-            counts=is_training and is_last_optimizer, has_written=is_known_update or self._weight_writes.has_written
+            counts=is_training and is_last_optimizer, has_written=is_known_update or self._weight_writes.has_stepped
         )
         if not is_training:
             return False
@@ -402,7 +404,7 @@ class ElasticLearner:
         if is_last_optimizer:
             has_undone_exchange = self._undo_detector.after_step()
             if has_undone_exchange:
-                self.fail_all_ranks(UNDONE)
+                self.fail_all_ranks(UNDONE_MESSAGE)
         return True
 
     @activity.exchanging
@@ -429,7 +431,9 @@ class ElasticLearner:
         if self._common_sample is None:
             return
         common_sample = self._common_sample
-        has_changed = replica.lead("the weights", lambda: bool(differ(common_sample, self._sample_weights()).any()))
+        has_changed = replica.lead(
+            "the weights", lambda: bool(rows_differ(common_sample, self._sample_weights()).any())
+        )
         if has_changed:
             self._refuse_changed_weights()
         self._weight_loads.clear()  # if the script has loaded weights, they were the same
@@ -466,11 +470,11 @@ class ElasticLearner:
         """Applies finished merges, saves a due checkpoint, starts new merges, and waits for urgent results."""
         merger = self._merger
         merger.collect()
-        status = self.update()
+        status = self.refresh_status()
         if self._timeline.is_checkpoint_due(status):
             if not merger.is_idle:
                 return  # the base must not change while it is saved, so no further merge starts until then
-            self._timeline.save(status)
+            self._timeline.save_checkpoint(status)
         self._proposer.propose(self.status)
         # Faster ranks may open rounds without end, so the wait below starts no more of them after one cycle.
         sends_after_one_cycle = sum(merger.send_counts) + len(merger.send_counts)
@@ -521,7 +525,7 @@ class ElasticLearner:
         self._copy_base_to_model()
         self._counter.stop_clock()
         if self.status.is_leader and replica.process == 0:
-            advice.tell_of_lag()
+            advice.log_lagging_test()
 
     def _end_lag(self, restore_local: bool = True) -> None:
         """Ends the time in which the model is the base, and this rank's unmerged steps are set aside.
@@ -557,11 +561,11 @@ class ElasticLearner:
         self.has_unmerged_batches = False
         self._counter.stop_clock()
 
-        is_job_ending = replica.lead("the end of the job", job_ends)
-        self._saves_optimizers = is_job_ending
-        is_stopping = is_job_ending or replica.has_to_stop()
-        if self._timeline.is_checkpoint_due(self.update(), is_last=is_stopping):
-            self._timeline.save(self.status, waits=is_stopping)
+        job_ends = replica.lead("the end of the job", is_job_ending)
+        self._saves_optimizers = job_ends
+        is_stopping = job_ends or replica.has_to_stop()
+        if self._timeline.is_checkpoint_due(self.refresh_status(), is_last=is_stopping):
+            self._timeline.save_checkpoint(self.status, waits=is_stopping)
         if not self._is_drained:
             self._stop_signal.exit_if_fatal()
 
@@ -570,7 +574,7 @@ class ElasticLearner:
         merger = self._merger
         send_counts_before = list(merger.send_counts)
         wait = LoggedWait(self.coordinator, self._group.rank, "the last changes of the model are on their way")
-        while not self.update().merged and self.timeline == timeline:
+        while not self.refresh_status().merged and self.timeline == timeline:
             is_between_epochs = 0 <= self.status.note_pass < self.status.passes
             has_sent_all = all(current > before for current, before in zip(merger.send_counts, send_counts_before))
             if has_sent_all and not is_between_epochs:
@@ -599,11 +603,11 @@ class ElasticLearner:
         if self.has_unmerged_batches and not self._weight_loads:
             self.merge_all(request_cycle=True)
             log.info("rank %d stops, and has sent all that it has learned", self._group.rank)
-            self._timeline.save(self.status, waits=True)
+            self._timeline.save_checkpoint(self.status, waits=True)
         elif self.timeline and not self.is_finished:
             self._wait_for_merges()
-            self._saves_optimizers = replica.lead("the end of the job", job_ends)
-            self._timeline.save(self.status, waits=True)
+            self._saves_optimizers = replica.lead("the end of the job", is_job_ending)
+            self._timeline.save_checkpoint(self.status, waits=True)
         if self._stop_signal.is_fatal:
             self.coordinator.close()
             self._stop_signal.exit_if_fatal()
@@ -617,8 +621,8 @@ class ElasticLearner:
             return
         with suppress(*SAVE_ERRORS):
             # With unmerged batches, an optimizer may be in the middle of its step.
-            self._saves_optimizers = job_ends() and not self.has_unmerged_batches
-            self._timeline.save(self.coordinator.status(), waits=True)
+            self._saves_optimizers = is_job_ending() and not self.has_unmerged_batches
+            self._timeline.save_checkpoint(self.coordinator.status(), waits=True)
 
     def drain_after_error(self) -> None:
         """Rescues this rank's work at the exit, if the script has failed or has been stopped.
@@ -643,7 +647,7 @@ class ElasticLearner:
         self._end_lag(restore_local=False)
         self.has_unmerged_batches = False
         if self._group.rank == 0 and replica.process == 0:
-            advice.tell_of_lagging_end()
+            advice.log_lagging_end()
 
     def merge_at_exit(self) -> None:
         """Merges the batches that are left when the script exits, and warns that its saved model was not merged."""
@@ -670,7 +674,7 @@ class ElasticLearner:
         def compare() -> None:
             if not changed_names:
                 return
-            frozen_checksum, _ = self._tensors.describe_frozen()
+            frozen_checksum, _ = self._tensors.checksum_frozen()
             local_checksum = frozen_checksum % _FLOAT32_EXACT_RANGE
             first_checksum = torch.tensor([local_checksum], dtype=torch.float32, device="cpu")
             with suppress(Error):
@@ -688,7 +692,7 @@ class ElasticLearner:
 
         def have_weights_changed() -> bool:
             trained = list(self._tensors.trained.values())
-            for initial, current, tensor in zip(self._initial_sample, sample(trained), trained):
+            for initial, current, tensor in zip(self._initial_sample, sample_weights(trained), trained):
                 # The script may have converted the model to 16 bits, which is no training.
                 rounded_initial = initial.to(as_real(tensor).dtype).float()
                 if not torch.equal(rounded_initial, current):

@@ -11,8 +11,8 @@ from nexus.torch.core.driver import EpochLoop
 from nexus.torch.core.rank import Refusal
 from nexus.torch.elastic.batches import LeasedBatches, StreamBatches
 from nexus.torch.elastic.driver import ElasticLoop
+from nexus.torch.elastic.duplicate_batches import DuplicateBatchCheck
 from nexus.torch.elastic.epochs import GroupEpoch
-from nexus.torch.elastic.first_step import FirstStep
 
 
 class ElasticEpochLoop(ElasticLoop, EpochLoop):
@@ -22,14 +22,14 @@ class ElasticEpochLoop(ElasticLoop, EpochLoop):
     """
 
     _group_epoch: GroupEpoch | None = None
-    _duplicate_check: FirstStep | None = None  # only if the loop draws its batches itself
+    _duplicate_check: DuplicateBatchCheck | None = None  # only if the loop draws its batches itself
 
     def open(self, data: Any) -> tuple[LeasedBatches | StreamBatches, int]:
         """Prepares a loader, or a number of batches, for leases. Returns that data, and its batches in an epoch."""
         if isinstance(data, int) and not self._duplicate_check:
-            self._duplicate_check = self._driver.make_first_step()
+            self._duplicate_check = self._driver.make_duplicate_check()
         data = loaders.as_loader(data)
-        batches = self._driver.prepare(division.borrow(data) if loaders.can_divide(data) else data)
+        batches = self._driver.prepare_batches(division.copy_for_division(data) if loaders.can_divide(data) else data)
         if batches is None:
             raise Refusal(
                 "with gang.elastic the ranks must know where a stream ends: give its dataset a length, or read it "
@@ -49,13 +49,13 @@ class ElasticEpochLoop(ElasticLoop, EpochLoop):
             self._group_epoch.end()
         super().end_epoch(number)
 
-    def give(self, batches: LeasedBatches | StreamBatches, length: int | None) -> Generator[Any, None, None]:
+    def iterate_batches(self, batches: LeasedBatches | StreamBatches, length: int | None) -> Generator[Any, None, None]:
         """Opens the current epoch, and yields the batches that are leased to this rank. Each batch begins a step."""
         driver = self._driver
-        driver.rates.search()
-        self._group_epoch = driver.make_pass(batches, self.epoch)
+        driver.rates.find_schedulers()
+        self._group_epoch = driver.make_epoch(batches, self.epoch)
         self._group_epoch.open()
-        with closing(self._group_epoch.give()) as units:
+        with closing(self._group_epoch.iterate_batches()) as units:
             for (batch,) in units:
                 if self._duplicate_check:
                     self._duplicate_check.before_batch()
@@ -63,7 +63,7 @@ class ElasticEpochLoop(ElasticLoop, EpochLoop):
                 with driver.rates.step_with_group():
                     yield batch
 
-    def note_step(self) -> None:
+    def on_optimizer_step(self) -> None:
         """Checks after the first real step that this rank does not draw the same batches as another rank."""
         if self._duplicate_check and not self._driver.is_void:
             self._duplicate_check.after_step()

@@ -8,11 +8,11 @@ from typing import Any
 
 from nexus.torch.core.model import shards
 from nexus.torch.core.rank import log
-from nexus.torch.core.state import SavedTrainState, TrainState, count_bytes, flatten, tell_restored
+from nexus.torch.core.state import SavedTrainState, TrainState, count_bytes, flatten, log_restored
 from nexus.torch.core.state.revision import Revision
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.learner import ElasticLearner
-from nexus.torch.elastic.rates import Rates
+from nexus.torch.elastic.rates import GroupLearningRates
 from nexus.torch.elastic.step_counter import StepCounter
 
 #: A value of the named state goes into an epoch record only up to this size.
@@ -41,7 +41,7 @@ class GroupMember:
         self,
         learner: ElasticLearner,
         counter: StepCounter,
-        rates: Rates,
+        rates: GroupLearningRates,
         train_state: TrainState,
         rank: int,
         is_restarted: bool,
@@ -72,7 +72,7 @@ class GroupMember:
             rates=self.rates.read(),
             named_state=small_values,
             unsaved=self.train_state.find_unsaved(),
-            unfrozen=self.train_state.read_thawed(),
+            unfrozen=self.train_state.read_unfrozen(),
             has_large_state=len(small_values) < len(state.named) or bool(state.untrained),
             settings=self.train_state.settings,
             **fields,
@@ -103,7 +103,7 @@ class GroupMember:
     def skip_to_newest_epoch(self) -> int:
         """Gives a loop that can begin anywhere the model and the state of the newest epoch. Returns that epoch."""
         self.learner.enter_timeline()
-        progress = self.learner.update().progress
+        progress = self.learner.refresh_status().progress
         record = self.learner.record
         if not record or not progress:
             self.is_catching_up = False
@@ -118,7 +118,7 @@ class GroupMember:
         """Records that the script replays an epoch which the group has finished, and which began at ``progress``."""
         self.replayed_progress = progress
         # Counted from the group's current progress, the schedulers have nothing to make up for in this epoch.
-        self.rates.follow(self.learner.status.progress)
+        self.rates.begin_epoch(self.learner.status.progress)
 
     def finish_catching_up(self, record: EpochRecord | None) -> None:
         """Marks the script as being where the group is, and restores its state.
@@ -131,7 +131,7 @@ class GroupMember:
         self.is_catching_up = False
         if not record:
             return
-        self.train_state.write_thawed(record.unfrozen)
+        self.train_state.write_unfrozen(record.unfrozen)
         state = self.load_state(record)
         can_restore_optimizers = state.optimizers and self.train_state.read_common_optimizers()
         if can_restore_optimizers and self._revision.write_optimizers(state, bool(record.unfrozen)):
@@ -147,7 +147,7 @@ class GroupMember:
         unsaved = list(record.unsaved)
         if self.train_state.also:
             unsaved.append("the objects of also")
-        tell_restored(self.rank, replace(state, kinds=scheduler_classes, unsaved=unsaved), has_generators=False)
+        log_restored(self.rank, replace(state, found_classes=scheduler_classes, unsaved=unsaved), has_generators=False)
         if record.has_large_state and not self._checkpoint_state:
             log.warning(
                 "the group has no checkpoint yet, so rank %d has not got the large parts of its state", self.rank

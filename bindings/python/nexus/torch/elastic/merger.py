@@ -28,7 +28,7 @@ from nexus.torch.core.exchange import (
     outliers,
     policy,
 )
-from nexus.torch.elastic.first_offer import FirstOffer
+from nexus.torch.elastic.first_upload import FirstModelUpload
 from nexus.torch.elastic.late_parameters import LateParameters
 
 #: So many fragments travel at the same time. Each needs a buffer.
@@ -83,7 +83,7 @@ class Merger:
         late: LateParameters,
         overrides: Overrides,
         link_watch: LinkWatch,
-        upload: FirstOffer,
+        upload: FirstModelUpload,
     ):
         self._group = group
         self._coordinator = coordinator
@@ -94,7 +94,7 @@ class Merger:
         self._upload = upload
         self._in_flight: list[_RoundInFlight] = []
         self._unsent: UnsentUpdate | None = None  # this rank's own values, while the model is the base
-        self._seconds: deque[float] = deque(maxlen=_TIMED_ROUNDS)  # the durations of the last rounds
+        self._round_seconds: deque[float] = deque(maxlen=_TIMED_ROUNDS)  # the durations of the last rounds
         self._steps = 0
         # For each fragment, the values of ``_steps`` at its last sends.
         self._steps_at_sends = [deque([0], maxlen=policy.RECENT_CYCLES + 1) for _ in fragments.trained]
@@ -147,17 +147,17 @@ class Merger:
 
     def _estimate_exchange_seconds(self) -> float:
         """Returns the measured time for an exchange of all fragments, or 0 if that is not known yet."""
-        if len(self._seconds) <= 1:  # the first round also opens connections
+        if len(self._round_seconds) <= 1:  # the first round also opens connections
             return 0.0
         # The quickest recent round has waited least for other ranks.
-        return min(self._seconds) * len(self.send_counts)
+        return min(self._round_seconds) * len(self.send_counts)
 
     def add_costs(self, measurements: Measurements) -> Measurements:
         """Returns the policy's input, completed with the size of the model and the measured costs of an exchange."""
         self._link_rate = self._group.link_rate or self._link_rate
         return replace(
             measurements,
-            elements=sum(len(lot.base) for lot in (self._fragments, *self._late.thawed)),
+            elements=sum(len(lot.base) for lot in (self._fragments, *self._late.unfrozen_lots)),
             step_seconds=policy.estimate_step(measurements.step_seconds, self._steps),
             link_rate=self._link_rate,
             cores=len(os.sched_getaffinity(0)),
@@ -173,7 +173,7 @@ class Merger:
         choice = policy.choose(overrides, measurements)
         self._codec = choice.codec
         exchange_seconds = policy.estimate_cost(overrides, measurements) * measurements.step_seconds
-        self._slow_exchange_seconds = exchange_seconds if measurements.is_slow else 0
+        self._slow_exchange_seconds = exchange_seconds if measurements.is_link_slow else 0
         return choice
 
     def start(self, is_empty: bool = False) -> None:
@@ -196,7 +196,7 @@ class Merger:
         parts = [(self._fragments, self._fragments.trained[fragment_index])]
         if fragment_index == fragment_count - 1:
             parts.append((self._fragments, self._fragments.buffers))
-        for lot in self._late.thawed:
+        for lot in self._late.unfrozen_lots:
             parts.extend((lot, fragment) for fragment in lot.trained[fragment_index::fragment_count])
         # A fragment is empty if there are no buffers, or if all parameters were frozen at the start.
         return [
@@ -215,7 +215,7 @@ class Merger:
         send_counts[round.fragment] += 1
         self.send_counts = send_counts
         grace = round.grace
-        if not self._seconds:  # the coordinator knows how long a push takes only after the first push
+        if not self._round_seconds:  # the coordinator knows how long a push takes only after the first push
             grace = max(grace, min(self._slow_exchange_seconds, _FIRST_GRACE_MAX_S))
         for push in pushes:
             push.start(
@@ -236,7 +236,7 @@ class Merger:
             is_plausible = fragment is self._fragments.buffers or self._coordinator.status().cycle < _FIRST_CYCLES
             # A plausible outlier that comes again after a restart is no accident, so it is sent.
             if not is_plausible or not self._group.attempt:
-                raise outlier.refusal()
+                raise outlier.make_error()
         return outlier
 
     def _make_rule(self, round: Round) -> MergeRule:
@@ -268,9 +268,9 @@ class Merger:
             push.check_result(flight.rule)
         self._link_rate = self._group.link_rate or self._link_rate
         if flight.pushes:
-            began, ended = flight.pushes[0].span
-            self._seconds.append(ended - began)
-            self._link_watch.note_arrival(ended - began)
+            began, ended = flight.pushes[0].merge_times
+            self._round_seconds.append(ended - began)
+            self._link_watch.record_round_trip(ended - began)
         self._in_flight.remove(flight)
         for push in flight.pushes:
             push.fragments.apply(push.fragment, push.sent)
@@ -297,7 +297,7 @@ class Merger:
         for flight in self._in_flight:
             for push in flight.pushes:
                 push.wait()
-        for fragments in (self._fragments, *self._late.thawed):
+        for fragments in (self._fragments, *self._late.unfrozen_lots):
             base = fragments.find(tensor)
             if base is not None:
                 return base
@@ -309,7 +309,7 @@ class Merger:
         written = [self._fragments.buffers] if self._upload.is_open else list(self._fragments)
         for fragment in written:
             self._fragments.write(fragment, fragment.base)
-        for lot in self._late.thawed:
+        for lot in self._late.unfrozen_lots:
             lot.write_model()
 
     def begin_lag(self) -> bool:
@@ -319,7 +319,7 @@ class Merger:
         """
         common_values: list[CommonValues] = []
         with suppress(OSError):
-            for lot in (self._fragments, *self._late.thawed):
+            for lot in (self._fragments, *self._late.unfrozen_lots):
                 common_values.extend(CommonValues(lot, fragment, fragment.base) for fragment in lot)
             self._unsent = UnsentUpdate(common_values)
         return self._unsent is not None
@@ -327,7 +327,7 @@ class Merger:
     def end_lag(self, restore_local: bool) -> None:
         """Drops the values that :meth:`begin_lag` has set aside. With ``restore_local``, the model gets them back."""
         if self._unsent and restore_local:
-            self._unsent.give_back()
+            self._unsent.restore()
         self._unsent = None
 
     def abandon(self) -> None:
@@ -338,7 +338,7 @@ class Merger:
             for push in flight.pushes:
                 with suppress(Error):
                     push.wait()
-                push.fragments.release(push.fragment, push.sent)
+                push.fragments.release_buffer(push.fragment, push.sent)
         for fragment in self._fragments:
             self._group.release_base(fragment.name)
         self._late.abandon()

@@ -85,7 +85,7 @@ def _is_plateau_scheduler(scheduler: Any) -> bool:
     return hasattr(scheduler, "patience")
 
 
-class Rates:
+class GroupLearningRates:
     """Keeps the schedulers of a script at the progress of the whole group, and warms up new optimizers.
 
     A call of ``step()`` within an epoch advances its scheduler to the group's progress. Calls with arguments, and calls
@@ -138,14 +138,14 @@ class Rates:
         """Whether the batches between two calls are known for each scheduler that the script has stepped this epoch."""
         return all(calls.gaps for calls in self._calls.values() if calls.batches_at_last_call is not None)
 
-    def search(self) -> None:
+    def find_schedulers(self) -> None:
         """Looks for the schedulers that the script has now, and begins to track the new ones."""
-        self._train_state.forget()
+        self._train_state.invalidate_search()
         for scheduler in self.schedulers:
             self._calls.setdefault(scheduler, _SchedulerCalls())
             self._on_found(scheduler)
 
-    def follows(self, scheduler: Any) -> bool:
+    def should_intercept(self, scheduler: Any) -> bool:
         """Returns whether a call of the scheduler's ``step()`` must be replaced by :meth:`step`.
 
         That is so if the scheduler is tracked, and the script itself makes the call within an epoch.
@@ -204,7 +204,7 @@ class Rates:
                 type(scheduler).__name__,
             )
 
-    def follow(self, origin: int) -> None:
+    def begin_epoch(self, origin: int) -> None:
         """Begins an epoch, in which the schedulers follow the group.
 
         Args:
@@ -218,7 +218,7 @@ class Rates:
             calls.counted_calls = 0
             calls.steps_done = 0
 
-    def release(self, progress: int) -> None:
+    def end_epoch(self, progress: int) -> None:
         """Ends an epoch: advances the schedulers that were stepped in it to its final progress, and lets them go."""
         if self._epoch_origin is not None:
             for scheduler, calls in list(self._calls.items()):
@@ -236,12 +236,12 @@ class Rates:
         rates_before = self.read()
         watched = self._watch_schedulers(rates_before)
         for optimizer in self._train_state.optimizers:
-            self.lower(optimizer)
+            self.lower_for_warm_up(optimizer)
         try:
             yield
         finally:
             call_counts = [count_steps(entry.scheduler.state_dict()) - entry.start_step for entry in watched]
-            self.raise_again(self._counter.has_stepped)
+            self.restore_after_step(self._counter.has_stepped)
             for entry, call_count in zip(watched, call_counts):
                 if call_count > 0 or entry.is_rewound:
                     entry.scheduler.load_state_dict(entry.saved_state)
@@ -258,7 +258,7 @@ class Rates:
         """
         watched = []
         for scheduler, state in zip(self.schedulers, saved.states):
-            if not self.follows(scheduler) or _is_plateau_scheduler(scheduler):
+            if not self.should_intercept(scheduler) or _is_plateau_scheduler(scheduler):
                 continue
             start_step = count_steps(state)
             if end_step := last_step(scheduler):
@@ -281,7 +281,7 @@ class Rates:
         If that rank has other classes of schedulers, this rank warns, and takes only the learning rates.
         """
         scheduler_classes = [type(scheduler).__name__ for scheduler in self.schedulers]
-        if scheduler_classes == saved.kinds:
+        if scheduler_classes == saved.scheduler_classes:
             self._warn_if_metrics_differ(saved.states)
             write_rates(self._train_state, saved)
             return
@@ -289,7 +289,7 @@ class Rates:
             "this rank has the schedulers %s, and another one has %s, so their learning rates may differ: "
             "make the schedulers before the training loop",
             scheduler_classes,
-            saved.kinds,
+            saved.scheduler_classes,
         )
         write_rates(self._train_state, SavedRates(saved.groups))
 
@@ -332,7 +332,7 @@ class Rates:
         """Cancels the warm-up, for optimizers that have got a saved state after all."""
         self._warm_up_steps_done = {}
 
-    def lower(self, optimizer: Any) -> None:
+    def lower_for_warm_up(self, optimizer: Any) -> None:
         """Scales the learning rates of an optimizer down for its next step, if it is in its linear warm-up."""
         next_step = self._warm_up_steps_done.get(id(optimizer), WARM_UP_STEPS) + 1
         if next_step >= WARM_UP_STEPS or self._counter.is_void:
@@ -347,7 +347,7 @@ class Rates:
                 group["lr"] = script_rate * next_step / warm_up_length
                 self._lowered_rates.append(_LoweredRate(optimizer, group, script_rate, group["lr"]))
 
-    def raise_again(self, has_stepped: bool) -> None:
+    def restore_after_step(self, has_stepped: bool) -> None:
         """Restores the learning rates that the warm-up has lowered for a step, unless the script has set other rates.
 
         Args:

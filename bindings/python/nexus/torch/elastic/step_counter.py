@@ -33,12 +33,12 @@ class StepCounter:
     def __init__(self) -> None:
         self.batches = 0
         self.steps = 0
-        self.steps_outside = 0
+        self.steps_without_batch = 0
         self.has_batch = False
         self.has_stepped = False
         self.is_void = False
         self.batch_seconds: deque[float] = deque(maxlen=_TIMED_BATCHES)
-        self.period = 1
+        self.batches_per_update = 1
         self._batches_since_update = 0
         self._pending: list[Lease | None] = []  # the lease of each pending batch of each process
         self._clock_start: float | None = None  # None: the rank has done other things since its last batch
@@ -51,7 +51,7 @@ class StepCounter:
             void: The batch does not count.
         """
         self.batches += 1
-        self.steps_outside = 0
+        self.steps_without_batch = 0
         self.is_void = void
         self.has_batch = True
         self.has_stepped = False
@@ -77,7 +77,7 @@ class StepCounter:
         """Counts a step that begins outside any batch. Such a step is void while the rank is catching up."""
         if not self.has_batch:
             self.is_void = is_catching_up
-            self.steps_outside += 1
+            self.steps_without_batch += 1
 
     def end_step(self, counts: bool, has_written: bool = True) -> None:
         """Records an optimizer step, and measures how many batches the script accumulates for one update.
@@ -93,7 +93,7 @@ class StepCounter:
         self._batches_since_update += len(self._pending) // replica.size
         has_several_batches = len(self._pending) > replica.size
         if self._batches_since_update and (has_written or has_several_batches):
-            self.period = self._batches_since_update
+            self.batches_per_update = self._batches_since_update
             self._batches_since_update = 0
 
     def set_steps(self, steps: int) -> None:

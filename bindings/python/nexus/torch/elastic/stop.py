@@ -10,7 +10,7 @@ from types import FrameType
 from typing import Any
 
 from nexus.torch.core.rank import replica
-from nexus.torch.core.rank.last_model import die
+from nexus.torch.core.rank.last_model import exit_by_stop_signal
 
 _STDERR_DESCRIPTOR = 2
 
@@ -59,7 +59,7 @@ class StopSignal:
         if callable(self._script_handler):
             self._call_script_handler(number, frame)
         elif os.getpid() != self._pid:  # a forked child, such as a worker of a loader
-            die()
+            exit_by_stop_signal()
         elif replica.process != 0:
             # A follower only serves its leader from here on, and the end of the leader must not look like a fault.
             os.dup2(os.open(os.devnull, os.O_WRONLY), _STDERR_DESCRIPTOR)
@@ -84,4 +84,4 @@ class StopSignal:
     def exit_if_fatal(self) -> None:
         """Ends the process as the delayed signal would have. Exit code 0 would mean that the training is finished."""
         if self.is_fatal:
-            die()
+            exit_by_stop_signal()

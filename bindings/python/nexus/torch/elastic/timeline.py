@@ -16,13 +16,13 @@ from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, NotFound
 from nexus.group import Group
 from nexus.torch.core.exchange import BufferLayout, Fragments, advice, first_model, momentum
-from nexus.torch.core.model import ByName, Tensors
+from nexus.torch.core.model import ModelTensors, TensorsByName
 from nexus.torch.core.rank import RESUMED, Refusal, log
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import SavedScript, Snapshot, State, read_model
 from nexus.torch.elastic.checkpoints import CheckpointWriter, ElasticCheckpoint, StateSource
 from nexus.torch.elastic.conversion import CheckpointToConvert, Conversion
-from nexus.torch.elastic.first_offer import FirstOffer
+from nexus.torch.elastic.first_upload import FirstModelUpload
 from nexus.torch.elastic.late_parameters import LateParameters, SavedLots
 
 _FIRST_LOG_S = 15.0
@@ -86,9 +86,9 @@ class Timeline:
         late: LateParameters,
         model_hash: int,
         shapes_hash: int,
-        tensors: Tensors,
+        tensors: ModelTensors,
         source: TimelineSource,
-        upload: FirstOffer,
+        upload: FirstModelUpload,
     ):
         self._group = group
         self._coordinator = coordinator
@@ -166,7 +166,7 @@ class Timeline:
             self._fragments.read(fragment, fragment.base)
 
     def _start_parameter_transfers(
-        self, timeline: int, create: bool, known: first_model.Known | None
+        self, timeline: int, create: bool, known: first_model.KnownBlocks | None
     ) -> list[Call[int]]:
         """Starts to read the base of the trained parameters from the aggregators, and returns the calls.
 
@@ -204,16 +204,20 @@ class Timeline:
         trained = self._fragments.trained
         known = None
         if self._should_compare_checksums():
-            known = first_model.know_all(trained, is_known=False)
+            known = first_model.mark_all_blocks(trained, is_known=False)
         if known and status.cycle <= _FIRST_CYCLES:
             self._copy_model_to_base()
             with suppress(NotFound):
-                known = first_model.compare(self._group, trained, _CHECKSUMS_NAME, status.timeline, create=False)
-        self._layout.read(lambda: self._transfer_buffers(status.timeline, create=False))
+                known = first_model.find_known_blocks(
+                    self._group, trained, _CHECKSUMS_NAME, status.timeline, create=False
+                )
+        self._layout.read_in_matching_layout(lambda: self._transfer_buffers(status.timeline, create=False))
         # After the first cycle, aggregators that have lost the model must not get the first model again.
         helps_upload = bool(known) and status.cycle == 0
         logs_upload = helps_upload and self._group.rank == 1  # the creator trains already
-        with advice.giving_model(self._group, len(self._fragments.base)) if logs_upload else nullcontext():
+        with (
+            advice.warn_if_first_model_is_slow(self._group, len(self._fragments.base)) if logs_upload else nullcontext()
+        ):
             calls = self._start_parameter_transfers(status.timeline, create=helps_upload, known=known)
             self._upload.begin(calls, known if helps_upload else None)
 
@@ -229,8 +233,8 @@ class Timeline:
         self._transfer_buffers(timeline, create=True)
         known = None
         if self._should_compare_checksums():
-            known = first_model.compare(self._group, trained, _CHECKSUMS_NAME, timeline)
-        with advice.giving_model(self._group, len(self._fragments.base)):
+            known = first_model.find_known_blocks(self._group, trained, _CHECKSUMS_NAME, timeline)
+        with advice.warn_if_first_model_is_slow(self._group, len(self._fragments.base)):
             calls = self._start_parameter_transfers(timeline, create=True, known=known)
             try:
                 if not known:  # readers wait only for blocks that are announced by checksums
@@ -242,7 +246,7 @@ class Timeline:
         # The momentum of a fixed job in which parameters were unfrozen has another layout, and is dropped.
         if outer_momentum is not None and len(outer_momentum) == len(self._fragments.base):
             for fragment in trained:
-                momentum.give(
+                momentum.restore(
                     self._group, self._fragments, fragment, fragment.name, outer_momentum, 1, timeline=timeline, round=1
                 )
 
@@ -259,7 +263,7 @@ class Timeline:
         """Begins a timeline from the newest checkpoint, or else from the script's model. Returns its number."""
         for fragment in self._fragments:
             self._group.release_base(fragment.name)
-        saved_progress, stored = self._checkpoint.newest() or (0, {})
+        saved_progress, stored = self._checkpoint.read_newest() or (0, {})
         self._writer.saved_progress = saved_progress
         weights = read_model(self._checkpoint.path, self._tensors) if stored and RESUMED else None
         if is_fixed_checkpoint(stored):
@@ -288,7 +292,7 @@ class Timeline:
         if checkpoint.model_hash != self._model_hash and checkpoint.shapes_hash != self._shapes_hash:
             raise Refusal("the checkpoint of this job is of another model: give the job another checkpoint.dir")
         self._fragments.base.copy_(checkpoint.base)
-        self._layout.fit(checkpoint.buffers)
+        self._layout.match_stored_buffers(checkpoint.buffers)
         self._fragments.buffers.base.copy_(checkpoint.buffers)
         self._check_unexchanged_entries()
         timeline = self._coordinator.begin_timeline(checkpoint.position)
@@ -303,7 +307,7 @@ class Timeline:
         )
         return timeline
 
-    def _create_from_fixed_job(self, checkpoint: CheckpointToConvert, weights: ByName | None) -> int:
+    def _create_from_fixed_job(self, checkpoint: CheckpointToConvert, weights: TensorsByName | None) -> int:
         """Begins a timeline that continues the checkpoint of a fixed job. Returns its number.
 
         Args:
@@ -316,7 +320,7 @@ class Timeline:
                 "it had"
             )
         record, units, done_units = self._source.convert_snapshot(saved)
-        self._fragments.fill(weights)
+        self._fragments.fill_base(weights)
         timeline = self._coordinator.begin_timeline_at(
             seed=saved.division[0] if saved.division else 0,
             number=record.number if units else 0,
@@ -331,7 +335,7 @@ class Timeline:
         unfrozen = [name for name in self._tensors.frozen if name in weights]
         if unfrozen:
             lot = Fragments(self._tensors.select_frozen(unfrozen), {}, "converted", self._fragments)
-            lot.fill(weights)
+            lot.fill_base(weights)
             lot.write_model()
             self._late.unfreeze(unfrozen)
         self._coordinator.publish_timeline()
@@ -345,18 +349,18 @@ class Timeline:
 
     def find_newest_checkpoint(self) -> Path | None:
         """Returns the file of the newest checkpoint, or None if there is no checkpoint."""
-        return self._checkpoint.path if self._checkpoint.newest() else None
+        return self._checkpoint.path if self._checkpoint.read_newest() else None
 
     def read_newest_checkpoint(self) -> dict[str, Any]:
         """Returns the content of the newest checkpoint, or an empty dict if there is no checkpoint."""
-        _, stored = self._checkpoint.newest() or (0, {})
+        _, stored = self._checkpoint.read_newest() or (0, {})
         return stored
 
     def is_checkpoint_due(self, status: Status, is_last: bool = False) -> bool:
         """Returns whether this rank must write a checkpoint now. See :meth:`CheckpointWriter.is_due`."""
         return self._writer.is_due(status, is_last)
 
-    def save(self, status: Status, waits: bool = False) -> None:
+    def save_checkpoint(self, status: Status, waits: bool = False) -> None:
         """Begins to write a checkpoint, if this rank leads the group. See :meth:`CheckpointWriter.save`."""
         self._writer.save(status, waits)
 

@@ -12,12 +12,12 @@ from collections.abc import Callable, Generator, Iterable
 from functools import partial
 from typing import Any
 
-from nexus.torch.core.data import identify
+from nexus.torch.core.data import identify_batch
 from nexus.torch.core.rank import log, replica
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.elastic.claims import StreamClaims
+from nexus.torch.elastic.duplicate_batches import DuplicateBatchCheck
 from nexus.torch.elastic.epoch_record import EpochRecord
-from nexus.torch.elastic.first_step import FirstStep
 from nexus.torch.elastic.member import GroupMember
 
 #: The furthest rank publishes its position at this interval.
@@ -42,7 +42,7 @@ class UnleasedEpochs:
     def __init__(
         self,
         member: GroupMember,
-        duplicate_check: FirstStep,
+        duplicate_check: DuplicateBatchCheck,
         read_variables: Callable[[], SavedVariables],
         on_replayed: Callable[[EpochRecord], None],
     ):
@@ -55,7 +55,7 @@ class UnleasedEpochs:
         self._on_replayed = on_replayed
         self.number = 0
         self.has_begun = False
-        self.is_in_pass = False
+        self.is_in_epoch = False
         self._timeline = 0  # the timeline of the first step
         self._batches_read = 0  # from the stream, in this iteration
         self._batches_given = 0  # to the loop, in this epoch
@@ -81,7 +81,7 @@ class UnleasedEpochs:
     def enter(self) -> None:
         """Gives the script the group's model, step and state, when a loop without a loader asks where to begin."""
         self._learner.enter_timeline()
-        if self._learner.update().progress:
+        if self._learner.refresh_status().progress:
             # The loop may be over, and then the script saves this model.
             self._learner.merge_all(request_cycle=True)
         self._start_record = self._learner.record
@@ -98,9 +98,9 @@ class UnleasedEpochs:
         if learner.timeline and not self._member.is_catching_up:
             learner.check_weights_unchanged()
         has_model_changed = learner.enter_timeline()
-        learner.update()
+        learner.refresh_status()
         self.has_begun = True
-        self.is_in_pass = True
+        self.is_in_epoch = True
         if not self._timeline:
             self._timeline = learner.timeline
         if has_model_changed or self._is_epoch_over:
@@ -154,7 +154,7 @@ class UnleasedEpochs:
             is_first_epoch: This process has made no step before.
         """
         is_joining = is_first_epoch or self._member.is_catching_up
-        self._rates.search()
+        self._rates.find_schedulers()
         if record:
             self._member.load_rates(record)
             repeats_own_stream = record.rank == self._member.rank and self._has_same_first_batch(record)
@@ -172,7 +172,7 @@ class UnleasedEpochs:
             origin = self._learner.status.progress
         else:
             origin = self._rates.scheduler_progress
-        self._rates.follow(origin)
+        self._rates.begin_epoch(origin)
 
     def _write_record(self, batches_given: int, claims: dict[int, int] | None, has_ended: bool = False) -> None:
         """Offers the coordinator an epoch record with this rank's position. Another rank's offer may win instead."""
@@ -217,15 +217,15 @@ class UnleasedEpochs:
             if has_loader:
                 return
             self._counter.begin_batch(leases=None)
-        if not self.is_in_pass:
+        if not self.is_in_epoch:
             self._begin_epoch()
-        if not has_loader and self._member.train_state.batch:
-            self._duplicate_check.compare(batch_checksum=self._member.train_state.batch)
+        if not has_loader and self._member.train_state.batch_checksum:
+            self._duplicate_check.compare(batch_checksum=self._member.train_state.batch_checksum)
         learner.require_timeline(self._timeline)
         record = learner.record
         if self._share_stream_if_equal() and record:
             self._member.load_rates(record)
-            self._rates.follow(record.progress)
+            self._rates.begin_epoch(record.progress)
         if self._has_position_to_publish and replica.lead("a note", lambda: time.monotonic() >= self._next_record_time):
             self._write_record(self._batches_given, claims=None)
 
@@ -236,21 +236,25 @@ class UnleasedEpochs:
         is_further = not record or (record.number, record.steps) < (self.number, self._counter.steps)
         return is_further and not self._claims and not self._is_epoch_over
 
-    def note_position(self) -> None:
+    def publish_position(self) -> None:
         """Publishes this rank's position at once if it is the furthest, because the loop may have ended.
 
         A rank or a job that comes later must not repeat the last steps.
         """
-        if self.is_in_pass and self._learner.update().timeline == self._timeline and self._has_position_to_publish:
+        if (
+            self.is_in_epoch
+            and self._learner.refresh_status().timeline == self._timeline
+            and self._has_position_to_publish
+        ):
             self._write_record_and_wait(self._batches_given, claims=None)
 
     def _claim_current_batch(self) -> bool:
         """Returns whether this rank may train the batch that it has just read. In a shared stream it needs a claim."""
-        if not self._claims or not self.is_in_pass:
+        if not self._claims or not self.is_in_epoch:
             return True
         return self._claims.claim(self._batches_read - 1, trained_unclaimed=self._trained_unclaimed)
 
-    def give(self, batches: Iterable[Any], length: int | None) -> Generator[Any, None, None]:
+    def iterate_batches(self, batches: Iterable[Any], length: int | None) -> Generator[Any, None, None]:
         """Yields the batches of a stream that this rank must train, until the stream or the group's epoch ends.
 
         Args:
@@ -270,33 +274,33 @@ class UnleasedEpochs:
                 if self._counter.has_stepped:
                     self._learner.serve_rounds()
                 else:
-                    self._learner.update()
+                    self._learner.refresh_status()
                 if self._is_epoch_over:
                     return
                 continue
             if not self._batches_given:
-                self._first_batch_checksum = replica.lead("the first batch", partial(identify, batch))
+                self._first_batch_checksum = replica.lead("the first batch", partial(identify_batch, batch))
             self._batches_given += 1
             self._counter.begin_batch(leases=None)
             yield batch
             self._learner.end_batch()
             has_given_all = length and self._batches_given >= length and not self._claims
-            if self.is_in_pass and (self._is_epoch_over or has_given_all):
+            if self.is_in_epoch and (self._is_epoch_over or has_given_all):
                 return
-        if self._claims and self.is_in_pass:
+        if self._claims and self.is_in_epoch:
             self._learner.report_trained()
             self._claims.finish()
 
-    def end_pass(self) -> None:
+    def end_epoch(self) -> None:
         """Ends an iteration. If it has trained, ends the epoch for all ranks, and merges the model."""
         learner = self._learner
         self._counter.leave_batch()
-        if not self.is_in_pass:
+        if not self.is_in_epoch:
             self._counter.take_pending()  # the script has only tested the model with these batches
             return
-        self.is_in_pass = False
+        self.is_in_epoch = False
         learner.report_trained()
-        while learner.update().timeline == self._timeline and not self._is_epoch_over:
+        while learner.refresh_status().timeline == self._timeline and not self._is_epoch_over:
             claims: dict[int, int] | None = {} if self._claims else None
             self._write_record_and_wait(self._batches_given, claims, has_ended=True)
         learner.require_timeline(self._timeline)
@@ -308,7 +312,7 @@ class UnleasedEpochs:
             self._on_replayed(record)
         else:
             learner.use_common_model(request_cycle=True, may_lag=True)
-        self._rates.release(learner.status.progress)
+        self._rates.end_epoch(learner.status.progress)
         self.number += 1
         self._next_record_time = 0.0
         if self._claims:

@@ -9,8 +9,8 @@ from types import SimpleNamespace
 from nexus.group import Group
 from nexus.torch.core import start
 from nexus.torch.core.exchange import STEADY_STEPS, Overrides, copies, outliers
-from nexus.torch.core.model import Tensors
-from nexus.torch.core.rank import job_ends, replica
+from nexus.torch.core.model import ModelTensors
+from nexus.torch.core.rank import is_job_ending, replica
 from nexus.torch.core.state import Snapshot, State, is_power_of_two
 from nexus.torch.fixed import checkpoints
 from nexus.torch.fixed.checkpoints import FixedCheckpoint
@@ -21,14 +21,14 @@ from nexus.torch.fixed.journal import CycleResult, Journal
 class SingleRankExchange(Exchange):
     """The exchange of a job with one rank. In place of each exchange, it only checks the weights and saves state."""
 
-    def __init__(self, group: Group, journal: Journal, tensors: Tensors, overrides: Overrides):
+    def __init__(self, group: Group, journal: Journal, tensors: ModelTensors, overrides: Overrides):
         self._group = group
         self._journal = journal
         self._tensors = tensors
         self._checkpoint = checkpoints.open_checkpoint(group, tensors)
         self._interval = SimpleNamespace(every=overrides.every or STEADY_STEPS, state=None)
         self._clock = Clock()
-        self.seed = start.draw_order_seed()
+        self.seed = start.propose_order_seed()
         self._finite_check = outliers.FiniteCheck(tensors.learned, group.rank)
         self._batches_in_checkpoint = 0
         self._has_final_checkpoint = False
@@ -36,7 +36,7 @@ class SingleRankExchange(Exchange):
     @property
     def _wants_checkpoint(self) -> bool:
         """Whether to write a checkpoint: its time has come, or the job or this rank is about to stop."""
-        return self._checkpoint.is_due() or job_ends() or self._group.stopping
+        return self._checkpoint.is_due() or is_job_ending() or self._group.stopping
 
     @property
     def wants_state(self) -> bool:
@@ -45,14 +45,14 @@ class SingleRankExchange(Exchange):
 
     def join(self, compare_models: Callable[[], None]) -> State:
         """Returns the newest saved state, from the journal or the checkpoint. Returns {} in a new training."""
-        trail, _ = checkpoints.adopt_checkpoint_if_newer(
-            self._checkpoint, self._journal, self._journal.find_trail(), self._group, self._tensors
+        replay_range, _ = checkpoints.adopt_checkpoint_if_newer(
+            self._checkpoint, self._journal, self._journal.find_replay_range(), self._group, self._tensors
         )
-        if not trail:
+        if not replay_range:
             self.version = 0
             return {}
-        self.version = trail.first
-        return self._journal.read_snapshot(trail.first)
+        self.version = replay_range.first
+        return self._journal.read_snapshot(replay_range.first)
 
     def advance(self, batches: int, wait: bool, apply_results: bool) -> bool:
         """Checks the weights and counts a cycle. Returns True, because without other ranks an exchange ends at once."""
@@ -70,7 +70,7 @@ class SingleRankExchange(Exchange):
         if self._journal.has_time_for_snapshot:
             self._journal.start_snapshot(self.version, read_state, CycleResult())
         if self.version and self._wants_checkpoint:
-            self._checkpoint.start(self.version, self._make_checkpoint(read_state))
+            self._checkpoint.start_write(self.version, self._make_checkpoint(read_state))
 
     def save_now(self, read_state: Callable[[], State]) -> None:
         """Writes a checkpoint at once, because the rank must stop. Does nothing before the first cycle has ended."""
@@ -106,7 +106,7 @@ class SingleRankExchange(Exchange):
         """Writes the final checkpoint at the end of the training. Returns True, because no other rank can differ."""
         self._finite_check.require(self._tensors.learned)
         self._has_final_checkpoint = True
-        self._journal.settle()
+        self._journal.wait_for_writes()
         at_exit = not threading.main_thread().is_alive()
         if self.version or at_exit:
             cycle = self.version + 1 if at_exit else self.version

@@ -81,14 +81,14 @@ class BaseParameters:
     def slice_result(self, result: CycleResult, fragment: Fragment) -> torch.Tensor:
         """Returns the values of a fragment in a result from the disk, and frees the memory of values read earlier."""
         whole: torch.Tensor = result.buffers if fragment is self.fragments.buffers else result.base
-        loading.release(whole)
+        loading.release_pages(whole)
         return whole[fragment.start : fragment.start + len(fragment.base)]
 
     def load(self, result: CycleResult) -> None:
         """Copies a result from the disk into the base. The aggregators do not get these values."""
         self.release()
-        self.layout.fit(result.buffers)
-        self.layout.fit_level(result.base)
+        self.layout.match_stored_buffers(result.buffers)
+        self.layout.match_stored_level(result.base)
         loading.copy(self.fragments.base, result.base)
         loading.copy(self.fragments.buffers.base, result.buffers)
 
@@ -113,7 +113,7 @@ class BaseParameters:
             self._group.release_base(self._remote_name(fragment))
 
     def _start_attaching(
-        self, generation: int, create: bool, known: first_model.Known | None = None
+        self, generation: int, create: bool, known: first_model.KnownBlocks | None = None
     ) -> list[Call[int]]:
         """Starts to read each fragment of a generation from the aggregators. Each returned call yields a version.
 
@@ -171,29 +171,33 @@ class BaseParameters:
         read_versions = partial(self._read_versions, leader_header.generation, leader_header.grows)
         if leader_header.grows:
             # The aggregators do not know the size of the buffers yet.
-            self.layout.choose(leader_header.is_lean)
+            self.layout.set_lean(leader_header.is_lean)
             versions = read_versions()
         else:
-            versions = self.layout.read(read_versions)
+            versions = self.layout.read_in_matching_layout(read_versions)
         self.merged = {fragment for fragment, version in versions.items() if version == self.version}
         if all(leader_header.version <= version <= self.version for version in versions.values()):
             return True
         self.release()
         return False
 
-    def compare_with_rank_0(self, generation: int) -> first_model.Known | None:
+    def compare_with_rank_0(self, generation: int) -> first_model.KnownBlocks | None:
         """Returns the blocks in which this base equals that of rank 0, or None if the model is too small to compare."""
         if not first_model.is_worth_comparing(self.nonempty_fragments):
             return None
-        return first_model.compare(self._group, self.nonempty_fragments, f"checksums.{generation:x}")
+        return first_model.find_known_blocks(self._group, self.nonempty_fragments, f"checksums.{generation:x}")
 
-    def create(self, generation: int, known: first_model.Known | None) -> dict[Fragment, int]:
+    def create(self, generation: int, known: first_model.KnownBlocks | None) -> dict[Fragment, int]:
         """Creates a generation of the parameters on the aggregators, and returns the version of each fragment.
 
         The aggregators get each block from a rank that knows it, and otherwise from rank 0. They keep what they have
         of this generation already.
         """
-        with nullcontext() if self._group.rank else advice.giving_model(self._group, len(self.fragments.base)):
+        with (
+            nullcontext()
+            if self._group.rank
+            else advice.warn_if_first_model_is_slow(self._group, len(self.fragments.base))
+        ):
             versions = [call.wait() for call in self._start_attaching(generation, create=True, known=known)]
         return dict(zip(self.nonempty_fragments, versions))
 
@@ -209,7 +213,7 @@ class BaseParameters:
         All ranks do this together, so that each aggregator gets its part from the nearest rank.
         """
         if self.owes_first_model:
-            known = first_model.know_all(self.nonempty_fragments, is_known=True)
+            known = first_model.mark_all_blocks(self.nonempty_fragments, is_known=True)
             self._uploads = self._start_attaching(self.generation, create=True, known=known)
 
     def send(self, push: Push, rule: MergeRule, weight: float, measures: bool = False) -> None:
@@ -234,4 +238,4 @@ class BaseParameters:
         The buffers have no momentum. They take part anyway, because all fragments need the same version.
         """
         values = None if fragment is self.fragments.buffers else whole_momentum
-        momentum.give(self._group, self.fragments, fragment, self._remote_name(fragment), values, weight)
+        momentum.restore(self._group, self.fragments, fragment, self._remote_name(fragment), values, weight)

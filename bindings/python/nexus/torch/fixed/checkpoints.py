@@ -9,22 +9,22 @@ from typing import Any
 from nexus.errors import IoError
 from nexus.group import Group
 from nexus.torch.core.exchange import STEADY_STEPS, Choice, Fragments, Overrides, count_elements
-from nexus.torch.core.model import ByName, Tensors, name_some
+from nexus.torch.core.model import ModelTensors, TensorsByName, abbreviate_names
 from nexus.torch.core.rank import RESUMED, Refusal, log, replica
 from nexus.torch.core.state import (
+    AggregatorParts,
     GroupCheckpoint,
     ModelIndex,
-    Parts,
     Snapshot,
     State,
     loading,
+    make_lean,
     read_model,
     reseed,
-    shorten,
 )
-from nexus.torch.core.state.joint_state import list_processes
+from nexus.torch.core.state.joint_state import list_process_states
 from nexus.torch.fixed.interval import add_skipped_batches, make_interval_state
-from nexus.torch.fixed.journal import CycleResult, Journal, Mark, Trail
+from nexus.torch.fixed.journal import CycleResult, Journal, Mark, ReplayRange
 from nexus.torch.fixed.sync_header import RecordWithHeaders, SyncHeader, SyncHeaders, repeat_header
 from nexus.torch.legacy import snapshots as first_release
 
@@ -52,7 +52,7 @@ class FixedCheckpoint(RecordWithHeaders):
     end: SyncHeaders | None = None
     at_exit: bool | None = None
     momentum: Any = None
-    model: ByName | None = None
+    model: TensorsByName | None = None
     batches: int | None = None
     is_changed: bool | None = None
 
@@ -80,20 +80,22 @@ def count_progress(headers: SyncHeaders | None, world: int, batches: int = 0) ->
     return batches_per_rank * world * replica.size
 
 
-def _make_lean_copy(contents: FixedCheckpoint, tensors: Tensors) -> State:
+def _make_lean_copy(contents: FixedCheckpoint, tensors: ModelTensors) -> State:
     """Returns a smaller form of a checkpoint, for copies of it.
 
     That form also lacks the outer momentum, and what the rank has learned since its last exchange, which is as large
     as the model.
     """
-    state = shorten(contents.state)
+    state = make_lean(contents.state)
     if contents.result.size:
         _drop_unmerged_of_all_processes(state, tensors)
     return replace(contents, state=state, momentum=None).to_dict()
 
 
 def open_checkpoint(
-    group: Group, tensors: Tensors, find_parts: Callable[[CycleResult], Parts] = lambda _: Parts()
+    group: Group,
+    tensors: ModelTensors,
+    find_parts: Callable[[CycleResult], AggregatorParts] = lambda _: AggregatorParts(),
 ) -> GroupCheckpoint:
     """Returns the object that reads and writes the group's checkpoint.
 
@@ -108,14 +110,14 @@ def open_checkpoint(
         contents = FixedCheckpoint.from_dict(stored)
         snapshot = Snapshot.from_dict(contents.state)
         batches = contents.batches or count_batches(snapshot)
-        progress = count_progress(contents.result.notes, group.world_size, batches)
+        progress = count_progress(contents.result.headers, group.world_size, batches)
         loss = snapshot.schedule.loss if snapshot.schedule else None
         lean_copy = _make_lean_copy(contents, tensors)
-        parts = Parts() if contents.is_changed else find_parts(contents.result)
+        parts = AggregatorParts() if contents.is_changed else find_parts(contents.result)
         index = ModelIndex(tensors, "fixed", group.world_size, progress, loss, lean_copy, parts)
         index.add_base(tensors.trained, contents.result.base)
         index.add_base(tensors.averaged, contents.result.buffers)
-        index.add(contents.model or snapshot.own, snapshot.untrained)
+        index.add_unexchanged(contents.model or snapshot.own, snapshot.untrained)
         return index
 
     return GroupCheckpoint(group, make_index)
@@ -134,8 +136,8 @@ def write_final(
 
 def _read_newest(checkpoint: GroupCheckpoint) -> tuple[int, FixedCheckpoint | None]:
     """Returns the cycle of the last exchange in the newest checkpoint, and its contents. Without one: (0, None)."""
-    number, stored = checkpoint.newest() or (0, None)
-    contents = FixedCheckpoint.from_dict(loading.mark(stored)) if stored else None
+    number, stored = checkpoint.read_newest() or (0, None)
+    contents = FixedCheckpoint.from_dict(loading.mark_mapped(stored)) if stored else None
     if contents and contents.end:
         # The number of a final checkpoint is one above its last exchange.
         return number - 1, contents
@@ -144,7 +146,7 @@ def _read_newest(checkpoint: GroupCheckpoint) -> tuple[int, FixedCheckpoint | No
 
 def adopt_final(
     checkpoint: GroupCheckpoint, journal: Journal, last_headers: SyncHeaders, rank: int, world: int
-) -> Trail | None:
+) -> ReplayRange | None:
     """Fills this rank's journal from the final checkpoint, for a rank that was restarted after the training ended.
 
     Returns:
@@ -157,10 +159,10 @@ def adopt_final(
     if last_headers.is_end and final_header.checksum != last_headers.leader_header.checksum:
         # The checkpoint is from a script that has ended too early, and was restarted.
         return None
-    trail = adopt_state(journal, cycle, contents.state, contents.result, reseed_for_rank=rank or None)
-    journal.write_mark("end", Mark(notes=repeat_header(final_header, world)))
+    replay_range = adopt_state(journal, cycle, contents.state, contents.result, reseed_for_rank=rank or None)
+    journal.write_mark("end", Mark(headers=repeat_header(final_header, world)))
     log.info("rank %d has got the final model from the checkpoint", rank)
-    return trail
+    return replay_range
 
 
 def warn_of_skipped_batches(rank: int, batches: int) -> None:
@@ -174,7 +176,9 @@ def warn_of_skipped_batches(rank: int, batches: int) -> None:
         )
 
 
-def adopt_state(journal: Journal, cycle: int, state: State, result: CycleResult, reseed_for_rank: int | None) -> Trail:
+def adopt_state(
+    journal: Journal, cycle: int, state: State, result: CycleResult, reseed_for_rank: int | None
+) -> ReplayRange:
     """Replaces the journal of this rank by a state from elsewhere. Returns the new contents of the journal.
 
     Args:
@@ -191,7 +195,7 @@ def adopt_state(journal: Journal, cycle: int, state: State, result: CycleResult,
         raise IoError(
             f"cannot write the state from which this rank continues into {journal.folder}: free some space there"
         )
-    return Trail(first=cycle, last=cycle, seconds=0.0)
+    return ReplayRange(first=cycle, last=cycle, seconds=0.0)
 
 
 def adopt_first_release(journal: Journal, group: Group, overrides: Overrides) -> None:
@@ -204,39 +208,43 @@ def adopt_first_release(journal: Journal, group: Group, overrides: Overrides) ->
     snapshot = Snapshot.from_dict(legacy.state)
     result = CycleResult()
     if group.world_size > 1:
-        every, overlap = snapshot.pace or (overrides.every or STEADY_STEPS, overrides.overlap or 0)
+        every, overlap = snapshot.interval or (overrides.every or STEADY_STEPS, overrides.overlap or 0)
         outer_lr = first_release.OUTER_LR if overrides.outer_lr is None else overrides.outer_lr
         outer_momentum = first_release.OUTER_MOMENTUM if overrides.outer_momentum is None else overrides.outer_momentum
         batches = snapshot.steps if snapshot.batches is None else snapshot.batches
-        snapshot.pace = make_interval_state(Choice(every, overlap, outer_lr, outer_momentum), batches)
+        snapshot.interval = make_interval_state(Choice(every, overlap, outer_lr, outer_momentum), batches)
         snapshot.division = snapshot.division or (legacy.seed, False, 0)
         result = CycleResult(legacy.base, legacy.buffers, momentum=legacy.momentum if legacy.cycle else None)
     adopt_state(journal, legacy.cycle, snapshot.to_dict(), result, reseed_for_rank=None)
     log.info("rank %d has converted its state of release 0.1.0", group.rank)
 
 
-def _drop_unmerged(snapshot: Snapshot, tensors: Tensors) -> None:
+def _drop_unmerged(snapshot: Snapshot, tensors: ModelTensors) -> None:
     """Removes from a snapshot what the rank has learned since its last exchange, so that it fits another base.
 
     The batches since that exchange still count as trained.
     """
     snapshot.own = {name: tensor for name, tensor in snapshot.own.items() if name not in tensors.exchanged}
-    snapshot.pace = add_skipped_batches(snapshot.pace, snapshot.since)
+    snapshot.interval = add_skipped_batches(snapshot.interval, snapshot.since)
     snapshot.batches = count_batches(snapshot)
     snapshot.since = 0
     snapshot.has_unsent = False
 
 
-def _drop_unmerged_of_all_processes(state: State, tensors: Tensors) -> None:
+def _drop_unmerged_of_all_processes(state: State, tensors: ModelTensors) -> None:
     """Removes the updates since the last exchange from the stored snapshot of each process of a rank, in place."""
-    for process_state in list_processes(state):
+    for process_state in list_process_states(state):
         snapshot = Snapshot.from_dict(process_state)
         _drop_unmerged(snapshot, tensors)
         process_state.update(snapshot.to_dict())
 
 
 def write_last(
-    checkpoint: GroupCheckpoint, journal: Journal, tensors: Tensors, cycle: int = 0, result: CycleResult | None = None
+    checkpoint: GroupCheckpoint,
+    journal: Journal,
+    tensors: ModelTensors,
+    cycle: int = 0,
+    result: CycleResult | None = None,
 ) -> None:
     """Writes the newest common model into a checkpoint as the rank ends, unless the checkpoint has it already.
 
@@ -244,20 +252,20 @@ def write_last(
     comes from the newest snapshot, which may be older.
     """
     checkpoint.wait()
-    if cycle > 0 and checkpoint.written >= cycle:
+    if cycle > 0 and checkpoint.written_progress >= cycle:
         return
-    journal.settle()
-    trail = journal.find_trail()
-    if not trail:
+    journal.wait_for_writes()
+    replay_range = journal.find_replay_range()
+    if not replay_range:
         return
-    if not result or cycle <= trail.last:
-        cycle = trail.last
+    if not result or cycle <= replay_range.last:
+        cycle = replay_range.last
         result = None
-    if cycle <= checkpoint.written:
+    if cycle <= checkpoint.written_progress:
         return
     result = result or journal.read_result(cycle)
-    state = dict(journal.read_snapshot(trail.first))
-    if cycle > trail.first:
+    state = dict(journal.read_snapshot(replay_range.first))
+    if cycle > replay_range.first:
         _drop_unmerged_of_all_processes(state, tensors)
     # The sizes differ while unfrozen parameters are joining the exchange.
     if result.size == count_elements(tensors.trained):
@@ -265,25 +273,25 @@ def write_last(
 
 
 def write_current_model(
-    checkpoint: GroupCheckpoint, journal: Journal, tensors: Tensors, cycle: int, batches: int
+    checkpoint: GroupCheckpoint, journal: Journal, tensors: ModelTensors, cycle: int, batches: int
 ) -> None:
     """Writes a checkpoint as a single rank ends: its newest snapshot, and its current model if that is newer.
 
     ``batches`` is the number of batches that the current model includes.
     """
-    journal.settle()
-    trail = journal.find_trail()
-    if not trail:
+    journal.wait_for_writes()
+    replay_range = journal.find_replay_range()
+    if not replay_range:
         return
-    contents = FixedCheckpoint(dict(journal.read_snapshot(trail.first)), CycleResult(), at_exit=True)
+    contents = FixedCheckpoint(dict(journal.read_snapshot(replay_range.first)), CycleResult(), at_exit=True)
     if batches > count_batches(Snapshot.from_dict(contents.state)):
-        contents.model = {name: tensor.detach() for name, tensor in tensors.own.items()}
+        contents.model = {name: tensor.detach() for name, tensor in tensors.local.items()}
         contents.batches = batches
     checkpoint.write(max(cycle, 1), contents.to_dict())
 
 
 def _convert_between_one_and_several_ranks(
-    contents: FixedCheckpoint, model: ByName, tensors: Tensors, fragments: Fragments | None
+    contents: FixedCheckpoint, model: TensorsByName, tensors: ModelTensors, fragments: Fragments | None
 ) -> None:
     """Converts the checkpoint of a single rank for a job with several ranks, or the other way, in place.
 
@@ -295,22 +303,22 @@ def _convert_between_one_and_several_ranks(
         tensors: The tensors of this job's model.
         fragments: The fragments of this job, or None if it has one rank.
     """
-    for process_state in list_processes(contents.state):
+    for process_state in list_process_states(contents.state):
         snapshot = Snapshot.from_dict(process_state)
         _drop_unmerged(snapshot, tensors)
-        snapshot.own = {name: model[name] for name in tensors.own if name in model}
-        snapshot.pace = None
+        snapshot.own = {name: model[name] for name in tensors.local if name in model}
+        snapshot.interval = None
         snapshot.given = [name for name in tensors.frozen if name in model]
         snapshot.untrained.update({f"given {name}": model[name] for name in snapshot.given})
         process_state.update(snapshot.to_dict())
     if fragments:
-        fragments.fill(model)
+        fragments.fill_base(model)
         contents.result = CycleResult(fragments.base, fragments.buffers.base)
     else:
         contents.result = CycleResult()
 
 
-def _keep_former_frozen_values(contents: FixedCheckpoint, model: ByName, tensors: Tensors) -> None:
+def _keep_former_frozen_values(contents: FixedCheckpoint, model: TensorsByName, tensors: ModelTensors) -> None:
     """Adds the former job's frozen parameters to the saved state, where this script has made other values.
 
     The trained weights fit only the frozen values of the former job, which a script may draw at random.
@@ -319,15 +327,15 @@ def _keep_former_frozen_values(contents: FixedCheckpoint, model: ByName, tensors
     candidates = [name for name in former.sums if name in model and name in tensors.frozen and name not in former.given]
     if not candidates:
         return
-    _, checksums = tensors.describe_frozen()
+    _, checksums = tensors.checksum_frozen()
     differing = [name for name in candidates if checksums[name] != former.sums[name]]
     if not differing:
         return
     log.info(
         "the script has made other values for the frozen %s. The model gets the values of the checkpoint",
-        name_some(differing),
+        abbreviate_names(differing),
     )
-    for process_state in list_processes(contents.state):
+    for process_state in list_process_states(contents.state):
         snapshot = Snapshot.from_dict(process_state)
         snapshot.given = [*snapshot.given, *differing]
         snapshot.untrained.update({f"given {name}": model[name] for name in differing})
@@ -335,13 +343,17 @@ def _keep_former_frozen_values(contents: FixedCheckpoint, model: ByName, tensors
 
 
 def _adapt_former_job(
-    contents: FixedCheckpoint, checkpoint: GroupCheckpoint, group: Group, tensors: Tensors, fragments: Fragments | None
+    contents: FixedCheckpoint,
+    checkpoint: GroupCheckpoint,
+    group: Group,
+    tensors: ModelTensors,
+    fragments: Fragments | None,
 ) -> None:
     """Adapts the checkpoint of the job that this job resumes to this job's size and frozen parameters, in place."""
     model = read_model(checkpoint.path, tensors)
     if model is None:
         # Without an index of its model the checkpoint cannot be converted. A single rank saves no sync headers.
-        saved_headers = contents.result.notes or SyncHeaders({})
+        saved_headers = contents.result.headers or SyncHeaders({})
         expected_count = group.world_size if fragments else 0
         if len(saved_headers.ranks) != expected_count:
             raise Refusal(
@@ -360,21 +372,21 @@ def _adapt_former_job(
 def adopt_checkpoint_if_newer(
     checkpoint: GroupCheckpoint,
     journal: Journal,
-    trail: Trail | None,
+    replay_range: ReplayRange | None,
     group: Group,
-    tensors: Tensors,
+    tensors: ModelTensors,
     fragments: Fragments | None = None,
-) -> tuple[Trail | None, Any]:
-    """Replaces this rank's journal, which contains ``trail``, by the group's checkpoint if the checkpoint is newer.
+) -> tuple[ReplayRange | None, Any]:
+    """Replaces this rank's journal, which contains ``replay_range``, by a newer checkpoint of the group.
 
     Returns:
         What the journal contains afterwards, and the outer momentum of a resumed job's checkpoint or else None.
     """
     cycle, contents = _read_newest(checkpoint)
     if not contents:
-        return trail, None
-    if trail and (trail.last >= cycle or contents.at_exit):
-        return trail, None
+        return replay_range, None
+    if replay_range and (replay_range.last >= cycle or contents.at_exit):
+        return replay_range, None
     if checkpoint.has_newer_base:
         _drop_unmerged_of_all_processes(contents.state, tensors)
     snapshot = Snapshot.from_dict(contents.state)
@@ -395,5 +407,5 @@ def adopt_checkpoint_if_newer(
         )
     if rank != 0:
         warn_of_skipped_batches(rank, snapshot.since)
-    new_trail = adopt_state(journal, cycle, contents.state, contents.result, reseed_for_rank=rank or None)
-    return new_trail, (contents.momentum if RESUMED else None)
+    new_replay_range = adopt_state(journal, cycle, contents.state, contents.result, reseed_for_rank=rank or None)
+    return new_replay_range, (contents.momentum if RESUMED else None)

@@ -8,7 +8,7 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.group import Group
-from nexus.torch.core.model import are_close, explain_drift, same_model
+from nexus.torch.core.model import explain_drift, same_model, sketches_are_close
 from nexus.torch.core.rank import ending, gather_durable, log, task_path
 from nexus.torch.core.state import REMEDY, TrainState
 from nexus.torch.fixed.exchange import Digest
@@ -22,11 +22,11 @@ _RATES_CHECKSUM_MODULUS = 64
 
 def compare_models(group: Group, models: Sequence[torch.nn.Module], frozen: FrozenParameters) -> None:
     """Raises :class:`Invalid` on all ranks if their models differ. Gives all ranks the frozen parameters of rank 0."""
-    checksums_by_rank = gather_durable(group, "models", [frozen.checksum, *map(same_model.checksum, models)])
+    checksums_by_rank = gather_durable(group, "models", [frozen.checksum, *map(same_model.checksum_layout, models)])
     _, *checksums_by_model = zip(*checksums_by_rank)
     for model, checksums in zip(models, checksums_by_model):
         if len(set(checksums)) > 1:
-            same_model.compare(group, model)
+            same_model.compare_layouts(group, model)
     frozen.broadcast_from_rank_0()
 
 
@@ -79,8 +79,8 @@ class ConsistencyChecks:
         self._expects_same_rates = False
         # If this rank repeats an exchange, the digests include that of its earlier attempt, not the digest just made.
         rates_differ = any(digest.rates != self._sent_rates_checksum for digest in digests.values())
-        if expects_same_rates and rates_differ and not self._train_state.follow_metrics:
-            raise ending.disagree(
+        if expects_same_rates and rates_differ and not self._train_state.follows_metrics:
+            raise ending.record_disagreement(
                 self._group,
                 f"rank {rank} was restarted, and now has another learning rate than the others. {_LOST_COUNT_ADVICE}",
             )
@@ -119,9 +119,9 @@ class ConsistencyChecks:
             may_differ: A trainer may have given each rank its own weights, so a difference is no error.
         """
         rank = self._group.rank
-        if not is_same and not may_differ and not are_close([digest.sketch for digest in digests]):
+        if not is_same and not may_differ and not sketches_are_close([digest.sketch for digest in digests]):
             cause = f"rank {rank} has changed {changed[0]}" if changed else "a rank has changed parameters"
-            raise ending.disagree(
+            raise ending.record_disagreement(
                 self._group,
                 f"the ranks end with different models: {cause} after the last exchange. "
                 "If the script does that on purpose, call run.finish() before",

@@ -13,7 +13,7 @@ from nexus.errors import Invalid, Unavailable
 from nexus.group import Group
 from nexus.torch.core import driver, start
 from nexus.torch.core.data import DividedData, Position, Share, Stream, resize_data
-from nexus.torch.core.model import ByName, shards
+from nexus.torch.core.model import TensorsByName, shards
 from nexus.torch.core.rank import RELEASE_0_4, RESUMED, activity, ending, log, replica, task_path
 from nexus.torch.core.state import (
     SavedData,
@@ -21,11 +21,11 @@ from nexus.torch.core.state import (
     State,
     TrainState,
     generators,
+    log_restored,
     schedules,
-    tell_restored,
     write_gradients,
 )
-from nexus.torch.core.state.revision import tell_of_early_end
+from nexus.torch.core.state.revision import warn_of_early_end
 from nexus.torch.core.state.schedules import Resizing
 from nexus.torch.core.state.snapshots import SavedSchedule, Settings
 from nexus.torch.fixed.checkpoints import count_batches
@@ -37,11 +37,11 @@ class FixedLoop(driver.Loop):
     """The base class of the loops in a fixed job. Such a loop also knows its position in the data.
 
     Attributes:
-        has_passes: The loop runs in epochs, so the script may evaluate the model or make schedulers after each merge.
+        has_epochs: The loop runs in epochs, so the script may evaluate the model or make schedulers after each merge.
     """
 
     _driver: FixedDriver
-    has_passes = True
+    has_epochs = True
 
     @property
     def until_epoch_end(self) -> int:
@@ -56,7 +56,7 @@ class FixedLoop(driver.Loop):
         """
         return False
 
-    def describe(self, snapshot: Snapshot, for_others: bool) -> None:
+    def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
         """Adds the loop's position in the data to a snapshot.
 
         Args:
@@ -64,14 +64,14 @@ class FixedLoop(driver.Loop):
             for_others: A rank that has lost its own state may get this snapshot.
         """
 
-    def offer_saving(self, own: ByName) -> None:
+    def offer_saving(self, local_tensors: TensorsByName) -> None:
         """Tells the loop that an exchange has ended, and waits for a call of the driver's ``save_state``.
 
         Args:
             own: The model's tensors that differ from the common tensors.
         """
 
-    def arrive(self) -> None:
+    def restore_early(self) -> None:
         """Tells the loop that the script needs its restored state now, although its loop has not begun."""
 
 
@@ -102,7 +102,11 @@ class FixedDriver(driver.JobDriver):
     _data: DividedData
 
     def __init__(
-        self, group: Group, options: start.Options, holders: TrainState, make_loop: Callable[[FixedDriver], FixedLoop]
+        self,
+        group: Group,
+        options: start.Options,
+        train_state: TrainState,
+        make_loop: Callable[[FixedDriver], FixedLoop],
     ):
         ending.check_group(group)
         self.saved: Snapshot | None = None
@@ -126,15 +130,15 @@ class FixedDriver(driver.JobDriver):
         self._scheduler_steps: list[int] | None = None
         # The steps of this job for each step of the former job.
         self._step_scale = 1.0
-        super().__init__(group, options, holders, make_loop)
+        super().__init__(group, options, train_state, make_loop)
 
     def _join(self) -> None:
         """Makes the learner, joins the other ranks, and finds the saved state from which this rank continues."""
-        learner = FixedLearner(self.group, self._options, self.holders, self)
+        learner = FixedLearner(self.group, self._options, self.train_state, self)
         self._learner = learner
         saved = learner.join()
         saved_data: SavedData | None = saved
-        if saved and learner.exchange.version and self.revision.is_former(saved.settings):
+        if saved and learner.exchange.version and self.revision.is_of_former_job(saved.settings):
             self._inherited = _InheritedState(learner.exchange.version, Snapshot.from_dict(saved.to_dict()))
         if saved and saved.schedule and saved.schedule.width != self._process_count:
             saved_data = resize_data(saved)
@@ -167,7 +171,9 @@ class FixedDriver(driver.JobDriver):
         current = former.resize(ratio)
         saved.position = current.encode()
         saved.gradients = {}
-        self._epoch_batches = _EpochBatches() if former.ended else _EpochBatches(former.given, current.given)
+        self._epoch_batches = (
+            _EpochBatches() if former.ended else _EpochBatches(former.batches_given, current.batches_given)
+        )
 
     def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
         """Takes the script's models and optimizers. The first call also joins the other ranks.
@@ -180,7 +186,7 @@ class FixedDriver(driver.JobDriver):
             self._resize_counts()
 
     @property
-    def former_width(self) -> int | None:
+    def former_process_count(self) -> int | None:
         """The number of processes of all ranks in the saved state, or None unless it differs from this job's number."""
         schedule = self.saved.schedule if self.saved else None
         if schedule and schedule.width != self._process_count:
@@ -201,7 +207,7 @@ class FixedDriver(driver.JobDriver):
         assert self.saved
         former_total = self.saved.schedule.total if self.saved.schedule else 0
         former_settings = self.saved.settings or Settings(total=former_total)
-        has_steps_left = not self._total or self.saved.steps < self._total
+        has_steps_left = not self._total_steps or self.saved.steps < self._total_steps
         return has_steps_left and (not has_ended or self.revision.is_longer(former_settings, self._step_scale))
 
     def _resize_counts(self) -> None:
@@ -221,11 +227,11 @@ class FixedDriver(driver.JobDriver):
         default_scale = ratio if has_data_position else 1
         # The first field of a stored position is the number of its epoch.
         epoch = saved.position[0] if saved.position else 0
-        stretch = self.revision.find_stretch(saved.settings)
-        resizing = Resizing(self.holders, former, epoch, default_scale, self._total, ratio, stretch)
+        stretch = self.revision.find_epoch_ratio(saved.settings)
+        resizing = Resizing(self.train_state, former, epoch, default_scale, self._total_steps, ratio, stretch)
         if saved.position:
             resizing.align(former_batches, self._epoch_batches.former, self._epoch_batches.current)
-        self._scheduler_steps = resizing.move_counts()
+        self._scheduler_steps = resizing.convert_scheduler_steps()
         self._step_scale = resizing.scale
         saved.steps = round(former_steps * resizing.scale)
         saved.same_rates = False
@@ -234,10 +240,10 @@ class FixedDriver(driver.JobDriver):
             saved.batches = saved.steps
         else:
             saved.batches = round(former_batches * ratio) - saved.since
-        saved.pace = resize_interval_state(saved.pace, saved.batches)
+        saved.interval = resize_interval_state(saved.interval, saved.batches)
         for script_state in (saved.script, saved.at_step):
             if script_state:
-                resizing.move_counters(script_state.variables, former_steps, former_batches)
+                resizing.convert_script_counters(script_state.variables, former_steps, former_batches)
         if self.rank == 0:
             self._log_resize(former.width, former_steps, saved.steps)
 
@@ -277,14 +283,14 @@ class FixedDriver(driver.JobDriver):
         return batches * self.world * replica.size
 
     @property
-    def returning(self) -> bool:
+    def is_catching_up(self) -> bool:
         """Whether a restarted rank is still catching up with its saved position."""
         return bool(self.saved)
 
     @property
     def total(self) -> float:
         """The steps of the whole training if a framework has told them, and otherwise 0."""
-        return self._total
+        return self._total_steps
 
     @property
     def until_epoch_end(self) -> int:
@@ -301,7 +307,7 @@ class FixedDriver(driver.JobDriver):
         if not self.saved:
             self.group.report(self.steps, **values)
 
-    def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
+    def find_common_values(self, tensor: torch.Tensor) -> torch.Tensor | None:
         """Returns the values of a tensor that the ranks have in common, or None if the tensor is not exchanged."""
         return self._learner.exchange.find_common(tensor)
 
@@ -310,32 +316,32 @@ class FixedDriver(driver.JobDriver):
     @property
     def divides_data(self) -> bool:
         """Whether the ranks are known to get different batches."""
-        return self._data.is_known
+        return self._data.has_distinct_batches
 
     def divide(self, loader: Any, is_first: bool, together: int) -> Share | None:
         """Divides a loader's data among the ranks. Returns this rank's share, or None if Nexus does not divide it."""
-        self.revision.note_loader(loader)
+        self.revision.record_batch_size(loader)
         return self._data.divide(loader, is_first, together, is_seeded=self.loop.is_framework)
 
     def deal(self, loader: Any, together: int, always: bool) -> Stream | None:
         """Lets a loader over a stream give only this rank's batches. Returns None if Nexus does not deal its data."""
-        self.revision.note_loader(loader)
+        self.revision.record_batch_size(loader)
         stream = self._data.deal(loader, together, always)
         if not self.loop.is_framework:
-            self._data.watch(stream)
+            self._data.watch_stream(stream)
         elif stream:
-            stream.settle()
+            stream.decide_dealing()
         return stream
 
     # ---- steps ----
 
     @activity.exchanging
-    def begin_pass(self) -> None:
+    def begin_epoch(self) -> None:
         """Prepares for the steps of an epoch, after the script may have evaluated the model or made schedulers."""
         activity.begin_steps()
-        self.raise_postponed()
-        self.holders.forget()
-        self.note_loop()
+        self.raise_postponed_error()
+        self.train_state.invalidate_search()
+        self.on_loop_start()
         self._resize_counts()
         self._learner.exchange.resume()
         self._has_paused = False
@@ -347,9 +353,9 @@ class FixedDriver(driver.JobDriver):
         if self.loop.is_framework:
             # The saved state needs the updates that were set aside for an evaluation.
             self._learner.end_lag()
-            self.resume()
-        self.raise_postponed()
-        self.revision.complete(searches=not self.loop.has_passes)
+            self.restore_or_save()
+        self.raise_postponed_error()
+        self.revision.complete_recording(searches=not self.loop.has_epochs)
         if not self.saved:
             self._learner.before_step()
 
@@ -361,10 +367,10 @@ class FixedDriver(driver.JobDriver):
             is_last: It is the last of several optimizers. In a framework's loop, its step also ends the batch.
         """
         self._has_stepped = True
-        self._saved_model.note_change()
+        self._saved_model_check.record_model_change()
         if not self.saved:
             self._inherited = None
-            self._schedule.step()
+            self._schedule_watch.step()
             self._learner.after_step()
         if is_last and self.loop.is_framework:
             self.end_batch()
@@ -376,7 +382,7 @@ class FixedDriver(driver.JobDriver):
         # The followers of this rank wait for their leader here, and learn whether the rank must stop.
         replica.lead("the next batch", lambda: None)
         if self._data.is_watching:
-            self._data.note_batch(self._has_stepped, self.holders.optimizers)
+            self._data.record_batch(self._has_stepped, self.train_state.optimizers)
         version_before = self.version
         self._count_batch()
         self._handle_ended_exchange(version_before)
@@ -402,10 +408,10 @@ class FixedDriver(driver.JobDriver):
         """
         if not self.is_attached:
             return
-        if self.loop.has_passes:
+        if self.loop.has_epochs:
             activity.end_steps()
-        self.raise_postponed()
-        self.loop.arrive()
+        self.raise_postponed_error()
+        self.loop.restore_early()
         version_before = self.version
         self._has_paused = True
         if self._has_stepped:
@@ -420,16 +426,16 @@ class FixedDriver(driver.JobDriver):
         if self.version <= version_before:
             return
         if self.world > 1:
-            self._saved_model.note_change()
+            self._saved_model_check.record_model_change()
         if self._learner.is_unsaved:
             self.loop.offer_saving(self._learner.find_local_tensors())
 
     # ---- saving and restoring ----
 
-    def resume(self) -> None:
+    def restore_or_save(self) -> None:
         """Restores the state, or saves it if that is due. The loop calls this where a restarted loop could continue."""
-        if self._has_paused and self.loop.has_passes:
-            self.begin_pass()
+        if self._has_paused and self.loop.has_epochs:
+            self.begin_epoch()
         self.restore()
         self.save_state()
 
@@ -447,19 +453,19 @@ class FixedDriver(driver.JobDriver):
         if self._inherited and self._inherited.version == self.version:
             # This job has not trained yet, so the next script continues where the former script was.
             return self._inherited.snapshot.to_dict()
-        train_state = self.holders.read()
+        train_state = self.train_state.read()
         # A snapshot keeps the states of these three kinds of objects in one list.
         snapshot = Snapshot(
             **vars(replace(train_state, optimizers=None, found=None, also=None)),
             **vars(self._data.save()),
             steps=self.steps,
-            holders=[*(train_state.optimizers or ()), *(train_state.found or ()), *(train_state.also or ())],
-            generators=generators.get(),
-            schedule=schedules.describe(self.holders, self._process_count, self._total),
+            object_states=[*(train_state.optimizers or ()), *(train_state.found or ()), *(train_state.also or ())],
+            generators=generators.get_state(),
+            schedule=schedules.read_schedule(self.train_state, self._process_count, self._total_steps),
         )
         self._learner.fill_snapshot(snapshot)
         for_others = self._learner.exchange.is_state_requested and replica.process == 0
-        self.loop.describe(snapshot, for_others)
+        self.loop.fill_snapshot(snapshot, for_others)
         return snapshot.to_dict()
 
     def load_model(self) -> None:
@@ -474,18 +480,18 @@ class FixedDriver(driver.JobDriver):
         """
         self._resize_counts()
         self._learner.load_model(saved)
-        train_state = saved.find_held(len(self.holders.optimizers), len(self.holders.also))
+        train_state = saved.extract_train_state(len(self.train_state.optimizers), len(self.train_state.also))
         rates = saved.schedule.rates if saved.schedule else None
         self.revision.write(train_state, rates, self._scheduler_steps)
         if self._inherited:
             # The script may have another schedule than the former job had.
             saved = replace(saved, total=0.0, same_rates=False)
         if saved.gradients is not None or not self.loop.is_framework:
-            write_gradients(self.holders.optimizers, saved.gradients)
+            write_gradients(self.train_state.optimizers, saved.gradients)
         self._learner.load_counts(saved)
         self._steps = saved.steps
         self._has_stepped = False
-        generators.set(saved.generators)
+        generators.set_state(saved.generators)
 
     def restore(self, **changes: Any) -> None:
         """Ends the catching up of a restarted script: loads the saved state, which undoes what it did on its way.
@@ -499,12 +505,12 @@ class FixedDriver(driver.JobDriver):
             return
         self._resize_counts()
         saved = replace(self.saved, **changes)
-        self.holders.write_thawed(saved.thawed)
+        self.train_state.write_unfrozen(saved.unfrozen)
         self.load(saved)
         self.saved = None
         log.info("rank %d continues at step %d", self.rank, self.steps)
-        train_state = saved.find_held(len(self.holders.optimizers), len(self.holders.also))
-        tell_restored(self.rank, train_state, has_generators=True)
+        train_state = saved.extract_train_state(len(self.train_state.optimizers), len(self.train_state.also))
+        log_restored(self.rank, train_state, has_generators=True)
 
     def drop_saved(self) -> None:
         """Discards the saved state, because the restarted script has loaded a newer checkpoint of its own.
@@ -533,14 +539,14 @@ class FixedDriver(driver.JobDriver):
         self._end_training()
 
     @property
-    def _has_loaded(self) -> bool:
+    def _has_script_loaded_weights(self) -> bool:
         """Whether the script has loaded weights since the last exchange."""
         return self._learner.has_loaded
 
     def _finish_at_exit(self) -> int:
         """Ends the training when the script exits, without a last merge. Returns the number of trained parameters."""
         if not self._learner.has_loaded:
-            self.loop.arrive()
+            self.loop.restore_early()
         self._end_training()
         return self._learner.count_parameters()
 
@@ -554,7 +560,7 @@ class FixedDriver(driver.JobDriver):
         self._steps = saved.steps
         self._has_stepped = False
         self.saved = None
-        tell_of_early_end(self.rank)
+        warn_of_early_end(self.rank)
 
     def _end_training(self) -> None:
         """Stops the exchanges, saves the state, and waits for the other ranks. Reports steps that were not merged."""
@@ -566,14 +572,14 @@ class FixedDriver(driver.JobDriver):
         has_unmerged_batches = learner.stop()
         has_unmerged = (has_unmerged_batches or self._has_stepped) and self.world > 1
         if self.saved:
-            raise ending.explain_unfinished_return(self.rank)
+            raise ending.explain_unfinished_catch_up(self.rank)
         self._has_saved = True
         self.save_state()
         exchanges = self.version
         learner.wait_for_other_ranks(
-            is_in_batch=self._has_stepped, may_differ=self.loop.is_framework and self.loop.has_passes
+            is_in_batch=self._has_stepped, may_differ=self.loop.is_framework and self.loop.has_epochs
         )
-        self._schedule.end()
+        self._schedule_watch.end()
         if has_unmerged and exchanges == 0:
             raise Invalid(
                 f"the script has ended after {self.steps} steps, before the first exchange, so each rank "

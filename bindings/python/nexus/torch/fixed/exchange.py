@@ -96,12 +96,12 @@ class Clock:
         finally:
             self.waited_seconds += time.perf_counter() - began
 
-    def keep(self) -> None:
+    def keep_step_time(self) -> None:
         """Remembers the step time so far, because an evaluation begins within a lap. ``resume`` continues from it."""
         self._kept_seconds = self.peek()
 
     def resume(self) -> None:
-        """Times steps again. The time since the last exchange, or since ``keep``, does not count as step time."""
+        """Times steps again. The time since the last exchange, or since ``keep_step_time``, does not count as step time."""
         self._steps_began = self._now() - self._kept_seconds
 
     def peek(self) -> float:
@@ -129,7 +129,7 @@ ATTRIBUTES = (
     "seed",
     "is_common",
     "learned_the_same",
-    "pace_state",
+    "interval_state",
     "every",
     "waited_seconds",
     "is_state_requested",
@@ -192,12 +192,12 @@ class Exchange:
         """Ends what ``begin_lag`` began. With ``restore_updates``, the model gets back the updates it has set aside."""
 
     @property
-    def pace_state(self) -> Any:
+    def interval_state(self) -> Any:
         """The state of the sync interval, which belongs into a snapshot. None if the interval has no state."""
         return self._interval.state
 
-    @pace_state.setter
-    def pace_state(self, state: Any) -> None:
+    @interval_state.setter
+    def interval_state(self, state: Any) -> None:
         """Restores the sync interval from a snapshot. An empty state changes nothing."""
         self._interval.state = state or self._interval.state
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from nexus.group import Group
 from nexus.torch.core.exchange import Fragments
-from nexus.torch.core.model import SEED, Tensors, name_some
+from nexus.torch.core.model import SEED_ADVICE, ModelTensors, abbreviate_names
 from nexus.torch.core.rank import gather_durable, log, replica
 from nexus.torch.core.state import Snapshot, UntrainedState
 
@@ -20,13 +20,13 @@ class FrozenParameters:
         checksum: A checksum of all frozen parameters, as the script has made them.
         checksums: A checksum of each of these parameters, by name.
         given: The names of the parameters that differed between the ranks, and so have got the values of rank 0.
-        level: Which unfrozen parameters must be exchanged. See ``Tensors.list_levels``.
+        level: Which unfrozen parameters must be exchanged. See ``ModelTensors.list_levels``.
     """
 
-    def __init__(self, group: Group, tensors: Tensors):
+    def __init__(self, group: Group, tensors: ModelTensors):
         self._group = group
         self._tensors = tensors
-        self.checksum, self.checksums = replica.lead("the frozen parameters", tensors.describe_frozen)
+        self.checksum, self.checksums = replica.lead("the frozen parameters", tensors.checksum_frozen)
         self.given: list[str] = []
         self.level = 0
 
@@ -48,7 +48,7 @@ class FrozenParameters:
             group.release_base(fragment.name)
         fragments.write_model()
         if group.rank == 0:
-            log.info("all ranks have got the frozen %s of rank 0", name_some(self.given))
+            log.info("all ranks have got the frozen %s of rank 0", abbreviate_names(self.given))
 
     def keep_across_restarts(self, untrained: UntrainedState, saved: Snapshot | None) -> None:
         """Makes the values that came from rank 0 part of the saved state, and warns of other values that are lost.
@@ -60,7 +60,7 @@ class FrozenParameters:
         else:
             self.given = replica.lead("the given parameters", lambda: self.given)
             saved = Snapshot()
-        untrained.keep(self.given, saved.untrained)
+        untrained.keep_given(self.given, saved.untrained)
         restorable = {*self.given, *self._tensors.joined, *saved.untrained, *saved.own}
         differing = [
             name
@@ -72,8 +72,8 @@ class FrozenParameters:
                 "rank %d was restarted, and its script has made other values for the frozen %s than the training had. "
                 "If the model uses them, it has changed: %s",
                 self._group.rank,
-                name_some(differing),
-                SEED,
+                abbreviate_names(differing),
+                SEED_ADVICE,
             )
 
     def record_unfrozen(self, optimizers: Sequence[Any]) -> None:
@@ -81,7 +81,7 @@ class FrozenParameters:
 
         These parameters train on each rank alone, and join with the next exchange.
         """
-        unfrozen = self._tensors.select_frozen(self._tensors.find_thawed(optimizers))
+        unfrozen = self._tensors.select_frozen(self._tensors.find_unfrozen(optimizers))
         if not unfrozen:
             return
         levels = enumerate(self._tensors.list_levels())

@@ -174,7 +174,7 @@ class SyncInterval:
 
         Otherwise the overlap of the last choice holds, so that no rank waits for the header of a later rank.
         """
-        return self._overrides.leave_cycle_open and (self._is_slow or not self._times)
+        return self._overrides.is_cycle_automatic and (self._is_slow or not self._times)
 
     @property
     def may_delay(self) -> bool:
@@ -184,14 +184,14 @@ class SyncInterval:
     @property
     def timing(self) -> Timing:
         """The timing of an exchange that does not wait for its sync headers."""
-        return Timing(self.choice.overlap, is_eager=self._overrides.leave_cycle_open and not self._has_older_rank)
+        return Timing(self.choice.overlap, is_eager=self._overrides.is_cycle_automatic and not self._has_older_rank)
 
     def exchange_seconds_for_header(self, measurements: Measurements) -> float:
         """Returns the duration of an exchange that this rank reports in its sync header.
 
         That is the measured duration, except that ranks of release 0.4.0 expect an estimate for a slow link.
         """
-        if self._has_older_rank and measurements.is_slow and self._overrides.leave_cycle_open:
+        if self._has_older_rank and measurements.is_link_slow and self._overrides.is_cycle_automatic:
             return policy.estimate_cost(self._overrides, measurements) * measurements.step_seconds
         return measurements.exchange_seconds
 

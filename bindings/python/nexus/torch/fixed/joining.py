@@ -26,13 +26,13 @@ from nexus.errors import Corrupt
 from nexus.group import Group
 from nexus.torch.core import start
 from nexus.torch.core.exchange import Fragment, MergeRule, Push, first_model
-from nexus.torch.core.model import Tensors
+from nexus.torch.core.model import ModelTensors
 from nexus.torch.core.rank import Refusal, log, patience_s
 from nexus.torch.core.rank.hello import Feature
 from nexus.torch.core.state import GroupCheckpoint, loading
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import BaseParameters
-from nexus.torch.fixed.journal import CycleResult, Journal, Mark, Trail
+from nexus.torch.fixed.journal import CycleResult, Journal, Mark, ReplayRange
 from nexus.torch.fixed.sync_header import HeaderTable, RankStatus, SyncHeader, SyncHeaders
 from nexus.torch.fixed.transfer import Timing, Transfer
 
@@ -46,11 +46,11 @@ class StartingPoint:
     """The point from which a rank continues the training.
 
     Attributes:
-        trail: The cycles that the rank replays from its journal, or None if the training begins.
+        replay_range: The cycles that the rank replays from its journal, or None if the training begins.
         headers: The last sync headers of the group.
     """
 
-    trail: Trail | None
+    replay_range: ReplayRange | None
     headers: SyncHeaders
 
 
@@ -65,7 +65,7 @@ class Joining:
         journal: Journal,
         checkpoint: GroupCheckpoint,
         find_codec: Callable[[SyncHeaders], str],
-        tensors: Tensors,
+        tensors: ModelTensors,
     ):
         self._group = group
         self._rank = group.rank
@@ -77,7 +77,7 @@ class Joining:
         self._tensors = tensors
         # Any rank can give the aggregators the blocks of new parameters. Otherwise only rank 0 can.
         self._any_rank_can_upload = Feature.KNOWN_BLOCKS in header_table.common.features
-        self._trail = journal.find_trail()
+        self._replay_range = journal.find_replay_range()
         # The base has the group's current parameters, from the aggregators.
         self._has_base = False
         self._restore_count = 0
@@ -100,7 +100,7 @@ class Joining:
         if headers.is_cycle:
             self._has_base = self._base.read(headers)
             if self._has_base and self._can_replay_journal(headers):
-                return StartingPoint(self._trail, headers)
+                return StartingPoint(self._replay_range, headers)
             if headers.is_end:
                 return self._adopt_final_checkpoint(headers)
             lacks_fragments = len(self._base.merged) < len(self._base.nonempty_fragments)
@@ -109,7 +109,7 @@ class Joining:
                 self._sit_out_cycle(headers, self._base.merged)
         while True:
             if headers.with_status(RankStatus.OFFER) and self._restore_from_offers(headers, compare_models):
-                return StartingPoint(self._trail, headers)
+                return StartingPoint(self._replay_range, headers)
             all_are_lost = bool(headers.lost) and not headers.is_cycle
             own_header = self._make_offer(headers) if all_are_lost else self._make_lost_header()
             headers = self._header_table.all_gather(own_header)
@@ -117,7 +117,7 @@ class Joining:
             if headers.is_end or others_have_left:
                 return self._adopt_final_checkpoint(headers)
             if headers.is_cycle and self._receive_state(headers):
-                return StartingPoint(self._trail, headers)
+                return StartingPoint(self._replay_range, headers)
 
     # ---- after the end -----------------------------------------------------------------------------------
 
@@ -126,15 +126,19 @@ class Joining:
 
         Such a rank needs no other rank.
         """
-        final_headers = self._journal.read_mark("end").notes
-        if not self._trail or not final_headers or self._trail.last + 1 != final_headers.leader_header.cycle:
+        final_headers = self._journal.read_mark("end").headers
+        if (
+            not self._replay_range
+            or not final_headers
+            or self._replay_range.last + 1 != final_headers.leader_header.cycle
+        ):
             return None
-        self._base.load(self._journal.read_result(self._trail.last))
-        return StartingPoint(self._trail, final_headers)
+        self._base.load(self._journal.read_result(self._replay_range.last))
+        return StartingPoint(self._replay_range, final_headers)
 
     def _adopt_final_checkpoint(self, headers: SyncHeaders) -> StartingPoint:
         """Takes the state from the final checkpoint, because the training is over and no rank can hand over a state."""
-        self._trail = checkpoints.adopt_final(
+        self._replay_range = checkpoints.adopt_final(
             self._checkpoint, self._journal, headers, self._rank, self._group.world_size
         )
         if finished := self._load_finished_training():
@@ -149,22 +153,22 @@ class Joining:
 
     def _can_replay_journal(self, headers: SyncHeaders) -> bool:
         """Returns whether this rank can catch up with the cycle of these headers from its own journal, in time."""
-        trail = self._trail
+        replay_range = self._replay_range
         leader_header = headers.leader_header
-        if not trail or self._journal.read_mark("generation").number != leader_header.generation:
+        if not replay_range or self._journal.read_mark("generation").number != leader_header.generation:
             return False
-        is_up_to_date = trail.last == leader_header.cycle
-        can_repeat_last_cycle = trail.last + 1 == leader_header.cycle and self._rank not in headers.lost
+        is_up_to_date = replay_range.last == leader_header.cycle
+        can_repeat_last_cycle = replay_range.last + 1 == leader_header.cycle and self._rank not in headers.lost
         if not is_up_to_date and not can_repeat_last_cycle:
             return False
-        if leader_header.level and not self._fits_base(self._journal.read_result(trail.last).base, headers):
+        if leader_header.level and not self._fits_base(self._journal.read_result(replay_range.last).base, headers):
             return False
-        if trail.seconds > patience_s() and not headers.is_end:
+        if replay_range.seconds > patience_s() and not headers.is_end:
             log.warning(
                 "rank %d would need %d s to repeat the steps since its snapshot, and the others would not wait "
                 "that long: it asks for the state of another rank. A higher NEXUS_TIMEOUT prevents that",
                 self._rank,
-                trail.seconds,
+                replay_range.seconds,
             )
             return False
         return True
@@ -184,7 +188,7 @@ class Joining:
 
     def _make_lost_header(self) -> SyncHeader:
         """Returns the header with which this rank reports that it needs a state, and whether it has an old state."""
-        return SyncHeader(RankStatus.LOST, has_state=bool(self._trail))
+        return SyncHeader(RankStatus.LOST, has_state=bool(self._replay_range))
 
     def _sit_out_cycle(self, headers: SyncHeaders, merged: set[Fragment]) -> None:
         """Takes part in the exchange of a cycle with weight 0, so that the other ranks can complete the exchange.
@@ -234,7 +238,9 @@ class Joining:
             result = self._base.as_result(headers, seconds=0.0)
             state = loading.read(path)
             skipped_if_counted, skipped_if_cut_off = state.pop(handover.SKIPPED, {}).get(self._rank, (0, 0))
-            self._trail = checkpoints.adopt_state(self._journal, cycle, state, result, reseed_for_rank=self._rank)
+            self._replay_range = checkpoints.adopt_state(
+                self._journal, cycle, state, result, reseed_for_rank=self._rank
+            )
         finally:
             path.unlink(missing_ok=True)
         self._journal.write_mark("generation", Mark(self._base.generation))
@@ -251,24 +257,24 @@ class Joining:
         """
         any_rank_has_state = any(header.has_state for header in lost_headers.ranks.values())
         if self._rank == 0 or not any_rank_has_state:
-            self._trail, self._momentum = checkpoints.adopt_checkpoint_if_newer(
-                self._checkpoint, self._journal, self._trail, self._group, self._tensors, self._base.fragments
+            self._replay_range, self._momentum = checkpoints.adopt_checkpoint_if_newer(
+                self._checkpoint, self._journal, self._replay_range, self._group, self._tensors, self._base.fragments
             )
         is_first_start = not self._group.attempt and not self._restore_count
         layout = self._base.layout
         offer = SyncHeader(
             RankStatus.OFFER,
             generation=0 if is_first_start else int.from_bytes(os.urandom(4), "little"),
-            seed=start.draw_order_seed(),
+            seed=start.propose_order_seed(),
             checksum=layout.checksum,
         )
-        if not self._trail:
+        if not self._replay_range:
             return self._add_first_model(offer) if is_first_start else offer
         checksum = self._load_last_result()
-        has_momentum = self._find_momentum(self._journal.read_result(self._trail.last)) is not None
+        has_momentum = self._find_momentum(self._journal.read_result(self._replay_range.last)) is not None
         return offer._replace(
             has_state=True,
-            cycle=self._trail.last,
+            cycle=self._replay_range.last,
             checksum=checksum,
             is_lean=layout.is_lean,
             level=layout.level,
@@ -299,8 +305,8 @@ class Joining:
 
     def _load_last_result(self) -> int:
         """Loads the last result in this rank's journal into the base, and returns its checksum."""
-        assert self._trail
-        self._base.load(self._journal.read_result(self._trail.last))
+        assert self._replay_range
+        self._base.load(self._journal.read_result(self._replay_range.last))
         self._has_base = False
         return self._base.checksum()
 
@@ -316,15 +322,15 @@ class Joining:
             self._begin_training(offers, compare_models)
             return True
         best_offer = offers.ranks[donor]
-        has_same_cycle = self._trail is not None and self._trail.last == best_offer.cycle
+        has_same_cycle = self._replay_range is not None and self._replay_range.last == best_offer.cycle
         has_same_state = has_same_cycle and self._load_last_result() == best_offer.checksum
-        self._base.layout.choose(best_offer.is_lean)
+        self._base.layout.set_lean(best_offer.is_lean)
         self._base.set_level(best_offer.level)
         result = self._journal.read_result(best_offer.cycle) if has_same_state and donor == self._rank else None
         generation = offers.ranks[0].generation
         if self._any_rank_can_upload:
             versions = self._base.create(
-                generation, first_model.know_all(self._base.nonempty_fragments, has_same_state)
+                generation, first_model.mark_all_blocks(self._base.nonempty_fragments, has_same_state)
             )
             self._base.version = 0
         else:
@@ -356,7 +362,7 @@ class Joining:
         self._base.set_level(0)
         # If the scripts have made different buffer entries, the ranks need all entries of rank 0: no lean layout.
         layout_checksums = {offer.checksum for offer in offers.ranks.values()}
-        self._base.layout.choose(len(layout_checksums) == 1)
+        self._base.layout.set_lean(len(layout_checksums) == 1)
         if self._group.attempt:
             # A restarted rank may have read other values into its base, so it copies its model again.
             for fragment in self._base.nonempty_fragments:
@@ -368,7 +374,7 @@ class Joining:
             known = self._base.compare_with_rank_0(generation) if self._any_rank_can_upload else None
             self._base.create(generation, known)
         self._base.version = 0
-        self._trail = None
+        self._replay_range = None
         self._journal.clear()
         self._journal.write_mark("generation", Mark(self._base.generation))
 
@@ -414,11 +420,13 @@ class Joining:
         for fragment, version in versions.items():
             if version != 0:
                 continue  # An earlier attempt has done this merge.
-            sent = fragments.lend(fragment).copy_(base.slice_result(result, fragment) if result else fragment.base)
+            sent = fragments.acquire_buffer(fragment).copy_(
+                base.slice_result(result, fragment) if result else fragment.base
+            )
             push = Push(fragments, fragment, lambda _: None, sent)
             base.send(push, MergeRule(), weight)
             push.wait()
-            fragments.release(fragment, sent)
+            fragments.release_buffer(fragment, sent)
         base.version = 1
         return versions
 

@@ -46,7 +46,7 @@ class CycleResult(RecordWithHeaders):
     Attributes:
         base: The trained parameters, as one flat tensor.
         buffers: The averaged buffers, as one flat tensor.
-        notes: The sync headers of the cycle.
+        headers: The sync headers of the cycle.
         seconds: The time that the script has needed for the cycle.
         momentum: The momentum of the outer optimizer, only in a result that comes from release 0.1.0.
     """
@@ -55,7 +55,7 @@ class CycleResult(RecordWithHeaders):
 
     base: Any = None
     buffers: Any = None
-    notes: SyncHeaders | None = None
+    headers: SyncHeaders | None = None
     seconds: float = 0.0
     momentum: Any = None
 
@@ -71,17 +71,17 @@ class Mark(RecordWithHeaders):
 
     Attributes:
         number: In the file "generation": the generation of the fragments.
-        notes: In the file "end": the last sync headers of the training.
+        headers: In the file "end": the last sync headers of the training.
     """
 
     KEYS = {"headers": "notes"}
 
     number: int | None = None
-    notes: SyncHeaders | None = None
+    headers: SyncHeaders | None = None
 
 
 @dataclass(frozen=True)
-class Trail:
+class ReplayRange:
     """The range of cycles that a journal can replay: a snapshot, and the results that follow it without a gap.
 
     Attributes:
@@ -111,7 +111,7 @@ class Journal:
         self._space_for_results = 0  # In bytes.
         self._bytes_since_snapshot = 0
         self._bytes_per_result = 0
-        self._written = -1  # The cycle of the last result that is written.
+        self._last_written_cycle = -1  # The cycle of the last result that is written.
         self._warned_reasons: set[str] = set()
 
     def _warn_once(self, reason: str) -> None:
@@ -137,7 +137,7 @@ class Journal:
         """Writes a file of the journal, without flushing it. Warns and returns False if that fails."""
         try:
             write_state(self.folder / name, state, flush=False)
-            loading.release(state)  # Frees the memory of tensors that are mapped from another file.
+            loading.release_pages(state)  # Frees the memory of tensors that are mapped from another file.
             return True
         except OSError as error:
             self._warn_of_write_error(error)
@@ -177,7 +177,7 @@ class Journal:
         """Whether a snapshot file exists. This reads no file, so the snapshot may be damaged."""
         return bool(self._list_cycles("snapshot"))
 
-    def find_trail(self) -> Trail | None:
+    def find_replay_range(self) -> ReplayRange | None:
         """Finds the newest intact snapshot and the results that follow it without a gap, and deletes all later files.
 
         Returns:
@@ -199,9 +199,9 @@ class Journal:
             last += 1
             seconds += result.seconds
         self._delete_cycles(lambda cycle: cycle > last)
-        self._written = last
+        self._last_written_cycle = last
         self._measure_space()
-        return Trail(first, last, seconds)
+        return ReplayRange(first, last, seconds)
 
     def read_snapshot(self, cycle: int) -> State:
         """Reads this rank's state after a cycle from the disk. Raises an error if the file is missing or damaged."""
@@ -224,14 +224,14 @@ class Journal:
     def reaches(self, cycle: int) -> bool:
         """Waits for the pending result, and returns whether the journal has all results up to exactly this cycle."""
         self.wait_for_result()
-        return self._written == cycle
+        return self._last_written_cycle == cycle
 
     def _start_result(self, cycle: int, result: CycleResult) -> None:
         """Writes the result of a cycle in the background, and then records that the journal reaches this cycle."""
 
         def write() -> None:
             if self._try_write(f"result-{cycle}", result.to_dict()):
-                self._written = cycle
+                self._last_written_cycle = cycle
 
         self._result_thread.submit(write)
 
@@ -257,7 +257,7 @@ class Journal:
             with self._result_budget.spending():
                 self._result_thread.wait()
 
-    def settle(self) -> None:
+    def wait_for_writes(self) -> None:
         """Waits until the background threads have written all results and snapshots."""
         self._result_thread.wait()
         self._snapshot_thread.wait()
@@ -286,8 +286,8 @@ class Journal:
 
         def write_result() -> None:
             """Writes the result of the snapshot's cycle, unless ``append`` has done that."""
-            if self._written == cycle or self._try_write(f"result-{cycle}", result.to_dict()):
-                self._written = cycle
+            if self._last_written_cycle == cycle or self._try_write(f"result-{cycle}", result.to_dict()):
+                self._last_written_cycle = cycle
 
         def finish_snapshot() -> None:
             """Completes the snapshot file after the result, because a snapshot is useless without its result."""
@@ -323,11 +323,11 @@ class Journal:
     def write_snapshot(self, cycle: int, read_state: Callable[[], State], result: CycleResult) -> bool:
         """Writes the state and the result after a cycle, and waits. Returns whether both files are written."""
         self.start_snapshot(cycle, read_state, result)
-        self.settle()
-        return self._written == cycle and (self.folder / f"snapshot-{cycle}").exists()
+        self.wait_for_writes()
+        return self._last_written_cycle == cycle and (self.folder / f"snapshot-{cycle}").exists()
 
     def clear(self) -> None:
         """Waits for the background threads, and deletes all files of the journal."""
-        self.settle()
+        self.wait_for_writes()
         shutil.rmtree(self.folder, ignore_errors=True)
-        self._written = -1
+        self._last_written_cycle = -1

@@ -10,9 +10,16 @@ from typing import Protocol
 
 from nexus.group import Group
 from nexus.torch.core.exchange import advice, copies, count_elements
-from nexus.torch.core.model import UNDONE, ByName, Tensors, Undoing, WeightWatch, sketch
-from nexus.torch.core.model.last_step import LastStep
-from nexus.torch.core.rank import RELEASE_0_4, Refusal, job_ends, log, replica, task_path
+from nexus.torch.core.model import (
+    UNDONE_MESSAGE,
+    ModelTensors,
+    TensorsByName,
+    UndoDetector,
+    WeightWatch,
+    sketch_weights,
+)
+from nexus.torch.core.model.last_step import LastStepWeights
+from nexus.torch.core.rank import RELEASE_0_4, Refusal, is_job_ending, log, replica, task_path
 from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.start import Options
 from nexus.torch.core.state import (
@@ -23,7 +30,7 @@ from nexus.torch.core.state import (
     is_power_of_two,
     last_step,
     loading,
-    select_own,
+    select_process_state,
 )
 from nexus.torch.fixed.alone import SingleRankExchange
 from nexus.torch.fixed.checkpoints import adopt_first_release
@@ -70,7 +77,7 @@ class FixedLearnerOwner(Protocol):
         """Whether the ranks are known to get different batches."""
 
     @property
-    def returning(self) -> bool:
+    def is_catching_up(self) -> bool:
         """Whether a restarted rank is still catching up with its saved position."""
 
     @property
@@ -81,10 +88,10 @@ class FixedLearnerOwner(Protocol):
         """Returns a snapshot of this rank's whole state, in its stored form."""
 
 
-def _make_exchange(group: Group, tensors: Tensors, options: Options) -> Exchange:
+def _make_exchange(group: Group, tensors: ModelTensors, options: Options) -> Exchange:
     """Opens this rank's journal, and returns the exchange that suits the number of ranks."""
     journal = Journal(task_path(group, "state"), group.rank)
-    overrides = options.find_wishes(group)
+    overrides = options.make_overrides(group)
     adopt_first_release(journal, group, overrides)
     if group.world_size == 1:
         return SingleRankExchange(group, journal, tensors, overrides)
@@ -109,8 +116,10 @@ class FixedLearner:
         self._train_state = train_state
         self._owner = owner
         averages_buffers = options.buffers == "mean"
-        self._tensors = Tensors.find(train_state.models, group.world_size, averages_buffers, train_state.optimizers)
-        copies.follow(self._tensors)
+        self._tensors = ModelTensors.find(
+            train_state.models, group.world_size, averages_buffers, train_state.optimizers
+        )
+        copies.register_follower_handlers(self._tensors)
         self._joint_state = JointState("state", owner.read_state)
         self.exchange: Exchange = replica.mirror(
             "exchange", lambda: _make_exchange(group, self._tensors, options), ATTRIBUTES, _LEADER_ONLY_METHODS
@@ -118,9 +127,9 @@ class FixedLearner:
         self._frozen = FrozenParameters(group, self._tensors)
         self._checks = ConsistencyChecks(group, train_state)
         self._weight_watch = WeightWatch(train_state.models, self._tensors.trained)
-        self._undo_detector = Undoing(self._tensors.trained)
+        self._undo_detector = UndoDetector(self._tensors.trained)
         self._is_only_process = group.world_size == 1 and replica.size == 1
-        self._last_step = LastStep(self._tensors.learned) if self._is_only_process else None
+        self._last_step = LastStepWeights(self._tensors.learned) if self._is_only_process else None
         self._release = RELEASE_0_4  # See Snapshot.release.
         self._phase = _Phase.LOCAL
         self.batches = 0
@@ -142,13 +151,13 @@ class FixedLearner:
     def join(self) -> Snapshot | None:
         """Gives the model the parameters of the group. Returns the saved state of this rank if it was restarted."""
         compare = partial(compare_models, self._group, self._train_state.models, self._frozen)
-        stored = select_own(self.exchange.join(compare))
+        stored = select_process_state(self.exchange.join(compare))
         saved = Snapshot.from_dict(stored) if stored else None
         self._tensors.set_level(self.exchange.level)
         # With unfrozen parameters, ``load_model`` writes the model later: a repeated epoch may need the frozen values.
         if self.exchange.level == 0:
             self.exchange.write_model()
-        self._tensors.own_extra(saved.own if saved else ())
+        self._tensors.keep_extra_local(saved.own if saved else ())
         self._train_state.untrained.watch(self._tensors)
         self._frozen.keep_across_restarts(self._train_state.untrained, saved)
         self._weight_watch.begin(common=True)
@@ -163,7 +172,7 @@ class FixedLearner:
         Returns None in any other job, and if the weights may not be those of the last step.
         """
         step = self._last_step
-        if not step or not step.is_in_model or self._owner.returning:
+        if not step or not step.is_in_model or self._owner.is_catching_up:
             return None
         finished_batches = self.batches + self.batches_since_exchange
         return finished_batches + 1 if step.is_in_batch else finished_batches
@@ -178,10 +187,10 @@ class FixedLearner:
         """
         if self._group.rank == 0 and not self._is_saving:
             batches = self._count_batches_in_model()
-            if batches and job_ends() and self._owner.can_rewind and not self.is_over:
+            if batches and is_job_ending() and self._owner.can_rewind and not self.is_over:
                 self.exchange.save_now(self._joint_state.read)
             self.exchange.save_last(batches)
-        is_needed_by_leader = replica.process > 0 and job_ends() and not self._is_ready_to_stop
+        is_needed_by_leader = replica.process > 0 and is_job_ending() and not self._is_ready_to_stop
         return not self._is_saving and not is_needed_by_leader
 
     def refresh(self) -> None:
@@ -209,14 +218,14 @@ class FixedLearner:
         self._has_learned = True
         self._weight_watch.after_step()
         if self._undo_detector.after_step():
-            raise Refusal(UNDONE)
+            raise Refusal(UNDONE_MESSAGE)
 
     def count_batch(self) -> None:
         """Counts a finished batch, begins an exchange if one is due, and advances the exchange that runs."""
         self.end_lag()
         self.batches_since_exchange += 1
         if self._last_step:
-            self._last_step.note()
+            self._last_step.record()
         if is_power_of_two(self.batches + self.batches_since_exchange):
             # Reading records the highest learning rate so far, and the peak may lie between two exchanges.
             self._train_state.read_rate_share()
@@ -234,7 +243,7 @@ class FixedLearner:
         """
         if self._phase is _Phase.LAGGING:
             self._phase = _Phase.LOCAL
-            with self._weight_watch.overlooking():
+            with self._weight_watch.ignoring_change():
                 self.exchange.end_lag(restore_updates=not self._weight_watch.loads)
 
     def _drop_batches(self) -> None:
@@ -262,7 +271,7 @@ class FixedLearner:
             self._drop_batches()
             self._has_unsent = True
             if self._group.rank == 0 and replica.process == 0:
-                advice.tell_of_skipped_exchange()
+                advice.log_skipped_exchange()
         if self.batches_since_exchange:
             self._begin_exchange(is_closing=True)
             self._advance_exchange(wait=True)
@@ -312,18 +321,18 @@ class FixedLearner:
         Dropout hides equal batches in the weights. So unless the data is known to be divided, a checksum of a batch
         is preferred to a checksum of the weights.
         """
-        batch_checksum = 0 if self._owner.divides_data else self._train_state.batch
-        return batch_checksum or self._weight_watch.learned()
+        batch_checksum = 0 if self._owner.divides_data else self._train_state.batch_checksum
+        return batch_checksum or self._weight_watch.checksum_learned_weights()
 
     def _describe_cycle(self, is_closing: bool) -> Cycle:
         """Collects what the exchange must know about the batches since the last exchange."""
-        digest = self._checks.make_digest(finished=False, weights_checksum=self._weight_watch.mark)
+        digest = self._checks.make_digest(finished=False, weights_checksum=self._weight_watch.set_weights_checksum)
         cycle = Cycle(digest, self.batches_since_exchange, self._weight_watch.is_set, is_closing)
         has_other_ranks = self._group.world_size > 1
         # This part takes time, so it happens ever more rarely.
         if is_power_of_two(self.exchange.version + 1):
             # A loop without epochs may make schedulers at any time, so they must be searched again.
-            self._train_state.forget()
+            self._train_state.invalidate_search()
             if self._has_learned and not self._has_warned_of_same_data:
                 cycle.learned_checksum = self._find_learned_checksum()
             needs_estimate = has_other_ranks and not self._owner.total
@@ -402,11 +411,11 @@ class FixedLearner:
 
     # ---- the state of this rank ----
 
-    def find_local_tensors(self) -> ByName:
+    def find_local_tensors(self) -> TensorsByName:
         """Returns the model's tensors that a snapshot must include, because the common parameters lack their values."""
         if self.batches_since_exchange or self._has_unsent:
-            return {**self._tensors.own, **self._tensors.exchanged}
-        return dict(self._tensors.own)
+            return {**self._tensors.local, **self._tensors.exchanged}
+        return dict(self._tensors.local)
 
     def fill_snapshot(self, snapshot: Snapshot) -> None:
         """Adds the learner's part to a snapshot: the local tensors, the counts, and the state of the sync interval."""
@@ -415,7 +424,7 @@ class FixedLearner:
         snapshot.batches = self.batches
         snapshot.since = self.batches_since_exchange
         snapshot.total = self._scheduler_total
-        snapshot.pace = self.exchange.pace_state
+        snapshot.interval = self.exchange.interval_state
         snapshot.same_rates = self._checks.same_rates
         snapshot.release = self._release
         snapshot.sums = self._frozen.checksums
@@ -436,7 +445,7 @@ class FixedLearner:
         if not can_continue:
             return
         if self._is_ready_to_stop:
-            self._last_model.offer()
+            self._last_model.save_and_exit_if_signalled()
             return
         may_save = self._group.rank == 0 and not self._has_saved_for_stop and self._phase is not _Phase.EXCHANGING
         if may_save and replica.has_to_stop():
@@ -462,7 +471,7 @@ class FixedLearner:
         """Restores the count of batches, the sync interval and the check of the learning rates from a snapshot."""
         self.batches = saved.steps if saved.batches is None else saved.batches
         self._scheduler_total = saved.total
-        self.exchange.pace_state = saved.pace
+        self.exchange.interval_state = saved.interval
         self.exchange.resume()
         self._checks.restore(saved.same_rates)
 
@@ -488,7 +497,7 @@ class FixedLearner:
             self.exchange.end_lag(restore_updates=False)
             self._drop_batches()
             if self._group.rank == 0 and replica.process == 0:
-                advice.tell_of_lagging_end()
+                advice.log_lagging_end()
         has_unmerged = self.batches_since_exchange > 0 or self._phase is _Phase.EXCHANGING
         self.is_over = True
         self._advance_exchange(wait=True)
@@ -496,16 +505,16 @@ class FixedLearner:
 
     def _make_final_digest(self) -> tuple[Digest, list[str]]:
         """Returns the digest that the ranks compare at the end, and the frozen parameters that have changed."""
-        weights_checksum = self._weight_watch.present_mark() if self.has_loaded else 0
+        weights_checksum = self._weight_watch.checksum_present_weights() if self.has_loaded else 0
         digest = self._checks.make_digest(finished=True, weights_checksum=weights_checksum)
         changed_frozen = self._train_state.untrained.list_changed() if self._group.world_size > 1 else []
-        digest.sketch = sketch(self._tensors.trained.values())
+        digest.sketch = sketch_weights(self._tensors.trained.values())
 
         def checksum_frozen() -> int:
             """Returns a 32-bit checksum of the frozen parameters, or 0 if the training has changed none of them."""
             if not changed_frozen:
                 return 0
-            checksum, _ = self._tensors.describe_frozen()
+            checksum, _ = self._tensors.checksum_frozen()
             return checksum % 2**32
 
         digest.frozen = replica.lead("the frozen parameters", checksum_frozen)

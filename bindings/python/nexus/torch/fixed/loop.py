@@ -32,7 +32,7 @@ class FrameworkLoop(FixedLoop):
         """Gives the model its saved weights, if there are any, as soon as the driver has joined the other ranks."""
         self._driver.load_model()
 
-    def exchange_position(self, read: Callable[[], State] | None) -> State:
+    def connect_position(self, read: Callable[[], State] | None) -> State:
         """Registers the function that reads the framework's position, and returns the position to continue from.
 
         The result is empty if there is no saved state. It also tells whether this job resumes a former job
@@ -54,11 +54,11 @@ class FrameworkLoop(FixedLoop):
                 position[key] = value
         if is_resuming:
             position.update(resumed=True, reopened=self._former_job_had_ended and not saved.ended)
-        if former_processes := self._driver.former_width:
+        if former_processes := self._driver.former_process_count:
             position.update(resized=former_processes / self._driver.world / replica.size, steps=saved.steps)
         return position
 
-    def describe(self, snapshot: Snapshot, for_others: bool) -> None:
+    def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
         """Adds the framework's current position to a snapshot. Some keys have their own fields there."""
         current = self._read_position() if self._read_position else {}
         position = {key: value for key, value in current.items() if key not in _TRANSIENT_KEYS}
@@ -109,7 +109,7 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
     @property
     def until_epoch_end(self) -> int:
         """The batches until the next end of an epoch, or 0 if unknown."""
-        return self._epochs.until_end
+        return self._epochs.batches_until_end
 
     def join(self) -> None:
         """Gives this rank its own random seed, as soon as the driver has joined the other ranks."""
@@ -129,20 +129,20 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
             if data < processes:
                 raise Invalid(f"there are {data} batches for {processes} ranks or processes: use fewer")
             return repeat(None), data // processes
-        loader = division.borrow(data)
+        loader = division.copy_for_division(data)
         stream = self._driver.deal(loader, together=1, always=False)
         if stream:
-            stream.settle()
+            stream.decide_dealing()
         share = None if stream else self._driver.divide(loader, is_first=self.epoch == 0, together=1)
         self._divisions[id(loader)] = _Division(share, stream)
         return loader, loaders.find_length(loader)
 
-    def describe(self, snapshot: Snapshot, for_others: bool) -> None:
+    def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
         """Adds the position in the data to a snapshot, and the gradients that are accumulated but not yet applied."""
         position = self._epochs.position
         snapshot.position = position.encode()
         snapshot.is_over = self.is_over
-        snapshot.gradients = read_gradients(self._driver.holders.optimizers) if position.pending else {}
+        snapshot.gradients = read_gradients(self._driver.train_state.optimizers) if position.pending_batches else {}
 
     def start(self) -> None:
         """Moves a restarted or resuming rank to its saved epoch, and gives the script its saved state."""
@@ -156,7 +156,7 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
             self._is_reopened = True
             position.ended = False
             saved.is_over = False
-        self.epoch = position.number + 1 if position.ended else position.number
+        self.epoch = position.epoch + 1 if position.ended else position.epoch
         self.is_over = bool(saved.is_over)
         if position.ended:
             self._driver.restore()
@@ -165,11 +165,11 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
             self._driver.load(saved)
             self._saved_position = position
 
-    def expect_epochs(self) -> None:
+    def on_epochs_requested(self) -> None:
         """Handles a script that takes its epochs from the run: it continues after a finished job's last epoch."""
         if self._is_reopened and self._saved_position:
             self._is_reopened = False
-            self.epoch = self._saved_position.number + 1
+            self.epoch = self._saved_position.epoch + 1
 
     def _finish_catching_up(self) -> None:
         """Restores the saved state if that is still to do, because the loop has reached its saved position."""
@@ -179,16 +179,16 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
     def end_epoch(self, number: int) -> None:
         """Ends an epoch: merges the models of the ranks, and saves the state. Ignores epochs before the saved epoch."""
         position = self._epochs.position
-        if self._saved_position and number < position.number:
+        if self._saved_position and number < position.epoch:
             return
         self._finish_catching_up()
-        position.number = number
+        position.epoch = number
         position.ended = True
         self.epoch = number + 1
         self._driver.merge(may_lag=True)
         self._driver.save_state()
 
-    def give(self, data: Iterable[Any], length: int | None) -> Generator[Any, None, None]:
+    def iterate_batches(self, data: Iterable[Any], length: int | None) -> Generator[Any, None, None]:
         """Yields this rank's batches of one epoch, from the saved position on, and merges the models afterwards.
 
         The driver is told of each batch, and may save the state between two batches. The arguments come from ``open``.
@@ -197,14 +197,14 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
         epochs = self._epochs
         if not self._saved_position:
             epochs.begin(trains=True)
-        driver.begin_pass()
+        driver.begin_epoch()
         epochs.share, epochs.stream = self._divisions.get(id(data), _Division())
         batches, _ = epochs.open(lambda: iter(data), self._saved_position)
         self._finish_catching_up()
         position = epochs.position
         # If the script has given a number in place of a loader, the data is endless and needs a limit.
         is_endless = isinstance(data, repeat)
-        limit = range(position.given, length) if length and is_endless else repeat(0)
+        limit = range(position.batches_given, length) if length and is_endless else repeat(0)
         for _, batch in zip(limit, batches):
             epochs.begin_batch(position)
             driver.begin_step()
@@ -213,7 +213,7 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
             driver.end_batch()
             epochs.steps = driver.steps - steps_before
             epochs.end_batch(position)
-            if position.given != length:
+            if position.batches_given != length:
                 driver.save_state()
         driver.merge(may_lag=True)
 
@@ -222,4 +222,4 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
         self._finish_catching_up()
         self._epochs.position.ended = True
         self.is_over = True
-        self.epoch = self._epochs.position.number + 1
+        self.epoch = self._epochs.position.epoch + 1

@@ -29,10 +29,10 @@ from nexus.torch.core.exchange import (
     final_weights,
     policy,
 )
-from nexus.torch.core.model import Tensors
-from nexus.torch.core.rank import Refusal, job_ends, log, meet
+from nexus.torch.core.model import ModelTensors
+from nexus.torch.core.rank import Refusal, is_job_ending, log, negotiate
 from nexus.torch.core.rank.hello import RELEASE_0_5
-from nexus.torch.core.state import Parts, Snapshot, State, loading, write_state
+from nexus.torch.core.state import AggregatorParts, Snapshot, State, loading, write_state
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import FLOAT32_BYTES, BaseParameters, checksum
 from nexus.torch.fixed.exchange import Clock, Cycle, Digest, DigestCheck, Exchange
@@ -73,7 +73,7 @@ class StreamingExchange(Exchange):
 
     _interval: SyncInterval
 
-    def __init__(self, group: Group, journal: Journal, tensors: Tensors, overrides: Overrides):
+    def __init__(self, group: Group, journal: Journal, tensors: ModelTensors, overrides: Overrides):
         self._group = group
         self._journal = journal
         self._tensors = tensors
@@ -83,10 +83,10 @@ class StreamingExchange(Exchange):
         if overrides.every is not None and overrides.codec not in ("auto", "none"):
             # A push to the rank's own worker is not encoded, so moving an aggregator would change bits.
             group.pin_aggregators()
-        self._header_table = HeaderTable(group, meet(group))
+        self._header_table = HeaderTable(group, negotiate(group))
         oldest_release = self._header_table.common.release
         # With this grain, a fragment has equally many chunks for each aggregator, if each rank has one beside it.
-        uses_grain = overrides.leave_cycle_open and oldest_release >= RELEASE_0_5
+        uses_grain = overrides.is_cycle_automatic and oldest_release >= RELEASE_0_5
         grain = BASE_BLOCK * group.world_size if uses_grain else 0
         self._base = BaseParameters(group, BufferLayout(tensors, grain))
         self._fragments = self._base.fragments
@@ -142,7 +142,7 @@ class StreamingExchange(Exchange):
 
     @property
     def level(self) -> int:
-        """Which formerly frozen parameters are exchanged too; 0 if there are none. See ``Tensors.list_levels``."""
+        """Which formerly frozen parameters are exchanged too; 0 if there are none. See ``ModelTensors.list_levels``."""
         return self._base.layout.level
 
     def join(self, compare_models: Callable[[], None]) -> State:
@@ -161,22 +161,22 @@ class StreamingExchange(Exchange):
             self._tensors,
         )
         starting_point = joining.find_starting_point(compare_models)
-        trail = starting_point.trail
+        replay_range = starting_point.replay_range
         headers = starting_point.headers
         self._link_rate = self._group.measure_link(self._base.size_bytes)
         self._clock = Clock()
         self.seed = headers.leader_header.seed if headers.is_cycle else headers.ranks[0].seed
         self._has_momentum = headers.has_momentum
-        if not trail:
+        if not replay_range:
             return {}
-        self.version = trail.first
-        self._last_journaled_cycle = trail.last
-        self._live_cycle = headers.leader_header.cycle if headers.is_cycle else trail.last + 1
-        group_is_ahead = headers.is_cycle and headers.leader_header.cycle > trail.last
+        self.version = replay_range.first
+        self._last_journaled_cycle = replay_range.last
+        self._live_cycle = headers.leader_header.cycle if headers.is_cycle else replay_range.last + 1
+        group_is_ahead = headers.is_cycle and headers.leader_header.cycle > replay_range.last
         self._headers_after_journal = headers if group_is_ahead else None
-        self._replayed_result = self._journal.read_result(trail.first)
+        self._replayed_result = self._journal.read_result(replay_range.first)
         self._wants_snapshot = False
-        return self._journal.read_snapshot(trail.first)
+        return self._journal.read_snapshot(replay_range.first)
 
     # ---- the common parameters ---------------------------------------------------------------------------
 
@@ -226,7 +226,7 @@ class StreamingExchange(Exchange):
         """
         if self.version < self._last_journaled_cycle:
             result = self._journal.read_result(self.version + 1)
-            return result.notes, result
+            return result.headers, result
         return self._headers_after_journal, None
 
     @property
@@ -251,7 +251,7 @@ class StreamingExchange(Exchange):
         last_result_suffices = self._interval.record_evaluation(batches)
         if not (last_result_suffices and batches and may_lag):
             return False
-        self._clock.keep()
+        self._clock.keep_step_time()
         try:
             common_values = [
                 CommonValues(self._fragments, fragment, self._common_values(fragment))
@@ -268,13 +268,13 @@ class StreamingExchange(Exchange):
             )
             self.write_model()
         if self._group.rank == 0:
-            advice.tell_of_lag()
+            advice.log_lagging_test()
         return True
 
     def end_lag(self, restore_updates: bool) -> None:
         """Gives the model back the local updates that ``begin_lag`` has set aside, or discards these updates."""
         if self._unsent_update and restore_updates:
-            self._unsent_update.give_back()
+            self._unsent_update.restore()
         self._unsent_update = None
 
     def _measure_model(self) -> Measurements:
@@ -287,7 +287,7 @@ class StreamingExchange(Exchange):
         """Returns how many batches this rank trains while the sync headers and its share of the first model travel."""
         if not policy.choose(self._overrides, measurements).overlap:
             return 0
-        upload_seconds = measurements.plain_seconds / measurements.ranks if self._base.owes_first_model else 0
+        upload_seconds = measurements.float32_seconds / measurements.ranks if self._base.owes_first_model else 0
         return min(1 + int(upload_seconds / measurements.step_seconds), policy.STEPS_MAX)
 
     def _should_time_steps_first(self, cycle: Cycle, step_seconds: float) -> bool:
@@ -347,7 +347,7 @@ class StreamingExchange(Exchange):
             epoch_end=batches + cycle.until_epoch_end if cycle.until_epoch_end else 0,
             step_seconds=measurements.step_seconds,
             exchange_seconds=self._interval.exchange_seconds_for_header(measurements),
-            is_slow=measurements.is_slow and self._overrides.leave_cycle_open,
+            is_slow=measurements.is_link_slow and self._overrides.is_cycle_automatic,
             link_rate=self._link_rate,
             cores=self._cores,
             outer_lr=outer_lr,
@@ -501,7 +501,7 @@ class StreamingExchange(Exchange):
             self._last_cycles[rank] = _LastCycle(batches_before=self._interval.batches, batches_after=header.batches)
         if replayed_result:
             self._wants_snapshot = False
-            loading.release(replayed_result.base)
+            loading.release_pages(replayed_result.base)
             return
         self._wants_snapshot = all(header.has_time_for_snapshot for header in headers.training.values())
         self._headers_after_journal = None
@@ -510,7 +510,7 @@ class StreamingExchange(Exchange):
         if self._group.rank == 0 and headers.training:
             progress = checkpoints.count_progress(headers, self._group.world_size)
             loss = None  # The exchange does not know the loss.
-            self._checkpoint.note_exchange(self._find_parts(self._current_result()), progress, loss)
+            self._checkpoint.record_exchange(self._find_parts(self._current_result()), progress, loss)
         if headers.leader_header.grows:
             # A replay cannot pass this cycle, so the journal begins again with a snapshot.
             self._wants_snapshot = True
@@ -522,24 +522,24 @@ class StreamingExchange(Exchange):
         """Returns the base with the headers and the duration of the last cycle, for the journal or a checkpoint."""
         return self._base.as_result(self._headers, self._cycle_seconds)
 
-    def _find_parts(self, result: CycleResult) -> Parts:
+    def _find_parts(self, result: CycleResult) -> AggregatorParts:
         """Returns under which names and in which version the aggregators have the values of a result.
 
         With that, the worker can get the model for a checkpoint from the aggregators. The answer is empty for a result
         of other fragments than the aggregators have now.
         """
-        headers = result.notes
+        headers = result.headers
         fragments = self._fragments
         if not headers or not headers.is_cycle or headers.leader_header.generation != self._base.generation:
-            return Parts()
+            return AggregatorParts()
         if result.size != len(fragments.base) or len(result.buffers) != len(fragments.buffers.base):
-            return Parts()
+            return AggregatorParts()
         arrays = []
         if len(result.base):
             arrays.append((result.base, self._base.count_elements_by_name(fragments.trained)))
         if len(result.buffers):
             arrays.append((result.buffers, self._base.count_elements_by_name([fragments.buffers])))
-        return Parts(arrays, step=headers.version_after)
+        return AggregatorParts(arrays, step=headers.version_after)
 
     # ---- the state of this rank --------------------------------------------------------------------------
 
@@ -556,7 +556,7 @@ class StreamingExchange(Exchange):
         """Whether to write the group's checkpoint: only rank 0 does, when a checkpoint is due or the job ends."""
         if self._group.rank != 0 or self._replayed_result or self._has_final_checkpoint:
             return False
-        return self.version > 0 and (self._checkpoint.is_due() or job_ends())
+        return self.version > 0 and (self._checkpoint.is_due() or is_job_ending())
 
     @property
     def wants_state(self) -> bool:
@@ -567,7 +567,7 @@ class StreamingExchange(Exchange):
         """Returns the contents of a checkpoint. If the job ends, they include the outer momentum for the next job."""
         headers = self._headers
         uses_momentum = self._has_momentum and headers.is_cycle and headers.leader_header.outer_momentum != 0
-        saves_momentum = uses_momentum and job_ends()
+        saves_momentum = uses_momentum and is_job_ending()
         state = read_state()
         result = self._current_result()
         momentum = self._base.read_momentum() if saves_momentum else None
@@ -588,7 +588,7 @@ class StreamingExchange(Exchange):
                 self._journal.start_snapshot(self.version, read_state, self._current_result())
             if can_continue and self._wants_checkpoint:
                 contents = self._make_checkpoint(read_state)
-                self._checkpoint.start(
+                self._checkpoint.start_write(
                     self.version, contents.to_dict(), contents.steady_tensors, self._fragments.background
                 )
             self._wants_snapshot = False
@@ -693,20 +693,20 @@ class StreamingExchange(Exchange):
         self._keeps_weights = keeps_weights
         own_checksum = self._model_checksum() if changed else checksum(self._fragments.base)
         while True:
-            self._journal.settle()
+            self._journal.wait_for_writes()
             if not self._journal.reaches(self.version) and not self._replayed_result and not self._headers.is_end:
                 # Soon no other rank can give this rank a state, so its own journal must be complete.
                 self._journal.write_snapshot(self.version, read_state, self._current_result())
             headers, result = self._find_repeated_cycle()
             if not headers:
-                header = self._make_header(RankStatus.FINISHED, digest, checksum=own_checksum).end_with(digest)
+                header = self._make_header(RankStatus.FINISHED, digest, checksum=own_checksum).with_final_digest(digest)
                 headers = self._report_finished(header, read_state)
             check(headers.digests)
             # A rank that restarts reads the first model from the aggregators, so a deferred upload must happen.
             self._base.start_upload()
             self._base.wait_for_upload()
             if headers.is_end:
-                self._journal.write_mark("end", Mark(notes=headers))
+                self._journal.write_mark("end", Mark(headers=headers))
                 return {header.checksum for header in headers.ranks.values()} == {own_checksum}
             # A rank has moved, and needs the state.
             self._cycle_seconds = 0.0

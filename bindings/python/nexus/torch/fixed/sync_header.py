@@ -99,7 +99,7 @@ class SyncHeader(NamedTuple):
     cores: Word = 0
     fragments: Byte = 0
 
-    def end_with(self, digest: Digest) -> SyncHeader:
+    def with_final_digest(self, digest: Digest) -> SyncHeader:
         """Returns a copy of this header with the fields of the digest that only a finished rank sends."""
         return self._replace(frozen=digest.frozen, sketch=_SKETCH.pack(*digest.sketch))
 
@@ -257,7 +257,7 @@ class RecordWithHeaders(Record):
         stored = super().to_dict()
         if headers := stored.pop(self.HEADERS_KEY, None):
             stored[f"named {self.HEADERS_KEY}"] = headers.encode()
-            stored[self.HEADERS_KEY] = release_0_4.encode_notes(headers.ranks)
+            stored[self.HEADERS_KEY] = release_0_4.encode_sync_headers(headers.ranks)
         return stored
 
     @classmethod
@@ -286,8 +286,8 @@ class HeaderTable:
             self._encode = _encode_header
             self._decode = SyncHeaders.decode
         else:
-            self._table = SharedTable(group, release_0_4.NOTES_NAME, legacy_header.ROW.size)
-            self._encode = release_0_4.encode_note
+            self._table = SharedTable(group, release_0_4.HEADER_TABLE_NAME, legacy_header.ROW.size)
+            self._encode = release_0_4.encode_sync_header
             self._decode = SyncHeaders.decode_legacy
         self._version = 0
         self._sent_header = SyncHeader(_ABSENT)

@@ -13,7 +13,7 @@ from concurrent.futures import Future
 from typing import NamedTuple
 
 from nexus.torch.core.exchange import Fragment, LinkWatch, MergeRule, Push, outliers
-from nexus.torch.core.state import finished
+from nexus.torch.core.state import completed_future
 from nexus.torch.fixed.base import BaseParameters
 from nexus.torch.fixed.journal import CycleResult
 from nexus.torch.fixed.sync_header import HeaderTable, SyncHeaders
@@ -55,7 +55,7 @@ class _ScheduledEvent(NamedTuple):
     fragment: Fragment
 
 
-def plan(fragments: int, overlap: int) -> list[Event]:
+def plan_events(fragments: int, overlap: int) -> list[Event]:
     """Returns when each of ``fragments`` fragments leaves and returns, spread over ``overlap`` batches.
 
     The overlap is divided into slots. A fragment leaves at the beginning of its slot, and returns two slots later.
@@ -75,7 +75,7 @@ def _schedule_events(base: BaseParameters, timing: Timing) -> deque[_ScheduledEv
     trained = base.fragments.trained
     buffers = base.fragments.buffers
     events = [_ScheduledEvent(timing.delay, leaves=True, fragment=buffers)]
-    for planned in plan(len(trained), timing.overlap):
+    for planned in plan_events(len(trained), timing.overlap):
         events.append(_ScheduledEvent(timing.delay + planned.batch, planned.leaves, trained[planned.fragment]))
     first_return = next(index for index, event in enumerate(events) if not event.leaves)
     if timing.is_eager:
@@ -211,7 +211,7 @@ class Transfer:
         """
         fragments = self._base.fragments
         if self._is_lost:
-            return Push(fragments, fragment, lambda _: None, fragments.lend(fragment).copy_(fragment.base))
+            return Push(fragments, fragment, lambda _: None, fragments.acquire_buffer(fragment).copy_(fragment.base))
         has_old_base = fragment not in self._merged
         return Push(
             fragments, fragment, lambda sent: outliers.check(fragments, fragment, sent, self._rank, has_old_base)
@@ -258,18 +258,18 @@ class Transfer:
         fragments = self._base.fragments
         push = self._pushes.pop(fragment)
         push.wait()
-        _, merge_ended = push.span
+        _, merge_ended = push.merge_times
         if merge_ended:
-            self._merge_spans.append(push.span)
+            self._merge_spans.append(push.merge_times)
         if self._link_watch and push.has_started and fragment is not fragments.buffers:
-            self._link_watch.note_arrival(push.seconds)
+            self._link_watch.record_round_trip(push.seconds)
         push.check_result(self._find_merge_rule())
         replayed = self._base.slice_result(self.result, fragment) if self.result else None
         if apply_results and not overwrite:
             is_equal = fragments.apply(fragment, push.sent, replayed, compares=not has_trained)
-            self._equals_result.append(finished(False) if has_trained else is_equal)
+            self._equals_result.append(completed_future(False) if has_trained else is_equal)
             return
-        fragments.release(fragment, push.sent)
+        fragments.release_buffer(fragment, push.sent)
         if apply_results:
             fragments.write(fragment, fragment.base if replayed is None else replayed)
-        self._equals_result.append(finished(apply_results))
+        self._equals_result.append(completed_future(apply_results))

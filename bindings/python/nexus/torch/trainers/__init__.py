@@ -16,7 +16,7 @@ _CONNECT_BY_MODULE = {
 }
 
 
-def find(candidate: Any) -> Callable[[DiLoCo, Any], None] | None:
+def find_connect_function(candidate: Any) -> Callable[[DiLoCo, Any], None] | None:
     """Returns the ``connect`` function for a trainer of Hugging Face or Lightning, and None for any other object.
 
     ``connect(run, trainer)`` adds the DiLoCo callback to the trainer. The run must have been made without a model.

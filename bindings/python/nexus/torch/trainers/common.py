@@ -36,7 +36,7 @@ def divide_rounding_up(dividend: int, divisor: int) -> int:
     return -(-dividend // divisor)
 
 
-def find_step(current: int, reached: int, intervals: Iterable[float]) -> int:
+def find_next_step(current: int, reached: int, intervals: Iterable[float]) -> int:
     """Returns the next global step of a trainer in an elastic job, where the group may advance by many steps at once.
 
     Trainers log, evaluate and save only at multiples of their intervals. So the step stops early at a multiple that it
@@ -82,7 +82,7 @@ def _shorten_metric_name(name: Any) -> str:
     return collapsed.encode()[:_METRIC_NAME_BYTES_MAX].decode(errors="ignore")
 
 
-class Meter:
+class MetricReporter:
     """A reporter that sends a trainer's loss and other metrics to the job.
 
     It sums the losses on their device, and reports their mean once a second. Reading the loss more often would keep a
@@ -95,7 +95,7 @@ class Meter:
         self._step_count = 0.0
         self._next_report_time = 0.0
 
-    def add(self, loss: Any, weight: float = 1.0) -> None:
+    def add_loss(self, loss: Any, weight: float = 1.0) -> None:
         """Adds a loss to the running mean, unless it is no tensor or comes from a void batch, which does not train.
 
         Args:
@@ -106,7 +106,7 @@ class Meter:
             self._loss_sum = self._loss_sum + loss.detach().float().mean()
             self._step_count += weight
 
-    def count(self) -> None:
+    def count_step(self) -> None:
         """Counts a step whose partial losses were added with the weight 0. A void step does not count."""
         if not self._run.is_void:
             self._step_count += 1

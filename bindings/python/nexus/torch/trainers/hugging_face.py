@@ -22,9 +22,9 @@ from nexus.torch.explicit import DiLoCo, Refusal, Share, Stream, find_length
 from nexus.torch.trainers.common import (
     SCALER_KEY,
     SCHEDULERS_KEY,
-    Meter,
+    MetricReporter,
     divide_rounding_up,
-    find_step,
+    find_next_step,
     refuse_resuming,
     wrap_method,
 )
@@ -48,7 +48,7 @@ class _HuggingFaceCallback:
     def __init__(self, run: DiLoCo, trainer: Any):
         self._run = run
         self._trainer = trainer
-        self._meter = Meter(run)
+        self._meter = MetricReporter(run)
         self._train_was_called = False
         self._is_step_counted = False  # The run has been told of the current step.
         self._next_epoch = 0
@@ -81,7 +81,7 @@ class _HuggingFaceCallback:
     def training_step(self, original: Any, /, *arguments: Any, **options: Any) -> Any:
         """Replaces ``Trainer.training_step``: also adds the loss of this micro-batch to the job's loss metric."""
         loss = original(*arguments, **options)
-        self._meter.add(loss, weight=0)
+        self._meter.add_loss(loss, weight=0)
         return loss
 
     @property
@@ -150,7 +150,7 @@ class _HuggingFaceCallback:
             return
         self._is_step_counted = True
         self._run.step()
-        self._meter.count()
+        self._meter.count_step()
         self._meter.report_loss()
 
     def _begin_step(self) -> None:
@@ -545,7 +545,7 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
         ]
         intervals.append(self._reference_sync_steps)
         if not self._run.replaying:
-            next_step = find_step(self._handled_step, min(group_step, state.max_steps), intervals)
+            next_step = find_next_step(self._handled_step, min(group_step, state.max_steps), intervals)
             self._handled_step = min(next_step, state.max_steps)
         return self._handled_step
 

@@ -17,9 +17,9 @@ from nexus._classes import is_class
 from nexus.torch.explicit import DiLoCo, Epoch, Refusal, Share, Stream, find_length
 from nexus.torch.trainers.common import (
     SCHEDULERS_KEY,
-    Meter,
+    MetricReporter,
     divide_rounding_up,
-    find_step,
+    find_next_step,
     refuse_resuming,
     wrap_method,
 )
@@ -43,7 +43,7 @@ class _LightningCallback:
     def __init__(self, run: DiLoCo, trainer: Any):
         self._run = run
         self._trainer = trainer
-        self._meter = Meter(run)
+        self._meter = MetricReporter(run)
         # An elastic job sets this when ``fit`` begins, and a fixed job when the training ends.
         self._refuses_fit = False
         self._is_in_step = False  # A step has begun. With gradient accumulation, it lasts several batches.
@@ -107,7 +107,7 @@ class _LightningCallback:
         loss = outputs.get("loss") if isinstance(outputs, Mapping) else outputs
         if loss is not None:
             # The trainer has divided the loss by the number of accumulated batches.
-            self._meter.add(loss * trainer.accumulate_grad_batches)
+            self._meter.add_loss(loss * trainer.accumulate_grad_batches)
 
     def _end_step(self) -> None:
         """Tells the run that the optimizers have stepped, and reports the loss if a report is due."""
@@ -452,7 +452,7 @@ def _drop_void_gradients_after_scaler(run: DiLoCo, optimizer: Any) -> None:
     optimizer.register_step_pre_hook(lambda *_: _drop_gradients_if_void(run, optimizer))
 
 
-class _Elastic(_LightningCallback):
+class _ElasticLightningCallback(_LightningCallback):
     """The callback for an elastic job, in which the ranks come and go, and lease their steps from a coordinator.
 
     The *progress* of the group counts the leased steps of all ranks, and the trainer's ``global_step`` follows it.
@@ -626,7 +626,7 @@ class _Elastic(_LightningCallback):
         """
         step = self._to_global_step(epoch.progress)
         if not epoch.is_closed:
-            step = find_step(previous_step, step, [*checkpoint_intervals, trainer.log_every_n_steps])
+            step = find_next_step(previous_step, step, [*checkpoint_intervals, trainer.log_every_n_steps])
         if trainer.max_steps >= 0:
             step = min(step, trainer.max_steps)
         if self._optimizer_steps:
@@ -691,7 +691,7 @@ def connect(run: DiLoCo, trainer: Any) -> None:
         )
 
     # The class gets its base ``Callback`` here, because this module does not import Lightning.
-    implementation = _Elastic if run.is_elastic else _FixedLightningCallback
+    implementation = _ElasticLightningCallback if run.is_elastic else _FixedLightningCallback
     callback_class = type("DiLoCoCallback", (implementation, package.Callback), {})
     callback = callback_class(run, trainer)
     # As the first callback, it lets the other callbacks see the common model.

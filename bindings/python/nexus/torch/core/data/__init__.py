@@ -1,7 +1,7 @@
 """How the ranks compare their data, and divide it."""
 
-from nexus.torch.core.data.checksums import checksum, describe, identify
-from nexus.torch.core.data.division import GIVE_ALL, DividedData, make_whole, resize_data
+from nexus.torch.core.data.checksums import checksum, describe_loader, identify_batch
+from nexus.torch.core.data.division import GIVE_ALL_DATA_ADVICE, DividedData, resize_data, undo_process_division
 from nexus.torch.core.data.epochs import EpochIterator, EpochListener, Position
 from nexus.torch.core.data.fingerprint import Difference, DifferenceKind, Fingerprint, take_fingerprint
 from nexus.torch.core.data.loaders import can_divide, find_length
@@ -10,7 +10,7 @@ from nexus.torch.core.data.share import Share
 from nexus.torch.core.data.streams import Stream
 
 __all__ = [
-    "GIVE_ALL",
+    "GIVE_ALL_DATA_ADVICE",
     "Difference",
     "DifferenceKind",
     "DividedData",
@@ -23,10 +23,10 @@ __all__ = [
     "Stream",
     "can_divide",
     "checksum",
-    "describe",
+    "describe_loader",
     "find_length",
-    "identify",
-    "make_whole",
+    "identify_batch",
     "resize_data",
     "take_fingerprint",
+    "undo_process_division",
 ]

@@ -55,7 +55,7 @@ def _count_values(field: Any) -> int:
     return 0
 
 
-def identify(batch: Any) -> int:
+def identify_batch(batch: Any) -> int:
     """Returns a checksum of a batch, or 0 if its tensors, arrays and texts are too small to tell it from others."""
     fields: Sequence[Any]
     if isinstance(batch, Mapping):
@@ -120,11 +120,11 @@ def _checksum_part(loader: Any, dataset_size: int, world: int, limit: float) -> 
     return zlib.crc32(repr(indices).encode())
 
 
-class Description(NamedTuple):
+class LoaderDescription(NamedTuple):
     """Two checksums by which ranks or processes quickly compare their loaders."""
 
     #: Differs between loaders with different data, as far as four samples show. Random samples do not count.
-    number: int = 0
+    checksum: int = 0
     #: Differs if the samplers of the loaders take different parts of the data.
     part_checksum: int = 0
 
@@ -137,7 +137,7 @@ def _checksum_samples(dataset: Any, indices: set[int]) -> int:
     return 0
 
 
-def describe(loader: Any, world: int, limit: float = _INDICES_MAX) -> Description:
+def describe_loader(loader: Any, world: int, limit: float = _INDICES_MAX) -> LoaderDescription:
     """Returns checksums of a loader's data: they cover its size, four samples, and the part that its sampler takes.
 
     Args:
@@ -154,4 +154,4 @@ def describe(loader: Any, world: int, limit: float = _INDICES_MAX) -> Descriptio
     are_samples_random = samples_checksum != _checksum_samples(dataset, indices)
     if are_samples_random:
         samples_checksum = 0
-    return Description(checksum([size, part_checksum, samples_checksum]), part_checksum)
+    return LoaderDescription(checksum([size, part_checksum, samples_checksum]), part_checksum)

@@ -15,9 +15,9 @@ from torch.utils.data import DistributedSampler, RandomSampler
 from nexus._classes import is_class
 from nexus.group import Group
 from nexus.torch.core.data import loaders, share, streams
-from nexus.torch.core.data.checksums import describe
+from nexus.torch.core.data.checksums import describe_loader
 from nexus.torch.core.data.share import Division, Share
-from nexus.torch.core.model import mark_gradients
+from nexus.torch.core.model import read_gradient_versions
 from nexus.torch.core.rank import HAS_PROCESSES, Refusal, gather_durable, log, replica
 from nexus.torch.core.state import SavedData
 
@@ -25,7 +25,7 @@ from nexus.torch.core.state import SavedData
 _WATCHED_BATCHES_MAX = 64
 #: The distance between the seeds of a stream in two processes of a rank, if the script has seeded them differently.
 _PROCESS_SEED_STRIDE = 1 << 24
-GIVE_ALL = "give each rank all the data, because Nexus divides it; or remove gang.elastic"
+GIVE_ALL_DATA_ADVICE = "give each rank all the data, because Nexus divides it; or remove gang.elastic"
 
 
 def _make_undivided_sampler(sampler: Any) -> Any:
@@ -54,7 +54,7 @@ def _make_undivided_sampler(sampler: Any) -> Any:
     return sampler
 
 
-def make_whole(loader: Any) -> bool:
+def undo_process_division(loader: Any) -> bool:
     """Lets a loader give the data of all processes of this rank, if a known sampler divides the data among them.
 
     Returns:
@@ -70,7 +70,7 @@ def make_whole(loader: Any) -> bool:
     attributes[name] = _make_undivided_sampler(original_sampler)
 
     splits_batches = any(getattr(sampler, "split_batches", False) for sampler in loaders.samplers(base))
-    length_and_checksum = (len(base), describe(base, replica.size).number)
+    length_and_checksum = (len(base), describe_loader(base, replica.size).checksum)
     processes_agree = len(set(replica.gather("the loader", length_and_checksum))) == 1
     if processes_agree and not splits_batches:
         return True
@@ -78,7 +78,7 @@ def make_whole(loader: Any) -> bool:
     return False
 
 
-def borrow(data: Any) -> Any:
+def copy_for_division(data: Any) -> Any:
     """Returns an equivalent loader that Nexus may divide, so that the script's own object stays unchanged.
 
     Data that Nexus cannot divide is not copied.
@@ -89,12 +89,12 @@ def borrow(data: Any) -> Any:
     return data
 
 
-def require_whole(loader: Any, rank: int, world: int) -> None:
+def require_all_data(loader: Any, rank: int, world: int) -> None:
     """Lets the loader of an elastic job give all data, because any process of any rank may get any batch.
 
     Raises :class:`Refusal` if the loader still gives only the part of one process or one rank.
     """
-    if not make_whole(loader) and loaders.can_divide(loader):
+    if not undo_process_division(loader) and loaders.can_divide(loader):
         raise Refusal(
             f"the processes of rank {rank} have different data, and with gang.elastic any process must be able "
             "to train any batch: give each all the data, with or without a DistributedSampler, and seed the generators "
@@ -103,7 +103,7 @@ def require_whole(loader: Any, rank: int, world: int) -> None:
     if divider := share.find_divider(loader, rank, world):
         raise Refusal(
             f"the loader's {divider} divides the data by rank. With gang.elastic the parts of missing ranks "
-            f"would not be trained: {GIVE_ALL}"
+            f"would not be trained: {GIVE_ALL_DATA_ADVICE}"
         )
 
 
@@ -146,7 +146,7 @@ class DividedData:
         self._is_checked = not saved
         # Only the first loader is the loader that the ranks have compared.
         self._has_divided = False
-        self.deals = saved.deals if saved else None
+        self.deals_stream = saved.deals if saved else None
 
         self._watched_stream: streams.Stream | None = None
         # For each of the first batches of that stream, whether the loop has trained on it.
@@ -158,10 +158,10 @@ class DividedData:
         """Returns what a restarted rank needs to divide the data in the same way."""
         division = self._division or Division(self.seed, by_batch=self._by_batch)
         return SavedData(
-            (division.seed, division.own, division.batches),
+            (division.seed, division.is_divided_by_script, division.batches_max),
             division.fingerprints,
             division.by_batch,
-            self.deals,
+            self.deals_stream,
             self._was_trained or None,
         )
 
@@ -171,9 +171,9 @@ class DividedData:
         return bool(self._division)
 
     @property
-    def is_known(self) -> bool:
+    def has_distinct_batches(self) -> bool:
         """Whether Nexus knows that the ranks get different batches: it deals out a stream, or has compared loaders."""
-        if self.deals:
+        if self.deals_stream:
             return True
         return bool(self._division and self._division.fingerprints)
 
@@ -206,11 +206,11 @@ class DividedData:
             is_seeded: Whether the order follows from a seed even if the job has one rank, and not from the script's
                 generators. A framework draws the order before these generators are restored.
         """
-        processes = replica.size if has_processes and make_whole(loader) else 1
+        processes = replica.size if has_processes and undo_process_division(loader) else 1
         division = self.agree(loader, is_first, together)
         if self._has_divided:
             # The fingerprints and the limit of batches only hold for the first loader.
-            division = Division(division.seed, division.own, by_batch=division.by_batch)
+            division = Division(division.seed, division.is_divided_by_script, by_batch=division.by_batch)
         self._has_divided = True
         rank_share = share.divide(loader, self._group.rank, self._group.world_size, division, processes, together)
         if rank_share and is_seeded:
@@ -229,17 +229,17 @@ class DividedData:
 
         def decide(checksum_first_samples: Callable[[], int]) -> bool:
             """Returns whether Nexus deals out the stream. The ranks compare their streams only once in a training."""
-            if self.deals is None:
+            if self.deals_stream is None:
                 if self._by_batch:
-                    self.deals = replica.lead(
+                    self.deals_stream = replica.lead(
                         "the stream", lambda: self._compare_streams(loader, checksum_first_samples(), always)
                     )
                 else:
-                    self.deals = True
-            elif not self.deals and not self._was_trained:
+                    self.deals_stream = True
+            elif not self.deals_stream and not self._was_trained:
                 # The first attempt has begun the stream with other generators, to compare it. This one does the same.
                 replica.lead("the stream", checksum_first_samples)
-            return self.deals
+            return self.deals_stream
 
         rank = self._group.rank
         world = self._group.world_size
@@ -258,7 +258,7 @@ class DividedData:
             seed += replica.process * _PROCESS_SEED_STRIDE
         return streams.deal(loader, rank, world, seed, together if self._by_batch else None, decide)
 
-    def watch(self, stream: streams.Stream | None) -> None:
+    def watch_stream(self, stream: streams.Stream | None) -> None:
         """Watches the first stream that a loop of the script reads, because the loop may take every n-th batch itself.
 
         Then the data would be divided twice. ``record_batch`` finds that out.
@@ -269,11 +269,11 @@ class DividedData:
     @property
     def is_watching(self) -> bool:
         """Whether ``record_batch`` needs more batches to see if the loop divides a dealt stream a second time."""
-        if not (self._watched_stream and self.deals):
+        if not (self._watched_stream and self.deals_stream):
             return False
         return len(self._was_trained) < min(2 * self._group.world_size, _WATCHED_BATCHES_MAX)
 
-    def note_batch(self, has_stepped: bool, optimizers: list[Any], can_gather: bool = True) -> None:
+    def record_batch(self, has_stepped: bool, optimizers: list[Any], can_gather: bool = True) -> None:
         """Records whether the loop has trained on a batch of the watched stream, or has skipped the batch.
 
         After the last watched batch, Nexus stops dealing out the stream if the loop divides the batches itself.
@@ -284,13 +284,13 @@ class DividedData:
         """
         assert self._watched_stream
         versions_before = self._gradient_versions
-        self._gradient_versions = mark_gradients(optimizers)
+        self._gradient_versions = read_gradient_versions(optimizers)
         self._was_trained.append(has_stepped or self._gradient_versions != versions_before)
         if self.is_watching:
             return
         if self._loop_divides_batches(can_gather):
-            self.deals = False
-            self._watched_stream.give_whole()
+            self.deals_stream = False
+            self._watched_stream.stop_dealing()
             if self._group.rank == 0:
                 log.warning(
                     "the loop divides the batches of the stream itself, so Nexus no longer does. Its first %d batches "
@@ -341,7 +341,7 @@ class DividedData:
                     "others: shuffle it with a seed, or with the generators of torch, numpy or random"
                 )
         elif 0 in checksums:
-            log.warning("%s", share.explain_stream(loader, world))
+            log.warning("%s", share.explain_undivided(loader, world))
         else:
             log.warning(
                 "%s",

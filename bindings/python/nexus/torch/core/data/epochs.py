@@ -17,21 +17,21 @@ class Position:
     """The position of a training loop in its data. Snapshots contain the fields in this order."""
 
     #: The number of the epoch; -1 before the first epoch.
-    number: int = -1
+    epoch: int = -1
     #: The number of batches that the loop has received in this epoch.
-    given: int = 0
+    batches_given: int = 0
     #: Whether the loop has left the epoch.
     ended: bool = False
     #: The state of the random number generators at the beginning of the epoch.
-    start: dict[str, Any] = field(default_factory=generators.get)
+    start_generators: dict[str, Any] = field(default_factory=generators.get_state)
     #: The number of earlier epochs that did not train. The ranks may differ in these epochs.
-    unused: int = 0
+    untrained_epochs: int = 0
     #: Whether this epoch trains.
     trains: bool = True
     #: The number of batches since the last step of the optimizer. Their gradients are accumulated.
-    pending: int = 0
+    pending_batches: int = 0
     #: The most batches that a step has needed.
-    period: int = 1
+    batches_per_step: int = 1
 
     def resize(self, ratio: float) -> Position:
         """Returns the same place in the data for a job of another size, rounded down to the end of a step.
@@ -39,9 +39,9 @@ class Position:
         Args:
             ratio: The batches of a rank in an epoch of the new job, divided by those in the old job.
         """
-        stepped_batches = self.given - self.pending
-        steps = int(stepped_batches * ratio) // self.period
-        return replace(self, given=steps * self.period, pending=0)
+        stepped_batches = self.batches_given - self.pending_batches
+        steps = int(stepped_batches * ratio) // self.batches_per_step
+        return replace(self, batches_given=steps * self.batches_per_step, pending_batches=0)
 
     def encode(self) -> list[Any]:
         """Returns the values of the fields as a list, which is how a snapshot stores the position."""
@@ -52,10 +52,10 @@ class EpochListener(Protocol):
     """A training that is told how a script's own loop moves through the epochs and batches of its loader."""
 
     @property
-    def returning(self) -> bool:
+    def is_catching_up(self) -> bool:
         """Whether this is a restarted rank whose script has not reached the saved position yet."""
 
-    def begin_pass(self) -> None:
+    def begin_epoch(self) -> None:
         """Tells the training that the loop begins to iterate over the loader."""
 
     def restore_model(self) -> None:
@@ -70,7 +70,7 @@ class EpochListener(Protocol):
     def merge(self) -> None:
         """Tells the training that the loop is between two epochs, where DiLoCo merges the models of the ranks."""
 
-    def leave_pass(self) -> None:
+    def leave_epoch(self) -> None:
         """Tells the training that the loop has left an epoch without exhausting the iterator, as with ``break``."""
 
 
@@ -91,13 +91,13 @@ class EpochIterator:
         self.steps = 0
 
     @property
-    def until_end(self) -> int:
+    def batches_until_end(self) -> int:
         """The number of batches until an epoch ends, or 0 if the length of an epoch is unknown.
 
         After the last batch of an epoch, this is the length of the next epoch.
         """
         length = len(self.share) if self.share else 0
-        remaining = length - self.position.given
+        remaining = length - self.position.batches_given
         return remaining if remaining > 0 else length
 
     def begin(self, trains: bool) -> None:
@@ -107,13 +107,13 @@ class EpochIterator:
             trains: Whether the new epoch is already known to train.
         """
         previous = self.position
-        untrained_epochs = previous.unused if previous.trains else previous.unused + 1
+        untrained_epochs = previous.untrained_epochs if previous.trains else previous.untrained_epochs + 1
         self.position = Position(
-            previous.number + 1,
-            unused=untrained_epochs,
+            previous.epoch + 1,
+            untrained_epochs=untrained_epochs,
             trains=trains,
-            pending=previous.pending,
-            period=previous.period,
+            pending_batches=previous.pending_batches,
+            batches_per_step=previous.batches_per_step,
         )
 
     def open(self, start: Callable[[], Iterator[Any]], target: Position | None) -> tuple[Iterator[Any], list[Any]]:
@@ -130,11 +130,11 @@ class EpochIterator:
         batches_to_skip = 0
         if target:
             # With the same generators, a loader without a sampler gives the same batches again.
-            generators.set(target.start)
+            generators.set_state(target.start_generators)
             self.position = replace(target, ended=False)
-            batches_to_skip = target.given
+            batches_to_skip = target.batches_given
         # The ranks may differ in the epochs that did not train, so these must not change the order of the data.
-        order_epoch = self.position.number - self.position.unused
+        order_epoch = self.position.epoch - self.position.untrained_epochs
         if self.stream:
             self.stream.begin(order_epoch)
 
@@ -168,14 +168,14 @@ class EpochIterator:
 
     def begin_batch(self, position: Position) -> None:
         """Counts a batch that the loop receives, and begins to count the optimizer steps with that batch."""
-        position.given += 1
+        position.batches_given += 1
         self.steps = 0
 
     def end_batch(self, position: Position) -> None:
         """Records that the loop has trained on a batch, and over how many batches it accumulates gradients."""
         position.trains = True
         if self.steps:
-            position.period = max(position.period, position.pending + 1)
-            position.pending = 0
+            position.batches_per_step = max(position.batches_per_step, position.pending_batches + 1)
+            position.pending_batches = 0
         else:
-            position.pending += 1
+            position.pending_batches += 1

@@ -21,7 +21,7 @@ import torch
 from torch.utils.data import ConcatDataset, SubsetRandomSampler, TensorDataset
 
 from nexus.torch.core.data import loaders
-from nexus.torch.core.data.checksums import Description, fits_one_rank, unwrap_subsets
+from nexus.torch.core.data.checksums import LoaderDescription, fits_one_rank, unwrap_subsets
 from nexus.torch.core.data.tolerant_sums import VALUES_MAX, Measure, combine, is_near, list_fields, measure
 from nexus.torch.core.state import generators
 
@@ -239,7 +239,7 @@ def _measure_sample(dataset: Any, index: int) -> list[Measure]:
 
     Returns an empty list after an error: the script may never ask for this sample, so it may be damaged.
     """
-    generators.seed_processor(index)
+    generators.seed_cpu(index)
     with suppress(Exception):
         return [measure(value) for value in list_fields(dataset[index])]
     return []
@@ -384,7 +384,7 @@ def _find_data_attributes(rows_by_name: dict[str, list[Measure]], samples: list[
     return sorted(names)
 
 
-def take_fingerprint(loader: Any, world: int, description: Description) -> Fingerprint:
+def take_fingerprint(loader: Any, world: int, description: LoaderDescription) -> Fingerprint:
     """Reads some data of a ``DataLoader``, and returns a fingerprint that another rank can compare with its own.
 
     The random number generators of the script keep their state.
@@ -395,7 +395,7 @@ def take_fingerprint(loader: Any, world: int, description: Description) -> Finge
     size = loaders.find_length(dataset) or 0
     sampler = loaders.find_item_sampler(loader).sampler
     fingerprint = Fingerprint(
-        size % 2**32, description_checksum=description.number, part_checksum=description.part_checksum
+        size % 2**32, description_checksum=description.checksum, part_checksum=description.part_checksum
     )
     if isinstance(sampler, SubsetRandomSampler):
         index_lists = [sampler.indices, *index_lists]

@@ -90,7 +90,7 @@ class Order:
         self._items.extend(islice(self._remaining, count))
         self._has_ended = len(self._items) < wanted
         if saves_global_state and not self._has_ended:
-            self._global_state = {name: state for name, state in generators.get().items() if name != "cuda"}
+            self._global_state = {name: state for name, state in generators.get_state().items() if name != "cuda"}
         self._sampler_states = [(generator, generator.get_state()) for generator in self._find_sampler_generators()]
 
     def _draw_next_block(self) -> None:
@@ -101,7 +101,7 @@ class Order:
         present_states = [(generator, generator.get_state()) for generator, _ in self._sampler_states]
         with generators.seeded(self._seed):
             if self._global_state:
-                generators.set(self._global_state)
+                generators.set_state(self._global_state)
             for generator, state in self._sampler_states:
                 generator.set_state(state)
             self._draw(self._block_items)

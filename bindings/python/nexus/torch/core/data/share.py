@@ -14,7 +14,7 @@ from typing import Any
 from nexus._classes import derives_from
 from nexus.errors import Invalid
 from nexus.group import Group
-from nexus.torch.core.data.checksums import Description, describe
+from nexus.torch.core.data.checksums import LoaderDescription, describe_loader
 from nexus.torch.core.data.fingerprint import Difference, DifferenceKind, Fingerprint, take_fingerprint
 from nexus.torch.core.data.loaders import (
     base_loader,
@@ -37,9 +37,9 @@ class Division:
     #: The seed of the order.
     seed: int
     #: Whether the script has given each rank other data, so that Nexus does not divide it among the ranks.
-    own: bool = False
+    is_divided_by_script: bool = False
     #: If the script has divided the data, the number of batches of the rank with the fewest. 0 means no limit.
-    batches: int = 0
+    batches_max: int = 0
     #: The encoded fingerprint of each rank's data, or one fingerprint for all ranks. Empty if the data is not known.
     fingerprints: Sequence[list[int]] = ()
     #: False for a stored training of release 0.3.0 or earlier, which deals out single samples.
@@ -63,7 +63,7 @@ class _SeededBatch:
 
 def _seed_worker(batch: Any, seed: int) -> Any:
     """Seeds the generators of a loader's worker, and returns the batch. Unpickling a ``_SeededBatch`` calls this."""
-    generators.seed_processor(seed)
+    generators.seed_cpu(seed)
     return batch
 
 
@@ -91,10 +91,10 @@ class Share:
         self._drop_last = self._items_are_samples and self._original.drop_last
         self._process_id = rank + replica.process * world  # Unique among the processes of all ranks.
         self._seed = division.seed
-        self._batches_max = division.batches
+        self._batches_max = division.batches_max
         # If the script has divided the data, this rank takes all of its own batches, and has no turns with others.
-        self._turn = 0 if division.own else rank
-        self._turns = 1 if division.own else world
+        self._turn = 0 if division.is_divided_by_script else rank
+        self._turns = 1 if division.is_divided_by_script else world
         self._processes = processes
         self._together = together if self._turns > 1 else 1
         self._has_workers = loader.num_workers > 0
@@ -340,7 +340,7 @@ def find_divider(loader: Any, rank: int, world: int) -> str:
     return ""
 
 
-def explain_stream(loader: Any, world: int) -> str:
+def explain_undivided(loader: Any, world: int) -> str:
     """Returns a warning that says why Nexus does not divide the data of a loader, and what the user can do."""
     if derives_from(type(loader), "fastai.DataLoader", "ultralytics.InfiniteDataLoader"):
         return (
@@ -407,7 +407,7 @@ def _list_fatal_kinds(division: Division, world: int) -> list[DifferenceKind]:
     """Returns the kinds of changes in its data with which a restarted rank must not continue."""
     kinds = [DifferenceKind.COPY, DifferenceKind.SPLIT]
     # Data that no other rank shares may be random, so it may be entirely different after a restart.
-    is_shared = not division.own and world != 1
+    is_shared = not division.is_divided_by_script and world != 1
     if is_shared:
         kinds.append(DifferenceKind.OTHER)
     return kinds
@@ -425,7 +425,7 @@ def check_again(loader: Any, rank: int, world: int, division: Division, is_first
     base = base_loader(loader)
     # There is a fingerprint for each rank, or one for all ranks.
     agreed = Fingerprint.decode(division.fingerprints[rank % len(division.fingerprints)])
-    description = describe(base, world) if world > 1 else Description()
+    description = describe_loader(base, world) if world > 1 else LoaderDescription()
     difference = take_fingerprint(base, world, description).compare(agreed)
     fatal_kinds = _list_fatal_kinds(division, world) if is_first else [DifferenceKind.COPY]
     _report_changed_data(difference, rank, fatal_kinds)
@@ -473,30 +473,30 @@ def agree(group: Group, loader: Any, seed: int, together: int = 1) -> Division:
     division = Division(seed)
     if not can_divide(loader):
         if is_rank_0 and world > 1:
-            log.warning("%s", explain_stream(loader, world))
+            log.warning("%s", explain_undivided(loader, world))
         return division
     base = base_loader(loader)
     if world == 1:
         # The description is empty, because a real description would use the generator of the sampler.
-        division.fingerprints = [take_fingerprint(base, world, Description()).encode()]
+        division.fingerprints = [take_fingerprint(base, world, LoaderDescription()).encode()]
         return division
 
     distributed_sampler = _find_distributed_sampler(base, group.rank, world)
-    description = describe(base, world)
-    lengths = [length for length, _ in gather_durable(group, "loaders", [len(base), description.number])]
+    description = describe_loader(base, world)
+    lengths = [length for length, _ in gather_durable(group, "loaders", [len(base), description.checksum])]
     local_fingerprint = take_fingerprint(base, world, description)
     division.fingerprints = gather_durable(group, "fingerprints", local_fingerprint.encode())
     fingerprints = [Fingerprint.decode(row) for row in division.fingerprints]
     has_same_data = _compare_ranks(fingerprints, group.rank, has_distributed_sampler=bool(distributed_sampler))
-    division.own = bool(distributed_sampler) or not has_same_data or len(set(lengths)) > 1
+    division.is_divided_by_script = bool(distributed_sampler) or not has_same_data or len(set(lengths)) > 1
     # The gathered row of this rank may be that of an earlier attempt.
     difference = local_fingerprint.compare(fingerprints[group.rank])
     _report_changed_data(difference, group.rank, _list_fatal_kinds(division, world))
 
-    if division.own:
+    if division.is_divided_by_script:
         if is_rank_0:
             _log_division_by_script(distributed_sampler, lengths)
-        division.batches = min(lengths)
+        division.batches_max = min(lengths)
         return division
 
     division.fingerprints = division.fingerprints[:1]

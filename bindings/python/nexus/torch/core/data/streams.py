@@ -151,7 +151,7 @@ class Stream:
         decide = None
         return Stream, (self.data, self.turns, self.seed, self.epoch, decide, self.is_dealt)
 
-    def settle(self) -> bool:
+    def decide_dealing(self) -> bool:
         """Returns whether Nexus deals out the stream. The first call outside of a loader's worker decides that."""
         if self.is_dealt is None and self.decide and not _get_worker_info():
             self.is_dealt = self.decide()
@@ -159,13 +159,13 @@ class Stream:
 
     def begin(self, number: int) -> None:
         """Prepares the epoch with this number, which seeds the shuffling of the stream, also in the workers."""
-        if self.settle():
+        if self.decide_dealing():
             self.epoch.fill_(number)
         if number:
             # The iterator that was opened for the comparison of the ranks belongs to epoch 0.
             self._opened.clear()
 
-    def give_whole(self) -> None:
+    def stop_dealing(self) -> None:
         """Stops dealing out the stream, so that this rank gets all batches. Workers see that in the shared epoch."""
         self.is_dealt = False
         self.epoch.fill_(_DEALING_STOPPED)
@@ -183,7 +183,7 @@ class Stream:
 
     def read(self) -> Iterator[Any]:
         """Returns the samples of an epoch: those of this rank if the stream is dealt out, otherwise all samples."""
-        if self.settle():
+        if self.decide_dealing():
             samples, isolated = self._open()
             return self.turns.deal(samples, isolated)
         if self._opened:
@@ -269,7 +269,7 @@ class _SizedDealtDataset(_DealtDataset):
     def __len__(self) -> int:
         """Returns the number of samples that this rank gets in an epoch."""
         stream: Stream = self._stream
-        if stream.settle():
+        if stream.decide_dealing():
             return stream.turns.count_kept_samples(len(stream.data))
         return len(stream.data)
 

@@ -3,7 +3,7 @@
 from nexus.torch.core.exchange.advice import ChoiceLog, LinkWatch
 from nexus.torch.core.exchange.fragments import Fragment, Fragments, count_elements
 from nexus.torch.core.exchange.layout import BufferLayout
-from nexus.torch.core.exchange.outliers import largest
+from nexus.torch.core.exchange.outliers import largest_magnitude
 from nexus.torch.core.exchange.policy import STEADY_STEPS, Choice, Measurements, Overrides
 from nexus.torch.core.exchange.push import MergeRule, Push
 from nexus.torch.core.exchange.unsent import CommonValues, UnsentUpdate
@@ -23,5 +23,5 @@ __all__ = [
     "Push",
     "UnsentUpdate",
     "count_elements",
-    "largest",
+    "largest_magnitude",
 ]

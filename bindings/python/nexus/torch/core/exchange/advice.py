@@ -68,7 +68,7 @@ class ChoiceLog:
         Returns None if the times are not measured yet, or if the choice is like the last described choice.
         """
         step_seconds = measurements.step_seconds
-        are_times_known = step_seconds and (measurements.exchange_seconds or measurements.is_slow)
+        are_times_known = step_seconds and (measurements.exchange_seconds or measurements.is_link_slow)
         if not are_times_known:
             return None
         if self._last_described and _is_similar(choice, self._last_described, measurements):
@@ -77,7 +77,7 @@ class ChoiceLog:
         exchange_seconds = measurements.exchange_seconds or estimate_cost(self._overrides, measurements) * step_seconds
         how_often = "after each step" if choice.every == 1 else f"every {choice.every} steps"
         since = "" if self._overrides.every else f"from step {measurements.steps:.0f} "
-        link = " over a slow link" if measurements.is_slow else ""
+        link = " over a slow link" if measurements.is_link_slow else ""
         waiting_share = exchange_seconds / (exchange_seconds + choice.every * step_seconds)
         waiting = ", in the background" if choice.overlap else f" ({waiting_share:.1%} of the time)"
         return (
@@ -87,7 +87,7 @@ class ChoiceLog:
         )
 
 
-def tell_of_skipped_exchange() -> None:
+def log_skipped_exchange() -> None:
     """Logs that the ranks skip the last exchange, which would take long and change the model little."""
     log.info(
         "the ranks leave out the last exchange, because the link is slow and the learning rate has decayed. "
@@ -96,7 +96,7 @@ def tell_of_skipped_exchange() -> None:
 
 
 @cache
-def tell_of_lag() -> None:
+def log_lagging_test() -> None:
     """Logs, once, that a test sees the model of the last exchange, because a new exchange would take too long."""
     log.info(
         "the link is slow, so the ranks do not wait for an exchange before a test. The test sees the model of the "
@@ -104,7 +104,7 @@ def tell_of_lag() -> None:
     )
 
 
-def tell_of_lagging_end() -> None:
+def log_lagging_end() -> None:
     """Logs that the script has ended early, after a test, so that the final model lacks the steps since an exchange."""
     log.info(
         "the script has ended before its schedule. The final model is the model of the last exchange, which the "
@@ -142,7 +142,7 @@ def explain_slow_link(overrides: Overrides, measurements: Measurements) -> str |
 
 
 @contextmanager
-def giving_model(group: Group, elements: int) -> Iterator[None]:
+def warn_if_first_model_is_slow(group: Group, elements: int) -> Iterator[None]:
     """Surrounds the transfer of the first model to the ranks, and warns the user if the transfer takes long.
 
     No step is measured yet, so the estimate comes from the rate of the link and the model's number of ``elements``.
@@ -191,7 +191,7 @@ class LinkWatch:
         self._round_trips_s: deque[float] = deque(maxlen=_RECENT_FRAGMENTS)
         self._has_warned = False
 
-    def note_arrival(self, seconds: float) -> None:
+    def record_round_trip(self, seconds: float) -> None:
         """Records the round trip of a fragment, and warns once if the recent round trips show too slow a link."""
         self._round_trips_s.append(seconds)
         if len(self._round_trips_s) < 2 or self._has_warned:

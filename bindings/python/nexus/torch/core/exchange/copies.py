@@ -15,7 +15,7 @@ from typing import NamedTuple
 import torch
 
 from nexus._system import find_c_function
-from nexus.torch.core.model import Tensors, as_real, differ, record_events, sample, shards
+from nexus.torch.core.model import ModelTensors, as_real, record_events, rows_differ, sample_weights, shards
 from nexus.torch.core.rank import Place, Refusal, replica
 from nexus.torch.core.state import BackgroundThread
 
@@ -99,7 +99,7 @@ def _cut_into_pieces(tensor: torch.Tensor, span: Span, writes: bool) -> Iterator
     """
     shard = shards.locate(tensor)
     values = as_real(shard.values)
-    shard_offset = shard.first * 2 if tensor.is_complex() else shard.first
+    shard_offset = shard.offset * 2 if tensor.is_complex() else shard.offset
     # These three positions are indices of the flat array.
     shard_start = span.place.start - span.first + shard_offset
     overlap_start = max(span.place.start, shard_start)
@@ -197,7 +197,7 @@ def start(
 def _sample_replicated(tensors: Mapping[str, torch.Tensor]) -> dict[str, torch.Tensor]:
     """Returns a sample of each tensor that is not sharded, by name. All processes must have the same values there."""
     names = [name for name, tensor in tensors.items() if not shards.is_sharded(tensor)]
-    return dict(zip(names, sample(tensors[name] for name in names)))
+    return dict(zip(names, sample_weights(tensors[name] for name in names)))
 
 
 def compare_processes(trained: Mapping[str, torch.Tensor]) -> None:
@@ -208,14 +208,14 @@ def compare_processes(trained: Mapping[str, torch.Tensor]) -> None:
     for follower, follower_samples in enumerate(replica.ask("sample"), start=1):
         shared_tensors = {name: tensor for name, tensor in trained.items() if name in follower_samples}
         for name, leader_sample in _sample_replicated(shared_tensors).items():
-            if differ(leader_sample[None].nan_to_num(), follower_samples[name][None].nan_to_num()).any():
+            if rows_differ(leader_sample[None].nan_to_num(), follower_samples[name][None].nan_to_num()).any():
                 raise Refusal(
                     "wrap the model in PyTorch's DistributedDataParallel, or call fully_shard: "
                     f"processes 0 and {follower} of a rank have different values in {name}"
                 )
 
 
-def follow(tensors: Tensors) -> None:
+def register_follower_handlers(tensors: ModelTensors) -> None:
     """Registers a follower's handlers for the leader's orders to copy, sample or sum tensors. The leader has none."""
 
     def handle_copy(action: str, spans: list[Span], places: list[Place]) -> None:

@@ -20,10 +20,10 @@ class FinalWeights(NamedTuple):
 
 def _differs_from_base(owner: Fragments, fragment: Fragment) -> bool:
     """Returns whether the model's values in this fragment differ from the base, which is the last common model."""
-    values = owner.lend(fragment)
+    values = owner.acquire_buffer(fragment)
     owner.read(fragment, values)
     changed_names = fragment.find_changes(values)
-    owner.release(fragment, values)
+    owner.release_buffer(fragment, values)
     return bool(changed_names)
 
 
@@ -39,12 +39,12 @@ def _read_model_values(owner: Fragments, fragments: list[Fragment]) -> torch.Ten
     """Copies the model's current values of these fragments into one flat array, which is backed by a file."""
     count = sum(len(fragment.base) for fragment in fragments)
     # An empty file cannot be mapped, so an empty base stands for the empty array.
-    whole = momentum.map_array(count) if count else fragments[0].base
+    whole = momentum.allocate_in_file(count) if count else fragments[0].base
     for fragment in fragments:
-        values = owner.lend(fragment)
+        values = owner.acquire_buffer(fragment)
         owner.read(fragment, values)
         whole[fragment.start : fragment.start + len(values)] = values
-        owner.release(fragment, values)
+        owner.release_buffer(fragment, values)
     return whole
 
 

@@ -24,7 +24,7 @@ from nexus.torch.core.exchange.fragments import Fragment
 _ELEMENTS_MIN = 1 << 14
 
 #: For each fragment, a byte for each block, as ``Group.base`` takes it: 1 if this rank has the block, and otherwise 0.
-Known = dict[Fragment, bytes]
+KnownBlocks = dict[Fragment, bytes]
 
 
 def _count_blocks(fragment: Fragment) -> int:
@@ -54,13 +54,15 @@ def is_worth_comparing(fragments: Sequence[Fragment]) -> bool:
     return sum(len(fragment.base) for fragment in fragments) >= _ELEMENTS_MIN
 
 
-def know_all(fragments: Sequence[Fragment], is_known: bool) -> Known:
+def mark_all_blocks(fragments: Sequence[Fragment], is_known: bool) -> KnownBlocks:
     """Returns flags that mark every block of the first model as present on this rank, or every block as missing."""
     flag = b"\x01" if is_known else b"\x00"
     return {fragment: flag * _count_blocks(fragment) for fragment in fragments}
 
 
-def compare(group: Group, fragments: Sequence[Fragment], name: str, timeline: int = 0, create: bool = True) -> Known:
+def find_known_blocks(
+    group: Group, fragments: Sequence[Fragment], name: str, timeline: int = 0, create: bool = True
+) -> KnownBlocks:
     """Returns which blocks of the job's first model this rank has already, so that they need not travel.
 
     It compares the checksums of the fragments' base with the checksums that the first rank has put on the aggregators.

@@ -23,9 +23,9 @@ import torch
 
 from nexus.torch.core.exchange import copies
 from nexus.torch.core.exchange.copies import Span
-from nexus.torch.core.model import ByName, as_real, count_floats
+from nexus.torch.core.model import TensorsByName, as_real, count_floats
 from nexus.torch.core.rank import replica
-from nexus.torch.core.state import SMALL_BYTES, BackgroundThread, finished, is_power_of_two
+from nexus.torch.core.state import SMALL_BYTES, BackgroundThread, completed_future, is_power_of_two
 
 #: A model has one fragment for so many parameters (16 MiB), but at most FRAGMENTS_MAX fragments.
 FRAGMENT_ELEMENTS = 4 << 20
@@ -37,7 +37,7 @@ _STAGING_BUFFERS_MAX = 3  # Two buffers travel, while a GPU or a follower still 
 _FLOAT32_BYTES = 4
 
 
-def count_elements(tensors: ByName) -> int:
+def count_elements(tensors: TensorsByName) -> int:
     """Returns the number of real values in all these tensors. A complex number counts as two."""
     return sum(map(count_floats, tensors.values()))
 
@@ -84,7 +84,7 @@ class Fragment:
     """
 
     name: str
-    tensors: ByName
+    tensors: TensorsByName
     start: int
     base: torch.Tensor
 
@@ -164,8 +164,8 @@ class Fragments:
 
     def __init__(
         self,
-        parameters: ByName,
-        buffers: ByName,
+        parameters: TensorsByName,
+        buffers: TensorsByName,
         name: str = "fragment",
         beside: Fragments | None = None,
         grain: int = 0,
@@ -181,7 +181,7 @@ class Fragments:
         self.set_buffers(buffers)
         self.set_parameters(parameters)
 
-    def set_parameters(self, parameters: ByName) -> None:
+    def set_parameters(self, parameters: TensorsByName) -> None:
         """Divides these parameters into new fragments, and fills their base with the model's current values.
 
         It also empties the pool of staging buffers, so no buffer may be in use.
@@ -201,7 +201,7 @@ class Fragments:
         for fragment in self.trained:
             self.read(fragment, fragment.base)
 
-    def set_buffers(self, buffers: ByName) -> None:
+    def set_buffers(self, buffers: TensorsByName) -> None:
         """Makes a new fragment for these buffers of the model, and fills its base with their current values."""
         self.buffers = Fragment("buffers", buffers, start=0, base=replica.new_array(count_elements(buffers)))
         self.read(self.buffers, self.buffers.base)
@@ -216,7 +216,7 @@ class Fragments:
         """Returns the size of a fragment's staging buffer. All fragments of parameters share buffers of one size."""
         return len(fragment.base) if fragment is self.buffers else self._largest_fragment_size
 
-    def lend(self, fragment: Fragment) -> torch.Tensor:
+    def acquire_buffer(self, fragment: Fragment) -> torch.Tensor:
         """Returns a staging buffer of the fragment's size from the pool. Return it with ``release_buffer``.
 
         If a copy still reads the oldest free buffer, it allocates a new buffer up to a limit, and beyond that it waits.
@@ -231,7 +231,7 @@ class Fragments:
             self._allocated_counts[size] = self._allocated_counts.get(size, 0) + 1
         return buffer[: len(fragment.base)]
 
-    def release(self, fragment: Fragment, sent: torch.Tensor, last_use: Future[bool] | None = None) -> None:
+    def release_buffer(self, fragment: Fragment, sent: torch.Tensor, last_use: Future[bool] | None = None) -> None:
         """Returns the staging buffer ``sent`` to the pool.
 
         Args:
@@ -239,17 +239,17 @@ class Fragments:
         """
         whole_buffer = sent if sent._base is None else sent._base
         free = self._free_buffers[self._staging_size(fragment)]
-        free.append(_FreeBuffer(whole_buffer, last_use or finished(result=True)))
+        free.append(_FreeBuffer(whole_buffer, last_use or completed_future(result=True)))
 
     # ---- copies that go on in the background ----
 
     def _start_copy(self, action: str, fragment: Fragment, *arrays: torch.Tensor, pins: bool = True) -> Future[bool]:
         """Starts a copy between the model and the arrays with ``copies.start``. An empty fragment is done at once."""
         if not fragment.spans:
-            return finished(result=True)
+            return completed_future(result=True)
         return copies.start(self.background, action, fragment.tensors, fragment.spans, arrays, pins)
 
-    def take(self, fragment: Fragment) -> torch.Tensor:
+    def stage_for_sending(self, fragment: Fragment) -> torch.Tensor:
         """Starts to copy a fragment from the model into a staging buffer, for sending, and returns that buffer.
 
         The buffer has the model's values when the background thread has done the work that was submitted so far.
@@ -259,7 +259,7 @@ class Fragments:
             # The check that all processes train one model must wait for them, so it runs ever more rarely.
             if is_power_of_two(self._first_fragment_copies):
                 copies.compare_processes(fragment.tensors)
-        sent = self.lend(fragment)
+        sent = self.acquire_buffer(fragment)
         self._start_copy("read", fragment, sent)
         self.background.submit(lambda: fragment.add_rounded_off(sent))
         return sent
@@ -281,8 +281,8 @@ class Fragments:
         if base is None:
             copy = self._start_copy(action, fragment, sent, fragment.base)
         else:
-            copy = finished(self._copy_and_wait(action, fragment, sent, base))
-        self.release(fragment, sent, copy)
+            copy = completed_future(self._copy_and_wait(action, fragment, sent, base))
+        self.release_buffer(fragment, sent, copy)
         return copy
 
     # ---- copies that have ended when the method returns ----
@@ -295,9 +295,9 @@ class Fragments:
         *other_arrays, source = arrays
         if replica.size == 1 or replica.find_place(source):
             return self._start_copy(action, fragment, *arrays, pins=False).result()
-        shared_source = self.lend(fragment).copy_(source)
+        shared_source = self.acquire_buffer(fragment).copy_(source)
         was_equal = self._start_copy(action, fragment, *other_arrays, shared_source).result()
-        self.release(fragment, shared_source)
+        self.release_buffer(fragment, shared_source)
         return was_equal
 
     def read(self, fragment: Fragment, into: torch.Tensor) -> None:
@@ -313,7 +313,7 @@ class Fragments:
         for fragment in self:
             self.write(fragment, fragment.base)
 
-    def fill(self, values: ByName) -> None:
+    def fill_base(self, values: TensorsByName) -> None:
         """Copies whole tensors into the base, by their names. Ignores a tensor that belongs to no fragment."""
         for fragment in self:
             for name, first, place in fragment.spans:
@@ -324,10 +324,10 @@ class Fragments:
     def read_each(self) -> Iterator[tuple[Fragment, torch.Tensor]]:
         """Yields each fragment of the parameters with the model's current values, in a buffer that is then reused."""
         for fragment in self.trained:
-            values = self.lend(fragment)
+            values = self.acquire_buffer(fragment)
             self.read(fragment, values)
             yield fragment, values
-            self.release(fragment, values)
+            self.release_buffer(fragment, values)
 
     def find_changes(self) -> list[str]:
         """Returns the names of the model's parameters that differ from the base, which is the last common model."""

@@ -17,7 +17,7 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.core.exchange.fragments import Fragments, count_elements
-from nexus.torch.core.model import Tensors, differ, sample
+from nexus.torch.core.model import ModelTensors, rows_differ, sample_weights
 
 T = TypeVar("T")
 _SAMPLE = "the sample of the extra entries"
@@ -34,16 +34,16 @@ class BufferLayout:
             only the former layout.
         is_lean: Whether the fragment "buffers" holds only a sample of the extra entries.
         checksum: A checksum of the extra entries as the script has made them. It is never 0.
-        level: Which set of frozen parameters has joined a fixed job; see ``Tensors.list_levels``.
+        level: Which set of frozen parameters has joined a fixed job; see ``ModelTensors.list_levels``.
     """
 
-    def __init__(self, tensors: Tensors, grain: int = 0):
+    def __init__(self, tensors: ModelTensors, grain: int = 0):
         self._tensors = tensors
-        extra_entries = {name: tensors.extra[name] for name in tensors.former if name in tensors.extra}
+        extra_entries = {name: tensors.extra[name] for name in tensors.averaged_by_0_2 if name in tensors.extra}
         self.entries = list(extra_entries)
         self.is_lean = bool(extra_entries)
         self._former_layout_size = count_elements(tensors.averaged) + count_elements(extra_entries)
-        self._sample = sample(extra_entries.values()).mean(0).nan_to_num(0.0, 0.0, 0.0)
+        self._sample = sample_weights(extra_entries.values()).mean(0).nan_to_num(0.0, 0.0, 0.0)
         if len(self._sample) == count_elements(extra_entries):
             self._sample = self._sample[1:]  # The layouts must differ in size, because the size identifies them.
         self.checksum = zlib.crc32(self._sample.numpy().tobytes()) | 1
@@ -63,7 +63,7 @@ class BufferLayout:
             self._tensors.set_level(level)
             self.fragments.set_parameters(self._tensors.trained)
 
-    def fit_level(self, stored: torch.Tensor) -> None:
+    def match_stored_level(self, stored: torch.Tensor) -> None:
         """Selects the set of unfrozen parameters that gives the base the size of the parameters stored in a file.
 
         If no set fits, no frozen parameter is included.
@@ -75,7 +75,7 @@ class BufferLayout:
         level = size_by_level.index(len(stored)) if len(stored) in size_by_level else 0
         self.set_level(level)
 
-    def choose(self, is_lean: bool) -> None:
+    def set_lean(self, is_lean: bool) -> None:
         """Switches the fragment "buffers" between a sample of the extra ``state_dict`` entries (lean) and all of them.
 
         After a change of the layout, the base of the buffers has the model's current values.
@@ -89,22 +89,22 @@ class BufferLayout:
             averaged[_SAMPLE] = self._sample.clone()
         self.fragments.set_buffers(averaged)
 
-    def fit(self, stored: torch.Tensor) -> None:
+    def match_stored_buffers(self, stored: torch.Tensor) -> None:
         """Switches to the layout, lean or former, in which a file has stored these buffers. Their size tells which."""
-        self.choose(is_lean=len(stored) != self._former_layout_size)
+        self.set_lean(is_lean=len(stored) != self._former_layout_size)
 
-    def read(self, read_base: Callable[[], T]) -> T:
+    def read_in_matching_layout(self, read_base: Callable[[], T]) -> T:
         """Calls a function that reads the base from the aggregators, in whichever layout the aggregators have.
 
         It tries the lean layout first. The aggregators refuse a wrong size, and then it tries the former layout.
         """
-        self.choose(is_lean=True)
+        self.set_lean(is_lean=True)
         try:
             return read_base()
         except Invalid:
             if not self.is_lean:  # The model has only one layout.
                 raise
-        self.choose(is_lean=False)
+        self.set_lean(is_lean=False)
         return read_base()
 
     @property
@@ -116,4 +116,4 @@ class BufferLayout:
         if not self.is_lean:
             return False
         common_sample = self.fragments.buffers.base[None, -len(self._sample) :]
-        return bool(differ(common_sample, self._sample[None]))
+        return bool(rows_differ(common_sample, self._sample[None]))

@@ -23,7 +23,7 @@ _DEFAULT_GRACE_S = 10
 _FLOAT32_BYTES = 4
 
 
-def map_array(count: int) -> torch.Tensor:
+def allocate_in_file(count: int) -> torch.Tensor:
     """Allocates ``count`` float32 values in a memory-mapped temporary file.
 
     With an array in main memory, the rank could run out of memory, and lose the newest model.
@@ -45,7 +45,7 @@ def read(group: Group, fragments: Fragments, name: Callable[[Fragment], str], ti
     """
     deadline = time.monotonic() + _GRACE_SHARE * float(os.environ.get("NEXUS_STOP_GRACE") or _DEFAULT_GRACE_S)
     try:
-        whole = map_array(len(fragments.base))
+        whole = allocate_in_file(len(fragments.base))
         for fragment in fragments.trained:
             momentum_name = name(fragment) + _SUFFIX
             part = whole[fragment.start : fragment.start + len(fragment.base)]
@@ -61,7 +61,7 @@ def read(group: Group, fragments: Fragments, name: Callable[[Fragment], str], ti
         return None
 
 
-def give(
+def restore(
     group: Group,
     fragments: Fragments,
     fragment: Fragment,
@@ -81,10 +81,10 @@ def give(
         weight: The weight of this rank in the mean.
         merge_options: Further arguments of ``group.merge`` in an elastic job.
     """
-    sent = fragments.lend(fragment).copy_(fragment.base)
+    sent = fragments.acquire_buffer(fragment).copy_(fragment.base)
     if whole is not None:
         sent.sub_(whole[fragment.start : fragment.start + len(sent)])
     push = Push(fragments, fragment, check=lambda _: None, sent=sent)
-    push.start(group, name, MergeRule(rate=0), weight, measures=False, **merge_options)
+    push.start(group, name, MergeRule(rate=0), weight, is_timed=False, **merge_options)
     push.wait()
-    fragments.release(fragment, sent)
+    fragments.release_buffer(fragment, sent)

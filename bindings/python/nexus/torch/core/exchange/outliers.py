@@ -15,21 +15,21 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.torch.core.exchange.fragments import Fragment, Fragments
-from nexus.torch.core.model import ByName, as_real
+from nexus.torch.core.model import TensorsByName, as_real
 
 #: A parameter is an outlier if it has a value of more than so many times its scale.
 PARAMETER_GROWTH = 16.0
 #: The same for a buffer. A variance is a square, and follows the data of its rank, so buffers may grow more.
 BUFFER_GROWTH = 1024.0
 #: Multiplies the weight of a contribution with an outlier. A power of two changes no bit of a mean.
-JUMP_WEIGHT = 2.0**-64
+OUTLIER_WEIGHT = 2.0**-64
 #: A larger value would reach the mean even with that weight.
 SIZE_MAX = 2.0**48
 
 _ADVICE = "If all ranks report this, try a lower learning rate. Otherwise this rank's worker may be broken"
 
 
-def largest(values: torch.Tensor) -> torch.Tensor:
+def largest_magnitude(values: torch.Tensor) -> torch.Tensor:
     """Returns the largest absolute value, or NaN. It reads the values once, copies nothing, and waits for no GPU."""
     if not values.numel():
         return values.new_zeros(())
@@ -42,7 +42,7 @@ def _scale(values: torch.Tensor) -> float:
 
     The result is at least 1, because a tensor may begin with zeros.
     """
-    return max(float(largest(values)), 1.0)
+    return max(float(largest_magnitude(values)), 1.0)
 
 
 @dataclass(frozen=True)
@@ -64,7 +64,7 @@ class Outlier:
     excess: float
     growth: float
 
-    def refusal(self) -> Invalid:
+    def make_error(self) -> Invalid:
         """Returns the error for an outlier that cannot be compared with the values of the other ranks."""
         return Invalid(f"rank {self.rank}: {self.name} has jumped to {self.size:.2g}. {_ADVICE}")
 
@@ -79,7 +79,7 @@ class Outlier:
             )
 
 
-def _list_non_finite(tensors: ByName) -> list[str]:
+def _list_non_finite(tensors: TensorsByName) -> list[str]:
     """Returns the names of the dense floating-point tensors that contain NaN or infinity."""
     dense = {
         name: as_real(tensor)
@@ -87,7 +87,7 @@ def _list_non_finite(tensors: ByName) -> list[str]:
         if tensor.layout == torch.strided and not tensor.is_meta
     }
     # All reductions start before the first result is read, because reading waits for the GPU.
-    sizes = {name: largest(values) for name, values in dense.items() if values.is_floating_point()}
+    sizes = {name: largest_magnitude(values) for name, values in dense.items() if values.is_floating_point()}
     return [name for name, size in sizes.items() if not math.isfinite(size)]
 
 
@@ -99,12 +99,12 @@ def _explain_non_finite(rank: int, name: str) -> str:
 class FiniteCheck:
     """A check for NaN and infinity in weights that are not sent to the aggregators."""
 
-    def __init__(self, tensors: ByName, rank: int):
+    def __init__(self, tensors: TensorsByName, rank: int):
         """Exempts the tensors that are not finite from the start, because the script has made them so."""
         self._exempt_names = set(_list_non_finite(tensors))
         self._rank = rank
 
-    def require(self, tensors: ByName, error_class: type[Invalid] = Invalid) -> None:
+    def require(self, tensors: TensorsByName, error_class: type[Invalid] = Invalid) -> None:
         """Raises ``error_class`` if a tensor that was finite at the start contains NaN or infinity."""
         for name in _list_non_finite(tensors):
             if name not in self._exempt_names:
@@ -125,7 +125,7 @@ def check(
     growth = BUFFER_GROWTH if fragment is fragments.buffers else PARAMETER_GROWTH
     outliers = []
     for name, _, place in fragment.spans:
-        size = float(largest(sent[place]))
+        size = float(largest_magnitude(sent[place]))
         base = fragment.base[place]
         if not math.isfinite(size):
             raise Invalid(_explain_non_finite(rank, name))
@@ -136,5 +136,5 @@ def check(
                 outliers.append(Outlier(rank, name, base, size, excess, growth))
     worst = max(outliers, key=lambda outlier: outlier.size, default=None)
     if worst and worst.size > SIZE_MAX:
-        raise worst.refusal()
+        raise worst.make_error()
     return worst

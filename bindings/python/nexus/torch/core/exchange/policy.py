@@ -86,7 +86,7 @@ class Overrides:
     job_codec: str = "auto"  # The codec in the job file.
 
     @property
-    def leave_cycle_open(self) -> bool:
+    def is_cycle_automatic(self) -> bool:
         """Whether the script lets the policy choose both the sync interval and the overlap."""
         return self.every is None and self.overlap is None
 
@@ -127,7 +127,7 @@ class Measurements:
     inner_momentum: float = 0.9
 
     @property
-    def plain_seconds(self) -> float:
+    def float32_seconds(self) -> float:
         """The time in which the link carries the model in float32. It is 0 for a model too small to need bandwidth."""
         if self.elements < ELEMENTS_MIN:
             return 0
@@ -139,15 +139,15 @@ class Measurements:
         return ELEMENT_WORK_S * self.elements / max(self.cores - 1, 1)
 
     @property
-    def is_long(self) -> bool:
+    def is_training_long(self) -> bool:
         """Whether the training is known to be so long that its growing cycles reach their steady length."""
         return self.total >= GROWTH * STEADY_STEPS
 
     @property
-    def is_slow(self) -> bool:
+    def is_link_slow(self) -> bool:
         """Whether the link is known to need at least ``SLOW_RATIO`` steps to carry the model in float32."""
         is_measured = self.link_rate > 0 and self.step_seconds > 0
-        return is_measured and self.plain_seconds >= SLOW_RATIO * self.step_seconds
+        return is_measured and self.float32_seconds >= SLOW_RATIO * self.step_seconds
 
 
 @dataclass(frozen=True)
@@ -176,10 +176,10 @@ def _choose_codec(overrides: Overrides, measurements: Measurements) -> str:
         if named_codec != "auto":
             return named_codec
     # 2 bits pay only where they buy more exchanges, so the policy must be free to choose the interval.
-    if measurements.is_slow and overrides.every is None:
+    if measurements.is_link_slow and overrides.every is None:
         return "int2"
     # A byte costs less to encode than to encrypt, so only a model that travels in a moment stays unencoded.
-    return "int4" if measurements.plain_seconds > FIXED_WORK_S else "none"
+    return "int4" if measurements.float32_seconds > FIXED_WORK_S else "none"
 
 
 def estimate_step(seconds: float, steps: int) -> float:
@@ -201,12 +201,12 @@ def estimate_cost(overrides: Overrides, measurements: Measurements) -> float:
     if not measurements.step_seconds:
         return 0
     # A worker sends the model twice: as a rank, and as an aggregator.
-    sending_seconds = 2 * CODEC_SHARES[_choose_codec(overrides, measurements)] * measurements.plain_seconds
+    sending_seconds = 2 * CODEC_SHARES[_choose_codec(overrides, measurements)] * measurements.float32_seconds
     calculated_cost = max(sending_seconds, measurements.work_seconds) / measurements.step_seconds
     if not measurements.exchange_seconds:
         return calculated_cost
     limit = calculated_cost if measurements.is_elastic else 2 * calculated_cost
-    if not measurements.is_slow:  # Round trips may take longer than the bytes.
+    if not measurements.is_link_slow:  # Round trips may take longer than the bytes.
         limit = max(limit, measurements.steps)
     measured_cost = measurements.exchange_seconds / measurements.step_seconds
     return min(measured_cost, limit)
@@ -214,9 +214,9 @@ def estimate_cost(overrides: Overrides, measurements: Measurements) -> float:
 
 def _may_skip_last_exchange(overrides: Overrides, measurements: Measurements, cost: float) -> bool:
     """Returns whether the last exchange, which takes ``cost`` steps, is so slow that the ranks may skip it."""
-    is_costly = measurements.is_slow and measurements.total > 0 and cost >= WAITING_SHARE * measurements.total
+    is_costly = measurements.is_link_slow and measurements.total > 0 and cost >= WAITING_SHARE * measurements.total
     # With a single fragment, too many steps would be lost without the last exchange.
-    return is_costly and overrides.leave_cycle_open and measurements.fragments > 1
+    return is_costly and overrides.is_cycle_automatic and measurements.fragments > 1
 
 
 def _count_lag_steps(overrides: Overrides, measurements: Measurements, cost: float) -> int:
@@ -224,7 +224,7 @@ def _count_lag_steps(overrides: Overrides, measurements: Measurements, cost: flo
 
     After such an epoch, a test sees the model of the last exchange. The result is 0 if tests must always wait.
     """
-    if measurements.is_slow and overrides.leave_cycle_open and measurements.total:
+    if measurements.is_link_slow and overrides.is_cycle_automatic and measurements.total:
         return int(cost / WAITING_SHARE)
     return 0
 
@@ -281,7 +281,7 @@ def _choose_cycle(overrides: Overrides, measurements: Measurements, cost: float)
     cpu_cost = min(cost, (FIXED_WORK_S + measurements.work_seconds) / (measurements.step_seconds or 1))
     every = max(min(int(measurements.steps / GROWTH), STEADY_STEPS), 1)
     waits_when_steady = cost <= LATENESS_SHARE * STEADY_STEPS and overrides.overlap is None
-    if waits_when_steady and measurements.is_long:
+    if waits_when_steady and measurements.is_training_long:
         return max(every, math.ceil(cost / START_SHARE)), 0
 
     every = max(every, math.ceil(cpu_cost / WORK_SHARE))
@@ -350,8 +350,8 @@ def choose_outer_step(overrides: Overrides, measurements: Measurements, every: i
         )
     ramp = _find_momentum_ramp(measurements, every)
     momentum = min(full_momentum(measurements) * ramp, _find_stable_momentum(measurements, every))
-    has_long_cycles = measurements.is_slow and overrides.every is None
-    is_early_in_long_training = ramp < 1 and measurements.is_long
+    has_long_cycles = measurements.is_link_slow and overrides.every is None
+    is_early_in_long_training = ramp < 1 and measurements.is_training_long
     if not measurements.total or (is_early_in_long_training and not has_long_cycles):
         return 1 - momentum / 4, momentum
 

@@ -15,7 +15,7 @@ import torch
 from nexus._call import Call
 from nexus.group import Group
 from nexus.torch.core.exchange.fragments import Fragment, Fragments
-from nexus.torch.core.exchange.outliers import JUMP_WEIGHT, Outlier
+from nexus.torch.core.exchange.outliers import OUTLIER_WEIGHT, Outlier
 
 
 class MergeRule(NamedTuple):
@@ -49,7 +49,7 @@ class Push:
         self.fragments = fragments
         self.fragment = fragment
         self._background = fragments.background
-        self.sent = fragments.take(fragment) if sent is None else sent
+        self.sent = fragments.stage_for_sending(fragment) if sent is None else sent
         self._outlier = self._background.submit(lambda: check(self.sent))
         self._call: futures.Future[Call[Any]] | None = None
         self._start_time = 0.0
@@ -57,13 +57,13 @@ class Push:
         self._end_time = 0.0  # It stays 0 if the merge is not timed.
 
     @property
-    def span(self) -> tuple[float, float]:
+    def merge_times(self) -> tuple[float, float]:
         """The monotonic times at which the merge has started and ended. Each is 0 until then, or if it is not timed."""
         start_time = self._start_time if self._is_timed else 0.0
         return start_time, self._end_time
 
     @property
-    def jump(self) -> Outlier | None:
+    def outlier(self) -> Outlier | None:
         """The tensor with huge values that the check of the fragment has found, if any. It waits for the check."""
         return self._outlier.result()
 
@@ -86,7 +86,7 @@ class Push:
         self._end_time = self._end_time or time.monotonic()
 
     def start(
-        self, group: Group, name: str, rule: MergeRule, weight: float, measures: bool = True, **merge_options: Any
+        self, group: Group, name: str, rule: MergeRule, weight: float, is_timed: bool = True, **merge_options: Any
     ) -> None:
         """Lets the background thread send the fragment to the aggregators, when its copy and its check have ended.
 
@@ -107,22 +107,22 @@ class Push:
                 learning_rate=rate,
                 momentum=momentum,
                 codec=codec,
-                weight=weight * JUMP_WEIGHT if self.jump else weight,
+                weight=weight * OUTLIER_WEIGHT if self.outlier else weight,
                 **merge_options,
             )
-            if measures:
+            if is_timed:
                 call.add_done_callback(lambda _: self._record_end())
             return call
 
         self._start_time = time.monotonic()
-        self._is_timed = measures
+        self._is_timed = is_timed
         self._end_time = 0.0
         self._call = self._background.submit(start_merge)
 
     def check_result(self, rule: MergeRule) -> None:
         """Raises :class:`Invalid` if the finished merge shows that only this rank had huge values in the fragment."""
-        if self.jump:
-            self.jump.check_result(self._effective_rule(rule).rate)
+        if self.outlier:
+            self.outlier.check_result(self._effective_rule(rule).rate)
 
     def done(self) -> bool:
         """Returns whether the merge has ended, or has failed to start. Does not wait."""

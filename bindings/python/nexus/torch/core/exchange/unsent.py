@@ -29,16 +29,16 @@ class UnsentUpdate:
         """
         self._parts = [part for part in parts if len(part.values)]
         sizes = [len(part.values) for part in self._parts]
-        self._saved_values = torch.split(momentum.map_array(sum(sizes)), sizes) if sizes else ()
+        self._saved_values = torch.split(momentum.allocate_in_file(sum(sizes)), sizes) if sizes else ()
         for (owner, fragment, common_values), saved_values in zip(self._parts, self._saved_values):
-            buffer = owner.lend(fragment)
+            buffer = owner.acquire_buffer(fragment)
             owner.read(fragment, buffer)
             saved_values.copy_(buffer)
-            owner.release(fragment, buffer)
+            owner.release_buffer(fragment, buffer)
             owner.write(fragment, common_values)
 
-    def give_back(self) -> None:
+    def restore(self) -> None:
         """Restores the rank's own weights in the model, and keeps what the script has changed since they were saved."""
         for (owner, fragment, common_values), saved_values in zip(self._parts, self._saved_values):
-            buffer = owner.lend(fragment).copy_(common_values)
+            buffer = owner.acquire_buffer(fragment).copy_(common_values)
             owner.apply(fragment, buffer, saved_values)  # The model becomes saved + (model - common).

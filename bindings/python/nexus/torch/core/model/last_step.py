@@ -7,12 +7,12 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core.model.tensors import ByName
+from nexus.torch.core.model.step_detector import StepHook
+from nexus.torch.core.model.tensors import TensorsByName
 from nexus.torch.core.model.weights import WeightSample
-from nexus.torch.core.model.writes import StepHook
 
 
-class LastStep:
+class LastStepWeights:
     """A record of the weights after the last step, which tells whether the model still has these weights.
 
     A rank may have to save its model between any two instructions of the script. An optimizer may be writing the
@@ -22,15 +22,15 @@ class LastStep:
         is_in_batch: Whether the loop is still in the batch of the last step. Scripts evaluate their model there too.
     """
 
-    def __init__(self, tensors: ByName):
+    def __init__(self, tensors: TensorsByName):
         self.follow(tensors)
         self._version_sum = -1
-        self._hook = StepHook(lambda: self.note(is_in_batch=True))
+        self._hook = StepHook(lambda: self.record(is_in_batch=True))
         self.is_in_batch = False
         # The version counters miss a write through ``data``, so some values of the largest tensor are kept too.
         self._sample: WeightSample | None = None
 
-    def follow(self, tensors: ByName) -> None:
+    def follow(self, tensors: TensorsByName) -> None:
         """Sets the tensors to observe. The script may have replaced or unfrozen tensors since the last call."""
         self._tensors = list(tensors.values())
         # A list with the largest tensor, or an empty list.
@@ -44,7 +44,7 @@ class LastStep:
         """Adds up the version counters of the tensors. A write in place raises the sum."""
         return sum(tensor._version for tensor in self._tensors)
 
-    def note(self, is_in_batch: bool = False) -> None:
+    def record(self, is_in_batch: bool = False) -> None:
         """Records the versions and some values of the weights after a step or a batch. Does not wait for a GPU.
 
         Args:

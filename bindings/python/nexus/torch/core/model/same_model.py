@@ -11,14 +11,14 @@ import torch
 
 from nexus.errors import Invalid, NotFound
 from nexus.group import Group
-from nexus.torch.core.model.tensors import cut
-from nexus.torch.core.model.weights import differ, sample
+from nexus.torch.core.model.tensors import split_into_pieces
+from nexus.torch.core.model.weights import rows_differ, sample_weights
 from nexus.torch.core.rank import Feature, Hello
 from nexus.torch.release_0_4 import CHECKSUM_MARK, CHECKSUMS_NAME, RANKS_WITH_CHECKSUMS_MAX, gather_digests
 
 #: Wrappers of a model put these prefixes in front of the names of its tensors.
 PREFIXES = ("module.", "_orig_mod.")
-SEED = "call torch.manual_seed before the model is made, and give all workers the same files"
+SEED_ADVICE = "call torch.manual_seed before the model is made, and give all workers the same files"
 
 #: The digest of a layout begins with the length of the layout's text, in so many bytes.
 _LENGTH_BYTES = 8
@@ -71,7 +71,7 @@ def _describe_layout(model: torch.nn.Module) -> bytes:
     return "\n".join(_describe_tensor(name, tensor) for name, tensor in tensors_of(model).items()).encode()
 
 
-def checksum(model: torch.nn.Module) -> int:
+def checksum_layout(model: torch.nn.Module) -> int:
     """Returns a checksum of the names, types and shapes of a model's tensors, and of which parameters are frozen.
 
     It differs between ranks if :func:`compare_layouts` would fail. The values of the tensors do not count.
@@ -96,7 +96,7 @@ def _explain_different_layouts(layouts: list[list[str]]) -> str:
     )
 
 
-def compare(
+def compare_layouts(
     group: Group, model: torch.nn.Module, gather: Callable[[Group, bytes], list[bytes]] = _gather_bytes
 ) -> None:
     """Checks that the tensors of the model have the same names, types and shapes on all ranks.
@@ -124,7 +124,7 @@ def _as_bytes(tensor: torch.Tensor) -> torch.Tensor:
     return tensor.data.contiguous().reshape(-1).view(torch.uint8)
 
 
-def copy(
+def broadcast_tensors(
     group: Group,
     tensors: list[torch.Tensor],
     root: int = 0,
@@ -159,7 +159,7 @@ def copy(
 def _checksum_values(tensor: torch.Tensor) -> int:
     """Returns the CRC-32 of the bytes of a tensor. It copies them to the CPU in small pieces, to save memory."""
     crc = 0
-    for piece in cut(tensor.data):
+    for piece in split_into_pieces(tensor.data):
         if piece.numel():
             piece_bytes = piece.cpu().clone(memory_format=torch.contiguous_format).view(-1).view(torch.uint8)
             crc = zlib.crc32(piece_bytes.numpy().data, crc)
@@ -179,11 +179,11 @@ def equalize(group: Group, model: torch.nn.Module, on_buffer: Callable[[torch.Te
     tensors = list(tensors_of(model).values())
     follows_release_0_4 = Feature.NAMED_FIELDS not in common.features
     if follows_release_0_4:
-        compare(group, model, gather_digests)
+        compare_layouts(group, model, gather_digests)
     else:
-        compare(group, model, partial(_gather_bytes, name="digests"))
+        compare_layouts(group, model, partial(_gather_bytes, name="digests"))
     if follows_release_0_4 and group.world_size > RANKS_WITH_CHECKSUMS_MAX:
-        copy(group, tensors, on_buffer=on_buffer)
+        broadcast_tensors(group, tensors, on_buffer=on_buffer)
         return True
 
     checksums = torch.tensor([_checksum_values(tensor) for tensor in tensors], dtype=torch.int64, device="cpu")
@@ -192,7 +192,7 @@ def equalize(group: Group, model: torch.nn.Module, on_buffer: Callable[[torch.Te
     checksums_by_rank = group.all_gather(checksums, name=CHECKSUMS_NAME if follows_release_0_4 else "checksums")
     differs = (checksums_by_rank != checksums_by_rank[0]).any(0)
     differing_tensors = [tensor for tensor, is_different in zip(tensors, differs.tolist()) if is_different]
-    copy(group, differing_tensors, on_buffer=on_buffer)
+    broadcast_tensors(group, differing_tensors, on_buffer=on_buffer)
     was_equal_to_rank_0 = checksums == checksums_by_rank[0]
     return bool((differs | was_equal_to_rank_0).all())
 
@@ -222,7 +222,7 @@ def _summarize_parameters(parameters: Mapping[str, torch.Tensor], takes_part: bo
         is_half_precision = tensor.element_size() < 4
         rows.append([total, absolute_total, float(is_half_precision), float(takes_part)])
     sums_and_flags = torch.tensor(rows, dtype=torch.float32, device="cpu")
-    return torch.cat([sample(tensors), sums_and_flags], 1)
+    return torch.cat([sample_weights(tensors), sums_and_flags], 1)
 
 
 def find_difference(group: Group, parameters: Mapping[str, torch.Tensor], exempt: bool, step: int | None) -> str:
@@ -243,8 +243,8 @@ def find_difference(group: Group, parameters: Mapping[str, torch.Tensor], exempt
     for rank in ranks[1:]:
         expected = table[ranks[0]].nan_to_num()
         actual = table[rank].nan_to_num()
-        samples_differ = differ(expected[:, _SAMPLED_VALUES], actual[:, _SAMPLED_VALUES], tolerance)
-        sums_differ = differ(expected[:, _SUMS], actual[:, _SUMS], tolerance)
+        samples_differ = rows_differ(expected[:, _SAMPLED_VALUES], actual[:, _SAMPLED_VALUES], tolerance)
+        sums_differ = rows_differ(expected[:, _SUMS], actual[:, _SUMS], tolerance)
         differs = samples_differ | sums_differ
         if differs.any():
             name = list(parameters)[int(differs.int().argmax())]
@@ -252,7 +252,7 @@ def find_difference(group: Group, parameters: Mapping[str, torch.Tensor], exempt
     return ""
 
 
-def name_some(names: Sequence[str]) -> str:
+def abbreviate_names(names: Sequence[str]) -> str:
     """Returns a short list of names for a message, such as "a, b, c and 4 more"."""
     text = ", ".join(names[:_LISTED_NAMES_MAX])
     if len(names) > _LISTED_NAMES_MAX:
@@ -263,7 +263,7 @@ def name_some(names: Sequence[str]) -> str:
 def explain_drift(names: Sequence[str]) -> str:
     """Returns the warning that the frozen parameters with these names differ between the ranks at the end."""
     return (
-        f"the ranks end with different models: the script has changed the frozen {name_some(names)} on each rank in "
+        f"the ranks end with different models: the script has changed the frozen {abbreviate_names(names)} on each rank in "
         "another way, and frozen parameters are not exchanged. Call run.merge() before it changes them; a moving "
         "average that changes in each step needs no repair"
     )

@@ -23,7 +23,7 @@ class Shard(NamedTuple):
     #: The values, detached from autograd.
     values: torch.Tensor
     #: The index of the shard's first element in the flattened whole tensor.
-    first: int
+    offset: int
     #: Whether this process is responsible for the values. Other processes may hold them too, but only one owns them.
     is_owner: bool
 
@@ -66,7 +66,7 @@ def is_sharded(tensor: Any) -> bool:
 def locate(tensor: Any) -> Shard:
     """Returns the values of a tensor that this process holds, their offset in the whole, and whether it owns them."""
     if not is_sharded(tensor):
-        return Shard(local(tensor), first=0, is_owner=replica.process == 0)
+        return Shard(local(tensor), offset=0, is_owner=replica.process == 0)
     mesh = tensor.device_mesh
     mesh_dimension = _find_row_mesh_dimension(tensor)
     assert mesh_dimension is not None
@@ -85,8 +85,8 @@ def select(target: Any, whole: torch.Tensor) -> torch.Tensor:
     if not is_sharded(target):
         return whole
     shard = locate(target)
-    stop = shard.first + shard.values.numel()
-    return whole.reshape(-1)[shard.first : stop].view(shard.values.shape)
+    stop = shard.offset + shard.values.numel()
+    return whole.reshape(-1)[shard.offset : stop].view(shard.values.shape)
 
 
 def new_like(like: Any, saved: torch.Tensor) -> torch.Tensor:
@@ -159,7 +159,7 @@ def _check_placement(name: str, tensor: Any) -> None:
         )
 
 
-def take(models: Sequence[torch.nn.Module]) -> None:
+def register_models(models: Sequence[torch.nn.Module]) -> None:
     """Registers the FSDP2 modules in the models of the training, for :func:`reshard` and :func:`is_in_use`.
 
     Raises :class:`Invalid` if the models are divided among processes in a way that is not supported.

@@ -15,7 +15,7 @@ from nexus.errors import Invalid
 from nexus.torch.core.model import shards
 from nexus.torch.core.rank import log, replica
 
-ByName = dict[str, torch.Tensor]
+TensorsByName = dict[str, torch.Tensor]
 #: Activation checkpointing puts this into the names of parameters, but not into the keys of ``state_dict``.
 _CHECKPOINT_WRAPPER = "_checkpoint_wrapped_module."
 _FLOAT_DTYPES = (torch.float32, torch.float16, torch.bfloat16)
@@ -54,7 +54,7 @@ def _qualify_name(models: Sequence[torch.nn.Module], model_index: int, name: str
     return dotted_name if namesake is None else f"{model_index}:{name}"
 
 
-def optimized(optimizers: Sequence[Any]) -> ByName:
+def optimized_tensors(optimizers: Sequence[Any]) -> TensorsByName:
     """Returns the tensors that the optimizers change, under names that say where each tensor is in its optimizer."""
     tensors = {}
     for optimizer_index, optimizer in enumerate(optimizers):
@@ -117,7 +117,7 @@ def find_prefix(models: Sequence[torch.nn.Module], index: int, path: str) -> str
     return _unwrap_name(_qualify_name(models, index, prefix), _list_wrapper_prefixes(models))
 
 
-def name_tensors(models: Sequence[torch.nn.Module]) -> ByName:
+def name_tensors(models: Sequence[torch.nn.Module]) -> TensorsByName:
     """Returns the parameters and buffers that the models have at this moment, under the names that Nexus uses."""
     tensors = {}
     for model_index, model in enumerate(models):
@@ -138,7 +138,7 @@ def _storage_key(tensor: torch.Tensor) -> Any:
     return id(tensor)
 
 
-def cut(tensor: torch.Tensor) -> Iterator[torch.Tensor]:
+def split_into_pieces(tensor: torch.Tensor) -> Iterator[torch.Tensor]:
     """Yields views of at most 1 MiB that cover a tensor in the order of its elements. So copies of them are small."""
     elements_max = _PIECE_BYTES // tensor.element_size()
     if tensor.numel() <= elements_max:
@@ -150,7 +150,7 @@ def cut(tensor: torch.Tensor) -> Iterator[torch.Tensor]:
         yield from torch.split(tensor, rows_per_piece)
     else:
         for row in tensor:
-            yield from cut(row)
+            yield from split_into_pieces(row)
 
 
 def is_plain(tensor: torch.Tensor) -> bool:
@@ -182,7 +182,7 @@ def list_plain(tensor: Any) -> list[torch.Tensor]:
 def _copy_bytes_in_pieces(tensor: torch.Tensor) -> Iterator[torch.Tensor]:
     """Yields the raw bytes of a tensor's values, as flat copies of at most 1 MiB each."""
     for plain_tensor in list_plain(tensor):
-        for piece in cut(plain_tensor):
+        for piece in split_into_pieces(plain_tensor):
             if piece.numel():
                 yield piece.clone(memory_format=torch.contiguous_format).view(-1).view(torch.uint8)
 
@@ -222,26 +222,26 @@ def _warn_of_pruning(name: str) -> None:
 
 
 @dataclass
-class Tensors:
+class ModelTensors:
     """The tensors of the models of a training by name, grouped by how the ranks exchange them.
 
     A tied tensor appears only once.
     """
 
     #: The parameters that train, and that the ranks exchange.
-    trained: ByName = field(default_factory=dict)
+    trained: TensorsByName = field(default_factory=dict)
     #: The buffers that become the mean of the ranks' buffers.
-    averaged: ByName = field(default_factory=dict)
+    averaged: TensorsByName = field(default_factory=dict)
     #: The tensors of which each rank keeps its own values. In a job with one rank, these include all trained tensors.
-    own: ByName = field(default_factory=dict)
+    local: TensorsByName = field(default_factory=dict)
     #: The parameters that were frozen at the start, even if they have joined the exchange since.
-    frozen: ByName = field(default_factory=dict)
+    frozen: TensorsByName = field(default_factory=dict)
     #: Whether the job has only one rank.
     alone: bool = False
     #: The entries of ``state_dict`` that are neither parameters nor buffers, such as the scales of quantized weights.
-    extra: ByName = field(default_factory=dict)
+    extra: TensorsByName = field(default_factory=dict)
     #: The names of the tensors that release 0.2.0 averages: the averaged buffers, and some extra entries.
-    former: list[str] = field(default_factory=list)
+    averaged_by_0_2: list[str] = field(default_factory=list)
     #: The names of the frozen parameters that are exchanged, because the script has unfrozen some parameters.
     joined: set[str] = field(default_factory=set)
     #: The names of the tensors that an optimizer trains, but that are in no model.
@@ -250,19 +250,19 @@ class Tensors:
     public: dict[str, str] = field(default_factory=dict)
 
     @property
-    def exchanged(self) -> ByName:
+    def exchanged(self) -> TensorsByName:
         """All tensors that the ranks exchange: the trained parameters, and then the averaged buffers."""
         return {**self.trained, **self.averaged}
 
     @property
-    def learned(self) -> ByName:
+    def learned(self) -> TensorsByName:
         """The parameters that train. Unlike ``trained``, this also works for a single rank, which exchanges nothing."""
         if self.alone:
-            return {name: tensor for name, tensor in self.own.items() if tensor.requires_grad}
+            return {name: tensor for name, tensor in self.local.items() if tensor.requires_grad}
         return self.trained
 
     @property
-    def synchronized(self) -> ByName:
+    def synchronized(self) -> TensorsByName:
         """The trained parameters that PyTorch's DDP keeps equal in the processes of a rank.
 
         DDP does not know parameters that were frozen at the start, or that are in no model.
@@ -276,7 +276,7 @@ class Tensors:
     @staticmethod
     def find(
         models: Sequence[torch.nn.Module], world: int, average_buffers: bool, optimizers: Sequence[Any] = ()
-    ) -> Tensors:
+    ) -> ModelTensors:
         """Collects the tensors of the models and the optimizers, and groups them by how the ranks exchange them.
 
         Raises :class:`Invalid` if a tensor must be exchanged, and has an unsupported type.
@@ -285,14 +285,14 @@ class Tensors:
             world: The number of ranks.
             average_buffers: Whether the floating-point buffers become the mean of the ranks' buffers.
         """
-        tensors = Tensors(alone=world == 1)
+        tensors = ModelTensors(alone=world == 1)
         # By the id of each tensor, its first name. A tied tensor has further names.
         first_names: dict[int, str] = {}
         wrapper_prefixes = _list_wrapper_prefixes(models)
         registered_storages: set[Any] = set()
         for model in models:
             registered_storages.update(map(_storage_key, (*model.parameters(), *model.buffers())))
-        registered_storages.update(map(_storage_key, optimized(optimizers).values()))
+        registered_storages.update(map(_storage_key, optimized_tensors(optimizers).values()))
 
         for name, tensor in _list_state_dict_tensors(models):
             first_name = first_names.setdefault(id(tensor), name)
@@ -303,13 +303,13 @@ class Tensors:
             if is_parameter or _storage_key(tensor) in registered_storages:
                 tensors._add(name, tensor, is_parameter, average_buffers)
                 if name in tensors.averaged:
-                    tensors.former.append(name)
+                    tensors.averaged_by_0_2.append(name)
             else:
                 tensors.extra[name] = tensor
                 if average_buffers and world > 1 and _has_dense_floats(tensor):
-                    tensors.former.append(name)
+                    tensors.averaged_by_0_2.append(name)
 
-        for name, tensor in optimized(optimizers).items():
+        for name, tensor in optimized_tensors(optimizers).items():
             if id(tensor) not in first_names:
                 first_names[id(tensor)] = name
                 tensors.public[name] = name
@@ -327,7 +327,7 @@ class Tensors:
             return
         is_exchanged = is_parameter or (average_buffers and tensor.is_floating_point() and not tensor.is_sparse)
         if self.alone or not is_exchanged:
-            self.own[name] = tensor
+            self.local[name] = tensor
         elif tensor.dtype not in _TRAINABLE_DTYPES:
             advice = "torch.complex64" if tensor.is_complex() else "torch.float32, or convert the model with .float ()"
             raise Invalid(
@@ -338,17 +338,17 @@ class Tensors:
         else:
             self.averaged[name] = tensor
 
-    def spare_masks(self) -> None:
+    def exclude_masks(self) -> None:
         """Stops averaging the tensors that have an infinite value or NaN, such as attention masks.
 
         Each rank keeps its own values of such a buffer.
         """
         candidates = {**self.extra, **self.averaged}
-        masks = [name for name in self.former if not bool(torch.isfinite(candidates[name]).all())]
+        masks = [name for name in self.averaged_by_0_2 if not bool(torch.isfinite(candidates[name]).all())]
         for name in masks:
-            self.former.remove(name)
+            self.averaged_by_0_2.remove(name)
             if name in self.averaged:
-                self.own[name] = self.averaged.pop(name)
+                self.local[name] = self.averaged.pop(name)
 
     def average_extra(self, on: bool) -> None:
         """Sets whether the ranks average the extra entries of ``state_dict`` with the buffers, as release 0.2.0 does.
@@ -357,22 +357,24 @@ class Tensors:
         """
         candidates = {**self.extra, **self.averaged}
         self.averaged.clear()
-        self.averaged.update({name: candidates[name] for name in self.former if on or name not in self.extra})
+        self.averaged.update({name: candidates[name] for name in self.averaged_by_0_2 if on or name not in self.extra})
 
-    def own_extra(self, names: Iterable[str]) -> None:
+    def keep_extra_local(self, names: Iterable[str]) -> None:
         """Treats extra entries of ``state_dict`` as local tensors of this rank, if a snapshot has saved them as such.
 
         Args:
             names: The names of the snapshot's local tensors. In release 0.2.0 they include extra entries.
         """
-        self.own.update({name: self.extra[name] for name in names if name in self.extra and name not in self.averaged})
+        self.local.update(
+            {name: self.extra[name] for name in names if name in self.extra and name not in self.averaged}
+        )
 
-    def read_extra(self, models: Sequence[torch.nn.Module]) -> ByName:
+    def read_extra(self, models: Sequence[torch.nn.Module]) -> TensorsByName:
         """Returns the extra entries of ``state_dict`` that are neither averaged nor among the rank's local tensors.
 
         They are read from the models again, because the script may have replaced them.
         """
-        unhandled_names = self.extra.keys() - self.averaged.keys() - self.own.keys()
+        unhandled_names = self.extra.keys() - self.averaged.keys() - self.local.keys()
         # A module restores its extra state itself, with set_extra_state.
         names = {name for name in unhandled_names if name.rpartition(".")[2] != "_extra_state"}
         if not names:
@@ -389,7 +391,7 @@ class Tensors:
         """
         return [_sum_owned_bytes(tensor) for tensor in self.frozen.values()]
 
-    def describe_frozen(self) -> tuple[int, dict[str, int]]:
+    def checksum_frozen(self) -> tuple[int, dict[str, int]]:
         """Returns one checksum of all frozen parameters, and a checksum of 24 bits for each parameter by name.
 
         The leader of a rank adds up the sums of all its processes, so the checksums do not depend on the sharding.
@@ -406,7 +408,7 @@ class Tensors:
             checksums[name] = zlib.crc32(repr((byte_sum, square_sum)).encode()) % 2**24
         return total_checksum, checksums
 
-    def select_frozen(self, names: Iterable[str]) -> ByName:
+    def select_frozen(self, names: Iterable[str]) -> TensorsByName:
         """Returns the frozen parameters with these names, which must be sent to other ranks.
 
         Raises :class:`Invalid` if a parameter is quantized or offloaded, or if float32 cannot hold its values.
@@ -426,7 +428,7 @@ class Tensors:
                 )
         return selected
 
-    def find_thawed(self, optimizers: Sequence[Any] = ()) -> list[str]:
+    def find_unfrozen(self, optimizers: Sequence[Any] = ()) -> list[str]:
         """Returns the names of the parameters that the script has unfrozen, and that the ranks do not exchange yet.
 
         A script may freeze a parameter again between the backward pass and the step. An optimizer still changes each of
@@ -437,7 +439,7 @@ class Tensors:
         unexchanged = {name: tensor for name, tensor in self.frozen.items() if name not in self.joined}
         stepped_ids = {id(tensor) for tensor in unexchanged.values() if tensor.grad is not None}
         if stepped_ids:
-            stepped_ids &= set(map(id, optimized(optimizers).values()))
+            stepped_ids &= set(map(id, optimized_tensors(optimizers).values()))
         return [name for name, tensor in unexchanged.items() if tensor.requires_grad or id(tensor) in stepped_ids]
 
     def list_levels(self) -> list[list[str]]:
@@ -483,9 +485,9 @@ class Tensors:
             if name not in current and f"{name}_orig" in current:
                 _warn_of_pruning(name)
 
-        groups = (self.trained, self.averaged, self.own, self.frozen)
+        groups = (self.trained, self.averaged, self.local, self.frozen)
         for tensors in groups:
-            must_keep_shape = not self.alone and tensors is not self.own
+            must_keep_shape = not self.alone and tensors is not self.local
             for name in tensors.keys() & current.keys():
                 if must_keep_shape and current[name].shape != tensors[name].shape:
                     raise Invalid(
@@ -497,9 +499,9 @@ class Tensors:
         for tensors in groups:
             known_ids.update(map(id, tensors.values()))
         unfrozen = {name: tensor for name, tensor in self.frozen.items() if tensor.requires_grad}
-        added = {name: tensor for name, tensor in optimized(optimizers).items() if id(tensor) not in known_ids}
+        added = {name: tensor for name, tensor in optimized_tensors(optimizers).items() if id(tensor) not in known_ids}
         if self.alone:
-            self.own.update({**unfrozen, **added})
+            self.local.update({**unfrozen, **added})
             self.outside.update(added)
         elif added:
             raise Invalid(
@@ -513,17 +515,17 @@ def _has_dense_floats(tensor: torch.Tensor) -> bool:
     return tensor.dtype in _FLOAT_DTYPES and not tensor.is_sparse and tensor.numel() > 0
 
 
-def read_gradients(optimizers: Sequence[Any]) -> ByName:
+def read_gradients(optimizers: Sequence[Any]) -> TensorsByName:
     """Returns the gradients that are accumulated for the next step of the optimizers."""
-    return {name: tensor.grad for name, tensor in optimized(optimizers).items() if tensor.grad is not None}
+    return {name: tensor.grad for name, tensor in optimized_tensors(optimizers).items() if tensor.grad is not None}
 
 
-def mark_gradients(optimizers: Sequence[Any]) -> list[tuple[int, int]]:
+def read_gradient_versions(optimizers: Sequence[Any]) -> list[tuple[int, int]]:
     """Returns the id and the version counter of each gradient. Two results differ if a backward pass lies between."""
     return [(id(gradient), gradient._version) for gradient in read_gradients(optimizers).values()]
 
 
 def drop_gradients(optimizers: Sequence[Any]) -> None:
     """Discards the accumulated gradients of the optimizers' parameters, so that no step applies them."""
-    for tensor in optimized(optimizers).values():
+    for tensor in optimized_tensors(optimizers).values():
         tensor.grad = None

@@ -90,12 +90,12 @@ def record_events(devices: Iterable[torch.device]) -> Callable[[], None]:
     return wait
 
 
-def sample(tensors: Iterable[torch.Tensor]) -> torch.Tensor:
+def sample_weights(tensors: Iterable[torch.Tensor]) -> torch.Tensor:
     """Returns a table on the CPU with a few evenly spaced values of each tensor in a row. This waits for the GPUs."""
     return WeightSample(tensors).read()
 
 
-def differ(one: torch.Tensor, other: torch.Tensor, tolerance: Any = 1e-4) -> torch.Tensor:
+def rows_differ(one: torch.Tensor, other: torch.Tensor, tolerance: Any = 1e-4) -> torch.Tensor:
     """Returns for each row of two samples of weights whether it differs by more than rounding explains.
 
     Args:
@@ -108,12 +108,12 @@ def differ(one: torch.Tensor, other: torch.Tensor, tolerance: Any = 1e-4) -> tor
     return ~is_close
 
 
-def sketch(tensors: Iterable[torch.Tensor]) -> tuple[float, ...]:
+def sketch_weights(tensors: Iterable[torch.Tensor]) -> tuple[float, ...]:
     """Returns five numbers from which ranks can estimate the distance between their weights.
 
     They are the norm of a sample of the weights, and four random projections of it that are the same on all ranks.
     """
-    values = sample(tensors).view(-1).nan_to_num().clamp(-_SKETCH_VALUE_MAX, _SKETCH_VALUE_MAX)
+    values = sample_weights(tensors).view(-1).nan_to_num().clamp(-_SKETCH_VALUE_MAX, _SKETCH_VALUE_MAX)
     generator = random.Random(0)
     sign_rows = []
     for _ in range(_SKETCH_PROJECTIONS):
@@ -124,7 +124,7 @@ def sketch(tensors: Iterable[torch.Tensor]) -> tuple[float, ...]:
     return norm, *projections
 
 
-def are_close(sketches: Sequence[Sequence[float]]) -> bool:
+def sketches_are_close(sketches: Sequence[Sequence[float]]) -> bool:
     """Returns whether the ranks' weights differ as little as the moving averages of one training do.
 
     Args:
@@ -144,7 +144,7 @@ def _short_checksum(sampled_weights: torch.Tensor) -> int:
     return 1 + zlib.crc32(sampled_weights.numpy().tobytes()) % 255
 
 
-class Loads:
+class LoadDetector:
     """A detector of calls of ``load_state_dict`` on some models or their submodules. It is true after such a call."""
 
     def __init__(self, models: Sequence[torch.nn.Module]):
@@ -196,7 +196,7 @@ class WeightWatch:
     """
 
     def __init__(self, models: Sequence[torch.nn.Module], tensors: dict[str, torch.Tensor]):
-        self.loads = Loads(models)
+        self.loads = LoadDetector(models)
         self._tensors = tensors
         self.begin(common=True)
 
@@ -226,7 +226,7 @@ class WeightWatch:
         self._pending = []
         is_equal = False
         for earlier, before_step, steps_done in pending:
-            is_equal = not differ(earlier.read(), before_step.read()).any()
+            is_equal = not rows_differ(earlier.read(), before_step.read()).any()
             if is_equal:
                 continue
             if steps_done == 0:
@@ -245,7 +245,7 @@ class WeightWatch:
         return self._has_changed or bool(self.loads)
 
     @property
-    def mark(self) -> int:
+    def set_weights_checksum(self) -> int:
         """A checksum from 1 to 255 of the weights with which the script has replaced the common model, otherwise 0.
 
         The ranks compare it, to check that they have all set the same weights.
@@ -253,13 +253,13 @@ class WeightWatch:
         self._compare_pending()
         return self._set_checksum
 
-    def present_mark(self) -> int:
+    def checksum_present_weights(self) -> int:
         """Returns a checksum from 1 to 255 of a sample of the present weights, which the ranks can compare."""
-        return _short_checksum(sample(self._tensors.values()))
+        return _short_checksum(sample_weights(self._tensors.values()))
 
-    def learned(self) -> int:
+    def checksum_learned_weights(self) -> int:
         """Returns a checksum of the present weights, or 0 if the steps since ``begin`` have not changed them."""
-        current = sample(self._tensors.values())
+        current = sample_weights(self._tensors.values())
         if torch.equal(current, self._initial.read()):
             return 0
         return zlib.crc32(current.numpy().tobytes())
@@ -282,7 +282,7 @@ class WeightWatch:
                 self.loads.clear()
 
     @contextmanager
-    def overlooking(self) -> Iterator[None]:
+    def ignoring_change(self) -> Iterator[None]:
         """Surrounds a change that Nexus makes to the weights before the first step, which is not the script's change.
 
         A change that the script has made before the ``with`` block still counts.
@@ -308,7 +308,7 @@ class _StepAfterExchange(NamedTuple):
     leads_back: bool
 
 
-class Undoing:
+class UndoDetector:
     """A detector of an optimizer that undoes the exchanges, because it writes its own copy of the weights to the model.
 
     The first step of such an optimizer after an exchange leads back to the weights before the exchange, and its second
@@ -440,7 +440,7 @@ _REMEDY = (
     "It probably keeps its own copy of them. Use an optimizer that reads the model's weights, with autocast for mixed "
     "precision; or use DistributedDataParallel"
 )
-UNDONE = (
+UNDONE_MESSAGE = (
     "the optimizer undoes each exchange, so the ranks do not learn from each other: its first step leads back to the "
     f"weights before the exchange. {_REMEDY}"
 )

@@ -2,12 +2,20 @@
 
 from nexus.torch.core.rank.activity import activity
 from nexus.torch.core.rank.agreement import gather_durable
-from nexus.torch.core.rank.ending import DifferentWeights, Refusal, disagree, refusing
-from nexus.torch.core.rank.hello import RELEASE_0_4, Feature, Hello, meet
+from nexus.torch.core.rank.ending import DifferentWeights, Refusal, record_disagreement, refusing
+from nexus.torch.core.rank.hello import RELEASE_0_4, Feature, Hello, negotiate
 from nexus.torch.core.rank.messages import log, show_log
 from nexus.torch.core.rank.replica import HAS_PROCESSES, Place, replica
 from nexus.torch.core.rank.table import SharedTable
-from nexus.torch.core.rank.task_files import OWN_FOLDER, RESUMED, has_past, job_ends, own_folder, patience_s, task_path
+from nexus.torch.core.rank.task_files import (
+    OWN_FOLDER,
+    RESUMED,
+    is_job_ending,
+    may_have_trained_before,
+    own_folder,
+    patience_s,
+    task_path,
+)
 from nexus.torch.core.rank.versions import TORCH_VERSION, uncompiled
 
 __all__ = [
@@ -23,14 +31,14 @@ __all__ = [
     "Refusal",
     "SharedTable",
     "activity",
-    "disagree",
     "gather_durable",
-    "has_past",
-    "job_ends",
+    "is_job_ending",
     "log",
-    "meet",
+    "may_have_trained_before",
+    "negotiate",
     "own_folder",
     "patience_s",
+    "record_disagreement",
     "refusing",
     "replica",
     "show_log",

@@ -83,12 +83,12 @@ class Activity:
         if self._group and not self._is_exchanging:
             self._group.set_activity(script_activity)
 
-    def note_progress(self, done: int, total: float) -> None:
+    def record_progress(self, done: int, total: float) -> None:
         """Records that the training has reached ``done`` of ``total`` (0 if unknown). ``count_step`` reports it."""
         self._done = done
         self._total = round(total)
 
-    def note_model(self, progress: int, version: int) -> None:
+    def report_model_progress(self, progress: int, version: int) -> None:
         """Reports the progress of the training, and how much of that progress the common model surely includes.
 
         An exchange may take a whole cycle. So its model surely includes only the steps that were made before the
@@ -107,12 +107,12 @@ class Activity:
         if self._group:
             self._group.note_progress(progress, min(self._progress_in_common_model, progress))
 
-    def deliver(self) -> None:
+    def flush_reports(self) -> None:
         """Waits briefly until the worker has all reports of this rank. Call it before a signal ends the process."""
         if self._group:
             self._group.deliver_reports()
 
-    def note_end(self) -> None:
+    def report_end(self) -> None:
         """Reports the training as complete. The last step of this rank may not have been the last step of the group."""
         if self._group:
             self._group.count_steps(0, self._total, self._total)

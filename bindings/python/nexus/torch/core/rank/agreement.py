@@ -9,7 +9,6 @@ import torch
 from nexus.group import Group
 from nexus.torch.release_0_4 import GATHER_MARK
 
-
 _BYTES_PER_NUMBER = 4
 
 

@@ -28,7 +28,7 @@ class Refusal(Invalid):
         """Creates the error. In a job, it also installs the exit hook that turns the error into that exit code."""
         super().__init__(*arguments)
         if in_job():
-            show_errors()
+            report_errors_at_exit()
 
 
 class Disagreement(Refusal):
@@ -54,14 +54,14 @@ def refusing() -> Iterator[None]:
         # An example is an unknown keyword. The error keeps its type, and the exit hook finds this mark.
         vars(error)["is_refusal"] = True
         if in_job():
-            show_errors()
+            report_errors_at_exit()
         raise
     except Invalid as error:
         raise Refusal(*error.args).with_traceback(error.__traceback__) from error.__cause__
 
 
 @functools.lru_cache(maxsize=None)
-def show_errors() -> None:
+def report_errors_at_exit() -> None:
     """Installs, once, an exit hook: if an error of Nexus ends the script, ``nexus job show`` gets its text."""
     call_at_any_exit(_report_uncaught_exception)
 
@@ -71,7 +71,7 @@ def check_group(group: Group) -> None:
 
     That is so if the job has a quorum, or if an earlier attempt of this rank has found that the models differ.
     """
-    show_errors()
+    report_errors_at_exit()
     if group.quorum < group.world_size:
         raise Refusal(
             f"the job has aggregation.quorum {group.quorum}, so slow ranks would end with another model: "
@@ -82,7 +82,7 @@ def check_group(group: Group) -> None:
         raise Disagreement(disagreement_file.read_text())
 
 
-def disagree(group: Group, text: str) -> Disagreement:
+def record_disagreement(group: Group, text: str) -> Disagreement:
     """Records in a file that the ranks have different models, and returns the error for the caller to raise.
 
     If the script ends with another error and is restarted, the file makes the next attempt fail at once with this text.
@@ -91,7 +91,7 @@ def disagree(group: Group, text: str) -> Disagreement:
     return Disagreement(text)
 
 
-def explain_unfinished_return(rank: int, name: str = "run") -> Invalid:
+def explain_unfinished_catch_up(rank: int, name: str = "run") -> Invalid:
     """Returns the error for a new or restarted rank whose script has ended before it caught up with the training.
 
     Args:

@@ -52,7 +52,7 @@ class Hello:
 
 
 #: What this rank supports.
-OWN = Hello(RELEASE_0_5, frozenset({Feature.NAMED_FIELDS, Feature.KNOWN_BLOCKS}))
+OWN_HELLO = Hello(RELEASE_0_5, frozenset({Feature.NAMED_FIELDS, Feature.KNOWN_BLOCKS}))
 
 
 def find_common(hellos: Sequence[Hello]) -> Hello:
@@ -69,25 +69,25 @@ def _exchange_hellos(group: Group) -> Hello:
     try:
         is_written = table.read() != 0  # A restarted rank finds the table written.
         if not is_written:
-            table.start_writing(OWN.encode()).wait()
+            table.start_writing(OWN_HELLO.encode()).wait()
     except NotFound:  # The training is over, and rank 0 has left.
         if not group.attempt:
             raise
-        return OWN
+        return OWN_HELLO
     content = table.rows
     rows = [content[start : start + _ROW_BYTES] for start in range(0, len(content), _ROW_BYTES)]
     # The row of a rank that has ended has only zeros.
     return find_common([Hello.decode(row) for row in rows if row[0] != 0])
 
 
-def meet(group: Group) -> Hello:
+def negotiate(group: Group) -> Hello:
     """Negotiates the release and the protocol features that all ranks support, and returns them.
 
     At the first start this waits for all ranks; a restarted rank reads the same result again. If a rank of an older
     release joins later, the calls of this rank fail. Its next attempt then finds that release.
     """
     if group.world_size == 1:
-        return OWN
+        return OWN_HELLO
     if group.require_release(RELEASE_0_5):
         try:
             return _exchange_hellos(group)

@@ -14,7 +14,7 @@ from nexus.errors import Error
 from nexus.torch.core.rank import loader_workers
 from nexus.torch.core.rank.activity import activity
 from nexus.torch.core.rank.ending import call_at_any_exit, has_failed
-from nexus.torch.core.rank.task_files import job_ends
+from nexus.torch.core.rank.task_files import is_job_ending
 
 #: What a save may raise when the rank ends anyway. After a fault of a GPU, PyTorch raises RuntimeError.
 SAVE_ERRORS = Error, OSError, RuntimeError
@@ -23,11 +23,11 @@ _POLL_S = 1.0  # The time between two checks whether the job ends.
 _SAVE_SIGNAL_OFFSET = 7  # The real-time signal with this offset asks the main thread to save.
 
 
-def die() -> None:
+def exit_by_stop_signal() -> None:
     """Flushes the output and the reports, and ends the process as the stop signal (SIGTERM) would have done."""
     try:
         sys.stdout.flush()
-        activity.deliver()
+        activity.flush_reports()
     finally:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         os.kill(os.getpid(), signal.SIGTERM)
@@ -77,7 +77,7 @@ class LastModel:
 
         That is needed only if the stop signal has not reached this handler, as when the script has its own handler.
         """
-        while not job_ends():
+        while not is_job_ending():
             time.sleep(_POLL_S)
         time.sleep(_RETRY_S)
         main_thread = threading.main_thread()
@@ -109,17 +109,17 @@ class LastModel:
 
         After a stop signal, the process then ends by that signal.
         """
-        if self._has_stop_signal or has_failed() or job_ends():
+        if self._has_stop_signal or has_failed() or is_job_ending():
             self._try_pending_save()
         if self._has_stop_signal:
-            die()
+            exit_by_stop_signal()
 
     def __call__(self, *_: object) -> None:
         """Handles SIGTERM: saves the model and ends the process, either at once or after some more training."""
         if not isinstance(signal.getsignal(signal.SIGTERM), LastModel):
             return  # The script has installed its own handler, which only passes the signal on to this handler.
         if os.getpid() != self._pid:  # A forked child has inherited the handler.
-            die()
+            exit_by_stop_signal()
         if self._has_stop_signal:
             self._handle_repeated_stop_signal()
             return
@@ -127,11 +127,11 @@ class LastModel:
         self.is_waiting = True
         # The signal may have ended other processes, which ends the script with an exception. Hide its traceback.
         sys.excepthook = lambda *_: None
-        may_train_on = job_ends() or self._is_alone
+        may_train_on = is_job_ending() or self._is_alone
         if may_train_on:
             self._repeat_stop_signal_after(self._train_on_s)
         else:
-            self.offer()
+            self.save_and_exit_if_signalled()
             self._repeat_stop_signal_after(_RETRY_S)
 
     def _repeat_stop_signal_after(self, seconds: float) -> None:
@@ -142,12 +142,12 @@ class LastModel:
 
     def _handle_repeated_stop_signal(self) -> None:
         """Tries again to save and exit. If it cannot save, it keeps trying while the job ends, and otherwise exits."""
-        self.offer()
-        if self.is_waiting and not job_ends():
-            die()
+        self.save_and_exit_if_signalled()
+        if self.is_waiting and not is_job_ending():
+            exit_by_stop_signal()
         self._repeat_stop_signal_after(_RETRY_S)
 
-    def offer(self) -> None:
+    def save_and_exit_if_signalled(self) -> None:
         """Saves the model and ends the process, if a stop signal is waiting for that and the model can be saved now."""
         if self.is_waiting and self._try_pending_save():
-            die()
+            exit_by_stop_signal()

@@ -13,7 +13,7 @@ import signal
 import threading
 from typing import Any
 
-from nexus.torch.core.rank.task_files import job_ends
+from nexus.torch.core.rank.task_files import is_job_ending
 
 _POLL_S = 0.05
 
@@ -26,7 +26,7 @@ def _wait_for_stop_signals(parent_pid: int) -> None:
     ends the worker quietly.
     """
     sender_pid = signal.sigwaitinfo({signal.SIGTERM}).si_pid
-    if sender_pid != parent_pid and not job_ends():
+    if sender_pid != parent_pid and not is_job_ending():
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
         signal.raise_signal(signal.SIGTERM)
     while sender_pid != parent_pid and os.getppid() == parent_pid:

@@ -13,12 +13,12 @@ OWN_FOLDER = ".nexus-group"
 RESUMED = os.environ.get("NEXUS_RESUMED", "")
 
 
-def has_past(group: Group) -> bool:
+def may_have_trained_before(group: Group) -> bool:
     """Returns whether the training may have begun before this process, in an earlier attempt or in a resumed job."""
     return bool(group.attempt or RESUMED)
 
 
-def job_ends() -> bool:
+def is_job_ending() -> bool:
     """Returns whether the worker stops this rank because the whole job ends."""
     return (own_folder() / "job-ends").exists()
 

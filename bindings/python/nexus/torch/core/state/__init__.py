@@ -1,11 +1,17 @@
 """What a restarted rank needs, and the files that keep it."""
 
-from nexus.torch.core.state.background import SMALL_BYTES, BackgroundThread, TimeBudget, finished, is_power_of_two
+from nexus.torch.core.state.background import (
+    SMALL_BYTES,
+    BackgroundThread,
+    TimeBudget,
+    completed_future,
+    is_power_of_two,
+)
 from nexus.torch.core.state.group_checkpoint import GroupCheckpoint
-from nexus.torch.core.state.joint_state import JointState, select_own
-from nexus.torch.core.state.lean import shorten
+from nexus.torch.core.state.joint_state import JointState, select_process_state
+from nexus.torch.core.state.lean import make_lean
 from nexus.torch.core.state.loading import write_gradients
-from nexus.torch.core.state.model_index import ModelIndex, Parts, read_model
+from nexus.torch.core.state.model_index import AggregatorParts, ModelIndex, read_model
 from nexus.torch.core.state.named_state import NamedState, count_bytes, flatten, is_stateful
 from nexus.torch.core.state.packing import pack, unpack
 from nexus.torch.core.state.snapshots import (
@@ -22,20 +28,20 @@ from nexus.torch.core.state.snapshots import (
     SynchronousSnapshot,
     reseed,
 )
-from nexus.torch.core.state.state_file import Draft, flush_files, plain, write_state
-from nexus.torch.core.state.train_state import REMEDY, TrainState, has_only_schedulers, last_step, tell_restored
+from nexus.torch.core.state.state_file import Draft, flush_files, to_plain, write_state
+from nexus.torch.core.state.train_state import REMEDY, TrainState, has_only_schedulers, last_step, log_restored
 from nexus.torch.core.state.untrained import UntrainedState
 
 __all__ = [
     "REMEDY",
     "SMALL_BYTES",
+    "AggregatorParts",
     "BackgroundThread",
     "Draft",
     "GroupCheckpoint",
     "JointState",
     "ModelIndex",
     "NamedState",
-    "Parts",
     "Record",
     "SavedData",
     "SavedRates",
@@ -50,21 +56,21 @@ __all__ = [
     "TimeBudget",
     "TrainState",
     "UntrainedState",
+    "completed_future",
     "count_bytes",
-    "finished",
     "flatten",
     "flush_files",
     "has_only_schedulers",
     "is_power_of_two",
     "is_stateful",
     "last_step",
+    "log_restored",
+    "make_lean",
     "pack",
-    "plain",
     "read_model",
     "reseed",
-    "select_own",
-    "shorten",
-    "tell_restored",
+    "select_process_state",
+    "to_plain",
     "unpack",
     "write_gradients",
     "write_state",

@@ -17,7 +17,7 @@ SMALL_BYTES = 4 << 20
 _IDLE_S = 60.0
 
 
-def finished(result: T) -> Future[T]:
+def completed_future(result: T) -> Future[T]:
     """Returns a future that is already done, with this result."""
     future: Future[T] = Future()
     future.set_result(result)
@@ -40,7 +40,7 @@ class BackgroundThread:
         self._queue: deque[tuple[Callable[[], Any], Future[Any]]] = deque()
         self._queue_changed = threading.Condition()
         self._has_thread = False
-        self._last_future: Future[Any] = finished(result=None)
+        self._last_future: Future[Any] = completed_future(result=None)
         self._error: BaseException | None = None
 
     def _run(self, idle_s: float) -> None:
@@ -63,7 +63,7 @@ class BackgroundThread:
     def submit(self, work: Callable[[], T]) -> Future[T]:
         """Queues a function, starts the thread if it is not running, and returns a future for the result."""
         if self._is_inline:
-            return finished(work())
+            return completed_future(work())
         future: Future[T] = Future()
         with self._queue_changed:
             self._queue.append((work, future))

@@ -13,7 +13,7 @@ from typing import Any
 from nexus.torch.core.state.snapshots import SavedRates, Settings, State
 
 #: The attributes that a scheduler of PyTorch changes when it steps. They are progress, not settings.
-CHANGING = {
+SCHEDULER_PROGRESS_KEYS = {
     "last_epoch",
     "_step_count",
     "_last_lr",
@@ -84,7 +84,7 @@ def _list_changed_keys(old: State, new: State) -> list[str]:
 def _select_constants(scheduler_state: State) -> State:
     """Returns a scheduler's state without the values that change when it steps. Does the same for nested schedulers."""
     nested = scheduler_state.get("_schedulers") or ()
-    constants = {name: value for name, value in scheduler_state.items() if name not in CHANGING}
+    constants = {name: value for name, value in scheduler_state.items() if name not in SCHEDULER_PROGRESS_KEYS}
     return {**constants, "_schedulers": list(map(_select_constants, nested))}
 
 
@@ -122,7 +122,7 @@ def guess_former(saved: SavedRates, scheduler_classes: list[str]) -> Settings:
             group.setdefault("initial_lr", simplify(base_rate))
 
     states = []
-    if scheduler_classes == saved.kinds:
+    if scheduler_classes == saved.scheduler_classes:
         states = [simplify(state) if "last_epoch" in state else {} for state in saved.states]
     return Settings(rates=SavedRates(groups, scheduler_classes, states))
 
@@ -149,13 +149,13 @@ def has_other_schedulers(former: Settings | None, new: Settings | None) -> bool:
     """Returns whether the script of a resumed job uses other scheduler classes than the script of the former job."""
     if not (former and new and former.rates and new.rates) or former.job == new.job:
         return False
-    return former.rates.kinds != new.rates.kinds
+    return former.rates.scheduler_classes != new.rates.scheduler_classes
 
 
 def has_initial_schedulers(former: Settings, saved: SavedRates) -> bool:
     """Returns whether the saved schedulers are those with which the former script has begun, and have only stepped."""
     initial = _rates_or_empty(former)
-    if initial.kinds != saved.kinds or len(initial.groups) != len(saved.groups):
+    if initial.scheduler_classes != saved.scheduler_classes or len(initial.groups) != len(saved.groups):
         return False
     for initial_state, saved_state in zip(initial.states, saved.states):
         if _list_changed_keys(_select_constants(initial_state), _select_constants(simplify(saved_state))):
@@ -202,7 +202,7 @@ def describe_change(name: str, old_value: Any, new_value: Any) -> str:
 def _describe_changed_keys(old: State, new: State, owner: str) -> Iterable[str]:
     """Yields a phrase for each changed setting of an optimizer or a scheduler, which the phrase calls ``owner``."""
     for name in _list_changed_keys(old, new):
-        if name not in _DERIVED_KEYS and name not in CHANGING:
+        if name not in _DERIVED_KEYS and name not in SCHEDULER_PROGRESS_KEYS:
             yield describe_change(f"{name.lstrip('_')} of {owner}", old[name], new[name])
 
 
@@ -217,10 +217,10 @@ def describe_changes(former: Settings, new: Settings) -> list[str]:
             phrases.append(describe_change("the learning rate", old_base, new_base))
         phrases += _describe_changed_keys(old_group, new_group, "the optimizer")
 
-    if old_rates.kinds == new_rates.kinds:
-        for class_name, old_state, new_state in zip(new_rates.kinds, old_rates.states, new_rates.states):
+    if old_rates.scheduler_classes == new_rates.scheduler_classes:
+        for class_name, old_state, new_state in zip(new_rates.scheduler_classes, old_rates.states, new_rates.states):
             phrases += _describe_changed_keys(old_state, new_state, class_name)
-        for class_name, old_numbers, new_numbers in zip(new_rates.kinds, former.functions, new.functions):
+        for class_name, old_numbers, new_numbers in zip(new_rates.scheduler_classes, former.functions, new.functions):
             phrases += _describe_changed_keys(old_numbers, new_numbers, class_name)
 
     if former.epochs and new.epochs:
@@ -296,8 +296,8 @@ def list_warnings(former: Settings, new: Settings, revised: SavedRates) -> list[
             change = "has other parameters in its groups"
         texts.append(f"the optimizer {change}, so its moments begin anew")
     if has_other_schedulers(former, new):
-        old_names = ", ".join((former.rates or revised).kinds) or "none"
-        new_names = ", ".join((new.rates or revised).kinds) or "none"
+        old_names = ", ".join((former.rates or revised).scheduler_classes) or "none"
+        new_names = ", ".join((new.rates or revised).scheduler_classes) or "none"
         texts.append(
             f"the scheduler was {old_names}, and is {new_names} now, so the learning rate begins as in a new training"
         )
@@ -373,7 +373,7 @@ def _merge_scheduler_state(old: State, new: State, saved: State, rate_factor: fl
     """
     merged = dict(saved)
     for name in _list_changed_keys(old, new):
-        if name in CHANGING or name not in saved:
+        if name in SCHEDULER_PROGRESS_KEYS or name not in saved:
             continue
         if name == "_schedulers" and len(old[name]) == len(new[name]) == len(saved[name]):
             nested = zip(old[name], new[name], saved[name])
@@ -410,12 +410,12 @@ def merge(former: Settings, new: Settings, saved: SavedRates) -> SavedRates:
     added_groups = saved.groups[len(groups) :]
     groups += [_merge_added_group(old_first, new_first, group, rate_factor) for group in added_groups]
 
-    has_same_schedulers = old_rates.kinds == new_rates.kinds == saved.kinds
+    has_same_schedulers = old_rates.scheduler_classes == new_rates.scheduler_classes == saved.scheduler_classes
     if not has_same_schedulers:
         return replace(saved, groups=groups)
     state_versions = zip(old_rates.states, new_rates.states, saved.states)
     states = [_merge_scheduler_state(*versions, rate_factor) for versions in state_versions]
-    return SavedRates(groups, saved.kinds, states)
+    return SavedRates(groups, saved.scheduler_classes, states)
 
 
 def restart_schedule(initial: SavedRates, saved: SavedRates) -> SavedRates:

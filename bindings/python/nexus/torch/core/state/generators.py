@@ -15,10 +15,10 @@ from nexus.torch.core.rank import replica
 
 #: The distance between the seeds of two ranks. A script may give the processes of a rank equal seeds, or consecutive
 #: seeds: both patterns must stay so.
-STRIDE = 1 if replica.size == 1 else 1 << 16
+SEED_STRIDE = 1 if replica.size == 1 else 1 << 16
 
 
-def get(gpus: bool = True) -> dict[str, Any]:
+def get_state(gpus: bool = True) -> dict[str, Any]:
     """Returns the state of all global random generators, in types that ``torch.load`` accepts from untrusted files."""
     version, words, gauss = random.getstate()
     state: dict[str, Any] = {
@@ -49,7 +49,7 @@ def _set_gpu_states(states: list[torch.Tensor], saved_device: int | None) -> Non
         torch.cuda.set_rng_state(states[saved_device], torch.cuda.current_device())
 
 
-def set(state: dict[str, Any]) -> None:
+def set_state(state: dict[str, Any]) -> None:
     """Restores all global random generators from a result of :func:`get_state` or :func:`get_with_gpu_seed`."""
     torch.set_rng_state(state["torch"])
     version, words, gauss = state["random"]
@@ -78,7 +78,7 @@ def seed(number: int) -> None:
     _seed_python_and_numpy(number)
 
 
-def seed_processor(number: int) -> None:
+def seed_cpu(number: int) -> None:
     """Seeds the global random generators of torch, numpy and ``random``, but not those of the GPUs."""
     torch.default_generator.manual_seed(number)
     _seed_python_and_numpy(number)
@@ -87,12 +87,12 @@ def seed_processor(number: int) -> None:
 @contextmanager
 def seeded(number: int) -> Iterator[None]:
     """Seeds the random generators of the CPU for a ``with`` block, and restores their former state at its end."""
-    before = get(gpus=False)
-    seed_processor(number)
+    before = get_state(gpus=False)
+    seed_cpu(number)
     try:
         yield
     finally:
-        set(before)
+        set_state(before)
 
 
 class IsolatedGenerators:
@@ -103,13 +103,13 @@ class IsolatedGenerators:
 
     def __init__(self, number: int):
         with seeded(number):
-            self._inactive_state = get(gpus=False)
+            self._inactive_state = get_state(gpus=False)
 
     def _swap(self, *_: object) -> None:
         """Swaps the state of the global generators with the inactive state, when a block begins and when it ends."""
         state = self._inactive_state
-        self._inactive_state = get(gpus=False)
-        set(state)
+        self._inactive_state = get_state(gpus=False)
+        set_state(state)
 
     __enter__ = _swap
     __exit__ = _swap
@@ -120,4 +120,4 @@ def get_with_gpu_seed(number: int) -> dict[str, Any]:
 
     The script may not have used a GPU yet, and then the GPUs have no state to read.
     """
-    return {**get(), "cuda": [], "gpu seed": number % 2**64}
+    return {**get_state(), "cuda": [], "gpu seed": number % 2**64}

@@ -22,11 +22,11 @@ import torch
 
 from nexus.errors import Cancelled, Corrupt
 from nexus.group import Group
-from nexus.torch.core.rank import OWN_FOLDER, has_past, log, own_folder, patience_s
+from nexus.torch.core.rank import OWN_FOLDER, log, may_have_trained_before, own_folder, patience_s
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state.background import SMALL_BYTES, BackgroundThread
-from nexus.torch.core.state.export import Export
-from nexus.torch.core.state.model_index import Describe, Parts
+from nexus.torch.core.state.export import Exporter
+from nexus.torch.core.state.model_index import AggregatorParts, DescribeModel
 from nexus.torch.core.state.regions import Regions
 from nexus.torch.core.state.state_file import Draft, RegionSplit, StoredState, read_state
 
@@ -67,7 +67,7 @@ def choose_pause(writing_s: float, before_s: float = math.inf, age_s: float = ma
     return max(_PAUSE_MIN_S, wanted_s, _SHORTEST_PAUSE_FACTOR * writing_s)
 
 
-def choose_first_copy(model_bytes: int, ranks: int, link_rate: int) -> float:
+def choose_first_copy_delay(model_bytes: int, ranks: int, link_rate: int) -> float:
     """Returns the seconds from the start of the training until the worker may copy a checkpoint to the masters.
 
     The model in the first file has learned nearly nothing. So a slow copy waits until it takes only a tenth of the time
@@ -110,7 +110,7 @@ class GroupCheckpoint:
         describe: Returns the index that says where a state has the tensors of the model.
 
     Attributes:
-        written: The progress of the last checkpoint that this rank has begun to write.
+        written_progress: The progress of the last checkpoint that this rank has begun to write.
         path: The file of the last result of :meth:`read_newest`.
         has_newer_base: The aggregators have given that result the parameters of a later exchange.
     """
@@ -118,11 +118,11 @@ class GroupCheckpoint:
     path: Path
     has_newer_base = False
 
-    def __init__(self, group: Group, describe: Describe | None = None):
+    def __init__(self, group: Group, describe: DescribeModel | None = None):
         self._group = group
         self._describe = describe
-        self.written = 0
-        self._export = Export(group.rank)
+        self.written_progress = 0
+        self._export = Exporter(group.rank)
         # The worker creates this file when a user waits for a checkpoint.
         self._model_wanted_file = own_folder() / "model-wanted"
         self._is_final = False
@@ -140,7 +140,7 @@ class GroupCheckpoint:
         self._has_write_succeeded = False
 
         # The ranks of an elastic job can begin late, but never before rank 0.
-        self._is_new_training = not has_past(group) and (group.rank == 0 or not self._is_elastic)
+        self._is_new_training = not may_have_trained_before(group) and (group.rank == 0 or not self._is_elastic)
         if self._is_new_training and (self._folder / "final").exists():
             # These are the files of an earlier job with the same ID.
             shutil.rmtree(self._folder, ignore_errors=True)
@@ -168,11 +168,11 @@ class GroupCheckpoint:
         Deletes all older checkpoints of this rank except the newest. Logs a warning and returns False if the disk
         refuses the file.
         """
-        self.start(progress, state)
+        self.start_write(progress, state)
         self.wait()
         return self._has_write_succeeded
 
-    def start(
+    def start_write(
         self,
         progress: int,
         state: dict[str, Any],
@@ -192,10 +192,10 @@ class GroupCheckpoint:
         began = time.monotonic()
         steady_copied = threading.Event()
         self._is_new_training = False
-        is_first = not self.written
+        is_first = not self.written_progress
         path = self._folder / f"{progress}-{self._group.rank}.state"
         is_user_waiting = self._model_wanted_file.exists()
-        self.written = progress
+        self.written_progress = progress
 
         def finish_file(draft: Draft) -> None:
             """Completes the file, and asks the worker to send it to the masters at once if a user waits for it."""
@@ -250,9 +250,9 @@ class GroupCheckpoint:
 
         The modification time of the file ``hold`` says when the worker may copy a checkpoint to the masters.
         """
-        if not model_bytes or self._is_shared or has_past(self._group):
+        if not model_bytes or self._is_shared or may_have_trained_before(self._group):
             return
-        delay_s = choose_first_copy(model_bytes, self._group.world_size, self._group.measure_link(0))
+        delay_s = choose_first_copy_delay(model_bytes, self._group.world_size, self._group.measure_link(0))
         remaining_s = self._began + delay_s - time.monotonic()
         if remaining_s > 0:
             self._folder.mkdir(exist_ok=True)
@@ -270,7 +270,7 @@ class GroupCheckpoint:
             return Draft(path, state, steady)
         index = self._describe(state)
         has_regions = not self._is_shared and self._group.oldest_release >= RELEASE_0_5
-        constants, other_additions = index.complete(self._export, has_regions)
+        constants, other_additions = index.add_export(self._export, has_regions)
         split = None
         if has_regions:
             bases = [(array, list(counts.values())) for array, counts in index.parts.arrays]
@@ -282,7 +282,7 @@ class GroupCheckpoint:
 
         return Draft(path, state, steady, encode_index, split)
 
-    def note_exchange(self, parts: Parts, progress: int, loss: float | None) -> None:
+    def record_exchange(self, parts: AggregatorParts, progress: int, loss: float | None) -> None:
         """Tells the worker, through a small file, which version of the parameters the aggregators have now.
 
         So the worker can add these parameters to the last checkpoint, even if this rank is killed.
@@ -367,7 +367,7 @@ class GroupCheckpoint:
             return "they have no room for it; raise files.checkpoints"
         return None
 
-    def newest(self) -> tuple[int, dict[str, Any]] | None:
+    def read_newest(self) -> tuple[int, dict[str, Any]] | None:
         """Returns the progress and the state of the newest intact checkpoint of any rank, or None if there is none.
 
         Waits while the worker fetches the file from the masters, so call this only if the state is needed. The tensors
@@ -380,7 +380,7 @@ class GroupCheckpoint:
         if not found:
             return None
         newest_path = self.path
-        if found.regions.is_lean and not found.regions.suffices:
+        if found.regions.is_lean and not found.regions.lean_suffices:
             # This copy lacks the optimizers. An older, complete one is better: parameters and optimizers should belong
             # together.
             older = self._find_newest(asks_masters, found.progress)

@@ -13,10 +13,10 @@ from typing import Any, NamedTuple
 import torch
 
 from nexus.errors import Invalid
-from nexus.torch.core.model import sample, shards
+from nexus.torch.core.model import sample_weights, shards
 from nexus.torch.core.rank import RESUMED, replica
 from nexus.torch.core.state.snapshots import State, reseed
-from nexus.torch.core.state.state_file import Keys, ScatteredTensor, convert, plain, write_parts
+from nexus.torch.core.state.state_file import Keys, ScatteredTensor, map_leaves, to_plain, write_parts
 
 #: A follower sends smaller tensors to the leader. It writes larger tensors into the file itself.
 _SENT_BYTES_MAX = 1 << 16
@@ -40,7 +40,7 @@ class _FollowerTensor(NamedTuple):
 
 def _summarize(tensor: torch.Tensor) -> bytes:
     """Returns a short summary of a tensor, by which two processes can tell that their tensors are equal."""
-    return repr((tensor.dtype, tensor.shape, tensor.sum().item(), sample([tensor]).tolist())).encode()
+    return repr((tensor.dtype, tensor.shape, tensor.sum().item(), sample_weights([tensor]).tolist())).encode()
 
 
 class JointState:
@@ -68,7 +68,7 @@ class JointState:
         """
         self._kept_tensors = []
         replica.serve("write", self._write_kept_tensors)
-        return dict(convert(plain(self._read_local_state()), self._copy_or_keep))
+        return dict(map_leaves(to_plain(self._read_local_state()), self._copy_or_keep))
 
     def _copy_or_keep(self, _: Keys, tensor: torch.Tensor) -> Any:
         """Returns what a follower sends to the leader in place of a tensor.
@@ -86,7 +86,7 @@ class JointState:
         number = len(self._kept_tensors)
         self._kept_tensors.append(values)
         if is_sharded:
-            first = shard.first if shard.is_owner else None
+            first = shard.offset if shard.is_owner else None
             return _FollowerTensor(number, tensor.dtype, tuple(tensor.shape), summary=None, first=first)
         return _FollowerTensor(number, tensor.dtype, tuple(values.shape), summary=_summarize(values), first=0)
 
@@ -150,9 +150,9 @@ class JointState:
             return scattered
 
         replica.order(self._name, is_question=True)
-        state: State = convert(plain(self._read_local_state()), register_leader_tensor)
+        state: State = map_leaves(to_plain(self._read_local_state()), register_leader_tensor)
         followers = [
-            convert(answer, partial(resolve_placeholder, process), _FollowerTensor)
+            map_leaves(answer, partial(resolve_placeholder, process), _FollowerTensor)
             for process, answer in enumerate(replica.read_answers(self._name), start=1)
         ]
         for path, tensor in leader_tensors.items():
@@ -168,7 +168,7 @@ class JointState:
         )
 
 
-def list_processes(state: State) -> list[State]:
+def list_process_states(state: State) -> list[State]:
     """Returns the state of each process in the saved state of a replica, the leader's first."""
     return [state, *state.get("followers", ())]
 
@@ -184,7 +184,7 @@ def _resize_replica(state: State) -> State:
     return {**state, "followers": followers}
 
 
-def select_own(state: State) -> State:
+def select_process_state(state: State) -> State:
     """Returns the part of a replica's saved state that belongs to this process, and reseeds it if it is marked so.
 
     Raises:
@@ -192,7 +192,7 @@ def select_own(state: State) -> State:
     """
     if not state:
         return state
-    saved_processes = len(list_processes(state))
+    saved_processes = len(list_process_states(state))
     if saved_processes != replica.size:
         if not RESUMED:
             raise Invalid(

@@ -33,7 +33,7 @@ def _drop_moments(state_dict: Any) -> Any:
     return {**state_dict, "state": None} if is_optimizer else state_dict
 
 
-def shorten(stored: State) -> State:
+def make_lean(stored: State) -> State:
     """Returns a lean copy of a stored snapshot, which a slow uplink can send sooner.
 
     The copy lacks the moments of the optimizers, accumulated gradients, and the models of earlier epochs.
@@ -48,5 +48,5 @@ def shorten(stored: State) -> State:
     if large.script:
         large.script = replace(large.script, history={})
     if large.followers:
-        large.followers = [shorten(follower) for follower in large.followers]
+        large.followers = [make_lean(follower) for follower in large.followers]
     return {**stored, **large.to_dict()}

@@ -11,8 +11,16 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core.model import ByName, optimized, shards
-from nexus.torch.core.state.state_file import Keys, StoredState, complete, convert, drop_pages, is_mapped, read_state
+from nexus.torch.core.model import TensorsByName, optimized_tensors, shards
+from nexus.torch.core.state.state_file import (
+    Keys,
+    StoredState,
+    drop_pages,
+    is_mapped,
+    map_leaves,
+    read_state,
+    restore_left_out,
+)
 
 #: Smaller tensors are copied out of the file at once.
 _SMALL_BYTES = 1 << 16
@@ -28,20 +36,20 @@ def _mark_or_clone(_: Keys, tensor: torch.Tensor) -> torch.Tensor:
     return tensor
 
 
-def mark(state: dict[str, Any]) -> dict[str, Any]:
+def mark_mapped(state: dict[str, Any]) -> dict[str, Any]:
     """Marks the large tensors in a result of :func:`read_state` as mapped, so that their pages can be freed after use.
 
     Do not change these tensors from now on: freeing their pages would undo the change.
     """
-    return dict(convert(state, _mark_or_clone))
+    return dict(map_leaves(state, _mark_or_clone))
 
 
 def read(path: Path) -> dict[str, Any]:
     """Reads a state file, and marks its large tensors as mapped, so that their pages can be freed after use."""
-    return StoredState(mark(read_state(path)), path, read)
+    return StoredState(mark_mapped(read_state(path)), path, read)
 
 
-def release(state: Any) -> None:
+def release_pages(state: Any) -> None:
     """Frees the memory of the mapped tensors in a state, or of a single tensor. The file still has their values."""
 
     def drop_pages_if_mapped(_: Keys, tensor: torch.Tensor) -> torch.Tensor:
@@ -49,7 +57,7 @@ def release(state: Any) -> None:
             drop_pages(tensor)
         return tensor
 
-    convert(state, drop_pages_if_mapped)
+    map_leaves(state, drop_pages_if_mapped)
 
 
 def copy(target: torch.Tensor, source: torch.Tensor) -> torch.Tensor:
@@ -71,7 +79,7 @@ def copy(target: torch.Tensor, source: torch.Tensor) -> torch.Tensor:
             drop_pages(source_piece)
     else:
         local_target.copy_(local_source)
-    release(source)
+    release_pages(source)
     return target
 
 
@@ -80,7 +88,7 @@ def _can_take_strides(tensor: torch.Tensor, parameter: torch.Tensor) -> bool:
     return tensor.shape == parameter.shape and tensor.layout == parameter.layout == torch.strided
 
 
-def copy_beside(parameter: torch.Tensor, source: torch.Tensor, device: torch.device | str) -> torch.Tensor:
+def copy_like_parameter(parameter: torch.Tensor, source: torch.Tensor, device: torch.device | str) -> torch.Tensor:
     """Returns a copy of a saved gradient or moment, with the strides and the sharding of its parameter.
 
     A state file has no strides, and a fused optimizer pairs elements by their place in memory.
@@ -111,13 +119,13 @@ def load(state: Any, parameter: torch.Tensor | None = None, device: torch.device
             has_right_layout = not _can_take_strides(tensor, template) or template.stride() == tensor.stride()
         if has_right_layout and not is_mapped(tensor):
             return tensor
-        loaded = copy_beside(template, tensor, device)
+        loaded = copy_like_parameter(template, tensor, device)
         # The optimizers of torch 1 make a deep copy of what they get. This alias saves that second copy.
         alias = loaded.detach()
         vars(alias)["__deepcopy__"] = lambda _: loaded
         return alias if torch.__version__ < "2" else loaded
 
-    return convert(state, load_tensor)
+    return map_leaves(state, load_tensor)
 
 
 def _shard_like(present: Any, saved: Any) -> Any:
@@ -127,7 +135,7 @@ def _shard_like(present: Any, saved: Any) -> Any:
     if isinstance(saved, (list, tuple)) and isinstance(present, (list, tuple)) and len(present) == len(saved):
         return type(saved)(map(_shard_like, present, saved))
     if shards.is_distributed(present) and isinstance(saved, torch.Tensor):
-        return copy_beside(present, saved, "cpu")
+        return copy_like_parameter(present, saved, "cpu")
     return saved
 
 
@@ -139,7 +147,7 @@ def load_into(stateful: Any, state: Any) -> None:
     """
     present = stateful.state_dict()
     loaded = load(_shard_like(present, state) if shards.is_in_use() else state)
-    stateful.load_state_dict(complete(loaded, present))
+    stateful.load_state_dict(restore_left_out(loaded, present))
 
 
 def load_optimizer(optimizer: Any, state: dict[str, Any]) -> dict[str, Any]:
@@ -167,11 +175,11 @@ def load_optimizer(optimizer: Any, state: dict[str, Any]) -> dict[str, Any]:
     return {key: moments if key == "state" else load(value) for key, value in state.items()}
 
 
-def write_gradients(optimizers: Sequence[Any], gradients: ByName | None) -> None:
+def write_gradients(optimizers: Sequence[Any], gradients: TensorsByName | None) -> None:
     """Restores the accumulated gradients from a result of :func:`read_gradients`, and zeroes all other gradients."""
-    for name, parameter in optimized(optimizers).items():
+    for name, parameter in optimized_tensors(optimizers).items():
         if gradients and name in gradients:
             parameter.grad = None  # Frees the memory first.
-            parameter.grad = copy_beside(parameter, gradients[name], parameter.device)
+            parameter.grad = copy_like_parameter(parameter, gradients[name], parameter.device)
         elif parameter.grad is not None:
             parameter.grad.zero_()

@@ -19,9 +19,9 @@ from typing import Any, NamedTuple
 
 import torch
 
-from nexus.torch.core.model import ByName, Tensors, count_floats, name_some
+from nexus.torch.core.model import ModelTensors, TensorsByName, abbreviate_names, count_floats
 from nexus.torch.core.rank import Refusal, replica
-from nexus.torch.core.state.export import Additions, Export
+from nexus.torch.core.state.export import ExportAdditions, Exporter
 from nexus.torch.core.state.regions import Regions
 from nexus.torch.core.state.state_file import map_tensors
 
@@ -63,7 +63,7 @@ def _sanitize_text(text: str) -> str:
 
 
 @dataclass
-class Parts:
+class AggregatorParts:
     """The names and the version under which the aggregators have the common parameters.
 
     Attributes:
@@ -123,31 +123,31 @@ class ModelIndex:
         lean: The state without its optional values, which may reach the masters later than the model.
     """
 
-    tensors: Tensors
+    tensors: ModelTensors
     kind: str
     ranks: int
     progress: int
     loss: float | None
     lean: dict[str, Any]
-    parts: Parts = field(default_factory=Parts)
+    parts: AggregatorParts = field(default_factory=AggregatorParts)
     _locations: dict[str, _TensorLocation] = field(default_factory=dict)
-    _additions: Additions = field(default_factory=Additions)
+    _additions: ExportAdditions = field(default_factory=ExportAdditions)
 
-    def add_base(self, tensors: ByName, base: torch.Tensor) -> None:
+    def add_base(self, tensors: TensorsByName, base: torch.Tensor) -> None:
         """Records that the values of these tensors follow each other in ``base``, a flat array of float32."""
         first_float = 0
         for name, tensor in tensors.items():
             self._locations[name] = _TensorLocation(base, first_float, tensor)
             first_float += count_floats(tensor)
 
-    def add(self, own: Mapping[str, Any], untrained: Mapping[str, Any]) -> None:
+    def add_unexchanged(self, own: Mapping[str, Any], untrained: Mapping[str, Any]) -> None:
         """Records where the state has the model's tensors that are in no flat array of :meth:`add_base`.
 
         Args:
             own: The tensors that the rank has saved one by one, by name.
             untrained: A result of ``UntrainedState.read``.
         """
-        saved = {name: own.get(name) for name in self.tensors.own}
+        saved = {name: own.get(name) for name in self.tensors.local}
         for name in (*self.tensors.frozen, *self.tensors.extra):
             # These are the keys that UntrainedState may have given the tensor.
             keys = (name, name.replace(".", ":", 1), f"given {name}", f"entry {name}")
@@ -157,14 +157,14 @@ class ModelIndex:
         }
         self._locations = {**locations, **self._locations}
 
-    def complete(self, export: Export, is_permitted: bool = True) -> tuple[list[torch.Tensor], list[torch.Tensor]]:
+    def add_export(self, export: Exporter, is_permitted: bool = True) -> tuple[list[torch.Tensor], list[torch.Tensor]]:
         """Adds what only ``nexus job model`` needs to the index. Call this after all other tensors were added.
 
         Returns:
             Two lists of tensors that the file needs beside its state: the constants, which are the files of the model's
             folder and frozen parameters, and the tensors of the moving average.
         """
-        additions = export.find(self.tensors, set(self._locations), is_permitted)
+        additions = export.collect(self.tensors, set(self._locations), is_permitted)
         self._additions = additions
         for name, tensor in additions.frozen.items():
             self._locations[name] = _TensorLocation(tensor, 0, tensor)
@@ -183,8 +183,8 @@ class ModelIndex:
         average = additions.average.get(name)
         has_average = average is not None and (average.shape, average.dtype) == (tuple(template.shape), template.dtype)
         variants = {
-            "whole": additions.layout.whole.get(public_name),
-            "adapter": additions.layout.adapter.get(public_name),
+            "whole": additions.layout.names_in_model_file.get(public_name),
+            "adapter": additions.layout.names_in_adapter_file.get(public_name),
             "average": offsets[id(average)] if has_average else None,
             "constant": True if name in additions.frozen else None,
         }
@@ -270,9 +270,9 @@ def _read_tensor_entries(path: Path) -> list[dict[str, Any]] | None:
     return entries
 
 
-def _check_same_model(saved: ByName, tensors: Tensors) -> None:
+def _check_same_model(saved: TensorsByName, tensors: ModelTensors) -> None:
     """Raises :class:`Refusal` unless the model has all saved tensors, and each trained one is saved with its shape."""
-    present = {**tensors.extra, **tensors.frozen, **tensors.own, **tensors.exchanged}
+    present = {**tensors.extra, **tensors.frozen, **tensors.local, **tensors.exchanged}
     learned = tensors.learned
     differing = []
     for name in {**learned, **saved}:
@@ -281,12 +281,12 @@ def _check_same_model(saved: ByName, tensors: Tensors) -> None:
             differing.append(name)
     if differing:
         raise Refusal(
-            f"the checkpoint is of another model: it differs in {name_some(differing)}. "
+            f"the checkpoint is of another model: it differs in {abbreviate_names(differing)}. "
             "Continue with the model and the frozen parameters that the training had, or submit a new job"
         )
 
 
-def read_model(path: Path, tensors: Tensors, with_constants: bool = False) -> ByName | None:
+def read_model(path: Path, tensors: ModelTensors, with_constants: bool = False) -> TensorsByName | None:
     """Returns the model in an intact checkpoint, by the names of ``tensors``, as views of the file.
 
     Returns None for a checkpoint of release 0.3.0 or an earlier one, which has no index.
@@ -318,4 +318,4 @@ def read_model(path: Path, tensors: Tensors, with_constants: bool = False) -> By
 
 
 #: A function that returns the index for the state of a checkpoint.
-Describe = Callable[[dict[str, Any]], ModelIndex]
+DescribeModel = Callable[[dict[str, Any]], ModelIndex]

@@ -13,7 +13,7 @@ import torch
 from nexus.errors import Invalid
 from nexus.torch.core.model import shards
 from nexus.torch.core.state import loading
-from nexus.torch.core.state.state_file import plain
+from nexus.torch.core.state.state_file import to_plain
 
 _PLAIN_TYPES = (bool, int, float, str, bytes, type(None))
 #: The classes of containers, by the tag that they have in a saved state.
@@ -129,7 +129,7 @@ class NamedState:
         self._refuses_new_objects = False
         self.read()
 
-    def complete(self) -> None:
+    def refuse_new_objects(self) -> None:
         """Makes it an error to name further objects: a restarted rank would not have them at its restore."""
         self.read()
         self._refuses_new_objects = True
@@ -164,7 +164,7 @@ class NamedState:
             return "tensor", tensor, value.device.type
         if is_stateful(value):
             self._record_object(path)
-            return "object", plain(value.state_dict())
+            return "object", to_plain(value.state_dict())
         if methods := _find_generator_methods(value):
             self._record_object(path)
             state = methods.get_state(value)

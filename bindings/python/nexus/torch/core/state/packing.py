@@ -10,7 +10,7 @@ from typing import Any
 import torch
 
 from nexus._classes import is_class
-from nexus.torch.core.state.state_file import plain
+from nexus.torch.core.state.state_file import to_plain
 
 #: Packed data begins with the size of its pickle, in this many bytes.
 _SIZE_BYTES = 8
@@ -30,7 +30,7 @@ class _PackingPickler(pickle.Pickler):
         ``tensors``.
         """
         if isinstance(value, deque):
-            return "deque", plain(list(value)), value.maxlen
+            return "deque", to_plain(list(value)), value.maxlen
         if is_class(type(value), "numpy.ndarray"):
             return "array", torch.tensor(value, device="cpu")
         if not isinstance(value, torch.Tensor):
@@ -64,7 +64,7 @@ def pack(state: dict[str, Any]) -> bytes:
     """Encodes a state of plain values and tensors as bytes: the size of a pickle, the pickle, and then the tensors."""
     pickled = io.BytesIO()
     pickler = _PackingPickler(pickled)
-    pickler.dump(plain(state))
+    pickler.dump(to_plain(state))
     packed = io.BytesIO()
     packed.write(len(pickled.getvalue()).to_bytes(_SIZE_BYTES, "little") + pickled.getvalue())
     torch.save(pickler.tensors, packed)

@@ -91,7 +91,7 @@ class Regions:
     optional: int = 0
     index: int = 0
     parts: list[tuple[int, int]] = field(default_factory=list)
-    suffices: bool = False
+    lean_suffices: bool = False
     has_newer_base: bool = False
     is_lean: bool = False
     _base_checksum: int = 0
@@ -142,7 +142,7 @@ class Regions:
         file.write(b"".join(_PART.pack(*part) for part in self.parts))
         offsets = (self.others, self.optional, self.index)
         checksums = (base_checksum, optional_checksum)
-        file.write(_FIELDS.pack(self.first_pickle_bytes, *offsets, len(self.parts), self.suffices, *checksums))
+        file.write(_FIELDS.pack(self.first_pickle_bytes, *offsets, len(self.parts), self.lean_suffices, *checksums))
         trailer = _TRAILER.pack(self._checksum_rest(file), _MAGIC)
         file.seek(self.base - _TRAILER.size)
         file.write(trailer)
@@ -175,7 +175,7 @@ class Regions:
             others=others,
             optional=optional,
             index=index,
-            suffices=lean_suffices,
+            lean_suffices=lean_suffices,
             is_lean=file_size < whole_size,
             _base_checksum=base_checksum,
             _optional_checksum=optional_checksum,

@@ -18,7 +18,7 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core.model import Tensors, sample
+from nexus.torch.core.model import ModelTensors, sample_weights
 from nexus.torch.core.rank import RESUMED, Refusal, log
 from nexus.torch.core.state import differences, loading
 from nexus.torch.core.state.model_index import read_model
@@ -122,7 +122,7 @@ class Revision:
 
     # ---- the start of this script ----
 
-    def look(self) -> None:
+    def record_settings(self) -> None:
         """Records the present settings of the optimizers and schedulers as those with which the script begins."""
         optimizers = list(map(_unwrap_optimizer, self._train_state.optimizers))
         self._script_settings.is_loaded = any(map(_has_stepped, optimizers))
@@ -137,17 +137,17 @@ class Revision:
         """Records the settings, once, when the script takes its first batch or asks where its loop must begin."""
         if self._phase is _RecordingPhase.BEFORE_LOOP:
             self._phase = _RecordingPhase.IN_LOOP
-            self._train_state.forget()
-            self.look()
+            self._train_state.invalidate_search()
+            self.record_settings()
 
-    def find_schedulers(self) -> None:
+    def record_new_schedulers(self) -> None:
         """Adds the schedulers that the script has made since its settings were recorded to these settings."""
         if self._phase is _RecordingPhase.CLOSED:
             return
         if not self._script_settings.rates:
-            self.look()
+            self.record_settings()
             return
-        if self._list_scheduler_classes() == self._initial_rates.kinds:
+        if self._list_scheduler_classes() == self._initial_rates.scheduler_classes:
             return
         rates = self._read_present_rates()
         # The loop may have set the rate of a group without a scheduler, so such a group keeps its recorded settings.
@@ -157,22 +157,22 @@ class Revision:
         ]
         self._record_initial_rates(rates)
 
-    def complete(self, searches: bool = True) -> None:
+    def complete_recording(self, searches: bool = True) -> None:
         """Records the last schedulers and ends the recording of settings, because the first step begins.
 
         Args:
             searches: Search the script for schedulers again, because the train state may not know the newest ones.
         """
         if searches and self._phase is not _RecordingPhase.CLOSED:
-            self._train_state.forget()
-        self.find_schedulers()
-        self.close()
+            self._train_state.invalidate_search()
+        self.record_new_schedulers()
+        self.stop_recording()
 
-    def close(self) -> None:
+    def stop_recording(self) -> None:
         """Ends the recording of settings. The training has begun, so later values are not those of the script."""
         self._phase = _RecordingPhase.CLOSED
 
-    def note_length(self, total: float, epochs: float) -> None:
+    def record_length(self, total: float, epochs: float) -> None:
         """Records the steps (``total``) and the epochs that the loop plans. 0 means that the loop does not tell.
 
         If the other changes of a resumed script are already logged, this also logs a changed number of epochs.
@@ -185,7 +185,7 @@ class Revision:
         settings.total = total or settings.total
         settings.epochs = epochs or settings.epochs
 
-    def note_buffers(self) -> None:
+    def record_buffers(self) -> None:
         """Records a checksum of each floating-point buffer, so that a resumed job can warn if its script changes one.
 
         Call this before the models get a saved state.
@@ -196,10 +196,10 @@ class Revision:
                 _, _, attribute = name.rpartition(".")
                 if attribute not in _STATISTICS_BUFFERS and buffer.is_floating_point():
                     buffers[name] = buffer
-        samples = sample(buffers.values())
+        samples = sample_weights(buffers.values())
         self._script_settings.buffers = {name: zlib.crc32(row.numpy().tobytes()) for name, row in zip(buffers, samples)}
 
-    def note_loader(self, loader: Any) -> None:
+    def record_batch_size(self, loader: Any) -> None:
         """Records the batch size of the first loader that tells it, so that a resumed job can warn of a change."""
         sources = (loader, getattr(loader, "batch_sampler", None))
         if not self._script_settings.batch_size:
@@ -225,7 +225,7 @@ class Revision:
 
     # ---- a saved state ----
 
-    def is_former(self, saved: Settings | None) -> bool:
+    def is_of_former_job(self, saved: Settings | None) -> bool:
         """Returns whether a state with these settings comes from a former job that this job resumes."""
         return self._is_resumed and (not saved or saved.job != self._script_settings.job)
 
@@ -237,7 +237,7 @@ class Revision:
         """
         return differences.is_longer(former, self._script_settings, scale)
 
-    def find_stretch(self, former: Settings | None) -> float:
+    def find_epoch_ratio(self, former: Settings | None) -> float:
         """Returns the epochs of this script divided by those of the former job's script, or 0 if either is unknown."""
         return self._script_settings.epochs / former.epochs if former and former.epochs else 0
 
@@ -260,7 +260,7 @@ class Revision:
             return
         restored = self._read_present_rates()
         if rates:
-            restored.kinds = rates.kinds
+            restored.scheduler_classes = rates.scheduler_classes
             restored.states = rates.states
             restored.groups[: len(rates.groups)] = [
                 {**group, **overrides} for group, overrides in zip(restored.groups, rates.groups)
@@ -269,7 +269,7 @@ class Revision:
         if differences.has_other_schedulers(saved.settings, self._train_state.settings):
             self._drop_restored_initial_lr()
 
-    def write_optimizers(self, saved: SavedTrainState, has_thawed: bool) -> bool:
+    def write_optimizers(self, saved: SavedTrainState, has_unfrozen: bool) -> bool:
         """Restores the moments and the settings of the optimizers, but keeps their present learning rates.
 
         Returns False and restores nothing if the script of this resumed job has other optimizers.
@@ -279,11 +279,11 @@ class Revision:
         """
         train_state = self._train_state
         former = saved.settings
-        applies_changes = self.is_former(former) and self._applies_changes
+        applies_changes = self.is_of_former_job(former) and self._applies_changes
         if applies_changes and differences.has_other_optimizers(former, self._script_settings):
             return False
         present_rates = SavedRates(read_groups(train_state))
-        train_state.write_optimizers(saved.optimizers or (), has_thawed)
+        train_state.write_optimizers(saved.optimizers or (), has_unfrozen)
         if applies_changes:
             restored = SavedRates(self._read_present_rates().groups)
             if not (former and former.rates):
@@ -313,8 +313,8 @@ class Revision:
                 if is_new or differences.simplify(value) != differences.simplify(present_group[name]):
                     changed[name] = value
             changed_groups.append(changed)
-        states = rates.states if rates.kinds == self._list_scheduler_classes() else []
-        write_rates(self._train_state, SavedRates(changed_groups, rates.kinds, states))
+        states = rates.states if rates.scheduler_classes == self._list_scheduler_classes() else []
+        write_rates(self._train_state, SavedRates(changed_groups, rates.scheduler_classes, states))
 
     def _prepare_restore(self, saved: Settings | None) -> bool:
         """Ends the recording of settings, and returns whether a state with the ``saved`` settings is of a former job.
@@ -325,9 +325,9 @@ class Revision:
         Raises:
             Refusal: The former job had another number of optimizers.
         """
-        self.complete()
+        self.complete_recording()
         script = self._script_settings
-        if not self.is_former(saved):
+        if not self.is_of_former_job(saved):
             if saved and saved.rates:
                 self._train_state.settings = replace(saved, job=script.job, epochs=script.epochs or saved.epochs)
             return False
@@ -343,11 +343,11 @@ class Revision:
 
     def _guess_former_settings(self, saved: SavedRates) -> Settings:
         """Guesses the settings with which the former script has begun, for a checkpoint that does not have them."""
-        if saved.kinds == self._list_scheduler_classes():
+        if saved.scheduler_classes == self._list_scheduler_classes():
             # The training may have replaced its first schedulers by the saved ones, as this script has.
-            scheduler_classes = self._initial_rates.kinds
+            scheduler_classes = self._initial_rates.scheduler_classes
         else:
-            scheduler_classes = saved.kinds
+            scheduler_classes = saved.scheduler_classes
         return differences.guess_former(saved, scheduler_classes)
 
     def revise(
@@ -376,7 +376,7 @@ class Revision:
             former = self._guess_former_settings(saved)
 
         changed_functions = []
-        for class_name, scheduler, state in zip(saved.kinds, self._train_state.schedulers, saved.states):
+        for class_name, scheduler, state in zip(saved.scheduler_classes, self._train_state.schedulers, saved.states):
             if not counts and class_name == type(scheduler).__name__ and _has_other_function(scheduler, state):
                 changed_functions.append(f"the function of {class_name}")
         if self._applies_changes:
@@ -413,14 +413,14 @@ class Revision:
         if differences.has_other_schedulers(former, script):
             return differences.restart_schedule(initial, merged)
         can_replay_from_start = (
-            initial.kinds == saved.kinds
+            initial.scheduler_classes == saved.scheduler_classes
             and not script.is_loaded
             and (has_other_optimizers or differences.has_initial_schedulers(former, saved))
         )
         if counts:
             return self._replay_schedulers(merged, initial if can_replay_from_start else present, counts)
         has_other_curve = has_other_optimizers or has_other_function or differences.has_other_curve(former, script)
-        if can_replay_from_start and has_other_curve and not self._train_state.follow_metrics:
+        if can_replay_from_start and has_other_curve and not self._train_state.follows_metrics:
             return self._replay_schedulers(merged, initial, list(map(count_steps, saved.states)))
         return merged
 
@@ -433,7 +433,7 @@ class Revision:
         """
         if not start or not counts or not any(counts):
             return saved
-        has_same_schedulers = start.kinds == saved.kinds == self._list_scheduler_classes()
+        has_same_schedulers = start.scheduler_classes == saved.scheduler_classes == self._list_scheduler_classes()
         if not has_same_schedulers:
             return saved
         replayed = replay(self._train_state, start, counts)
@@ -444,7 +444,7 @@ class Revision:
             follows_metric = hasattr(scheduler, "patience")  # As ReduceLROnPlateau, which cannot be replayed.
             states.append(saved_state if follows_metric else replayed_state)
         groups = [{**group, **overrides} for group, overrides in zip(saved.groups, replayed.groups)]
-        return SavedRates(groups, saved.kinds, states)
+        return SavedRates(groups, saved.scheduler_classes, states)
 
     # ---- the log ----
 
@@ -479,16 +479,16 @@ def _find_first_rate(rates: SavedRates) -> Any:
     return differences.simplify(rates.groups[0].get("lr")) if rates.groups else None
 
 
-def load_model(path: Path, tensors: Tensors) -> None:
+def load_model(path: Path, tensors: ModelTensors) -> None:
     """Copies the model in a checkpoint into the script's tensors. Raises :class:`Refusal` if it is another model."""
-    present = {**tensors.frozen, **tensors.own, **tensors.exchanged}
+    present = {**tensors.frozen, **tensors.local, **tensors.exchanged}
     saved = read_model(path, tensors) or {}
     for name, values in saved.items():
         if name in present and present[name].shape == values.shape:
             loading.copy(present[name], values)
 
 
-def tell_of_early_end(rank: int, name: str = "run") -> None:
+def warn_of_early_end(rank: int, name: str = "run") -> None:
     """Warns on rank 0 that the script of a resumed job has ended before it has caught up with the checkpoint.
 
     Args:

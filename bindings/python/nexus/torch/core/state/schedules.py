@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 import torch
 
 from nexus.torch.core.state.snapshots import SavedRates, SavedSchedule, SavedVariables
-from nexus.torch.core.state.state_file import plain
+from nexus.torch.core.state.state_file import to_plain
 from nexus.torch.core.state.train_state import TrainState, last_step
 
 #: The relative error that is tolerated in the ratio of two step counts that a framework has told.
@@ -48,7 +48,7 @@ def read_groups(train_state: TrainState) -> list[dict[str, Any]]:
     groups = []
     for group in list_param_groups(train_state):
         scheduled = {name: deepcopy(group[name]) for name in _SCHEDULED_KEYS if name in group}
-        groups.append(plain(scheduled))
+        groups.append(to_plain(scheduled))
     return groups
 
 
@@ -57,7 +57,7 @@ def read_rates(train_state: TrainState) -> SavedRates:
     schedulers = train_state.schedulers
     groups = read_groups(train_state)
     class_names = [type(scheduler).__name__ for scheduler in schedulers]
-    states = [plain(scheduler.state_dict()) for scheduler in schedulers]
+    states = [to_plain(scheduler.state_dict()) for scheduler in schedulers]
     return SavedRates(groups, class_names, states)
 
 
@@ -147,7 +147,7 @@ def _guess_last_step(scheduler: Any) -> int:
     return max(value for value in [0, *candidates] if type(value) is int)
 
 
-def describe(train_state: TrainState, width: int, total: float = 0) -> SavedSchedule:
+def read_schedule(train_state: TrainState, width: int, total: float = 0) -> SavedSchedule:
     """Returns what a job of another size needs to continue the learning rate schedule of this job.
 
     Args:
@@ -186,14 +186,14 @@ class Resizing:
         self,
         train_state: TrainState,
         saved: SavedSchedule,
-        passes: int,
+        finished_epochs: int,
         default: float,
         total: float = 0,
         ratio: float = 0,
         stretch: float = 0,
     ):
-        train_state.forget()
-        self._finished_epochs = passes
+        train_state.invalidate_search()
+        self._finished_epochs = finished_epochs
         self._saved_counts = list(map(count_steps, saved.rates.states))
         ratio = ratio or default
 
@@ -234,7 +234,7 @@ class Resizing:
             new_before_epoch = round((former_batches - former_in_epoch) * self.scale)
             self.scale = (new_before_epoch + new_in_epoch) / former_batches
 
-    def move_counts(self, back: float = 0) -> list[int] | None:
+    def convert_scheduler_steps(self, back: float = 0) -> list[int] | None:
         """Returns the steps of each scheduler, converted to this job, or None if all keep their saved steps.
 
         A scheduler that steps once an epoch keeps its count.
@@ -249,7 +249,7 @@ class Resizing:
         factor = self.scale - back
         return [round(count * factor) if self._counts_within_epochs(count) else count for count in self._saved_counts]
 
-    def move_counters(self, variables: SavedVariables, *counts: int) -> None:
+    def convert_script_counters(self, variables: SavedVariables, *counts: int) -> None:
         """Converts the saved variables of a script that count steps or batches to the size of this job.
 
         Args:

@@ -12,7 +12,7 @@ from typing import Any, ClassVar, NamedTuple, TypeVar, get_args, get_type_hints
 
 import torch
 
-from nexus.torch.core.model import ByName
+from nexus.torch.core.model import TensorsByName
 from nexus.torch.core.state import generators
 
 State = dict[str, Any]
@@ -119,7 +119,7 @@ class SavedRates(Record):
     KEYS = {"scheduler_classes": "kinds"}
 
     groups: list[State] = field(default_factory=list)
-    kinds: list[str] = field(default_factory=list)
+    scheduler_classes: list[str] = field(default_factory=list)
     states: list[State] = field(default_factory=list)
 
 
@@ -174,12 +174,12 @@ class SavedTrainState(Record):
 
     optimizers: list[Any] | None = None
     found: list[Any] | None = None
-    kinds: list[str] | None = None
+    found_classes: list[str] | None = None
     also: list[Any] | None = None
     named: State = field(default_factory=dict)
     untrained: State = field(default_factory=dict)
     unsaved: list[str] | None = None
-    thawed: SavedUnfrozen | None = None
+    unfrozen: SavedUnfrozen | None = None
     libraries: State | None = None
     settings: Settings | None = None
     averages: list[tuple[str, State]] | None = None
@@ -246,7 +246,7 @@ class SavedScript(Record):
     variables: SavedVariables = field(default_factory=SavedVariables)
     idle: list[int] = field(default_factory=list)
     history: dict[int, State] = field(default_factory=dict)
-    spare: list[int] | None = None
+    unread: list[int] | None = None
 
 
 @dataclass
@@ -306,14 +306,14 @@ class Snapshot(SavedTrainState, SavedData):
     }
 
     # The learner adds these.
-    holders: list[Any] = field(default_factory=list)
+    object_states: list[Any] = field(default_factory=list)
     generators: State = field(default_factory=dict)
-    own: ByName = field(default_factory=dict)
+    own: TensorsByName = field(default_factory=dict)
     has_unsent: bool = False
     batches: int | None = None
     since: int = 0
     total: float = 0.0
-    pace: Any = ()
+    interval: Any = ()
     same_rates: bool = False
     release: int = 3
     sums: dict[str, int] = field(default_factory=dict)
@@ -322,7 +322,7 @@ class Snapshot(SavedTrainState, SavedData):
     steps: int = 0
     schedule: SavedSchedule | None = None
     position: Any = ()
-    gradients: ByName | None = None
+    gradients: TensorsByName | None = None
     is_over: bool | None = None
     script: SavedScript | None = None
     # A loop without a loader adds these.
@@ -336,21 +336,21 @@ class Snapshot(SavedTrainState, SavedData):
     loop: Any = None
     objects: Any = None
 
-    def find_held(self, optimizers: int, also: int) -> SavedTrainState:
+    def extract_train_state(self, optimizers: int, also: int) -> SavedTrainState:
         """Returns the saved train state, with the one list of object states split into its three fields.
 
         Args:
             optimizers: How many optimizers the script has. Their states come first.
             also: How many objects the script passes as ``also=``. Their states come last.
         """
-        also_start = max(len(self.holders) - also, optimizers)
+        also_start = max(len(self.object_states) - also, optimizers)
         return replace(
             self,
-            optimizers=self.holders[:optimizers],
-            found=self.holders[optimizers:also_start],
-            also=self.holders[also_start:],
+            optimizers=self.object_states[:optimizers],
+            found=self.object_states[optimizers:also_start],
+            also=self.object_states[also_start:],
             # A trainer that has ended may not make its schedulers again, so none is restored.
-            kinds=[] if self.ended else self.kinds,
+            found_classes=[] if self.ended else self.found_classes,
         )
 
 
@@ -371,9 +371,9 @@ class SynchronousSnapshot(SavedTrainState, SavedData):
 
     KEYS = {**SavedTrainState.KEYS, "has_old_rank": "old", "is_checkpoint": "checkpoint"}
 
-    model: ByName = field(default_factory=dict)
+    model: TensorsByName = field(default_factory=dict)
     frozen: dict[str, int] = field(default_factory=dict)
-    gradients: ByName = field(default_factory=dict)
+    gradients: TensorsByName = field(default_factory=dict)
     steps: int = 0
     seed: int = 0
     agreed: bool = True
@@ -392,7 +392,7 @@ def reseed(stored: State, offset: int) -> None:
     Args:
         offset: Selects the new seed, which lies so many strides after the seed of the script.
     """
-    seed = torch.initial_seed() + offset * generators.STRIDE
+    seed = torch.initial_seed() + offset * generators.SEED_STRIDE
     for follower in stored.get("followers", ()):
         follower["seed offset"] = offset  # Only the follower knows its seed, so it reseeds its state itself.
     with generators.seeded(seed):

@@ -25,7 +25,7 @@ from nexus import _durable_file
 from nexus._classes import is_class
 from nexus._system import find_c_function
 from nexus.errors import Corrupt, Invalid
-from nexus.torch.core.model import cut, shards
+from nexus.torch.core.model import shards, split_into_pieces
 from nexus.torch.core.rank import log, replica
 from nexus.torch.core.state.regions import CHUNK_BYTES, Regions, round_up_to_chunk
 
@@ -98,7 +98,7 @@ class RegionSplit:
 
     lean: dict[str, Any]
     bases: Sequence[tuple[torch.Tensor, Sequence[int]]] = ()
-    suffices: bool = False
+    lean_suffices: bool = False
     constants: Sequence[torch.Tensor] = ()
     others: Sequence[torch.Tensor] = ()
 
@@ -138,17 +138,17 @@ def _warn_of_unsaved_object(value: Any) -> None:
         )
 
 
-def plain(value: Any) -> Any:
+def to_plain(value: Any) -> Any:
     """Returns a copy of a state without functions and objects, which cannot be saved. Tensors are not copied.
 
     Some schedulers have such values in their state. A dict loses their keys, and a list that has one is left out as a
     whole: the result is then ``_LEFT_OUT``. After a restart, what is missing stays as the script has made it.
     """
     if isinstance(value, dict):
-        copy = {key: plain(item) for key, item in value.items()}
+        copy = {key: to_plain(item) for key, item in value.items()}
         return {key: item for key, item in copy.items() if item is not _LEFT_OUT}
     if isinstance(value, (list, tuple)) or _is_library_list(value):
-        items = [plain(item) for item in value]
+        items = [to_plain(item) for item in value]
         if any(item is _LEFT_OUT for item in items):
             return _LEFT_OUT
         return tuple(items) if isinstance(value, tuple) else items
@@ -161,36 +161,38 @@ def plain(value: Any) -> Any:
 
 
 #: Stands for a value that cannot be saved. It is a function, so a second conversion leaves it out without a warning.
-_LEFT_OUT: Any = plain
+_LEFT_OUT: Any = to_plain
 
 
-def complete(saved: Any, present: Any) -> Any:
+def restore_left_out(saved: Any, present: Any) -> Any:
     """Returns a saved state with the values that :func:`to_plain` has left out, and with its own classes of lists.
 
     Args:
         present: The state that the object has now. It supplies these values and classes.
     """
     if isinstance(saved, dict) and isinstance(present, dict):
-        left_out = {key: item for key, item in present.items() if key not in saved and plain(item) is _LEFT_OUT}
-        completed = {key: complete(item, present.get(key)) for key, item in saved.items()}
+        left_out = {key: item for key, item in present.items() if key not in saved and to_plain(item) is _LEFT_OUT}
+        completed = {key: restore_left_out(item, present.get(key)) for key, item in saved.items()}
         return {**completed, **left_out}
     if type(saved) not in (list, tuple):
         return saved
     if not isinstance(present, (list, tuple)) and not _is_library_list(present):
         return saved
-    items = type(saved)(map(complete, saved, present)) if len(saved) == len(present) else saved
+    items = type(saved)(map(restore_left_out, saved, present)) if len(saved) == len(present) else saved
     with suppress(TypeError, ValueError):  # The library's class needs other arguments.
         if _is_library_list(present):
             return type(present)(items)
     return items
 
 
-def convert(value: Any, function: Callable[[Keys, Any], Any], leaf_class: Any = torch.Tensor, path: Keys = ()) -> Any:
+def map_leaves(
+    value: Any, function: Callable[[Keys, Any], Any], leaf_class: Any = torch.Tensor, path: Keys = ()
+) -> Any:
     """Returns a copy of nested dicts, lists and tuples, with ``function(path, leaf)`` for each ``leaf_class`` in it."""
     if isinstance(value, dict):
-        return {key: convert(item, function, leaf_class, (*path, key)) for key, item in value.items()}
+        return {key: map_leaves(item, function, leaf_class, (*path, key)) for key, item in value.items()}
     if type(value) in (list, tuple):
-        return type(value)(convert(item, function, leaf_class, (*path, index)) for index, item in enumerate(value))
+        return type(value)(map_leaves(item, function, leaf_class, (*path, index)) for index, item in enumerate(value))
     return function(path, value) if isinstance(value, leaf_class) else value
 
 
@@ -288,7 +290,7 @@ class _DescriptionPickler(pickle.Pickler):
         """Returns the pickle of a state, and places its tensors. A tensor keeps its place from an earlier call."""
         start = self._out.tell()
         self.clear_memo()
-        self.dump(plain(state))
+        self.dump(to_plain(state))
         return self._out.getvalue()[start:]
 
     def persistent_id(self, value: Any) -> Any:
@@ -297,7 +299,7 @@ class _DescriptionPickler(pickle.Pickler):
         Returns None for any other value, which is then pickled as usual.
         """
         if isinstance(value, deque):
-            return "deque", plain(list(value)), value.maxlen
+            return "deque", to_plain(list(value)), value.maxlen
         if is_class(type(value), "numpy.ndarray"):
             can_share_memory = value.flags.writeable and all(stride >= 0 for stride in value.strides)
             return "array", torch.from_numpy(value if can_share_memory else value.copy())
@@ -374,7 +376,7 @@ def _plan_file(state: dict[str, Any], split: RegionSplit | None) -> _FilePlan:
                 optional=start + (optional_offset if has_optional else index_offset),
                 index=start + index_offset,
                 parts=[(start + offset, size) for offset, size in pickler.parts],
-                suffices=split.suffices,
+                lean_suffices=split.lean_suffices,
             )
             return _FilePlan(pickler, pickles, regions)
     pickler = _DescriptionPickler(replace(split, bases=()) if split else None)
@@ -400,7 +402,7 @@ def write_parts(tensors: Sequence[torch.Tensor], path: Path, parts: Sequence[_Pa
                 continue
             tensor = tensors[index]
             file.seek(offset + first_element * tensor.element_size())
-            pieces = cut(tensor) if tensor.numel() else ()
+            pieces = split_into_pieces(tensor) if tensor.numel() else ()
             for piece in pieces:
                 file.write(_view_as_bytes(piece))
                 if is_mapped(tensor):
@@ -501,14 +503,14 @@ class Draft:
                 shard = tensor.leader_shard
                 urgent_parts += [(*part, file_offset) for part in tensor.follower_parts]
             else:
-                shard = shards.Shard(tensor, first=0, is_owner=True)
+                shard = shards.Shard(tensor, offset=0, is_owner=True)
             if not shard:
                 continue
             if offset < pickler.base_size:
                 is_steady = are_bases_steady  # A part of a base does not have the address of that base.
             else:
                 is_steady = type(shard.values) is torch.Tensor and shard.values.data_ptr() in steady_addresses
-            leader_part = (_LEADER, len(self._leader_tensors), shard.first, file_offset)
+            leader_part = (_LEADER, len(self._leader_tensors), shard.offset, file_offset)
             self._leader_tensors.append(shard.values)
             if is_steady:
                 self._steady_parts.append(leader_part)

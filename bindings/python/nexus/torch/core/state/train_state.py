@@ -19,7 +19,7 @@ from nexus.torch.core.state import differences, export, loading
 from nexus.torch.core.state.averages import read_averages, write_averages
 from nexus.torch.core.state.named_state import NamedState, flatten, has_only_object_states, is_stateful
 from nexus.torch.core.state.snapshots import SavedTrainState, SavedUnfrozen, Settings
-from nexus.torch.core.state.state_file import complete, convert, plain
+from nexus.torch.core.state.state_file import map_leaves, restore_left_out, to_plain
 from nexus.torch.core.state.untrained import UntrainedState
 
 #: The names that schedulers have for their length. LinearLR and ConstantLR have total_iters, but mostly only warm up.
@@ -81,7 +81,7 @@ def _make_initial_moments(optimizer: Any) -> Any:
     """
     if not isinstance(getattr(optimizer, "optimizer", optimizer), torch.optim.Adagrad):
         return {}
-    return convert(optimizer.state_dict()["state"], lambda _, tensor: tensor.zero_())
+    return map_leaves(optimizer.state_dict()["state"], lambda _, tensor: tensor.zero_())
 
 
 def _lacks_moments(optimizer_state: dict[str, Any]) -> bool:
@@ -97,7 +97,7 @@ def _write_optimizer(optimizer: Any, state: dict[str, Any]) -> None:
         loaded = {**loading.load(state), "state": _make_initial_moments(target)}
     else:
         loaded = loading.load_optimizer(target, state)
-    target.load_state_dict(complete(loaded, target.state_dict()))
+    target.load_state_dict(restore_left_out(loaded, target.state_dict()))
     if zero_shard:
         _copy_group_settings(zero_shard, optimizer)
 
@@ -133,11 +133,11 @@ class TrainState:
         self.settings: Settings | None = None
         self._loss: Any = None
 
-    def take(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
+    def set_models_and_optimizers(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any]) -> None:
         """Sets the models and the optimizers of the training, and makes this state the source of model exports."""
         self.untrained.models = list(models)
         self.optimizers = list(optimizers)
-        export.follow(self)
+        export.register_source(self)
 
     @property
     def models(self) -> Sequence[torch.nn.Module]:
@@ -155,11 +155,11 @@ class TrainState:
         return []
 
     @property
-    def batch(self) -> int:
+    def batch_checksum(self) -> int:
         """A checksum of an early batch, or 0 if it is unknown. Only a subclass finds it, in the script's variables."""
         return 0
 
-    def note_loss(self, loss: Any) -> None:
+    def record_loss(self, loss: Any) -> None:
         """Records the latest loss. A tensor is copied, because the next run of a CUDA graph overwrites its outputs."""
         self._loss = loss.detach().clone() if isinstance(loss, torch.Tensor) else loss
 
@@ -172,11 +172,11 @@ class TrainState:
         """Whether ``found`` can answer without a search of the script. This base class never needs a search."""
         return True
 
-    def forget(self) -> None:
+    def invalidate_search(self) -> None:
         """Makes ``found`` search again, because the script may have made more objects. Only a subclass searches."""
 
     @property
-    def kinds(self) -> list[str]:
+    def found_classes(self) -> list[str]:
         """The class names of the objects that a search of the script has found."""
         return [type(stateful).__name__ for stateful in self.found]
 
@@ -235,7 +235,7 @@ class TrainState:
         return max(momenta, default=0.0)
 
     @property
-    def follow_metrics(self) -> bool:
+    def follows_metrics(self) -> bool:
         """Whether a scheduler follows a measured value, as ``ReduceLROnPlateau`` does. Ranks may differ in it."""
         return any(hasattr(stateful, "patience") for stateful in [*self.found, *self.given])
 
@@ -249,7 +249,7 @@ class TrainState:
 
     # ---- saving and restoring ----
 
-    def read_thawed(self) -> SavedUnfrozen | None:
+    def read_unfrozen(self) -> SavedUnfrozen | None:
         """Returns the parameters that the script has unfrozen and the optimizers' groups, or None if there are none."""
         unfrozen = self.untrained.list_unfrozen()
         if not unfrozen:
@@ -262,11 +262,11 @@ class TrainState:
         groups = [list(map(name_parameters, optimizer.param_groups)) for optimizer in self.optimizers]
         return SavedUnfrozen(unfrozen, groups)
 
-    def write_thawed(self, unfrozen: SavedUnfrozen | None) -> None:
+    def write_unfrozen(self, unfrozen: SavedUnfrozen | None) -> None:
         """Unfreezes the same parameters as the saved training, and adds the groups that it has added to optimizers."""
         if not unfrozen:
             return
-        self.untrained.thaw(unfrozen.names)
+        self.untrained.unfreeze(unfrozen.names)
         parameters = self.untrained.collect_parameters()
         for optimizer, saved_groups in zip(self.optimizers, unfrozen.groups):
             missing_groups = saved_groups[len(optimizer.param_groups) :]
@@ -285,8 +285,8 @@ class TrainState:
         averages = read_averages(self.averages, self._list_saved_objects()) if self.averages else None
         return SavedTrainState(
             optimizers=[],
-            found=[plain(stateful.state_dict()) for stateful in self.found],
-            kinds=self.kinds,
+            found=[to_plain(stateful.state_dict()) for stateful in self.found],
+            found_classes=self.found_classes,
             also=[stateful.state_dict() for stateful in self.also],
             named=self.named.read(),
             untrained=self.untrained.read(),
@@ -300,7 +300,7 @@ class TrainState:
             self.read_objects(),
             optimizers=list(map(_read_optimizer, self.optimizers)),
             unsaved=self.find_unsaved(),
-            thawed=self.read_thawed(),
+            unfrozen=self.read_unfrozen(),
             libraries={name: stateful.state_dict() for name, stateful in self.libraries.items()},
         )
 
@@ -310,17 +310,17 @@ class TrainState:
             return None
         return list(map(_read_optimizer, self.optimizers))
 
-    def write_optimizers(self, states: Sequence[Any], has_thawed: bool) -> None:
+    def write_optimizers(self, states: Sequence[Any], has_unfrozen: bool) -> None:
         """Restores the optimizers from their saved states.
 
         If the training has unfrozen parameters, an optimizer with another number of groups than its state is skipped:
         it gets the missing groups later.
         """
         for optimizer, state in zip(self.optimizers, states):
-            if not has_thawed or len(state["param_groups"]) == len(optimizer.param_groups):
+            if not has_unfrozen or len(state["param_groups"]) == len(optimizer.param_groups):
                 _write_optimizer(optimizer, state)
 
-    def match_found(self, count: int, kinds: list[str] | None) -> list[Any]:
+    def match_found(self, count: int, class_names: list[str] | None) -> list[Any]:
         """Returns the script's objects that get the saved states of ``found``. Only a subclass finds such objects.
 
         The arguments are the number of these states, and the class names of their objects.
@@ -337,14 +337,14 @@ class TrainState:
             saved = replace(saved, optimizers=without_moments)
         former_rates = saved.settings.rates if saved.settings else None
         if former_rates and differences.has_other_schedulers(saved.settings, self.settings):
-            return self._leave_out_schedulers(saved, former_rates.kinds)
+            return self._leave_out_schedulers(saved, former_rates.scheduler_classes)
         return saved
 
     def _leave_out_schedulers(self, saved: SavedTrainState, scheduler_classes: list[str]) -> SavedTrainState:
         """Returns a saved state without the former job's schedulers, so that those of this script begin anew."""
         found_classes = []
         found_states = []
-        for class_name, state in zip(saved.kinds or (), saved.found or ()):
+        for class_name, state in zip(saved.found_classes or (), saved.found or ()):
             if class_name not in scheduler_classes:
                 found_classes.append(class_name)
                 found_states.append(state)
@@ -364,7 +364,11 @@ class TrainState:
 
         has_all_of_also = len(also) == len(saved.also or ())
         return replace(
-            saved, kinds=found_classes, found=found_states, named=named, also=also if has_all_of_also else saved.also
+            saved,
+            found_classes=found_classes,
+            found=found_states,
+            named=named,
+            also=also if has_all_of_also else saved.also,
         )
 
     def write(self, saved: SavedTrainState) -> None:
@@ -376,8 +380,8 @@ class TrainState:
             raise Invalid(
                 f"also: the saved state has {len(also_states)} objects, but the restarted script has {len(self.also)}"
             )
-        found_objects = self.match_found(len(found_states), saved.kinds)
-        self.write_optimizers(saved.optimizers or (), bool(saved.thawed))
+        found_objects = self.match_found(len(found_states), saved.found_classes)
+        self.write_optimizers(saved.optimizers or (), bool(saved.unfrozen))
         libraries = [(self.libraries[name], state) for name, state in (saved.libraries or {}).items()]
         for stateful, state in [*zip(found_objects, found_states), *zip(self.also, also_states), *libraries]:
             loading.load_into(stateful, state)
@@ -387,7 +391,7 @@ class TrainState:
         self.untrained.write(saved.untrained)
 
 
-def tell_restored(rank: int, saved: SavedTrainState, has_generators: bool) -> None:
+def log_restored(rank: int, saved: SavedTrainState, has_generators: bool) -> None:
     """Logs what a restarted rank has restored, and warns of what it has lost."""
     restored = ["the model"]
     if saved.optimizers:
@@ -397,7 +401,7 @@ def tell_restored(rank: int, saved: SavedTrainState, has_generators: bool) -> No
         restored.append("the objects of also")
     if saved.untrained:
         restored.append("what the model has beside its trained weights")
-    restored += saved.kinds or ()
+    restored += saved.found_classes or ()
     restored += [class_name for class_name, _ in saved.averages or ()]
     restored += [f"state[{name!r}]" for name in saved.named]
     if has_generators:

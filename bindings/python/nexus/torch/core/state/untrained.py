@@ -11,10 +11,10 @@ from typing import Any, NamedTuple
 
 import torch
 
-from nexus.torch.core.model import Tensors, sample, shards, sum_bytes
+from nexus.torch.core.model import ModelTensors, sample_weights, shards, sum_bytes
 from nexus.torch.core.rank import log
 from nexus.torch.core.state import loading
-from nexus.torch.core.state.state_file import complete, plain
+from nexus.torch.core.state.state_file import restore_left_out, to_plain
 
 #: The key under which a result of ``get_extra_state`` is saved.
 _EXTRA_KEY = "extra"
@@ -33,7 +33,7 @@ class _ChangeMarker(NamedTuple):
     def read(tensor: torch.Tensor) -> _ChangeMarker:
         """Reads PyTorch's count of in-place writes to a tensor, and the bits of a sample of its values."""
         version = 0 if tensor.is_inference() else tensor._version
-        return _ChangeMarker(version, sample([tensor]).view(torch.int32))
+        return _ChangeMarker(version, sample_weights([tensor]).view(torch.int32))
 
     def matches(self, other: _ChangeMarker) -> bool:
         """Returns whether the tensor seems unchanged between the two markers."""
@@ -44,28 +44,28 @@ class UntrainedState:
     """The state of models that no optimizer trains and no exchange carries, with the means to save and restore it.
 
     Attributes:
-        others: Modules that no optimizer trains, such as a reference model, by name.
+        other_modules: Modules that no optimizer trains, such as a reference model, by name.
     """
 
     def __init__(self, models: Sequence[torch.nn.Module]):
         self.models = models
-        self.others: dict[str, torch.nn.Module] = {}
+        self.other_modules: dict[str, torch.nn.Module] = {}
         self._initial_markers: dict[str, _ChangeMarker] | None = None
         self._changed_names: set[str] = set()
-        self._tensors = Tensors()
+        self._tensors = ModelTensors()
         # A summary of each extra entry of state_dict, as the script has made it.
         self._initial_summaries: dict[str, tuple[int, bytes]] = {}
-        # The names in ``Tensors.frozen`` of the parameters that have the values of rank 0.
+        # The names in ``ModelTensors.frozen`` of the parameters that have the values of rank 0.
         self._given_names: list[str] = []
         self._has_warned = False
 
-    def watch(self, tensors: Tensors) -> None:
+    def watch(self, tensors: ModelTensors) -> None:
         """Takes the tensors of the models, and summarizes their extra entries, so that later changes are saved."""
         self._tensors = tensors
         entries = self._find_extra_entries()
         self._initial_summaries = {name: self._summarize(entry) for name, entry in entries.items()}
 
-    def keep(self, given: Sequence[str], saved: dict[str, Any]) -> None:
+    def keep_given(self, given: Sequence[str], saved: dict[str, Any]) -> None:
         """Always saves these frozen parameters from now on: they have rank 0's values, which the script cannot make.
 
         Args:
@@ -96,7 +96,7 @@ class UntrainedState:
         values = entry.dequantize() if entry.is_quantized else entry.detach()
         if values.layout != torch.strided:
             values = values.to_dense()
-        return sum_bytes(values), sample([values]).numpy().tobytes()
+        return sum_bytes(values), sample_weights([values]).numpy().tobytes()
 
     def _write_extra_entries(self, saved: dict[str, Any]) -> None:
         """Restores the extra entries of ``state_dict`` in place, and warns once if that has no effect on the model."""
@@ -124,12 +124,12 @@ class UntrainedState:
         """Returns the untrained tensors by their saved keys.
 
         These are the frozen parameters that are not exchanged, the non-persistent buffers, and the tensors of the
-        modules in ``others``. With ``every_parameter``, the result has all parameters of the models.
+        modules in ``other_modules``. With ``every_parameter``, the result has all parameters of the models.
         """
         shards.reshard()
         tensors = self._tensors
         # These count as frozen even if the script has just unfrozen them.
-        frozen_ids = {id(tensor) for name, tensor in tensors.frozen.items() if name not in tensors.own}
+        frozen_ids = {id(tensor) for name, tensor in tensors.frozen.items() if name not in tensors.local}
         exchanged_ids = {id(tensors.frozen[name]) for name in tensors.joined}
         found: dict[str, torch.Tensor] = {}
         for index, model in enumerate(self.models):
@@ -146,15 +146,15 @@ class UntrainedState:
         return found
 
     def _find_tensors_of_other_modules(self) -> dict[str, torch.Tensor]:
-        """Returns the parameters and buffers of the modules in ``others`` that are neither in a model nor trained."""
-        if not self.others:
+        """Returns the parameters and buffers of the modules in ``other_modules`` that are neither in a model nor trained."""
+        if not self.other_modules:
             return {}
         known_ids: set[int] = set()
         for model in self.models:
             known_ids.update(map(id, (*model.parameters(), *model.buffers())))
         known_ids.update(id(tensor) for name, tensor in self._tensors.learned.items() if name in self._tensors.outside)
         found = {}
-        for module_name, module in self.others.items():
+        for module_name, module in self.other_modules.items():
             for name, tensor in (*module.named_parameters(), *module.named_buffers()):
                 if id(tensor) not in known_ids:
                     found[f"{module_name}:{name}"] = tensor
@@ -201,7 +201,7 @@ class UntrainedState:
         for name in self._given_names:
             state[f"given {name}"] = self._tensors.frozen[name].detach()
         for name, module in self._find_modules_with_extra_state().items():
-            state[name] = plain({_EXTRA_KEY: module.get_extra_state()})
+            state[name] = to_plain({_EXTRA_KEY: module.get_extra_state()})
         return state
 
     def write(self, saved: dict[str, Any]) -> None:
@@ -216,14 +216,16 @@ class UntrainedState:
                 loading.copy(tensor, saved[name])
         for name, module in self._find_modules_with_extra_state().items():
             if isinstance(saved.get(name), dict) and _EXTRA_KEY in saved[name]:
-                module.set_extra_state(complete(loading.load(saved[name][_EXTRA_KEY]), module.get_extra_state()))
+                module.set_extra_state(
+                    restore_left_out(loading.load(saved[name][_EXTRA_KEY]), module.get_extra_state())
+                )
         self._write_extra_entries(saved)
 
     def list_unfrozen(self) -> list[str]:
         """Returns the names of the parameters that were frozen at the start, and require gradients now."""
         return [name for name, tensor in self._tensors.frozen.items() if tensor.requires_grad]
 
-    def thaw(self, names: Sequence[str]) -> None:
+    def unfreeze(self, names: Sequence[str]) -> None:
         """Unfreezes the parameters in a result of :meth:`list_unfrozen`.
 
         A restarted script may not pass the line that has unfrozen them.

@@ -8,7 +8,7 @@ from typing import Any
 
 import torch
 
-from nexus.torch.core.model import ByName, shards
+from nexus.torch.core.model import TensorsByName, shards
 from nexus.torch.core.model.tensors import name_tensors
 
 _AVERAGE_VARIABLE_NAME = re.compile(r"(?<![a-z])(ema|swa|avg|averaged?)(?![a-z])", re.IGNORECASE)
@@ -40,7 +40,7 @@ def _pair_by_shape(model_tensors: Iterable[torch.Tensor], candidates: Iterable[A
     return list(zip(model_tensors, candidates))
 
 
-def _find_pairings(container: Any, models: Sequence[torch.nn.Module], model_tensors: ByName) -> Iterator[Pairs]:
+def _find_pairings(container: Any, models: Sequence[torch.nn.Module], model_tensors: TensorsByName) -> Iterator[Pairs]:
     """Yields each way to pair the tensors of the models with those in ``container``. Some results may be empty.
 
     The container may be a copy of a model or of a submodule, a list of a model's parameters, or a dict of its tensors.
@@ -59,7 +59,7 @@ def _find_pairings(container: Any, models: Sequence[torch.nn.Module], model_tens
         yield _pair_by_shape((model_tensors[name] for name in container), container.values())
 
 
-def read_average(averager: Any, models: Sequence[torch.nn.Module]) -> ByName:
+def read_average(averager: Any, models: Sequence[torch.nn.Module]) -> TensorsByName:
     """Returns the averaged tensors of an object such as an EMA, by the names of the models' tensors.
 
     The result is empty if the object is no average of these models, is sharded, or has not begun to average.

@@ -12,7 +12,7 @@ from typing import Any, Protocol
 
 import torch
 
-from nexus.torch.core.model import ByName, Tensors, name_some
+from nexus.torch.core.model import ModelTensors, TensorsByName, abbreviate_names
 from nexus.torch.core.model.tensors import name_tensors
 from nexus.torch.core.rank import log
 from nexus.torch.core.state.export.average import read_average, select_averages
@@ -44,28 +44,28 @@ class ExportSource(Protocol):
 _current_source: ExportSource | None = None
 
 
-def follow(source: ExportSource) -> None:
+def register_source(source: ExportSource) -> None:
     """Registers the train state of this process as the source of all later exports."""
     global _current_source
     _current_source = source
 
 
 @dataclass
-class Additions:
+class ExportAdditions:
     """What a checkpoint includes only so that ``nexus job model`` can export a complete model.
 
     Attributes:
-        frozen: The frozen parameters to include, by their names in ``Tensors``.
+        frozen: The frozen parameters to include, by their names in ``ModelTensors``.
         layout: How the tensors and the small files form a ``save_pretrained`` folder.
         left_out: A text for the user that says which frozen parameters the model lacks.
-        average: The moving average of the model, by the names in ``Tensors``.
+        average: The moving average of the model, by the names in ``ModelTensors``.
         average_name: A text for the user that says where the moving average comes from.
     """
 
-    frozen: ByName = field(default_factory=dict)
+    frozen: TensorsByName = field(default_factory=dict)
     layout: FolderLayout = field(default_factory=FolderLayout)
     left_out: str = ""
-    average: ByName = field(default_factory=dict)
+    average: TensorsByName = field(default_factory=dict)
     average_name: str = ""
 
 
@@ -79,7 +79,7 @@ def _is_exportable(tensor: torch.Tensor) -> bool:
 
 
 def _choose_frozen_to_export(
-    frozen: ByName, unchanged: Collection[str], embeddings: Collection[str], prefers_all: bool
+    frozen: TensorsByName, unchanged: Collection[str], embeddings: Collection[str], prefers_all: bool
 ) -> set[str]:
     """Returns the names of the frozen parameters that the exported model includes.
 
@@ -102,7 +102,7 @@ def _choose_frozen_to_export(
 
 
 def _describe_left_out(
-    tensors: Tensors, exported: Collection[str], unchanged: Collection[str], bases: Sequence[PretrainedBase]
+    tensors: ModelTensors, exported: Collection[str], unchanged: Collection[str], bases: Sequence[PretrainedBase]
 ) -> str:
     """Returns a text for the user about the frozen parameters that the exported model lacks. It may be empty.
 
@@ -123,24 +123,24 @@ def _describe_left_out(
             f"Nexus has not found their values in the files of {base_names}" if bases else "They have no named base"
         )
         texts.append(
-            f"warning: the model lacks the frozen {name_some(not_in_base)}. {origin}, so make them as the "
+            f"warning: the model lacks the frozen {abbreviate_names(not_in_base)}. {origin}, so make them as the "
             f"script did. A model has up to {FROZEN_BYTES_MAX >> 20} MiB of such tensors, and none that "
             "are sharded or quantized"
         )
     if in_base:
-        texts.append(f"the model leaves out the frozen {name_some(in_base)}, which are those of {base_names}")
+        texts.append(f"the model leaves out the frozen {abbreviate_names(in_base)}, which are those of {base_names}")
     return "; ".join(texts)
 
 
-def _explain_no_additions(tensors: Tensors, saved: Collection[str], reason: str) -> Additions:
+def _explain_no_additions(tensors: ModelTensors, saved: Collection[str], reason: str) -> ExportAdditions:
     """Returns additions without tensors or files. They only tell the user what the exported model lacks, and why."""
     missing = [name for name in tensors.frozen if name not in saved]
-    left_out = f"warning: the model lacks the frozen {name_some(missing)}, because {reason}" if missing else ""
+    left_out = f"warning: the model lacks the frozen {abbreviate_names(missing)}, because {reason}" if missing else ""
     layout = FolderLayout(notes=[f"it has only the tensors, because {reason}"])
-    return Additions(layout=layout, left_out=left_out)
+    return ExportAdditions(layout=layout, left_out=left_out)
 
 
-class Export:
+class Exporter:
     """A collector of what each checkpoint of a rank needs in addition, so that a complete model can be exported.
 
     It compares the frozen parameters with their pretrained base, and makes the small files, only for the first
@@ -159,7 +159,7 @@ class Export:
         # The moving averages are kept here with their names, because a script has no variables any more at its exit.
         self._averagers: list[tuple[str, Any]] = []
 
-    def _prepare(self, source: ExportSource, tensors: Tensors) -> None:
+    def _prepare(self, source: ExportSource, tensors: ModelTensors) -> None:
         """Does the work that is needed once: makes the small files, and chooses the frozen parameters to export."""
         self._bases = find_bases(source.models)
         self._is_prepared = True
@@ -175,7 +175,7 @@ class Export:
         embeddings = {name for name, tensor in frozen.items() if id(tensor) in embedding_ids}
         self._frozen_to_export = _choose_frozen_to_export(frozen, self._unchanged, embeddings, prefers_all)
 
-    def _compare_with_bases(self, frozen: ByName) -> set[int]:
+    def _compare_with_bases(self, frozen: TensorsByName) -> set[int]:
         """Records which frozen parameters still have the values in the files of their pretrained base.
 
         Returns the ``id`` of each embedding parameter of the bases that could be compared.
@@ -191,7 +191,7 @@ class Export:
                 log.warning("cannot compare the frozen parameters with those of %s: %r", base.name, error)
         return embedding_ids
 
-    def _add_average(self, source: ExportSource, saved: Collection[str], additions: Additions) -> None:
+    def _add_average(self, source: ExportSource, saved: Collection[str], additions: ExportAdditions) -> None:
         """Puts the moving average of each saved tensor into ``additions``. The first average of a tensor wins."""
         used_names = []
         for averager_name, averager in self._averagers:
@@ -204,14 +204,16 @@ class Export:
                 used_names.append(averager_name)
         additions.average_name = f"{', '.join(used_names)} of rank {self._rank}" if used_names else ""
 
-    def _collect_frozen(self, source: ExportSource, tensors: Tensors, saved: Collection[str]) -> ByName:
+    def _collect_frozen(self, source: ExportSource, tensors: ModelTensors, saved: Collection[str]) -> TensorsByName:
         """Returns the current values of the frozen parameters that are exported and not in the checkpoint anyway."""
         # A script that has merged an adapter has changed the parameters, and has given them other names.
         current = name_tensors(source.models)
         wanted = [name for name in tensors.frozen if name in self._frozen_to_export and name not in saved]
         return {name: current[name].detach() for name in wanted if name in current and _is_exportable(current[name])}
 
-    def _collect_additions(self, source: ExportSource, tensors: Tensors, saved: Collection[str]) -> Additions:
+    def _collect_additions(
+        self, source: ExportSource, tensors: ModelTensors, saved: Collection[str]
+    ) -> ExportAdditions:
         """Returns the frozen parameters, small files and moving average for a checkpoint with the tensors ``saved``."""
         # This call comes first, because ``list_objects`` also finds the processors.
         self._averagers = select_averages(source.list_objects()) or self._averagers
@@ -221,11 +223,11 @@ class Export:
         exported = {*saved, *frozen}
         layout = self._folder.choose_layout(exported) if self._folder else FolderLayout(notes=self._why_no_folder)
         left_out = _describe_left_out(tensors, exported, self._unchanged, self._bases)
-        additions = Additions(frozen, layout, left_out)
+        additions = ExportAdditions(frozen, layout, left_out)
         self._add_average(source, saved, additions)
         return additions
 
-    def find(self, tensors: Tensors, saved: Collection[str], is_permitted: bool = True) -> Additions:
+    def collect(self, tensors: ModelTensors, saved: Collection[str], is_permitted: bool = True) -> ExportAdditions:
         """Returns what a checkpoint needs in addition for ``nexus job model``.
 
         An error does not fail the checkpoint, which matters more. The result then only tells the user what is missing.
@@ -237,7 +239,7 @@ class Export:
         if not is_permitted:
             return _explain_no_additions(tensors, saved, "a node of the job has release 0.4.0")
         if _current_source is None:
-            return Additions()
+            return ExportAdditions()
         try:
             return self._collect_additions(_current_source, tensors, saved)
         except Exception as error:

@@ -14,7 +14,7 @@ from typing import Any
 import torch
 
 from nexus._classes import derives_from
-from nexus.torch.core.model import ByName, Tensors, name_some
+from nexus.torch.core.model import ModelTensors, TensorsByName, abbreviate_names
 from nexus.torch.core.model.tensors import find_prefix
 from nexus.torch.core.state.export.named_base import PretrainedBase
 
@@ -45,15 +45,15 @@ class FolderLayout:
     """The content of an exported folder in the format of ``save_pretrained``.
 
     Attributes:
-        whole: The tensors in the file of the whole model. It maps their names in the model to their names in the file.
-        adapter: The same for the file of the PEFT adapter.
+        names_in_model_file: The tensors in the file of the whole model. It maps their names in the model to their names in the file.
+        names_in_adapter_file: The same for the file of the PEFT adapter.
         files: The bytes of each small file, such as ``config.json``, by its name.
         notes: Texts for the user that say what the folder lacks.
     """
 
-    whole: dict[str, str] = field(default_factory=dict)
-    adapter: dict[str, str] = field(default_factory=dict)
-    files: ByName = field(default_factory=dict)
+    names_in_model_file: dict[str, str] = field(default_factory=dict)
+    names_in_adapter_file: dict[str, str] = field(default_factory=dict)
+    files: TensorsByName = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
 
 
@@ -147,7 +147,7 @@ class PretrainedFolder:
     """
 
     def __init__(
-        self, module: Any, prefix: str, tensors: Tensors, base: PretrainedBase | None, processors: Sequence[Any]
+        self, module: Any, prefix: str, tensors: ModelTensors, base: PretrainedBase | None, processors: Sequence[Any]
     ):
         is_peft_model = derives_from(type(module), "peft.PeftModel")
         model = module.get_base_model() if is_peft_model else module
@@ -225,13 +225,15 @@ class PretrainedFolder:
                 saved_names[name] = saved_name
         return saved_names
 
-    def _read_small_files(self, paths: list[Path]) -> ByName:
+    def _read_small_files(self, paths: list[Path]) -> TensorsByName:
         """Returns the bytes of the files that an exported folder may have, by name. Tells the user of the others."""
         non_empty = sorted((path for path in paths if path.stat().st_size), key=lambda path: path.name)
         accepted = [path for path in non_empty if _SAFE_FILE_NAME.fullmatch(path.name) and path.is_file()][:_FILES_MAX]
         rejected_names = [path.name for path in non_empty if path not in accepted]
         if rejected_names:
-            self._notes.append(f"it lacks {name_some(rejected_names)}, because a folder gets only plain files of data")
+            self._notes.append(
+                f"it lacks {abbreviate_names(rejected_names)}, because a folder gets only plain files of data"
+            )
         return {path.name: torch.frombuffer(bytearray(path.read_bytes()), dtype=torch.uint8) for path in accepted}
 
     def _select_base_parameters(self, checkpoint_names: Collection[str]) -> list[str]:
@@ -283,11 +285,16 @@ class PretrainedFolder:
         notes = list(self._notes)
         if base_parameters := self._select_base_parameters(available):
             notes.append(
-                f"the adapter also has {name_some(base_parameters)} of the base. pipeline cannot load that: use "
+                f"the adapter also has {abbreviate_names(base_parameters)} of the base. pipeline cannot load that: use "
                 "PEFT, as in AutoPeftModelForCausalLM.from_pretrained"
             )
         files = {name: content for name, content in self._files.items() if name != _CONFIG_FILE}
-        return FolderLayout(whole={}, adapter={**base_tensors, **self._names_in_adapter_file}, files=files, notes=notes)
+        return FolderLayout(
+            names_in_model_file={},
+            names_in_adapter_file={**base_tensors, **self._names_in_adapter_file},
+            files=files,
+            notes=notes,
+        )
 
 
 def _find_base_within(module: torch.nn.Module, bases: Sequence[PretrainedBase]) -> PretrainedBase | None:
@@ -299,7 +306,7 @@ def _find_base_within(module: torch.nn.Module, bases: Sequence[PretrainedBase]) 
 
 
 def find_folder(
-    models: Sequence[torch.nn.Module], tensors: Tensors, bases: Sequence[PretrainedBase], processors: Sequence[Any]
+    models: Sequence[torch.nn.Module], tensors: ModelTensors, bases: Sequence[PretrainedBase], processors: Sequence[Any]
 ) -> PretrainedFolder | None:
     """Plans the folder of the outermost module that Transformers or PEFT can save, and that has all trained parameters.
 

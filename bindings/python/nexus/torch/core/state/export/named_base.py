@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import torch
 
-from nexus.torch.core.model import ByName, shards
+from nexus.torch.core.model import TensorsByName, shards
 
 #: After so many bytes, the comparison only takes samples, so that it delays the training by seconds at most.
 _COMPARED_BYTES_MAX = 4 << 30
@@ -140,7 +140,7 @@ def _equals_stored(tensor: torch.Tensor, stored: _TensorInFile, samples_only: bo
         stored_rows = file.get_slice(stored.name)
         row_count = len(shard.values)
         row_elements = math.prod(tensor.shape[1:])
-        first_shard_row = shard.first // row_elements
+        first_shard_row = shard.offset // row_elements
         if samples_only:
             chunk_rows = 1
             stride = max(row_count // _SAMPLED_ROWS, 1)
@@ -178,7 +178,7 @@ def _index_by_shape(base: PretrainedBase) -> dict[tuple[int, ...], list[_TensorI
     return by_shape
 
 
-def find_unchanged(base: PretrainedBase, frozen: ByName) -> set[str]:
+def find_unchanged(base: PretrainedBase, frozen: TensorsByName) -> set[str]:
     """Returns the names of the frozen parameters whose values are in the files of the base, exactly in their dtype.
 
     In a large model, the parameters that come last are compared only by samples.

@@ -30,7 +30,7 @@ class StepHook:
                 optimizer.register_step_post_hook(uncompiled(lambda *_: self._function()))
 
 
-class Writes:
+class StepDetector:
     """A detector of whether an optimizer has really made a step since ``begin``.
 
     It needs both a hook and the version counters of the parameters: some optimizers have no hook, and a fused optimizer
@@ -64,7 +64,7 @@ class Writes:
         self._has_stepped = False
 
     @property
-    def has_written(self) -> bool:
+    def has_stepped(self) -> bool:
         """Whether an optimizer has made a step since ``begin``. Without optimizers, each step of the loop counts."""
         if self._has_stepped or not self._optimizers:
             return True

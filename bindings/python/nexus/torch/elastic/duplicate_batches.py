@@ -15,7 +15,7 @@ import torch
 
 from nexus.errors import Error
 from nexus.group import Group
-from nexus.torch.core.model import as_real, sample
+from nexus.torch.core.model import as_real, sample_weights
 from nexus.torch.core.rank import log, replica
 from nexus.torch.core.state import TrainState
 
@@ -48,7 +48,7 @@ def _checksum_tensors(tensors: Iterable[torch.Tensor]) -> int:
     sums = [tensor.new_zeros((), dtype=torch.float32) for tensor in values]
     for total, tensor in zip(sums, values):
         total += tensor.sum(dtype=torch.float32)
-    sampled = sample([*values, *sums])
+    sampled = sample_weights([*values, *sums])
     if not sampled.any() or not sampled.isfinite().all():
         return 0
     return zlib.crc32(sampled.numpy().tobytes())
@@ -70,7 +70,7 @@ def _find_generators(saved: Any) -> Iterator[_GeneratorState]:
             yield from _find_generators(item)
 
 
-class FirstStep:
+class DuplicateBatchCheck:
     """A check that warns if this rank makes its first step with the same batch as another rank.
 
     A loop that has a checksum of its batch calls ``compare``. Any other loop calls ``before_batch`` and ``after_step``,

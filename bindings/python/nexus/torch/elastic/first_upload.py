@@ -15,7 +15,7 @@ from nexus.torch.core.exchange import Fragments, first_model, momentum
 _PATIENCE_S = 0.5
 
 
-class FirstOffer:
+class FirstModelUpload:
     """The upload of the first values of the trained parameters to the aggregators, which may run in the background.
 
     Until its calls have ended, no fragment can be pushed. Other ranks may merge before that, and then the calls read a
@@ -32,7 +32,7 @@ class FirstOffer:
         """Whether an upload runs in the background, or has a result that the model has not got yet."""
         return self._first_weights is not None
 
-    def begin(self, calls: Sequence[Call[int]], known: first_model.Known | None) -> None:
+    def begin(self, calls: Sequence[Call[int]], known: first_model.KnownBlocks | None) -> None:
         """Waits for the calls that transfer the base, or leaves them in the background if the rank can train already.
 
         The rank can train if its model has all values of the first model. It still waits if the calls end quickly.
@@ -50,7 +50,7 @@ class FirstOffer:
     def _copy_weights_to_file(self) -> bool:
         """Keeps the model's current weights in a mapped file. Returns False if the disk has no room."""
         try:
-            self._first_weights = momentum.map_array(len(self._fragments.base))
+            self._first_weights = momentum.allocate_in_file(len(self._fragments.base))
         except OSError:
             return False
         for fragment, values in self._fragments.read_each():
@@ -67,7 +67,7 @@ class FirstOffer:
             return
         for fragment in self._fragments.trained:
             first_values = self._first_weights[fragment.start : fragment.start + len(fragment.base)]
-            self._fragments.apply(fragment, self._fragments.lend(fragment).copy_(first_values))
+            self._fragments.apply(fragment, self._fragments.acquire_buffer(fragment).copy_(first_values))
         self._fragments.background.wait()
         self._calls = ()
         self._first_weights = None
