@@ -130,7 +130,7 @@ class FixedLoaderLoop(FixedLoop):
         )
 
     @property
-    def returning(self) -> bool:
+    def is_catching_up(self) -> bool:
         """Whether the restarted script is still catching up to its saved position."""
         return self._run.replaying
 
@@ -154,7 +154,7 @@ class FixedLoaderLoop(FixedLoop):
 
         All processes of a rank take part in saving. So do not call this when a single process may only look at a batch.
         """
-        if not self._has_saved_first_state and not self.returning:
+        if not self._has_saved_first_state and not self.is_catching_up:
             self._has_saved_first_state = True
             self._driver.save_state()
 
