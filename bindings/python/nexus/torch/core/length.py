@@ -30,7 +30,7 @@ class _ScheduleEstimate:
     def __init__(self, scheduler: Any, final_step: int, progress_at_creation: int):
         self._final_step = final_step
         self._current_step = scheduler.last_epoch
-        # The pace of the scheduler is measured from this point.
+        # The speed of the scheduler is measured from this point.
         self._reference = _Reference(progress_at_creation, 0) if self._current_step == 0 else None
         self.total = 0.0
 

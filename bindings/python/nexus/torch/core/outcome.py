@@ -67,7 +67,7 @@ def list_files() -> set[File]:
 
 
 def explain_unsaved_model(
-    files: Iterable[File], began: float, changed: float, parameters: int, has_returned: bool
+    files: Iterable[File], began: float, changed: float, parameters: int, has_rejoined: bool
 ) -> str:
     """Returns a warning if the files suggest that the script has not saved the final model, or else an empty string.
 
@@ -76,7 +76,7 @@ def explain_unsaved_model(
         began: The time at which the training has begun on this worker.
         changed: The time at which the training has last changed the model.
         parameters: The number of trained parameters. A saved model has at least one byte for each parameter.
-        has_returned: Rank 0 has joined again after a restart, so it may have missed the line that saves the model.
+        has_rejoined: Rank 0 has joined again after a restart, so it may have missed the line that saves the model.
     """
     possible_models = (file for file in files if file.modified_time >= began and file.size >= parameters)
     newest = max(possible_models, default=None)
@@ -85,7 +85,7 @@ def explain_unsaved_model(
             f"the script has saved {os.path.relpath(newest.path)} before the training has ended, so that is not the "
             "final model. If it should be, save after the loop"
         )
-    if has_returned and not newest:
+    if has_rejoined and not newest:
         return (
             "rank 0 has started again, and its script has saved no model in its folder. Save the model after the loop"
         )
@@ -112,15 +112,15 @@ class SavedModelCheck:
         """Records that the training has just changed the model, so that files which were saved before are outdated."""
         self._model_change_time = time.time()
 
-    def warn_if_outdated(self, parameters: int, has_returned: bool = False) -> None:
+    def warn_if_outdated(self, parameters: int, has_rejoined: bool = False) -> None:
         """Logs a warning if the script, which has ended, seems not to have saved the final model.
 
         Args:
             parameters: The number of trained parameters.
-            has_returned: Rank 0 has joined again after a restart.
+            has_rejoined: Rank 0 has joined again after a restart.
         """
         warning = explain_unsaved_model(
-            list_files(), self._training_start_time, self._model_change_time, parameters, has_returned
+            list_files(), self._training_start_time, self._model_change_time, parameters, has_rejoined
         )
         if warning:
             log.warning("%s", warning)

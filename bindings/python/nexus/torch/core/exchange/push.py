@@ -93,7 +93,7 @@ class Push:
         Args:
             name: The name of the fragment on the aggregators.
             weight: The weight of this rank in the mean. An outlier makes it tiny.
-            measures: Whether to record the times at which the merge starts and ends.
+            is_timed: Whether to record the times at which the merge starts and ends.
             merge_options: Further arguments of ``group.merge`` in an elastic job.
         """
 
