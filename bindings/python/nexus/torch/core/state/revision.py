@@ -399,10 +399,16 @@ class Revision:
         present: SavedRates | None,
         has_other_function: bool,
     ) -> SavedRates:
-        """Returns the saved rates of a former job with the changes of this script. :meth:`revise` has the arguments.
+        """Returns the saved learning rates and scheduler states of a former job, with the changes of this script.
 
         Schedulers of another class begin anew. Schedulers with another curve are stepped from their start to the saved
         step, if the training has done nothing but step them.
+
+        Args:
+            former: The settings with which the script of the former job has begun.
+            counts: The steps of each scheduler at the size of this job. With None, they keep their saved steps.
+            present: The rates that the script had before the restore.
+            has_other_function: A ``LambdaLR`` of the script gives another rate at the saved step than it did.
         """
         script = self._script_settings
         initial = self._initial_rates

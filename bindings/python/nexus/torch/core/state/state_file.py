@@ -165,7 +165,7 @@ _LEFT_OUT: Any = to_plain
 
 
 def restore_left_out(saved: Any, present: Any) -> Any:
-    """Returns a saved state with the values that :func:`to_plain` has left out, and with its own classes of lists.
+    """Returns a saved state with what :func:`to_plain` has removed: unsaved values, and the list classes of libraries.
 
     Args:
         present: The state that the object has now. It supplies these values and classes.

@@ -21,7 +21,7 @@ _EXTRA_KEY = "extra"
 
 
 class _ChangeMarker(NamedTuple):
-    """Two cheap signs by which a change of a tensor is noticed.
+    """A tensor's version and a sample of its values, by which a change of the tensor is noticed cheaply.
 
     Both are needed: a write through ``data`` does not raise the version, and a sample of the values can miss a write.
     """
@@ -146,7 +146,7 @@ class UntrainedState:
         return found
 
     def _find_tensors_of_other_modules(self) -> dict[str, torch.Tensor]:
-        """Returns the parameters and buffers of the modules in ``other_modules`` that are neither in a model nor trained."""
+        """Returns the parameters and buffers of ``other_modules`` that are neither in a model nor trained."""
         if not self.other_modules:
             return {}
         known_ids: set[int] = set()
@@ -228,7 +228,7 @@ class UntrainedState:
     def unfreeze(self, names: Sequence[str]) -> None:
         """Unfreezes the parameters in a result of :meth:`list_unfrozen`.
 
-        A restarted script may not pass the line that has unfrozen them.
+        A restarted script may not run the line that has unfrozen them.
         """
         for name in names:
             self._tensors.frozen[name].requires_grad_(True)

@@ -45,7 +45,8 @@ class FolderLayout:
     """The content of an exported folder in the format of ``save_pretrained``.
 
     Attributes:
-        names_in_model_file: The tensors in the file of the whole model. It maps their names in the model to their names in the file.
+        names_in_model_file: The tensors in the file of the whole model. It maps their names in the model to their
+            names in the file.
         names_in_adapter_file: The same for the file of the PEFT adapter.
         files: The bytes of each small file, such as ``config.json``, by its name.
         notes: Texts for the user that say what the folder lacks.
