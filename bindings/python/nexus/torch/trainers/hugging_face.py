@@ -390,6 +390,7 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
         self._begin_step()
 
     def on_step_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        """Counts the step, and merges the ranks' models if the trainer is about to evaluate, save or stop."""
         self._count_step()
         self._merge_before_model_is_used(args, control)
 

@@ -93,8 +93,8 @@ def unwrap_subsets(dataset: Any, world: int) -> tuple[Any, list[Any]]:
 def _checksum_part(loader: Any, dataset_size: int, world: int, limit: float) -> int:
     """Returns a checksum of the indices that a loader's sampler takes, if they may be one rank's part of the dataset.
 
-    The checksum shows whether the script gives each rank other indices. A sampler that takes more than one rank's part
-    gives a constant instead.
+    The checksum shows whether the script gives the ranks different indices. A sampler that takes more than one rank's
+    part gives a constant instead.
 
     Args:
         limit: Of a sampler with more indices, only the beginning counts.

@@ -218,7 +218,7 @@ class DividedData:
         return rank_share
 
     def deal(self, loader: Any, together: int = 1, always: bool = False) -> streams.Stream | None:
-        """Lets a loader over a stream give only this rank's batches, unless the ranks turn out to have other streams.
+        """Lets a loader over a stream give only this rank's batches, unless the ranks read different streams.
 
         Returns None if the job has one rank, the loader has no stream, or the script divides the stream itself.
 
@@ -237,7 +237,7 @@ class DividedData:
                 else:
                     self.deals_stream = True
             elif not self.deals_stream and not self._was_trained:
-                # The first attempt has begun the stream with other generators, to compare it. This one does the same.
+                # The first attempt has opened the stream with other generators, to compare it. A restart does so too.
                 replica.lead("the stream", checksum_first_samples)
             return self.deals_stream
 
@@ -299,7 +299,7 @@ class DividedData:
                 )
 
     def _loop_divides_batches(self, can_gather: bool) -> bool:
-        """Returns whether the script's loop divides a stream itself: each rank has trained on other watched batches.
+        """Returns whether the script's loop divides a stream itself: no two ranks have trained on the same batch.
 
         Args:
             can_gather: If False, this rank judges only by the fraction of the batches on which it has trained.

@@ -36,7 +36,7 @@ class Division:
 
     #: The seed of the order.
     seed: int
-    #: Whether the script has given each rank other data, so that Nexus does not divide it among the ranks.
+    #: Whether the script has given the ranks different data, so that Nexus does not divide it among the ranks.
     is_divided_by_script: bool = False
     #: If the script has divided the data, the number of batches of the rank with the fewest. 0 means no limit.
     batches_max: int = 0
