@@ -56,20 +56,20 @@ def connect(run: Run, train_state: TrainState) -> None:
     if accelerator is None:
         return
     train_state.libraries["accelerate"] = _AcceleratorState(accelerator)
-    meter = MetricReporter(run)
+    reporter = MetricReporter(run)
     original_backward = accelerator.backward
     original_log = accelerator.log
 
     @functools.wraps(original_backward)
     def backward_and_report(loss: Any, *arguments: Any, **options: Any) -> None:
         original_backward(loss, *arguments, **options)
-        meter.add_loss(loss)
-        meter.report_loss(now=accelerator.gradient_state.end_of_dataloader)
+        reporter.add_loss(loss)
+        reporter.report_loss(now=accelerator.gradient_state.end_of_dataloader)
 
     @functools.wraps(original_log)
     def log_and_report(values: dict[str, Any], *arguments: Any, **options: Any) -> None:
         original_log(values, *arguments, **options)
-        meter.report({name: value for name, value in values.items() if name != "loss"})
+        reporter.report({name: value for name, value in values.items() if name != "loss"})
 
     accelerator.backward = backward_and_report
     accelerator.log = log_and_report

@@ -43,7 +43,8 @@ class StepVariableCheck:
         totals: The numbers of steps and of batches so far.
         checks: So many calls of ``check`` read the variables. Later calls do nothing.
         advice: What the message tells the user to do. ``{name}`` stands for the variable.
-        harmless: A variable that falls by at most so much causes only a warning. It may count the batches of an epoch.
+        harmless_fall: A variable that falls by at most so much causes only a warning, because it may count the batches
+            of a single epoch.
     """
 
     def __init__(

@@ -237,7 +237,7 @@ class DiscoveredState(TrainState):
 
         Args:
             count: The number of saved states.
-            kinds: The class name for each saved state. None if release 0.1.0 has saved the states.
+            class_names: The class name for each saved state. None if release 0.1.0 has saved the states.
 
         Raises:
             Invalid: If the restarted script has no object for a saved state.

@@ -42,7 +42,7 @@ class ScriptEpochs(EpochIterator):
         stream: This rank's part of the data, if Nexus divides a stream.
         on_self_resume: Is called if the script resumes from its own checkpoint, in an epoch after the target. With
             None, the listener detects that case.
-        last_batch: Is told about the steps near the end of an epoch, to detect a test in the last batch.
+        test_detector: Is told about the steps near the end of an epoch, to detect a test in the last batch.
     """
 
     def __init__(
@@ -211,9 +211,9 @@ class ScriptEpochs(EpochIterator):
         """
         batches_since_step = -math.inf  # Not known until a step is seen.
         repeats = 0
-        while batches_since_step != target.pending_batches and repeats < min(
-            target.batches_given, 2 * target.batches_per_step + target.pending_batches
-        ):
+        while batches_since_step != target.pending_batches:
+            if repeats >= min(target.batches_given, 2 * target.batches_per_step + target.pending_batches):
+                break
             self.steps = 0
             repeats += 1
             yield batch
@@ -237,9 +237,8 @@ class ScriptEpochs(EpochIterator):
         try:
             # A restarted loop has not seen the batches before the saved position, but its own counts may need them.
             unseen = position.batches_given if self.listener.is_catching_up and not self._before_skip else 0
-            if unseen and (
-                position.batches_per_step > 1 or position.pending_batches
-            ):  # The script accumulates gradients.
+            accumulates_gradients = position.batches_per_step > 1 or position.pending_batches
+            if unseen and accumulates_gradients:
                 peeked = [] if last_skipped else list(islice(batches, 1))
                 unseen -= yield from self._align_accumulation((last_skipped or peeked)[0], position)
                 batches = chain(peeked, batches)

@@ -82,7 +82,7 @@ class FixedLoaderLoop(FixedLoop):
         self._script.set_target(saved.script if saved and saved.script else SavedScript())
         # A process may test alone while the others of its rank wait for it, so it must not begin an exchange there.
         merges_before_test = run.world > 1 and run.processes == 1
-        last_batch = EvaluationDetector(train_state.models, self._merge_before_test) if merges_before_test else None
+        test_detector = EvaluationDetector(train_state.models, self._merge_before_test) if merges_before_test else None
         self._epochs = ScriptEpochs(
             loader,
             share,
@@ -91,7 +91,7 @@ class FixedLoaderLoop(FixedLoop):
             script=self._script,
             stream=stream,
             on_self_resume=self._driver.drop_saved,
-            test_detector=last_batch,
+            test_detector=test_detector,
         )
         self._last_epoch = LastEpoch(train_state, self._script.variables)
         self._script.on_epoch_end = lambda: self._last_epoch.capture(self._epochs.position)
@@ -345,7 +345,7 @@ class FixedStepLoop(FixedLoop):
         the next batch and forward pass will change. Without an optimizer, it saves the snapshot at once.
 
         Args:
-            own: The tensors of this rank that differ from the common model.
+            local_tensors: The tensors of this rank that differ from the common model.
         """
         if not self._train_state.optimizers:
             self._driver.save_state()
