@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import zlib
-from contextlib import nullcontext
+from contextlib import ExitStack
 from functools import partial
 
 import torch
@@ -193,11 +193,9 @@ class BaseParameters:
         The aggregators get each block from a rank that knows it, and otherwise from rank 0. They keep what they have
         of this generation already.
         """
-        with (
-            nullcontext()
-            if self._group.rank
-            else advice.warn_if_first_model_is_slow(self._group, len(self.fragments.base))
-        ):
+        with ExitStack() as stack:
+            if self._group.rank == 0:
+                stack.enter_context(advice.warn_if_first_model_is_slow(self._group, len(self.fragments.base)))
             versions = [call.wait() for call in self._start_attaching(generation, create=True, known=known)]
         return dict(zip(self.nonempty_fragments, versions))
 
@@ -216,17 +214,17 @@ class BaseParameters:
             known = first_model.mark_all_blocks(self.nonempty_fragments, is_known=True)
             self._uploads = self._start_attaching(self.generation, create=True, known=known)
 
-    def send(self, push: Push, rule: MergeRule, weight: float, measures: bool = False) -> None:
+    def send(self, push: Push, rule: MergeRule, weight: float, is_timed: bool = False) -> None:
         """Starts to merge a fragment on the aggregators, after they have got the first model.
 
         Args:
             push: The fragment and the values to send.
             rule: The outer optimizer and the codec.
             weight: The weight of this rank in the mean.
-            measures: Whether the push records how long the merge takes.
+            is_timed: Whether the push records how long the merge takes.
         """
         self.wait_for_upload()
-        push.start(self._group, self._remote_name(push.fragment), rule, weight, measures)
+        push.start(self._group, self._remote_name(push.fragment), rule, weight, is_timed)
 
     def read_momentum(self) -> torch.Tensor | None:
         """Reads the momentum of the outer optimizer from the aggregators."""

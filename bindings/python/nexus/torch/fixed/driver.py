@@ -65,10 +65,10 @@ class FixedLoop(driver.Loop):
         """
 
     def offer_saving(self, local_tensors: TensorsByName) -> None:
-        """Tells the loop that an exchange has ended, and waits for a call of the driver's ``save_state``.
+        """Tells the loop that an exchange has ended, so that it calls the driver's ``save_state`` when it can.
 
         Args:
-            own: The model's tensors that differ from the common tensors.
+            local_tensors: The model's tensors that differ from the common tensors.
         """
 
     def restore_early(self) -> None:
@@ -171,9 +171,10 @@ class FixedDriver(driver.JobDriver):
         current = former.resize(ratio)
         saved.position = current.encode()
         saved.gradients = {}
-        self._epoch_batches = (
-            _EpochBatches() if former.ended else _EpochBatches(former.batches_given, current.batches_given)
-        )
+        if former.ended:
+            self._epoch_batches = _EpochBatches()
+        else:
+            self._epoch_batches = _EpochBatches(former.batches_given, current.batches_given)
 
     def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
         """Takes the script's models and optimizers. The first call also joins the other ranks.
@@ -515,7 +516,8 @@ class FixedDriver(driver.JobDriver):
     def drop_saved(self) -> None:
         """Discards the saved state, because the restarted script has loaded a newer checkpoint of its own.
 
-        Only a single rank can continue like that. One of several ranks deletes its journal, and fails to start again.
+        Only a single rank can continue like that. One of several ranks deletes its journal and raises an error, so
+        that it is restarted and gets the state of another rank.
         """
         assert self.saved
         if self.world > 1:

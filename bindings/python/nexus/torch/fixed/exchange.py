@@ -22,7 +22,7 @@ class Digest:
         rates: A checksum of the learning rates, below 64.
         weights: A checksum of the weights that the script has set, below 256. 0 if the script has set no weights.
         frozen: Only at the end: a checksum of the frozen parameters, if the training has changed any of them.
-        sketch: Only at the end: a few numbers that summarize the weights. See ``weights.sketch``.
+        sketch: Only at the end: a few numbers that summarize the weights. See ``sketch_weights``.
     """
 
     finished: bool
@@ -53,7 +53,7 @@ class Cycle:
         total: The batches of the whole training, or 0 if unknown.
         until_epoch_end: The batches until the epoch ends, or 0 if unknown.
         rate_share: The learning rate, as a share of the highest rate so far.
-        level: Which unfrozen parameters must be exchanged. See ``Tensors.list_levels``.
+        level: Which unfrozen parameters must be exchanged. See ``ModelTensors.list_levels``.
         inner: The script's own optimizer.
     """
 
@@ -101,7 +101,7 @@ class Clock:
         self._kept_seconds = self.peek()
 
     def resume(self) -> None:
-        """Times steps again. The time since the last exchange, or since ``keep_step_time``, does not count as step time."""
+        """Times steps again. The time since the last exchange, or since ``keep_step_time``, is no step time."""
         self._steps_began = self._now() - self._kept_seconds
 
     def peek(self) -> float:
@@ -160,7 +160,7 @@ class Exchange:
 
     @property
     def level(self) -> int:
-        """Which formerly frozen parameters are exchanged too; 0 if there are none. See ``Tensors.list_levels``."""
+        """Which formerly frozen parameters are exchanged too; 0 if there are none. See ``ModelTensors.list_levels``."""
         return 0
 
     @property

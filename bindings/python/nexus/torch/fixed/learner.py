@@ -541,6 +541,6 @@ class FixedLearner:
         digest, changed_frozen = self._make_final_digest()
         keeps_weights = is_merged or self.has_loaded
         is_same = self.exchange.meet(digest, bool(changed), check, self._joint_state.read, keeps_weights)
-        # Only the leader of this rank has received the digests.
+        # Only the leader of this rank has received the digests, so it shares them with its followers.
         shared_digests = replica.lead("the signs", lambda: final_digests)
         self._checks.check_end(shared_digests, is_same, changed, changed_frozen, may_differ)

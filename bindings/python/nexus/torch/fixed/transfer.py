@@ -244,7 +244,7 @@ class Transfer:
         weight = 0.0 if self._is_lost else 1.0
         for push in self._pushes.values():
             if not push.has_started and push.fragment not in self._merged:
-                self._base.send(push, self._find_merge_rule(), weight, measures=self.timing.overlap > 0)
+                self._base.send(push, self._find_merge_rule(), weight, is_timed=self.timing.overlap > 0)
 
     def _receive(self, fragment: Fragment, apply_results: bool, overwrite: bool, has_trained: bool) -> None:
         """Waits for the merged result of a fragment, and gives it to the model if ``apply_results`` is set.
