@@ -279,7 +279,8 @@ class ElasticDriver(driver.JobDriver):
     def lease(self, loader: Any, epoch: int, size: int, limit: int | None) -> Epoch:
         """Closes the former epoch of a framework, and opens an epoch whose batches the coordinator leases.
 
-        ``size`` and ``limit`` are as for :meth:`prepare`, which runs again only if the loader or they have changed.
+        ``size`` and ``limit`` are as for :meth:`prepare_batches`, which runs again only if they, the loader or its
+        length have changed.
         """
 
         def describe_arguments() -> tuple[Any, ...]:

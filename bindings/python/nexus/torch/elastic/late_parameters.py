@@ -216,8 +216,8 @@ class LateParameters:
         if any(self._rows[name].is_unfrozen for name in names):
             raise NotFound(f"the aggregators have lost {abbreviate_names(names)}")
         text = (
-            f"the script of rank {self._group.rank} has made other values for the frozen {abbreviate_names(names)} than the "
-            "training had, and no rank has those any more"
+            f"the script of rank {self._group.rank} has made other values for the frozen {abbreviate_names(names)} "
+            "than the training had, and no rank has those any more"
         )
         lost_elements = count_elements(self._tensors.select_frozen(names))
         if 2 * lost_elements > count_elements(self._tensors.frozen):

@@ -118,7 +118,7 @@ class ElasticLearner:
         self._undo_detector = UndoDetector(tensors.trained)
         copies.register_follower_handlers(tensors)
 
-        # These three attributes make the learner a TimelineSource.
+        # With ``has_final_weights``, these three attributes make the learner a TimelineSource.
         joint_state = JointState("state", lambda: self.read_state().to_dict(), has_followers=False)
         self.read_joint_state = joint_state.read
         self.read_loss = train_state.read_loss
@@ -139,7 +139,7 @@ class ElasticLearner:
         self._common_sample: torch.Tensor | None = None  # of the weights, while the model should equal the base
         self._initial_sample = sample_weights(tensors.trained.values())  # of the weights before the training
         self._trained_batches = 0  # since this rank started
-        self._weight_writes = StepDetector()
+        self._step_detector = StepDetector()
         self._is_in_rounds = False
         self._is_drained = False  # the rank has sent everything, because it must stop
         self._saves_optimizers = False  # the job ends, so checkpoints have the optimizers for a job that resumes it
@@ -383,7 +383,7 @@ class ElasticLearner:
             log.info("parameters have thawed: rank %d exchanges %d more tensors", self._group.rank, len(unfrozen))
         self._train_state.untrained.begin()
         self._undo_detector.before_step()
-        self._weight_writes.begin(self._train_state.optimizers)
+        self._step_detector.begin(self._train_state.optimizers)
 
     def after_step(self, is_last_optimizer: bool, is_known_update: bool) -> bool:
         """Counts an optimizer step, and reports its batches. Returns whether the step counts for the group's model.
@@ -394,7 +394,7 @@ class ElasticLearner:
         """
         is_training = not self._counter.is_void and self.timeline > 0
         self._counter.end_step(
-            counts=is_training and is_last_optimizer, has_written=is_known_update or self._weight_writes.has_stepped
+            counts=is_training and is_last_optimizer, has_written=is_known_update or self._step_detector.has_stepped
         )
         if not is_training:
             return False

@@ -44,7 +44,7 @@ class ElasticEpochLoop(ElasticLoop, EpochLoop):
         self.epoch = self._driver.epoch
 
     def end_epoch(self, number: int) -> None:
-        """Ends the group's epoch too, in case that the script has left its loop over the batches early."""
+        """Ends the group's epoch too, in case the script has left its loop over the batches early."""
         if self._group_epoch:
             self._group_epoch.end()
         super().end_epoch(number)

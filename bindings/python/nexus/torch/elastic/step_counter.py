@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Sequence
+from enum import Enum, auto
 
 from nexus.elastic import Lease
 from nexus.torch.core.rank import replica
@@ -12,19 +13,36 @@ from nexus.torch.core.rank import replica
 _TIMED_BATCHES = 15
 
 
-class StepCounter:
-    """Counts and times the batches and optimizer steps of a rank, and tracks the state of the current batch.
+class _BatchPhase(Enum):
+    """Where the loop is in the life of a batch.
 
-    The step of a *void* batch does not count, and the model does not keep it. A batch is *pending* from its beginning
-    until it is reported to the coordinator, usually after the step that uses its gradients.
+    A batch usually goes from ``IN_BATCH`` through ``IN_BATCH_AFTER_STEP`` to ``OUTSIDE_AFTER_STEP``. A batch without a
+    step, which only accumulates gradients or tests the model, goes from ``IN_BATCH`` to ``OUTSIDE``.
+    """
+
+    #: The loop has no batch, and no optimizer has stepped since the last batch began. A rank starts here.
+    OUTSIDE = auto()
+    #: The loop has a batch, and no optimizer has stepped in it yet.
+    IN_BATCH = auto()
+    #: The loop has a batch, and an optimizer has stepped in it.
+    IN_BATCH_AFTER_STEP = auto()
+    #: The loop has no batch, and an optimizer has stepped in the last batch, or outside any batch since then.
+    OUTSIDE_AFTER_STEP = auto()
+
+
+class StepCounter:
+    """Counts and times the batches and optimizer steps of a rank, and tracks the phase of the current batch.
+
+    The step of a *void* batch does not count, and the model does not keep it. Being void is no phase, because it occurs
+    in each phase: a batch can become void before or after its step, and a step outside a batch can be void too.
+
+    A batch is *pending* from its beginning until it is reported to the coordinator, usually after the step that uses
+    its gradients.
 
     Attributes:
         batches: The batches that the loop of this process has got.
         steps: The steps of the rank, as in ``run.steps``.
         steps_without_batch: The steps that were made outside a batch, since the last batch.
-        has_batch: Whether the loop is inside a batch.
-        has_stepped: Whether an optimizer has stepped since the last batch began.
-        is_void: Whether the current batch or step does not count.
         batch_seconds: The durations of the last batches.
         batches_per_update: The batches in the last step that has changed the weights. It is above 1 if the script
             accumulates gradients.
@@ -34,14 +52,28 @@ class StepCounter:
         self.batches = 0
         self.steps = 0
         self.steps_without_batch = 0
-        self.has_batch = False
-        self.has_stepped = False
-        self.is_void = False
+        self._phase = _BatchPhase.OUTSIDE
+        self._is_void = False
         self.batch_seconds: deque[float] = deque(maxlen=_TIMED_BATCHES)
         self.batches_per_update = 1
         self._batches_since_update = 0
         self._pending: list[Lease | None] = []  # the lease of each pending batch of each process
         self._clock_start: float | None = None  # None: the rank has done other things since its last batch
+
+    @property
+    def has_batch(self) -> bool:
+        """Whether the loop is inside a batch."""
+        return self._phase in (_BatchPhase.IN_BATCH, _BatchPhase.IN_BATCH_AFTER_STEP)
+
+    @property
+    def has_stepped(self) -> bool:
+        """Whether an optimizer has stepped since the last batch began, even if that batch has ended."""
+        return self._phase in (_BatchPhase.IN_BATCH_AFTER_STEP, _BatchPhase.OUTSIDE_AFTER_STEP)
+
+    @property
+    def is_void(self) -> bool:
+        """Whether the latest batch, or the latest step outside a batch, does not count. This outlasts the batch."""
+        return self._is_void
 
     def begin_batch(self, leases: Sequence[Lease | None] | None, void: bool = False) -> None:
         """Records that the loop of each process of this rank gets a batch.
@@ -52,20 +84,19 @@ class StepCounter:
         """
         self.batches += 1
         self.steps_without_batch = 0
-        self.is_void = void
-        self.has_batch = True
-        self.has_stepped = False
+        self._is_void = void
+        self._phase = _BatchPhase.IN_BATCH
         if not void:
             self._pending += leases or [None] * replica.size
 
     def make_valid(self, leases: Sequence[Lease | None]) -> None:
         """Lets the current batch count, although it may have begun as void. Its step includes these leased batches."""
-        self.is_void = False
+        self._is_void = False
         self._pending += leases
 
     def make_void(self) -> None:
-        """Marks the current batch as void, if the loop is inside a batch."""
-        self.is_void = self.has_batch
+        """Marks the current batch as void. Outside a batch, it clears the mark of the former batch or step instead."""
+        self._is_void = self.has_batch
 
     def take_pending(self) -> list[Lease | None]:
         """Returns the lease of each batch that is not reported as trained yet, and forgets these batches."""
@@ -76,7 +107,7 @@ class StepCounter:
     def begin_step(self, is_catching_up: bool) -> None:
         """Counts a step that begins outside any batch. Such a step is void while the rank is catching up."""
         if not self.has_batch:
-            self.is_void = is_catching_up
+            self._is_void = is_catching_up
             self.steps_without_batch += 1
 
     def end_step(self, counts: bool, has_written: bool = True) -> None:
@@ -87,7 +118,7 @@ class StepCounter:
             has_written: The step has changed the weights. A framework may leave the accumulation of gradients to its
                 script, and then also reports steps that change nothing.
         """
-        self.has_stepped = True
+        self._phase = _BatchPhase.IN_BATCH_AFTER_STEP if self.has_batch else _BatchPhase.OUTSIDE_AFTER_STEP
         if counts:
             self.steps += 1
         self._batches_since_update += len(self._pending) // replica.size
@@ -101,10 +132,14 @@ class StepCounter:
 
     def end_batch(self) -> bool:
         """Ends the current batch, and records its duration. Returns whether the batch has changed the model."""
-        if self._clock_start is not None and not self.is_void:
+        if self._clock_start is not None and not self._is_void:
             self.batch_seconds.append(time.monotonic() - self._clock_start)
-        self.has_batch = False
-        return self.has_stepped and not self.is_void
+        self._move_outside_batch()
+        return self.has_stepped and not self._is_void
+
+    def _move_outside_batch(self) -> None:
+        """Changes to the phase outside a batch that remembers whether an optimizer has stepped."""
+        self._phase = _BatchPhase.OUTSIDE_AFTER_STEP if self.has_stepped else _BatchPhase.OUTSIDE
 
     def start_clock(self) -> None:
         """Begins to time the next batch."""
@@ -116,5 +151,5 @@ class StepCounter:
 
     def leave_batch(self) -> None:
         """Ends the current batch without timing it, because the loop has left its epoch."""
-        self.has_batch = False
+        self._move_outside_batch()
         self._clock_start = None

@@ -214,10 +214,9 @@ class Timeline:
         self._layout.read_in_matching_layout(lambda: self._transfer_buffers(status.timeline, create=False))
         # After the first cycle, aggregators that have lost the model must not get the first model again.
         helps_upload = bool(known) and status.cycle == 0
-        logs_upload = helps_upload and self._group.rank == 1  # the creator trains already
-        with (
-            advice.warn_if_first_model_is_slow(self._group, len(self._fragments.base)) if logs_upload else nullcontext()
-        ):
+        warns_if_slow = helps_upload and self._group.rank == 1  # the creator trains already
+        elements = len(self._fragments.base)
+        with advice.warn_if_first_model_is_slow(self._group, elements) if warns_if_slow else nullcontext():
             calls = self._start_parameter_transfers(status.timeline, create=helps_upload, known=known)
             self._upload.begin(calls, known if helps_upload else None)
 
