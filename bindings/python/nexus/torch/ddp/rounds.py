@@ -63,7 +63,6 @@ class Rounds:
         self.progress = progress
         self._zero_copy = zero_copy
         self._checkpoint = GroupCheckpoint(group, progress.index_model)
-        self._last_model = LastModel(self._save_last_model) if group.rank == 0 else None
         self._is_in_exchange = False
         # The result of the last vote: 1 for each rank that has lost its state.
         self._lost_ranks = torch.zeros(group.world_size, dtype=torch.float32, device="cpu")
@@ -74,6 +73,8 @@ class Rounds:
         self._has_initial_model = False
         self.ended_rounds = 0
         self.started_after_end = False
+        # This comes last, because it installs signal handlers that may call ``_save_last_model`` at once.
+        self._last_model = LastModel(self._save_last_model) if group.rank == 0 else None
 
     # ---- the start ----
 
