@@ -132,7 +132,7 @@ class ProcessGroup(BaseGroup):
         self._router = AllReduceRouter(self._communicator)
         # The calls since ``_start_coalescing``, or None outside such a block.
         self._coalesced_calls: list[Call[Any]] | None = None
-        # All blocking all-reduces return this one work.
+        # Each all-reduce that blocks in ``allreduce`` returns this same work.
         self._completed_work = self._make_joint_work([], [])
         self._completed_work.wait()
 

@@ -130,7 +130,7 @@ def _make_rounds(
 ) -> Rounds | None:
     """Sets up the protocol that lets a single rank restart.
 
-    Returns None if the script has passed no optimizer and no loader. A rank can then restart only together with all
+    Returns None if the script has not passed an optimizer and a loader. A rank can then restart only together with all
     other ranks, under torchrun.
     """
     if optimizer is None or loader is None:

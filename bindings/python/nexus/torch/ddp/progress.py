@@ -162,7 +162,7 @@ class Progress:
         self._revision.record_buffers()
         # In a resumed job, until the first epoch: the model as the script has created it.
         self._script_model: TensorsByName = {}
-        # The state of another rank or of a checkpoint, if this rank has restarted.
+        # The state of another rank or of a checkpoint, if this rank has restarted or resumes a former job.
         self._saved = SynchronousSnapshot()
         self._length = LengthEstimator(train_state)
         self.last_step = LastStepWeights(self._trained_parameters)
@@ -252,7 +252,7 @@ class Progress:
             self._script_model = {
                 name: tensor.detach().to("cpu", copy=True) for name, tensor in self._list_saved_tensors().items()
             }
-        # In the remaining case, the script may have loaded a checkpoint of its own.
+        # A checkpoint of this same job is applied later, because the script may have loaded a checkpoint of its own.
         if RESUMED or not saved.is_checkpoint:
             self.restore_model()
         if not self.is_catching_up:
@@ -377,7 +377,7 @@ class Progress:
 
     @cached_property
     def _tensors(self) -> ModelTensors:
-        """The model's tensors, classified as for a single rank: ``own`` has all that are not frozen."""
+        """The model's tensors, classified as for a single rank: ``local`` has all that are not frozen."""
         return ModelTensors.find([self._model], world=1, average_buffers=False)
 
     def index_model(self, stored: State) -> ModelIndex:
