@@ -285,10 +285,10 @@ class GroupCheckpoint:
         self._questions = 0
         write_state(self._path, {"progress": progress, "state": state}, flush=False)
 
-    def start(self, progress: int, state: dict[str, Any], *_: Any) -> None:
+    def start_write(self, progress: int, state: dict[str, Any], *_: Any) -> None:
         self.write(progress, state)
 
-    def note_exchange(self, *_: Any) -> None:
+    def record_exchange(self, *_: Any) -> None:
         """No worker reads it."""
 
     def write_final(self, progress: int, state: dict[str, Any]) -> None:
@@ -296,6 +296,6 @@ class GroupCheckpoint:
         self.write(progress, state)
         _local.rank.wait()
 
-    def newest(self) -> tuple[int, dict[str, Any]] | None:
+    def read_newest(self) -> tuple[int, dict[str, Any]] | None:
         found = read_state(self._path) if self._path.exists() else None
         return (found["progress"], found["state"]) if found else None

@@ -35,15 +35,15 @@ from nexus.torch.auto.steps import call_after_step
 class Loop:
     """Notes what :class:`ScriptEpochs` tells a run."""
 
-    def __init__(self, returning: bool = False):
-        self.returning, self.calls = returning, Counter[str]()
+    def __init__(self, is_catching_up: bool = False):
+        self.is_catching_up, self.calls = is_catching_up, Counter[str]()
 
-    def begin_pass(self) -> None:
+    def begin_epoch(self) -> None:
         self.calls["begin"] += 1
 
     def restore(self) -> None:
         self.calls["restore"] += 1
-        self.returning = False
+        self.is_catching_up = False
 
     def after_batch(self) -> None:
         self.calls["batch"] += 1
@@ -51,7 +51,7 @@ class Loop:
     def merge(self) -> None:
         self.calls["merge"] += 1
 
-    def leave_pass(self) -> None:
+    def leave_epoch(self) -> None:
         self.calls["leave"] += 1
 
     def restore_model(self) -> None:
@@ -66,7 +66,7 @@ def make(samples: int = 1003, **options: Any) -> DataLoader[Any]:
 
 def observe(loader: DataLoader[Any], rank: int, world: int, target: Position | None = None) -> Loop:
     loop = Loop(target is not None)
-    ScriptEpochs(loader, divide(loader, rank, world, Division(7)), loop, target, Mock(is_spare=lambda _: False))
+    ScriptEpochs(loader, divide(loader, rank, world, Division(7)), loop, target, Mock(is_empty_epoch=lambda _: False))
     return loop
 
 
@@ -147,16 +147,16 @@ def test_a_rank_returns_to_its_position(workers: int) -> None:
 
     loader = start()
     loop = observe(loader, 1, 2, position)
-    assert [len(list(loader)) for _ in range(2)] == [1, 1] and loop.returning
-    assert [batch.tolist() for batch, in loader] == rest and not loop.returning
+    assert [len(list(loader)) for _ in range(2)] == [1, 1] and loop.is_catching_up
+    assert [batch.tolist() for batch, in loader] == rest and not loop.is_catching_up
     assert len(list(loader)) == len(whole[0])
 
 
 def test_a_rank_returns_to_the_end_of_a_pass() -> None:
     loader = make()
     loop = observe(loader, 0, 2, Position(1, len(range(0, 1003, 2)) // 16 + 1))
-    assert len(list(loader)) == 1 and loop.returning
-    assert len(list(loader)) == 1 and not loop.returning
+    assert len(list(loader)) == 1 and loop.is_catching_up
+    assert len(list(loader)) == 1 and not loop.is_catching_up
     assert len(list(loader)) == len(loader)
 
 
@@ -168,7 +168,7 @@ def test_a_pass_that_was_left_is_over() -> None:
     assert passes.position.ended and passes.position.batches_given == 1
     loader = make()
     loop = observe(loader, 0, 2, replace(passes.position))
-    assert len(list(loader)) == 1 and not loop.returning
+    assert len(list(loader)) == 1 and not loop.is_catching_up
     assert len(list(loader)) == len(loader)
 
 
@@ -204,7 +204,7 @@ def test_enumerate_continues_after_a_restart(pending: int) -> None:
     for wrap in (iter, wrapped):
         loader = make()
         loop = observe(loader, 0, 2, Position(0, 20, pending_batches=pending))
-        numbers = [number for number, _ in enumerate(wrap(loader), 1) if not loop.returning]
+        numbers = [number for number, _ in enumerate(wrap(loader), 1) if not loop.is_catching_up]
         assert numbers == list(range(21, len(loader) + 1))
     assert next(other) == (0, "a")
 

@@ -57,11 +57,11 @@ class Late(list):
 def fakes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fragments, "FRAGMENT_ELEMENTS", 3)
     monkeypatch.setattr(streaming.checkpoints, "open_checkpoint", lambda group, *_: fake_job.GroupCheckpoint(group))
-    monkeypatch.setattr(streaming, "job_ends", lambda: False)
+    monkeypatch.setattr(streaming, "is_job_ending", lambda: False)
     monkeypatch.setattr(handover, "Communicator", fake_job.Communicator)
     monkeypatch.setattr(journal, "BackgroundThread", Late)
     monkeypatch.setattr(journal, "flush_files", lambda *_: None)
-    monkeypatch.setattr(Journal, "has_time_for_snapshot", property(lambda self: self._written % 3 == 2))
+    monkeypatch.setattr(Journal, "has_time_for_snapshot", property(lambda self: self._last_written_cycle % 3 == 2))
 
 
 def train(

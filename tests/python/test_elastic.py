@@ -94,13 +94,13 @@ def test_a_step_of_a_replica_has_a_unit_for_each_process(monkeypatch, process, e
 
 @pytest.mark.parametrize("calls_each", [False, True])
 def test_the_batches_of_a_step_are_counted_whoever_accumulates_them(calls_each):
-    tally = StepCounter()
+    counter = StepCounter()
     for number in range(1, 9):
-        tally.begin_batch(None)
+        counter.begin_batch(None)
         if calls_each or not number % 4:
-            tally.end_step(True, has_written=not number % 4)
-            tally.take_pending()
-    assert tally.batches_per_update == 4
+            counter.end_step(True, has_written=not number % 4)
+            counter.take_pending()
+    assert counter.batches_per_update == 4
 
 
 def test_all_ranks_draw_the_same_order_and_each_pass_another():
@@ -151,10 +151,10 @@ def curve(schedule, steps):
     return rates
 
 
-def make_rates(optimizer, progress=int, tally=None):
+def make_rates(optimizer, progress=int, counter=None):
     rates = GroupLearningRates(
         DiscoveredState([optimizer], []),
-        tally or StepCounter(),
+        counter or StepCounter(),
         progress,
         lambda scheduler: intercept_steps(rates, type(scheduler)),
     )
@@ -164,16 +164,16 @@ def make_rates(optimizer, progress=int, tally=None):
 @pytest.mark.parametrize(("schedule", "period"), [(cycle, 1), (warm_cosine, 3)])
 def test_a_scheduler_follows_the_progress_of_the_group(schedule, period):
     expected, optimizer, progress = curve(schedule, 40), make()[1], 0
-    scheduler, rates = schedule(optimizer), make_rates(optimizer, lambda: progress, tally := StepCounter())
+    scheduler, rates = schedule(optimizer), make_rates(optimizer, lambda: progress, counter := StepCounter())
     optimizer.step()
-    rates.search()
-    rates.follow(0)
+    rates.find_schedulers()
+    rates.begin_epoch(0)
     for own in range(1, 10):
-        tally.batches, progress = own * period, 4 * own * period
+        counter.batches, progress = own * period, 4 * own * period
         scheduler.step()
         assert optimizer.param_groups[0]["lr"] == expected[4 * own if own > 1 else 1]
     state = EpochRecord.decode(EpochRecord(rates=rates.read()).encode()).rates
-    rates.release(1000)  # not past the end of the curve
+    rates.end_epoch(1000)  # not past the end of the curve
     assert schedule is not cycle or scheduler.last_epoch == 40
     rates.write(state)
     scheduler.step()  # between passes: as written
@@ -182,12 +182,12 @@ def test_a_scheduler_follows_the_progress_of_the_group(schedule, period):
 
 def test_a_repeated_batch_does_not_advance_the_scheduler():
     optimizer, progress = make()[1], 0
-    scheduler, rates = linear(optimizer, 40), make_rates(optimizer, lambda: progress, tally := StepCounter())
+    scheduler, rates = linear(optimizer, 40), make_rates(optimizer, lambda: progress, counter := StepCounter())
     optimizer.step()
-    rates.search()
-    rates.follow(0)
+    rates.find_schedulers()
+    rates.begin_epoch(0)
     for progress in (0, 0, 1, 2, 2, 3):
-        tally.begin_batch(None)
+        counter.begin_batch(None)
         scheduler.step()
         assert scheduler.last_epoch == progress
 
@@ -198,9 +198,9 @@ def test_the_rate_of_a_new_optimizer_rises_and_the_script_does_not_see_it(total,
     rates, used = make_rates(optimizer), []
     rates.warm_up(total)
     for _ in range(32):
-        rates.lower(optimizer)
+        rates.lower_for_warm_up(optimizer)
         used.append(optimizer.param_groups[0]["lr"])
-        rates.raise_again(True)
+        rates.restore_after_step(True)
         assert optimizer.param_groups[0]["lr"] == 0.01
     assert used == pytest.approx([0.01 * min(step / length, 1) for step in range(1, 33)])
 
@@ -774,7 +774,7 @@ def skip_a_batch():
         if number != 5:
             loss(model, x, y).backward()
             optimizer.step()
-    print(f"period {run._driver.tally.period} after {run.steps} steps")
+    print(f"period {run._driver.counter.batches_per_update} after {run.steps} steps")
 
 
 @nightly

@@ -74,9 +74,9 @@ def fail(error):
 group = types.SimpleNamespace(job="j", stopping=False, quorum=1, world_size=2)
 (end("set-up", ending.refusing()(lambda: fail(Invalid("wrong")))) and
  end("other", ending.refusing()(lambda: fail(OSError()))) and
- end("later", lambda: ending.show_errors() or fail(Invalid("NaN"))) and
+ end("later", lambda: ending.report_errors_at_exit() or fail(Invalid("NaN"))) and
  end("quorum", lambda: ending.check_group(group)) and
- end("at-exit", lambda: ending.call_at_exit(group, lambda: fail(ending.disagree(group, "differ")))))
+ end("at-exit", lambda: ending.call_at_exit(group, lambda: fail(ending.record_disagreement(group, "differ")))))
 """
 
 

@@ -131,7 +131,7 @@ def test_locals_cells_globals_and_attributes_are_restored():
     "small_ids", [0, 1 << 22]
 )  # all are small in a container, and when the IDs have wrapped around
 def test_what_belongs_to_the_process_stays(tmp_path, caplog, monkeypatch, small_ids):
-    monkeypatch.setattr("nexus.torch.auto.process._CHANCE_MAX", small_ids)
+    monkeypatch.setattr("nexus.torch.auto.process._ACCIDENTAL_PID_MAX", small_ids)
     caplog.set_level("INFO", "nexus")
     things = []  # stay open, so that the second run gets other numbers
 

@@ -74,7 +74,7 @@ def test_quantized_and_offloaded_weights_are_compared_and_never_sent(size):
             }
         )
 
-    sums = [make(*values).describe_frozen()[0] for values in ((1, 1.0), (1, 1.0), (2, 1.0), (1, 3.0))]
+    sums = [make(*values).checksum_frozen()[0] for values in ((1, 1.0), (1, 1.0), (2, 1.0), (1, 3.0))]
     assert sums[0] == sums[1] and len(set(sums)) == 3
     tensors = make(2, 1.0)
     assert sample_weights(tensors.frozen.values())[:, 0].tolist() == [2, 0, 1] and tensors.list_levels() == [

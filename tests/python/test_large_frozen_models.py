@@ -63,7 +63,7 @@ def test_only_registered_buffers_are_averaged_unless_the_layout_is_the_former_on
 
     model = make_model(5)
     tensors = find(model)
-    assert list(tensors.averaged) == ["1.running_mean", "1.running_var"] and list(tensors.own) == [
+    assert list(tensors.averaged) == ["1.running_mean", "1.running_var"] and list(tensors.local) == [
         "1.num_batches_tracked"
     ]
     layout = BufferLayout(tensors)
@@ -101,7 +101,7 @@ def test_only_changed_entries_are_saved(world, caplog):
         return model[0], rest
 
     layer, rest = build()
-    assert not rest.read() and not find(layer, world).own
+    assert not rest.read() and not find(layer, world).local
     layer.level = layer.level + 1
     layer.scales.data[1] = 5  # neither a sample nor the count of writes shows this
     again, other = build()
@@ -114,8 +114,8 @@ def test_only_changed_entries_are_saved(world, caplog):
 
 def test_the_own_entries_in_a_snapshot_of_release_0_2_0_are_restored():
     tensors = find(make_model(5), world=1)
-    tensors.own_extra(["0.level", "2.weight"])
-    assert "0.level" in tensors.own and "0.level" not in tensors.read_extra([make_model(5)])
+    tensors.keep_extra_local(["0.level", "2.weight"])
+    assert "0.level" in tensors.local and "0.level" not in tensors.read_extra([make_model(5)])
 
 
 def test_equal_models_need_no_copy_at_the_start_of_ddp():

@@ -214,7 +214,7 @@ def test_a_restarted_script_may_leave_out_spare_iterators(tmp_path, monkeypatch,
             for batch in itertools.islice(loader, BATCHES):
                 taken += 1
                 passes.count_step()
-                if not passes.owner.returning:
+                if not passes.listener.is_catching_up:
                     yield epoch, batch[1].tolist(), script.describe(), replace(passes.position)
             if taken == BATCHES or always:
                 iter(loader)

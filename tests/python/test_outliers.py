@@ -35,7 +35,7 @@ class Net(nn.Module):
 
 
 def take(parts, fragment, rank, **options):
-    sent = parts.take(fragment)
+    sent = parts.stage_for_sending(fragment)
     return sent, outliers.check(parts, fragment, sent, rank, **options)
 
 
@@ -139,7 +139,7 @@ def test_an_elastic_rank_sends_only_a_plausible_jump(size, attempt, cycle, is_se
         group,
         coordinator,
         fragments.Fragments({"weights": weights}, {}),
-        Mock(thawed=[]),
+        Mock(unfrozen_lots=[]),
         Overrides(codec="none"),
         Mock(),
         Mock(is_open=False),

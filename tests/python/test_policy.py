@@ -74,7 +74,7 @@ def test_the_codec_follows_the_time_of_the_bytes(elements, mbit, wishes, codec):
 @pytest.mark.parametrize(("steps", "is_slow"), [(1, True), (3, True), (4, False)])
 def test_a_long_first_step_does_not_hide_a_slow_link(steps, is_slow):
     situation = Measurements(4, 25_000_000, step_seconds=policy.estimate_step(60, steps), link_rate=20 * MBIT)
-    assert situation.is_slow == is_slow
+    assert situation.is_link_slow == is_slow
 
 
 # ---- cycles ----

@@ -23,6 +23,7 @@ ROWS = [
     for name in re.findall("`(.*?)`", names)
 ]
 #: Private names of Python and of other libraries than PyTorch. "_orig" is a documented suffix of its pruning.
+#: "_momentum" is how the names of some settings of schedulers end.
 OF_OTHERS = {
     "_abc_impl",
     "_asdict",
@@ -34,6 +35,7 @@ OF_OTHERS = {
     "_getframe",
     "_internal_dict",
     "_make",
+    "_momentum",
     "_name_or_path",
     "_optimizers",
     "_orig",

@@ -33,7 +33,7 @@ from nexus.torch.fixed.exchange import Clock
 def judge(rates, round_seconds=()):
     """Returns the codec and the steps of an exchange that an elastic rank finds for each rate."""
     group, parts, found = Mock(), Fragments({"weights": torch.ones(40_000)}, {}), []
-    merger = Merger(group, Mock(), parts, Mock(thawed=[]), Overrides(), Mock(), FirstModelUpload(parts))
+    merger = Merger(group, Mock(), parts, Mock(unfrozen_lots=[]), Overrides(), Mock(), FirstModelUpload(parts))
     merger._round_seconds.extend(round_seconds)
     for _ in range(9):
         merger.count_step()

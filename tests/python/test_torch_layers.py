@@ -44,9 +44,9 @@ TRICKS = {
 #: Each rule: the calls that carry it out, and the only files that make them.
 HOMES = {
     "dividing data": (r"share\.(agree|divide|check_again|find_divider)|streams\.deal", "core/data/"),
-    "the start": (r"generators\.seed|shards\.take|replica\.connect|show_log", "core/start.py core/rank/"),
+    "the start": (r"generators\.seed|shards\.register_models|replica\.connect|show_log", "core/start.py core/rank/"),
     "restoring": (r".*\.load_into|.*\.load_optimizer|.*\.add_param_group", "core/state/ auto/variables.py"),
-    "the end": (r"atexit\.register|os\._exit|SavedModel|ScheduleWatch", "core/rank/ core/driver.py"),
+    "the end": (r"atexit\.register|os\._exit|SavedModelCheck|ScheduleWatch", "core/rank/ core/driver.py"),
     "merging": (r".*group\.merge", "core/exchange/push.py core/rank/table.py"),
 }
 #: The keys of the dicts of PyTorch, and the files that turn records into dicts.
@@ -183,7 +183,7 @@ def test_one_driver_makes_the_learner(kind):
 
 
 def test_nobody_assigns_to_a_learner_or_a_driver():
-    assert not list_members("", "learner", "driver", "member", "tally", "rates", "merger", stores=True)
+    assert not list_members("", "learner", "driver", "member", "counter", "rates", "merger", stores=True)
     assert list_members("", "snapshot", stores=True)
 
 

@@ -21,10 +21,10 @@ OBSERVER = """
 import functools, hashlib, json, logging, os, runpy, sys
 import torch
 from nexus.torch import DiLoCo
-from nexus.torch.fixed.journal import Store
+from nexus.torch.fixed.journal import Journal
 
 logging.basicConfig()
-Store.has_time_for_snapshot = True  # otherwise a training this short is repeated from its first step
+Journal.has_time_for_snapshot = True  # otherwise a training this short is repeated from its first step
 DiLoCo.__init__ = functools.partialmethod(DiLoCo.__init__, every=2, codec="none")
 place, expected = os.environ["NEXUS_RANK"] + " " + os.environ["NEXUS_ATTEMPT"], {}
 
@@ -33,7 +33,7 @@ def note(run, kind, value):
         print(json.dumps([kind, run.steps, value]), file=diary)
 
 def describe_model(run):
-    model = run._driver.holders.models[0]
+    model = run._driver.train_state.models[0]
     tensors = [one.value for one in model.weights] if hasattr(model, "weights") else model.state_dict().values()
     return hashlib.sha256(b"".join(one.detach().numpy().tobytes() for one in tensors)).hexdigest()
 
@@ -48,7 +48,7 @@ def after(method, action):
     setattr(DiLoCo, method.__name__, observed)
 
 def end_step(run):
-    note(run, "rates", [[group["lr"], group.get("momentum")] for one in run._driver.holders.optimizers
+    note(run, "rates", [[group["lr"], group.get("momentum")] for one in run._driver.train_state.optimizers
                         for group in one.param_groups])
     expected["test"] = run
     die_at(run.steps)

@@ -24,7 +24,7 @@ if (group.rank, group.attempt) in ((1, 0), (0, 2)):
         for progress in (9, 10):
             checkpoint.write(progress, {"base": torch.arange(300000.0) + progress})
     else:
-        progress, state = checkpoint.newest()
+        progress, state = checkpoint.read_newest()
         print("found", progress, torch.equal(state["base"], torch.arange(300000.0) + 10), flush=True)
         checkpoint.write(11, {"base": torch.rand(4 << 20)})
         open("notes.txt", "w").write("the program's own checkpoint")

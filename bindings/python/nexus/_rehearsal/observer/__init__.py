@@ -51,4 +51,4 @@ def start(on_import: OnImport) -> None:
             os.environ.setdefault(name, value)
     # A short training would have only its first snapshot. A restart from there hides the state that is not saved.
     share = 1.0 if wanted.is_repeatable else 0.5
-    on_import("nexus.torch.fixed.journal", lambda store: setattr(store, "SNAPSHOT_SHARE", share))
+    on_import("nexus.torch.fixed.journal", lambda journal: setattr(journal, "SNAPSHOT_SHARE", share))
