@@ -237,7 +237,7 @@ def test_ranks_of_two_releases_give_each_other_their_state(cluster):
     assert "continues at step 21\n" in cluster.logs(job, 0) and "continues at step 32\n" in cluster.logs(job, 1)
 
 
-def test_a_diary_has_the_generators_of_a_checkpoint(tmp_path):
+def test_the_rng_history_has_the_generators_of_a_checkpoint(tmp_path):
     from nexus.torch.ddp.rng_history import RngHistory
 
     diary = RngHistory(tmp_path / "generators")
