@@ -8,6 +8,7 @@ import nexus
 from nexus.torch.core.state import SavedTrainState, loading
 from nexus.torch.core.state.train_state import TrainState
 from nexus.torch.core.state.state_file import write_state
+from nexus.torch.core.model.same_model import tensors_of
 from nexus.torch.core.model.tensors import ModelTensors, read_gradients
 from nexus.torch.core.state.loading import write_gradients
 from nexus.torch.core.model.weights import sample_weights
@@ -95,3 +96,10 @@ def test_a_sparse_embedding_continues_with_its_momentum_and_its_gradient(tmp_pat
         return model.weight
 
     assert torch.equal(train(True), train(False))
+
+
+def test_a_part_that_is_called_module_hides_no_tensor():
+    wrapped = nn.ModuleDict({"module": nn.Linear(2, 2)})
+    assert list(tensors_of(wrapped)) == ["weight", "bias"]
+    wrapped.bias = nn.Parameter(torch.zeros(2))
+    assert list(tensors_of(wrapped)) == ["bias", "module.weight", "module.bias"]

@@ -37,18 +37,22 @@ _TOLERANCE = 1e-4
 _HALF_PRECISION_TOLERANCE = 2e-2
 
 
+def _remove_prefixes(name: str) -> str:
+    for prefix in PREFIXES:
+        if name.startswith(prefix):
+            name = name.replace(prefix, "")
+    return name
+
+
 def tensors_of(model: torch.nn.Module) -> dict[str, torch.Tensor]:
     """Returns the parameters and buffers of a model by name, without the prefixes of DDP and ``torch.compile``.
 
-    A tied tensor appears only once.
+    A tied tensor appears only once. If two tensors would get the same name, all names keep their prefixes. That
+    happens if a model calls one of its own parts "module".
     """
-    tensors: dict[str, torch.Tensor] = {}
-    for name, tensor in (*model.named_parameters(), *model.named_buffers()):
-        for prefix in PREFIXES:
-            if name.startswith(prefix):
-                name = name.replace(prefix, "")
-        tensors[name] = tensor
-    return tensors
+    tensors = dict((*model.named_parameters(), *model.named_buffers()))
+    without_prefixes = {_remove_prefixes(name): tensor for name, tensor in tensors.items()}
+    return without_prefixes if len(without_prefixes) == len(tensors) else tensors
 
 
 def _describe_tensor(name: str, tensor: torch.Tensor) -> str:
