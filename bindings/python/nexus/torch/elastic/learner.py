@@ -380,7 +380,7 @@ class ElasticLearner:
         self._tensors.joined = self._merger.merged_frozen_names
         if self.timeline and (unfrozen := self._tensors.find_unfrozen(self._train_state.optimizers)):
             self._call_or_switch_timeline(lambda: self._merger.unfreeze(unfrozen))
-            log.info("parameters have thawed: rank %d exchanges %d more tensors", self._group.rank, len(unfrozen))
+            log.info("parameters were unfrozen: rank %d exchanges %d more tensors", self._group.rank, len(unfrozen))
         self._train_state.untrained.begin()
         self._undo_detector.before_step()
         self._step_detector.begin(self._train_state.optimizers)

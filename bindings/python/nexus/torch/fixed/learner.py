@@ -366,7 +366,7 @@ class FixedLearner:
             self._weight_watch.begin(common=False)
             if self._group.rank == 0:
                 log.info(
-                    "parameters have thawed: from step %d the ranks exchange %d more tensors",
+                    "parameters were unfrozen: from step %d the ranks exchange %d more tensors",
                     self._owner.steps,
                     len(self._tensors.joined),
                 )

@@ -82,7 +82,7 @@ class FrameworkLoop(FixedLoop):
         self._has_ended = True
 
 
-class _Division(NamedTuple):
+class _DividedLoader(NamedTuple):
     """How Nexus divides some data among the ranks. At most one of the fields is set."""
 
     share: Share | None = None
@@ -104,7 +104,7 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
         # That epoch is the last epoch of a former job that has finished.
         self._is_reopened = False
         # By the ID of each loader that ``open`` has returned.
-        self._divisions: dict[int, _Division] = {}
+        self._divisions: dict[int, _DividedLoader] = {}
 
     @property
     def until_epoch_end(self) -> int:
@@ -134,7 +134,7 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
         if stream:
             stream.decide_dealing()
         share = None if stream else self._driver.divide(loader, is_first=self.epoch == 0, together=1)
-        self._divisions[id(loader)] = _Division(share, stream)
+        self._divisions[id(loader)] = _DividedLoader(share, stream)
         return loader, loaders.find_length(loader)
 
     def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
@@ -198,7 +198,7 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
         if not self._saved_position:
             epochs.begin(trains=True)
         driver.begin_epoch()
-        epochs.share, epochs.stream = self._divisions.get(id(data), _Division())
+        epochs.share, epochs.stream = self._divisions.get(id(data), _DividedLoader())
         batches, _ = epochs.open(lambda: iter(data), self._saved_position)
         self._finish_catching_up()
         position = epochs.position

@@ -64,7 +64,7 @@ def _check_headers(headers: SyncHeaders, check: DigestCheck) -> None:
     check(headers.digests)
     if len({(header.level, header.grows) for header in headers.training.values()}) > 1:
         raise Refusal(
-            "the ranks have thawed parameters at different steps: let that depend only on the epoch or the step"
+            "the ranks have unfrozen parameters at different steps: let that depend only on the epoch or the step"
         )
 
 
@@ -443,7 +443,7 @@ class StreamingExchange(Exchange):
         headers = self._header_table.all_gather(growth_header)
         _check_headers(headers, check)
         if not self._base.read(headers):
-            raise Corrupt(f"rank {self._group.rank} cannot give the thawed parameters to the aggregators")
+            raise Corrupt(f"rank {self._group.rank} cannot give the unfrozen parameters to the aggregators")
         self._journal.write_mark("generation", Mark(self._base.generation))
         self._replayed_result = None
         return headers
