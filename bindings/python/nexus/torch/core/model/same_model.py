@@ -139,7 +139,7 @@ def broadcast_tensors(
     The tensors are packed into one buffer, and travel in one broadcast. That buffer is their only copy in main memory.
 
     Args:
-        on_buffer: Is called with the buffer before the broadcast, so that the caller can make it a zero-copy result.
+        on_buffer: Is called with the buffer before the broadcast, so that the caller can have it filled without a copy.
     """
     sizes = [tensor.numel() * tensor.element_size() for tensor in tensors]
     # Whole words travel without a copy. The buffer has at least one word.
@@ -152,7 +152,7 @@ def broadcast_tensors(
             part.copy_(_as_bytes(tensor))
     on_buffer(buffer)
     group.broadcast(buffer, root)
-    # The root unpacks the buffer too, because the result may be that of its earlier attempt.
+    # The root unpacks the buffer too, because the result may be what it has sent before a restart.
     for tensor, part in zip(tensors, parts):
         if tensor.is_contiguous():
             _as_bytes(tensor).copy_(part)
@@ -175,10 +175,10 @@ def equalize(group: Group, model: torch.nn.Module, on_buffer: Callable[[torch.Te
 
     Args:
         on_buffer: Is called with the buffer of the broadcast, before that is sent.
-        common: The features that all ranks support.
+        common: The protocol features that all ranks support. They tell whether to talk as release 0.4.0 does.
 
     Returns:
-        False if this rank still has other values, because the ranks have compared those of its earlier attempt.
+        False if this rank still has other values, because the ranks have compared those from before its restart.
     """
     tensors = list(tensors_of(model).values())
     follows_release_0_4 = Feature.NAMED_FIELDS not in common.features
@@ -216,6 +216,9 @@ def _summarize_parameters(parameters: Mapping[str, torch.Tensor], takes_part: bo
     """Returns the table by which the ranks compare their final models, with a row for each parameter.
 
     A row has some sampled values, two sums of all values, whether the type has less than 32 bits, and ``takes_part``.
+
+    Args:
+        takes_part: Whether this rank's model is to be compared at all.
     """
     tensors = []
     for parameter in parameters.values():

@@ -351,7 +351,7 @@ class ModelTensors:
                 self.local[name] = self.averaged.pop(name)
 
     def average_extra(self, on: bool) -> None:
-        """Sets whether the ranks average the extra entries of ``state_dict`` with the buffers, as release 0.2.0 does.
+        """Sets whether the ranks average ``state_dict`` entries that are no parameters or buffers, as 0.2.0 does.
 
         The averaged tensors keep the order of that release.
         """
@@ -360,7 +360,7 @@ class ModelTensors:
         self.averaged.update({name: candidates[name] for name in self.averaged_by_0_2 if on or name not in self.extra})
 
     def keep_extra_local(self, names: Iterable[str]) -> None:
-        """Treats extra entries of ``state_dict`` as local tensors of this rank, if a snapshot has saved them as such.
+        """Lets this rank keep its own values of ``state_dict`` entries that are neither parameters nor buffers.
 
         Args:
             names: The names of the snapshot's local tensors. In release 0.2.0 they include extra entries.
@@ -370,7 +370,7 @@ class ModelTensors:
         )
 
     def read_extra(self, models: Sequence[torch.nn.Module]) -> TensorsByName:
-        """Returns the extra entries of ``state_dict`` that are neither averaged nor among the rank's local tensors.
+        """Returns the ``state_dict`` entries that are no parameters or buffers, and are not averaged or in ``local``.
 
         They are read from the models again, because the script may have replaced them.
         """
@@ -443,11 +443,12 @@ class ModelTensors:
         return [name for name, tensor in unexchanged.items() if tensor.requires_grad or id(tensor) in stepped_ids]
 
     def list_levels(self) -> list[list[str]]:
-        """Returns the *levels*: the growing sets of frozen parameters that may join the exchange of a fixed job.
+        """Returns the sets of frozen parameters that the ranks can begin to exchange when the script unfreezes some.
 
-        A sync header has room only for the index of a level, and not for names. Scripts unfreeze a model from its end,
-        so each level is an end of the model. The first level is empty, and the last has all trainable parameters that
-        are frozen. Each level between them has more than twice the elements of the level before it.
+        The ranks of a fixed job tell each other only the index of a set, its *level*: their message has no room for
+        names. Scripts unfreeze a model from its end, so each set is an end of the model. The first set is empty, and
+        the last has all trainable parameters that are frozen. Each set between them has more than twice the elements
+        of the set before it.
         """
         names = [name for name, tensor in self.frozen.items() if tensor.dtype in _TRAINABLE_DTYPES and is_plain(tensor)]
         levels: list[list[str]] = [[]]

@@ -196,6 +196,12 @@ class WeightWatch:
     """
 
     def __init__(self, models: Sequence[torch.nn.Module], tensors: dict[str, torch.Tensor]):
+        """Begins to watch for weights that the script sets itself. The present weights count as equal on all ranks.
+
+        Args:
+            models: The models whose calls of ``load_state_dict`` are noticed.
+            tensors: The trained parameters, whose values are sampled.
+        """
         self.loads = LoadDetector(models)
         self._tensors = tensors
         self.begin(common=True)
@@ -210,7 +216,7 @@ class WeightWatch:
         self._is_common = common
         self._steps = 0
         self._has_changed = False
-        self._set_checksum = 0
+        self._set_checksum = 0  # Of the weights that the script has set, or 0.
         # The weights that the next step should find.
         self._expected = WeightSample(self._tensors.values())
         # The weights from which the first step starts.
@@ -337,12 +343,17 @@ class UndoDetector:
     _SAMPLED_VALUES_MAX = 1024
 
     def __init__(self, tensors: dict[str, torch.Tensor]):
+        """Prepares to check whether the optimizer overwrites the merged weights with a copy of its own.
+
+        Args:
+            tensors: The trained parameters, by name.
+        """
         self._tensors = tensors
         # Only the largest tensor is observed, and only in the leader of a rank.
         self._largest_name = max(tensors, key=lambda name: tensors[name].numel(), default="")
         is_active = self._largest_name and replica.process == 0
         self._checks_left = self._CHECKS if is_active else 0
-        self._strikes = 0
+        self._strikes = 0  # The exchanges in a row that the optimizer has undone.
         self._version_after_step = 0
         self._weights_after_step: torch.Tensor | None = None
         # The weights before the current step, if something has written to them since the last step.
@@ -374,7 +385,7 @@ class UndoDetector:
             self._weights_after_exchange = self._sample_largest()
 
     def after_step(self) -> bool:
-        """Examines the step that has ended. Returns whether the optimizer has undone several exchanges in a row."""
+        """Examines a step. Returns whether the optimizer has overwritten the merged weights several times in a row."""
         if not self._checks_left:
             return False
         current = self._sample_largest()

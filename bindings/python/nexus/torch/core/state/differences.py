@@ -72,7 +72,7 @@ def select_settings(group: State) -> State:
 
 
 def _rates_or_empty(settings: Settings) -> SavedRates:
-    """Returns the parameter groups and schedulers with which a script has begun, or empty ones if they are unknown."""
+    """Returns the optimizer and scheduler settings with which a script has begun, or empty ones if unknown."""
     return settings.rates or SavedRates()
 
 
@@ -134,6 +134,10 @@ def has_other_optimizers(former: Settings | None, new: Settings | None) -> bool:
     """Returns whether the script of a resumed job has changed its optimizers so that the saved moments do not fit.
 
     Only the parameter groups that both scripts have are compared: a script may add groups while it catches up.
+
+    Args:
+        former: The settings with which the script that has saved the checkpoint has begun.
+        new: The settings with which this script begins.
     """
     if not (former and new and former.optimizers and new.optimizers) or former.job == new.job:
         return False
@@ -146,14 +150,19 @@ def has_other_optimizers(former: Settings | None, new: Settings | None) -> bool:
 
 
 def has_other_schedulers(former: Settings | None, new: Settings | None) -> bool:
-    """Returns whether the script of a resumed job uses other scheduler classes than the script of the former job."""
+    """Returns whether a script that resumes a checkpoint (``new``) has other scheduler classes than its writer had."""
     if not (former and new and former.rates and new.rates) or former.job == new.job:
         return False
     return former.rates.scheduler_classes != new.rates.scheduler_classes
 
 
 def has_initial_schedulers(former: Settings, saved: SavedRates) -> bool:
-    """Returns whether the saved schedulers are those with which the former script has begun, and have only stepped."""
+    """Returns whether the training has only stepped the schedulers in a checkpoint, and not replaced or altered them.
+
+    Args:
+        former: The settings with which the script that has saved the checkpoint has begun.
+        saved: The parameter groups and scheduler states in the checkpoint.
+    """
     initial = _rates_or_empty(former)
     if initial.scheduler_classes != saved.scheduler_classes or len(initial.groups) != len(saved.groups):
         return False
@@ -164,7 +173,12 @@ def has_initial_schedulers(former: Settings, saved: SavedRates) -> bool:
 
 
 def has_other_curve(former: Settings, new: Settings) -> bool:
-    """Returns whether the schedulers of the new script give other learning rates than those of the former script."""
+    """Returns whether the user has changed the learning rate schedule before resuming a checkpoint.
+
+    Args:
+        former: The settings with which the script that has saved the checkpoint has begun.
+        new: The settings with which this script begins.
+    """
     old_rates = _rates_or_empty(former)
     new_rates = _rates_or_empty(new)
     for old_group, new_group in zip(old_rates.groups, new_rates.groups):
@@ -177,9 +191,11 @@ def has_other_curve(former: Settings, new: Settings) -> bool:
 
 
 def is_longer(former: Settings | None, new: Settings, scale: float = 1) -> bool:
-    """Returns whether the new script wants to train longer than the former script. True if a length is unknown.
+    """Returns whether a script that resumes a checkpoint plans a longer training than before. True if unknown.
 
     Args:
+        former: The settings with which the script that has saved the checkpoint has begun.
+        new: The settings with which this script begins.
         scale: The steps of the new job for each step of the former job.
     """
     if former and former.epochs and new.epochs:
@@ -207,7 +223,12 @@ def _describe_changed_keys(old: State, new: State, owner: str) -> Iterable[str]:
 
 
 def describe_changes(former: Settings, new: Settings) -> list[str]:
-    """Returns a phrase for each setting that the script has changed, such as "the learning rate from 0.1 to 0.01"."""
+    """Returns a phrase for each setting that the script has changed, such as "the learning rate from 0.1 to 0.01".
+
+    Args:
+        former: The settings with which the script that has saved the checkpoint has begun.
+        new: The settings with which the script that resumes it begins.
+    """
     old_rates = _rates_or_empty(former)
     new_rates = _rates_or_empty(new)
     phrases = []
@@ -235,6 +256,11 @@ def _is_base_rate_uncertain(former: Settings, new: Settings, old_group: State) -
     """Returns whether the first learning rates of two scripts cannot show that the user has changed the rate.
 
     That is so if the former rate is unknown, or if a script has loaded a rate that a training may have lowered.
+
+    Args:
+        former: The settings with which the script that has saved the checkpoint has begun.
+        new: The settings with which the script that resumes it begins.
+        old_group: The parameter group in question, from ``former``.
     """
     if "initial_lr" in old_group:
         return False
@@ -243,6 +269,11 @@ def _is_base_rate_uncertain(former: Settings, new: Settings, old_group: State) -
 
 def _find_ignored_rate(former: Settings, new: Settings, merged: SavedRates) -> tuple[float, float] | None:
     """Finds a learning rate of the new script that is ignored, because nothing tells whether the user has changed it.
+
+    Args:
+        former: The settings with which the script that has saved the checkpoint has begun.
+        new: The settings with which the script that resumes it begins.
+        merged: The settings with which the training continues.
 
     Returns:
         The rate of the script and the rate with which the training continues, or None if no rate is ignored.
@@ -270,6 +301,8 @@ def list_warnings(former: Settings, new: Settings, revised: SavedRates) -> list[
     """Returns warnings about changes of a resumed script that are ignored, or that make some state begin anew.
 
     Args:
+        former: The settings with which the script that has saved the checkpoint has begun.
+        new: The settings with which the script that resumes it begins.
         revised: The settings with which the training continues.
     """
     texts = []
@@ -325,7 +358,14 @@ def _rescale_rate(saved_rate: Any, old_base: float, new_base: float) -> Any:
 
 
 def _merge_group(former: Settings, new: Settings, old_group: State, new_group: State, saved_group: State) -> State:
-    """Returns a saved parameter group with the changes between the former script's group and the new script's."""
+    """Returns a checkpoint's parameter group, with the settings that the user has changed before resuming it.
+
+    Args:
+        former: The settings with which the script that has saved the checkpoint has begun.
+        new: The settings with which this script begins.
+        old_group: The group as it is in ``former``.
+        new_group: The group as it is in ``new``.
+    """
     merged = dict(saved_group)
     for name in _list_changed_keys(old_group, new_group):
         if name == "lr":
@@ -388,10 +428,15 @@ def _merge_scheduler_state(old: State, new: State, saved: State, rate_factor: fl
 
 
 def merge(former: Settings, new: Settings, saved: SavedRates) -> SavedRates:
-    """Returns the saved parameter groups and scheduler states, with what the script has changed since the former job.
+    """Returns a checkpoint's optimizer and scheduler settings, with what the user has changed before resuming it.
 
     What the training has done to a learning rate stays as a factor. If the script has other scheduler classes, the
     saved scheduler states stay as they are.
+
+    Args:
+        former: The settings with which the script that has saved the checkpoint has begun.
+        new: The settings with which this script begins.
+        saved: The parameter groups and scheduler states in the checkpoint.
     """
     old_rates = _rates_or_empty(former)
     new_rates = _rates_or_empty(new)

@@ -96,7 +96,7 @@ class _LoadedCheckpoint(NamedTuple):
 
     @property
     def regions(self) -> Regions:
-        """The regions of the file, or the defaults if the file has no regions."""
+        """How the file is divided into weights, optional tensors and so on, or the defaults if it is not divided."""
         return self.state.regions or Regions()
 
 
@@ -105,9 +105,6 @@ class GroupCheckpoint:
 
     Any rank may write a checkpoint. The checkpoint with the highest progress counts. The rank talks to its worker
     through empty files in the same folder, which docs/internals/disk-format.md lists.
-
-    Args:
-        describe: Returns the index that says where a state has the tensors of the model.
 
     Attributes:
         written_progress: The progress of the last checkpoint that this rank has begun to write.
@@ -119,13 +116,18 @@ class GroupCheckpoint:
     has_newer_base = False
 
     def __init__(self, group: Group, describe: DescribeModel | None = None):
+        """Chooses the checkpoint folder. A new training clears it of a finished job with the same ID.
+
+        Args:
+            describe: Returns the index that says where a state has the tensors of the model.
+        """
         self._group = group
         self._describe = describe
         self.written_progress = 0
         self._export = Exporter(group.rank)
         # The worker creates this file when a user waits for a checkpoint.
         self._model_wanted_file = own_folder() / "model-wanted"
-        self._is_final = False
+        self._is_final = False  # Whether the checkpoint to write is that of the finished training.
 
         rank_directory = Path(os.environ["NEXUS_TASK_FILE"]).parent
         configured_folder = checkpoint_folder()
@@ -135,7 +137,7 @@ class GroupCheckpoint:
 
         self._began = time.monotonic()
         self._background = BackgroundThread("checkpoints")
-        self._due = self._began + _FIRST_S
+        self._due = self._began + _FIRST_S  # The time of the next checkpoint.
         self._last_writing_s = 0.0
         self._has_write_succeeded = False
 
@@ -264,7 +266,11 @@ class GroupCheckpoint:
     def _make_draft(self, path: Path, state: dict[str, Any], steady: Sequence[torch.Tensor]) -> Draft:
         """Begins the file of a checkpoint, with an index of its model at the end if there is a ``describe`` function.
 
-        The file is split into regions only if the worker copies it, and no rank may be older than release 0.5.0.
+        The file is divided into regions, so that the weights can be uploaded apart from the optimizers' moments. That
+        happens only if the worker uploads the file, and no rank may be older than release 0.5.0.
+
+        Args:
+            steady: Tensors of the state that will not change for now, so they can be copied in the background.
         """
         if not self._describe:
             return Draft(path, state, steady)
@@ -283,9 +289,13 @@ class GroupCheckpoint:
         return Draft(path, state, steady, encode_index, split)
 
     def record_exchange(self, parts: AggregatorParts, progress: int, loss: float | None) -> None:
-        """Tells the worker, through a small file, which version of the parameters the aggregators have now.
+        """Tells the worker, through a small file, which merged weights the aggregators hold after the last exchange.
 
-        So the worker can add these parameters to the last checkpoint, even if this rank is killed.
+        So the worker can put these newer weights into the last checkpoint, even if this rank is killed.
+
+        Args:
+            parts: Identifies these weights on the aggregators.
+            progress: How far the training has come with them, as in ``run.progress``.
         """
         record = _EXCHANGE_RECORD.pack(parts.series, progress, parts.step, math.nan if loss is None else loss)
         with suppress(OSError):

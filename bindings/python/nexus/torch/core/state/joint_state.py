@@ -44,16 +44,17 @@ def _summarize(tensor: torch.Tensor) -> bytes:
 
 
 class JointState:
-    """The states of all processes of a replica, joined into one state that the leader can write into a file.
-
-    Args:
-        name: The name under which the leader asks the followers for their states.
-        read: Returns the state of this process.
-        has_followers: The file also gets what only the followers have, such as their random generators. Then only a
-            replica of the same size can continue with it.
-    """
+    """The states of all processes of a replica, joined into one state that the leader can write into a file."""
 
     def __init__(self, name: str, read: Callable[[], State], has_followers: bool = True):
+        """Prepares to collect the states of a rank's processes. A follower begins to answer the leader's requests.
+
+        Args:
+            name: The name under which the leader asks the followers for their states.
+            read: Returns the state of this process.
+            has_followers: The file also gets what only the followers have, such as their random generators. Then only a
+                replica of the same size can continue with it.
+        """
         self._name = name
         self._read_local_state = read
         self._has_followers = has_followers
@@ -91,7 +92,7 @@ class JointState:
         return _FollowerTensor(number, tensor.dtype, tuple(values.shape), summary=_summarize(values), first=0)
 
     def _write_kept_tensors(self, *arguments: Any) -> None:
-        """Writes the tensors that this follower has kept into the leader's file, and releases them.
+        """Writes this process's large tensors into the state file that the rank's first process (the leader) has begun.
 
         Args:
             arguments: The path and the parts for :func:`write_parts`, from the leader.
@@ -162,6 +163,7 @@ class JointState:
 
     @staticmethod
     def _make_missing_shard_error(path: Keys) -> Invalid:
+        """Returns the error for a sharded tensor, at ``path`` in the state, that not all processes want to save."""
         return Invalid(
             f"only some processes of this rank have their shard of {'/'.join(map(str, path))} in their state: "
             "name the same state in all processes"
@@ -174,7 +176,7 @@ def list_process_states(state: State) -> list[State]:
 
 
 def _resize_replica(state: State) -> State:
-    """Returns a saved state with as many followers as this replica has, for a job that resumes another.
+    """Adapts a rank's saved state to the number of processes that the rank has in the job that resumes it.
 
     Each follower gets the state of the first saved follower, or else of the leader, and new random generators.
     """
@@ -185,7 +187,7 @@ def _resize_replica(state: State) -> State:
 
 
 def select_process_state(state: State) -> State:
-    """Returns the part of a replica's saved state that belongs to this process, and reseeds it if it is marked so.
+    """Returns this process's part of a rank's saved state, with new random seeds if the state asks for them.
 
     Raises:
         Invalid: The state is of a replica with another number of processes, and this job does not resume another.

@@ -78,12 +78,16 @@ class AggregatorParts:
 
     @property
     def series(self) -> int:
-        """A checksum that identifies these fragments. It is equal for all their versions."""
+        """A checksum that says which weights on the aggregators are meant. It stays the same when they are updated."""
         fragment_sizes = [counts for _, counts in self.arrays]
         return zlib.crc32(repr([self.timeline, *fragment_sizes]).encode())
 
     def encode(self, regions: Regions) -> dict[str, Any]:
-        """Returns the keys of a checkpoint's index that tell which bytes of the file the aggregators can supply."""
+        """Returns the keys of a checkpoint's index that tell where the file has weights that the aggregators also hold.
+
+        Args:
+            regions: The layout of the checkpoint file.
+        """
         fragments: list[tuple[str, int]] = []
         for _, counts in self.arrays:
             fragments.extend(counts.items())
@@ -134,14 +138,14 @@ class ModelIndex:
     _additions: ExportAdditions = field(default_factory=ExportAdditions)
 
     def add_base(self, tensors: TensorsByName, base: torch.Tensor) -> None:
-        """Records that the values of these tensors follow each other in ``base``, a flat array of float32."""
+        """Records that the checkpoint has these weights one after the other in one flat float32 array, ``base``."""
         first_float = 0
         for name, tensor in tensors.items():
             self._locations[name] = _TensorLocation(base, first_float, tensor)
             first_float += count_floats(tensor)
 
     def add_unexchanged(self, own: Mapping[str, Any], untrained: Mapping[str, Any]) -> None:
-        """Records where the state has the model's tensors that are in no flat array of :meth:`add_base`.
+        """Records where the checkpoint has the tensors that the ranks do not merge, such as frozen parameters.
 
         Args:
             own: The tensors that the rank has saved one by one, by name.
@@ -159,6 +163,10 @@ class ModelIndex:
 
     def add_export(self, export: Exporter, is_permitted: bool = True) -> tuple[list[torch.Tensor], list[torch.Tensor]]:
         """Adds what only ``nexus job model`` needs to the index. Call this after all other tensors were added.
+
+        Args:
+            export: Collects these additions.
+            is_permitted: Whether the releases of all nodes of the job understand the additions.
 
         Returns:
             Two lists of tensors that the file needs beside its state: the constants, which are the files of the model's
@@ -178,6 +186,12 @@ class ModelIndex:
 
         They tell how the tensor appears in the folder of the whole model or of an adapter, the offset of its moving
         average, and whether it is a constant.
+
+        Args:
+            public_name: The tensor's name in the exported model.
+            name: Its name in ``self.tensors``.
+            template: A tensor with its shape and dtype.
+            offsets: The offset in the file of each saved tensor, by its ``id``.
         """
         additions = self._additions
         average = additions.average.get(name)
@@ -191,7 +205,7 @@ class ModelIndex:
         return {key: value for key, value in variants.items() if value is not None}
 
     def _encode_folder(self, offsets: Mapping[int, int]) -> dict[str, Any]:
-        """Returns the keys of the index that describe the files of the model's folder, and the remarks for the user."""
+        """Returns the index keys for the exported model's small files, like config.json, and remarks for the user."""
         additions = self._additions
         files = [
             {"name": name, "offset": offsets[id(contents)], "size": len(contents)}
@@ -232,6 +246,7 @@ class ModelIndex:
 
         Args:
             offsets: The offset in the file of each saved tensor, by its ``id``.
+            regions: The layout of the file, or None if it is not divided into regions.
             is_final: The training has finished.
         """
         entries = self._encode_tensors(offsets)

@@ -103,9 +103,9 @@ class Regions:
         return part_count * _PART.size + _FIELDS.size + _TRAILER.size
 
     def _list_moves(self) -> list[_Move]:
-        """Returns where the file has each part of the base, and where that part belongs in its array.
+        """Returns where the file has each part of the flat weights (the base), and where it would be without padding.
 
-        The two differ because the file pads each part to whole chunks.
+        The file pads each part to whole chunks, the units in which the masters store it.
         """
         moves = []
         stored_offset = self.base
@@ -116,14 +116,14 @@ class Regions:
 
     @property
     def has_gaps(self) -> bool:
-        """Whether padding lies between the parts of an array, so that the array cannot be mapped as it is."""
+        """Whether padding lies between the parts of a flat array of weights, so that it cannot be mapped as it is."""
         return any(move.stored_offset != move.gapless_offset for move in self._list_moves())
 
     def _checksum_rest(self, file: IO[bytes]) -> int:
-        """Returns the CRC-32 of the description, the other tensors and the index.
+        """Returns the CRC-32 of a checkpoint file without its merged weights (the base) and its optional tensors.
 
-        The base and the optional region have their own checksums, because a copy may replace the base and leave out the
-        optional region.
+        These two regions have their own checksums, because a copy of the file may get newer weights, and may leave out
+        the optional tensors, such as the optimizers' moments.
         """
         checksum = _checksum_range(file, _CHECKSUM_START, self.base - _TRAILER.size)
         checksum = _checksum_range(file, self.others, self.optional, checksum)
@@ -132,7 +132,7 @@ class Regions:
         return _checksum_range(file, index_start, file_size, checksum)
 
     def seal(self, file: IO[bytes]) -> None:
-        """Writes the footer of the description, with the offsets and the checksums of the regions.
+        """Completes a checkpoint file with the offsets and checksums of its regions, so that a reader can verify it.
 
         The file must already have its tensors, its index, and the sizes in its header.
         """
@@ -149,7 +149,7 @@ class Regions:
 
     @classmethod
     def read(cls, file: IO[bytes], base: int, whole_size: int) -> Regions | None:
-        """Reads the layout of a checkpoint file, and checks all of the file except the base and the optional region.
+        """Reads the layout of a checkpoint file, and checks all except its merged weights and its optional tensors.
 
         Returns None if the file has no regions. Raises ValueError if it is damaged.
 
@@ -189,10 +189,10 @@ class Regions:
         return regions
 
     def verify(self, file: IO[bytes]) -> None:
-        """Checks the checksums of the base and the optional region. Raises ValueError if either is damaged.
+        """Checks the merged weights (the base) and the optional tensors of a file. Raises ValueError if damaged.
 
-        A newer base from the aggregators has no checksum. The worker has compared each of its chunks with the chunk's
-        name, so that base only needs to be flushed to the disk.
+        Newer weights that came from the aggregators have no checksum. The worker has already verified each of their
+        chunks, so they only need to be flushed to the disk.
         """
         if self.has_newer_base:
             os.fsync(file.fileno())
@@ -203,9 +203,10 @@ class Regions:
 
     @contextmanager
     def closing_gaps(self, file: IO[bytes], folder: Path) -> Iterator[IO[bytes]]:
-        """Yields a file that has each tensor before the optional region in one piece, so that it can be mapped.
+        """Yields the checkpoint file without padding inside its weights, so that each tensor can be memory-mapped.
 
-        If the base has gaps, that is a temporary file in ``folder``: a copy in memory could be too much for the rank.
+        If there is such padding, the result is a temporary file in ``folder``, without the optional tensors. A copy in
+        memory could be too much for the rank.
         """
         if not self.has_gaps:
             yield file

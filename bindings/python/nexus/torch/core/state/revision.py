@@ -101,14 +101,17 @@ class Revision:
 
     A script may set learning rates and make schedulers until its loop begins. The loop may then set the rate for each
     step, and begins at another step in a resumed job. So the settings that count are those at the start of the loop.
-
-    Args:
-        applies: Whether changes of the script are applied. False if a rank of release 0.4.0 can take part, because that
-            rank would keep the saved settings.
-        is_resumed: This job resumes another job.
     """
 
     def __init__(self, train_state: TrainState, applies: bool = True, is_resumed: bool = bool(RESUMED)):
+        """Prepares to record the optimizer and scheduler settings with which this script begins.
+
+        Args:
+            train_state: The script's optimizers, schedulers and other stateful objects.
+            applies: Whether changes of the script are applied. False if a rank of release 0.4.0 can take part, because
+                that rank would keep the saved settings.
+            is_resumed: This job resumes another job.
+        """
         self._train_state = train_state
         self._applies_changes = applies
         self._is_resumed = is_resumed
@@ -244,9 +247,10 @@ class Revision:
     def write(
         self, saved: SavedTrainState, rates: SavedRates | None = None, counts: Sequence[int] | None = None
     ) -> None:
-        """Restores the train state. If the saved state is of a former job, also applies what the script has changed.
+        """Restores optimizers, schedulers and the like. In a resumed job, applies the settings the user has changed.
 
         Args:
+            saved: Their states from a snapshot or a checkpoint.
             rates: Learning rates and scheduler states that take precedence over those in the state of a former job.
             counts: The steps of each scheduler at the size of this job. With None, they keep their saved steps.
         """
@@ -317,10 +321,13 @@ class Revision:
         write_rates(self._train_state, SavedRates(changed_groups, rates.scheduler_classes, states))
 
     def _prepare_restore(self, saved: Settings | None) -> bool:
-        """Ends the recording of settings, and returns whether a state with the ``saved`` settings is of a former job.
+        """Ends the recording of the script's settings before a restore. Returns whether the state is of a former job.
 
-        Unless this script's changes apply, the next states of this rank keep the saved settings, with which its rates
-        have begun: a restarted script may have loaded a checkpoint of its own, and then begins with other values.
+        Unless this script's changes apply, the rank goes on saving the ``saved`` settings instead of its own: a
+        restarted script may have loaded a checkpoint of its own, and then begins with other learning rates.
+
+        Args:
+            saved: The optimizer and scheduler settings with which the script that has saved the state has begun.
 
         Raises:
             Refusal: The former job had another number of optimizers.
@@ -457,7 +464,14 @@ class Revision:
     def _log_changes(
         self, former: Settings, changed_functions: list[str], saved: SavedRates, revised: SavedRates
     ) -> None:
-        """Logs what the script has changed since the former job, and the learning rate that results from it."""
+        """Logs what the script has changed since the former job, and the learning rate that results from it.
+
+        Args:
+            former: The settings with which the script of the former job has begun.
+            changed_functions: A phrase for each ``LambdaLR`` whose function has changed.
+            saved: The learning rates in the checkpoint.
+            revised: The learning rates with which the training continues.
+        """
         changes = [*differences.describe_changes(former, self._script_settings), *changed_functions]
         if len(changes) > _LOGGED_CHANGES_MAX:
             changes[_LOGGED_CHANGES_MAX:] = [f"{len(changes) - _LOGGED_CHANGES_MAX} more settings"]

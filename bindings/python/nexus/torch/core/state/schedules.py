@@ -170,14 +170,6 @@ class _ScheduleLength(NamedTuple):
 class Resizing:
     """A conversion of the step counts of a former job to this job, which may have another size.
 
-    Args:
-        saved: The schedule of the former job.
-        finished_epochs: The epochs that the former job has finished.
-        default: The scale to use if the lengths of the schedules do not tell it.
-        total: The steps that a framework plans for this job, or 0.
-        ratio: The processes of the former job for each process of this job. With 0, it is ``default``.
-        stretch: The epochs of this job for each epoch of the former job, or 0 if that is unknown.
-
     Attributes:
         scale: The steps of this job for each step of the former job.
     """
@@ -192,6 +184,17 @@ class Resizing:
         ratio: float = 0,
         stretch: float = 0,
     ):
+        """Works out ``scale``, by comparing the length of this job's learning rate schedule with the saved one.
+
+        Args:
+            train_state: Has the schedulers of this script.
+            saved: The schedule of the former job.
+            finished_epochs: The epochs that the former job has finished.
+            default: The scale to use if the lengths of the schedules do not tell it.
+            total: The steps that a framework plans for this job, or 0.
+            ratio: The processes of the former job for each process of this job. With 0, it is ``default``.
+            stretch: The epochs of this job for each epoch of the former job, or 0 if that is unknown.
+        """
         train_state.invalidate_search()
         self._finished_epochs = finished_epochs
         self._saved_counts = list(map(count_steps, saved.rates.states))
@@ -221,7 +224,7 @@ class Resizing:
         return count > self._finished_epochs + 1
 
     def align(self, former_batches: int, former_in_epoch: int, new_in_epoch: int) -> None:
-        """Adjusts ``scale`` so that the converted steps fit the position in the open epoch, which was rounded.
+        """Adjusts ``scale`` so that the converted steps fit the rounded position in the unfinished (open) epoch.
 
         A scheduler may refuse a step beyond its end, so the steps must not run ahead of the data.
 

@@ -337,7 +337,7 @@ class Snapshot(SavedTrainState, SavedData):
     objects: Any = None
 
     def extract_train_state(self, optimizers: int, also: int) -> SavedTrainState:
-        """Returns the saved train state, with the one list of object states split into its three fields.
+        """Returns the snapshot with ``object_states`` split into optimizers, objects that Nexus found, and ``also``.
 
         Args:
             optimizers: How many optimizers the script has. Their states come first.

@@ -109,6 +109,7 @@ class StoredState(dict[str, Any]):
     regions: Regions | None = None
 
     def __init__(self, state: dict[str, Any], path: Path, read: Callable[[Path], dict[str, Any]]):
+        """Wraps a state, and remembers its file and the function ``read`` with which another process can read it."""
         super().__init__(state)
         self._path = path
         self._read_file = read
@@ -245,6 +246,11 @@ class _DescriptionPickler(pickle.Pickler):
     """
 
     def __init__(self, split: RegionSplit | None = None):
+        """Reserves the first places in the file for the tensors that ``split`` lists.
+
+        Args:
+            split: The flat arrays of merged weights and the tensors for the model's export, or None if there are none.
+        """
         self._out = io.BytesIO()
         super().__init__(self._out, protocol=4)
         self.tensors: list[tuple[torch.Tensor | ScatteredTensor, int]] = []
@@ -270,9 +276,10 @@ class _DescriptionPickler(pickle.Pickler):
             self._place(tensor, tensor, _identify_view(tensor), tensor.numel() * tensor.element_size())
 
     def _place_base(self, base: torch.Tensor, counts: Sequence[int]) -> None:
-        """Gives places to the parts of a flat float32 array, which have ``counts`` elements.
+        """Reserves room in the file for a flat float32 array of weights, in parts of ``counts`` elements.
 
-        Each part begins with a new chunk, so that the aggregators, which have the same parts, can supply its chunks.
+        The aggregators hold the same parts. Each part begins with a new chunk, the unit in which the masters store a
+        file, so that the aggregators can supply these chunks.
         """
         base_offset = self.size
         self.offsets[id(base)] = base_offset
@@ -356,7 +363,12 @@ class _FilePlan(NamedTuple):
 
 
 def _plan_file(state: dict[str, Any], split: RegionSplit | None) -> _FilePlan:
-    """Describes a state and places its tensors. The file gets regions if ``split`` permits them and they are of use."""
+    """Pickles a state without its tensor data, and decides where in the file each tensor goes.
+
+    Args:
+        split: Which tensors are merged weights, and which are optional, as the optimizers' moments are. If it is given
+            and of use, the file gets a region for each kind, so that they can be uploaded separately.
+    """
     if split:
         pickler = _DescriptionPickler(split)
         # The lean state goes first, so each tensor that gets its place later is optional.
@@ -432,12 +444,6 @@ class Draft:
     The constructor copies the tensors into the file, and then they may change. Another thread may do the rest. Each
     step can raise OSError, and then deletes the file.
 
-    Args:
-        steady: Tensors that the constructor does not copy. They must stay as they are until :meth:`copy_steady`.
-        make_end: Returns bytes that follow the tensors. It gets the offset in the file of each tensor that is not
-            optional, by its ``id``, and the regions.
-        split: Permits dividing the file into regions.
-
     Attributes:
         size: The bytes of the finished file.
     """
@@ -450,6 +456,14 @@ class Draft:
         make_end: Callable[[dict[int, int], Regions | None], bytes] = lambda *_: b"",
         split: RegionSplit | None = None,
     ):
+        """Creates the unfinished file, and copies the tensors of ``state`` into it, except the ``steady`` ones.
+
+        Args:
+            steady: Tensors that the constructor does not copy. They must stay as they are until :meth:`copy_steady`.
+            make_end: Returns bytes that follow the tensors. It gets the offset in the file of each tensor that is not
+                optional, by its ``id``, and the regions.
+            split: Permits dividing the file into regions for the merged weights, the optional tensors and the rest.
+        """
         self._path = path
         self._partial_path = path.with_name(path.name + ".partial")
         pickler, pickles, regions = _plan_file(state, split)
@@ -489,9 +503,15 @@ class Draft:
         steady: Sequence[torch.Tensor],
         split: RegionSplit | None,
     ) -> list[_PartToWrite]:
-        """Returns the parts of tensors that must be written at once, and keeps the leader's steady parts for later.
+        """Decides which process of the rank writes which tensor data, and returns the writes that cannot wait.
 
-        Also collects the leader's tensors, to which its parts refer by index.
+        The other writes are kept for :meth:`copy_steady`. Also collects this process's tensors, to which its writes
+        refer by index.
+
+        Args:
+            pickler: Knows the offset of each tensor, counted from ``tensors_start`` in the file.
+            steady: Tensors that will not change for now, so that they can be written later.
+            split: Lists the flat arrays of merged weights (the bases), which are written in parts.
         """
         steady_addresses = {tensor.data_ptr() for tensor in steady}
         bases = split.bases if split else ()
@@ -519,7 +539,7 @@ class Draft:
         return urgent_parts
 
     def _write_in_all_processes(self, parts: list[_PartToWrite]) -> None:
-        """Writes the leader's parts into the file, lets the followers write theirs, and waits for the followers."""
+        """Has each process of the rank, this one included, write its tensor data into the file, and waits for all."""
         involves_followers = any(process != _LEADER for process, *_ in parts)
         if involves_followers:
             replica.order("write", self._partial_path, parts, is_question=True)
@@ -540,7 +560,7 @@ class Draft:
             raise
 
     def copy_steady(self) -> None:
-        """Writes the steady tensors, which the constructor has left out, into the file. Then they may change."""
+        """Writes the tensors that the constructor has put off (``steady``) into the file. Then they may change."""
         with self._deleting_on_error():
             self._write_in_all_processes(self._steady_parts)
         self._leader_tensors = []
@@ -583,14 +603,17 @@ def write_state(path: Path, state: dict[str, Any], flush: bool = True) -> None:
 
 
 class _DescriptionUnpickler(pickle.Unpickler):
-    """An unpickler for a state file. It decodes only plain values and tensors, so a file cannot run code here.
-
-    Args:
-        mapping: The whole file.
-        gapless_mapping: A result of ``_map_without_gaps``. It supplies the tensors before the optional region.
-    """
+    """An unpickler for a state file. It decodes only plain values and tensors, so a file cannot run code here."""
 
     def __init__(self, mapping: mmap.mmap, gapless_mapping: mmap.mmap, description_bytes: int, regions: Regions | None):
+        """Prepares to decode the pickle at the start of a memory-mapped state file.
+
+        Args:
+            mapping: The whole file.
+            gapless_mapping: A result of ``_map_without_gaps``. It supplies the tensors before the optional region.
+            description_bytes: The size of the part of the file that has the pickles.
+            regions: The layout of the file, or None if it is not divided into regions.
+        """
         description_end = _HEADER.size + description_bytes
         pickle_start = _HEADER.size
         if regions and regions.is_lean:
@@ -658,7 +681,7 @@ def _verify(file: IO[bytes], path: Path) -> tuple[int, Regions | None]:
 
 
 def _map_without_gaps(file: IO[bytes], path: Path, regions: Regions | None) -> mmap.mmap:
-    """Returns a private mapping of a state file in which each tensor before the optional region is in one piece."""
+    """Memory-maps a state file privately, without the padding that may lie inside its flat arrays of weights."""
     opening = regions.closing_gaps(file, path.parent) if regions else nullcontext(file)
     with opening as gapless_file:
         return mmap.mmap(gapless_file.fileno(), 0, access=mmap.ACCESS_COPY)

@@ -108,7 +108,6 @@ class TrainState:
     This class has only what the script gives to Nexus. A subclass also searches the script for objects.
 
     Attributes:
-        also: Further stateful objects, which have no name.
         named: The script's dict ``state``.
         untrained: What the models have beside their trained weights.
         libraries: The stateful objects of libraries that the script uses, by the name of the library.
@@ -117,6 +116,12 @@ class TrainState:
     """
 
     def __init__(self, optimizers: Sequence[Any] = (), also: Sequence[Any] = (), state: dict[str, Any] | None = None):
+        """Takes the objects that the script wants saved with the model.
+
+        Args:
+            also: Further objects with ``state_dict`` and ``load_state_dict``. They are matched by position.
+            state: The script's dict of objects, tensors and plain values to save, by name.
+        """
         self._peak_rate = 0.0
         for stateful in also:
             if not is_stateful(stateful):
@@ -216,7 +221,7 @@ class TrainState:
         return zlib.crc32(text.encode())
 
     def read_rate_share(self) -> float:
-        """Returns the sum of the learning rates, as a share of the highest sum that this method has seen."""
+        """Returns how far the learning rates have decayed: their sum, divided by the highest sum seen here so far."""
         rate = sum(self._list_learning_rates())
         self._peak_rate = max(self._peak_rate, rate)
         return rate / self._peak_rate if self._peak_rate else 1.0
@@ -281,7 +286,7 @@ class TrainState:
         return [*parameters, *self.optimizers, *self.found, *self.given]
 
     def read_objects(self) -> SavedTrainState:
-        """Returns the state that a script can see between two epochs, which does not include the optimizers."""
+        """Returns the states of schedulers, named values and so on for a snapshot, except optimizers and libraries."""
         averages = read_averages(self.averages, self._list_saved_objects()) if self.averages else None
         return SavedTrainState(
             optimizers=[],
@@ -321,9 +326,13 @@ class TrainState:
                 _write_optimizer(optimizer, state)
 
     def match_found(self, count: int, class_names: list[str] | None) -> list[Any]:
-        """Returns the script's objects that get the saved states of ``found``. Only a subclass finds such objects.
+        """Returns the objects, such as schedulers, that get the states saved for objects that the script did not name.
 
-        The arguments are the number of these states, and the class names of their objects.
+        Only a subclass searches the script for such objects.
+
+        Args:
+            count: The number of these saved states.
+            class_names: The classes of the saved objects, or None if release 0.1.0 has saved them.
         """
         return []
 

@@ -51,7 +51,7 @@ class UntrainedState:
         self.models = models
         self.other_modules: dict[str, torch.nn.Module] = {}
         self._initial_markers: dict[str, _ChangeMarker] | None = None
-        self._changed_names: set[str] = set()
+        self._changed_names: set[str] = set()  # The tensors that the training has ever changed. They are saved.
         self._tensors = ModelTensors()
         # A summary of each extra entry of state_dict, as the script has made it.
         self._initial_summaries: dict[str, tuple[int, bytes]] = {}
@@ -60,7 +60,11 @@ class UntrainedState:
         self._has_warned = False
 
     def watch(self, tensors: ModelTensors) -> None:
-        """Takes the tensors of the models, and summarizes their extra entries, so that later changes are saved."""
+        """Remembers the ``state_dict`` entries that are neither parameters nor buffers, to notice later changes.
+
+        Args:
+            tensors: The tensors of the models, grouped into trained, frozen and so on.
+        """
         self._tensors = tensors
         entries = self._find_extra_entries()
         self._initial_summaries = {name: self._summarize(entry) for name, entry in entries.items()}

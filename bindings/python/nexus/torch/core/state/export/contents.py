@@ -83,12 +83,12 @@ def _choose_frozen_to_export(
 ) -> set[str]:
     """Returns the names of the frozen parameters that the exported model includes.
 
-    These are the parameters that the user cannot get from a pretrained base. If they exceed the limit, only the
-    embeddings among them remain.
+    These are the parameters that the user cannot get from the pretrained model (the base) that the script has loaded.
+    If they exceed the size limit, only the embeddings among them remain.
 
     Args:
-        unchanged: The frozen parameters whose values are in the files of a pretrained base.
-        embeddings: The frozen embeddings of a base whose files were compared. They do not count for the limit.
+        unchanged: The frozen parameters whose values are in the files of a pretrained model.
+        embeddings: The frozen embeddings of a pretrained model whose files were compared. The limit ignores them.
         prefers_all: Whether to include the unchanged parameters too, if all parameters fit.
     """
     if prefers_all:
@@ -109,6 +109,7 @@ def _describe_left_out(
     Args:
         exported: The names of the tensors that the exported model has.
         unchanged: The frozen parameters whose values are in the files of a pretrained base.
+        bases: The pretrained models from which the script has loaded its model.
     """
     base_names = " and ".join(dict.fromkeys(base.name for base in bases))
     # A tied tensor has several public names. The reversed order lets the first name win.
@@ -133,7 +134,11 @@ def _describe_left_out(
 
 
 def _explain_no_additions(tensors: ModelTensors, saved: Collection[str], reason: str) -> ExportAdditions:
-    """Returns additions without tensors or files. They only tell the user what the exported model lacks, and why."""
+    """Returns an export without frozen parameters or config files, with texts that tell the user so, and why.
+
+    Args:
+        saved: The names of the tensors that the checkpoint has anyway.
+    """
     missing = [name for name in tensors.frozen if name not in saved]
     left_out = f"warning: the model lacks the frozen {abbreviate_names(missing)}, because {reason}" if missing else ""
     layout = FolderLayout(notes=[f"it has only the tensors, because {reason}"])
@@ -160,7 +165,12 @@ class Exporter:
         self._averagers: list[tuple[str, Any]] = []
 
     def _prepare(self, source: ExportSource, tensors: ModelTensors) -> None:
-        """Does the work that is needed once: makes the small files, and chooses the frozen parameters to export."""
+        """Makes the config and tokenizer files of the exported model, and chooses its frozen parameters. Runs once.
+
+        Args:
+            source: The script's models and tokenizers.
+            tensors: The tensors of these models, grouped into trained, frozen and so on.
+        """
         self._bases = find_bases(source.models)
         self._is_prepared = True
         frozen = tensors.frozen
@@ -176,9 +186,9 @@ class Exporter:
         self._frozen_to_export = _choose_frozen_to_export(frozen, self._unchanged, embeddings, prefers_all)
 
     def _compare_with_bases(self, frozen: TensorsByName) -> set[int]:
-        """Records which frozen parameters still have the values in the files of their pretrained base.
+        """Records which frozen parameters still equal the files of the pretrained models (bases) that they came from.
 
-        Returns the ``id`` of each embedding parameter of the bases that could be compared.
+        Returns the ``id`` of each embedding parameter of the pretrained models that could be compared.
         """
         embedding_ids: set[int] = set()
         for base in self._bases:
@@ -192,7 +202,12 @@ class Exporter:
         return embedding_ids
 
     def _add_average(self, source: ExportSource, saved: Collection[str], additions: ExportAdditions) -> None:
-        """Puts the moving average of each saved tensor into ``additions``. The first average of a tensor wins."""
+        """Adds the script's moving averages (EMA) of the weights to the export. The first average of a tensor wins.
+
+        Args:
+            source: Has the script's models.
+            saved: The names of the tensors that the checkpoint has. Only their averages are added.
+        """
         used_names = []
         for averager_name, averager in self._averagers:
             averages = read_average(averager, source.models)
@@ -205,7 +220,12 @@ class Exporter:
         additions.average_name = f"{', '.join(used_names)} of rank {self._rank}" if used_names else ""
 
     def _collect_frozen(self, source: ExportSource, tensors: ModelTensors, saved: Collection[str]) -> TensorsByName:
-        """Returns the current values of the frozen parameters that are exported and not in the checkpoint anyway."""
+        """Returns the current values of the frozen parameters that are exported and not in the checkpoint anyway.
+
+        Args:
+            source: Has the script's models.
+            saved: The names of the tensors that the checkpoint has anyway.
+        """
         # A script that has merged an adapter has changed the parameters, and has given them other names.
         current = name_tensors(source.models)
         wanted = [name for name in tensors.frozen if name in self._frozen_to_export and name not in saved]
@@ -214,7 +234,12 @@ class Exporter:
     def _collect_additions(
         self, source: ExportSource, tensors: ModelTensors, saved: Collection[str]
     ) -> ExportAdditions:
-        """Returns the frozen parameters, small files and moving average for a checkpoint with the tensors ``saved``."""
+        """Returns the frozen parameters, config files and moving average that a checkpoint needs for a model export.
+
+        Args:
+            source: The script's models, tokenizers and other objects.
+            saved: The names of the tensors that the checkpoint has anyway.
+        """
         # This call comes first, because ``list_objects`` also finds the processors.
         self._averagers = select_averages(source.list_objects()) or self._averagers
         if not self._is_prepared:

@@ -138,18 +138,20 @@ def _is_in_original_module(name: str) -> bool:
 
 
 class PretrainedFolder:
-    """A plan of the folder that ``save_pretrained`` would write: its small files, and the names of its tensors.
-
-    Args:
-        module: A ``PreTrainedModel`` or a ``PeftModel``.
-        prefix: How the names of the module's tensors begin in ``tensors.public``.
-        base: The pretrained model from which the module was loaded, if it is known.
-        processors: The script's tokenizers and other input processors.
-    """
+    """A plan of the folder that ``save_pretrained`` would write: its small files, and the names of its tensors."""
 
     def __init__(
         self, module: Any, prefix: str, tensors: ModelTensors, base: PretrainedBase | None, processors: Sequence[Any]
     ):
+        """Names the tensors as ``save_pretrained`` would, and makes the config and tokenizer files in memory.
+
+        Args:
+            module: A ``PreTrainedModel`` or a ``PeftModel``.
+            prefix: How the names of the module's tensors begin in ``tensors.public``.
+            tensors: The tensors of all models of the script, with their names in checkpoints.
+            base: The pretrained model from which the module was loaded, if it is known.
+            processors: The script's tokenizers and other input processors.
+        """
         is_peft_model = derives_from(type(module), "peft.PeftModel")
         model = module.get_base_model() if is_peft_model else module
         adapter_configs = getattr(module, "peft_config", {})
@@ -299,7 +301,7 @@ class PretrainedFolder:
 
 
 def _find_base_within(module: torch.nn.Module, bases: Sequence[PretrainedBase]) -> PretrainedBase | None:
-    """Returns the first of the pretrained bases that belongs to ``module`` or to one of its submodules."""
+    """Returns the first pretrained model in ``bases`` from which ``module`` or one of its submodules was loaded."""
     for base in bases:
         if any(base.module is submodule for submodule in module.modules()):
             return base
@@ -312,6 +314,11 @@ def find_folder(
     """Plans the folder of the outermost module that Transformers or PEFT can save, and that has all trained parameters.
 
     Returns None if the models have no such module.
+
+    Args:
+        tensors: The tensors of the models, grouped into trained, frozen and so on.
+        bases: The pretrained models from which the script has loaded modules.
+        processors: The script's tokenizers and other input processors.
     """
     trained_in_models = tensors.learned.keys() - tensors.outside
     trained_names = [name for name, checkpoint_name in tensors.public.items() if checkpoint_name in trained_in_models]

@@ -42,7 +42,7 @@ class PretrainedBase:
 
     @property
     def outlives_job(self) -> bool:
-        """Whether the base still exists after the job. A folder in the rank's working directory is deleted with it."""
+        """Whether the pretrained model's files outlast the job, which deletes the rank's working directory."""
         path = Path(self.name)
         is_in_working_directory = path.is_dir() and path.resolve().is_relative_to(Path.cwd())
         return not is_in_working_directory
@@ -179,7 +179,7 @@ def _index_by_shape(base: PretrainedBase) -> dict[tuple[int, ...], list[_TensorI
 
 
 def find_unchanged(base: PretrainedBase, frozen: TensorsByName) -> set[str]:
-    """Returns the names of the frozen parameters whose values are in the files of the base, exactly in their dtype.
+    """Returns the names of the frozen parameters that still equal the files of the pretrained model ``base``.
 
     In a large model, the parameters that come last are compared only by samples.
     """
