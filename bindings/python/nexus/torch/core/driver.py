@@ -47,7 +47,7 @@ class Loop:
         """Is called when the driver has joined the other ranks. A subclass may load the saved model here."""
 
     def connect_position(self, read: Callable[[], State] | None) -> State:
-        """Registers how to read a framework's position, and returns the saved position at which it must continue.
+        """Registers how to read where a framework is in its training, and returns where it must continue.
 
         Args:
             read: The argument ``read_loop`` of ``DiLoCo.attach``.
@@ -102,7 +102,7 @@ class EpochLoop(Loop):
         return data, length
 
     def on_epochs_requested(self) -> None:
-        """Is called when the script uses ``run.epochs``, and so takes the numbers of its epochs from the run."""
+        """Is called when the script loops over ``run.epochs``, so that Nexus chooses the numbers of its epochs."""
 
     def end_epoch(self, number: int) -> None:
         """Records that the script has done all the work of the epochs up to and including ``number``."""
@@ -129,6 +129,12 @@ class Driver:
     attempt = 0
 
     def __init__(self, train_state: TrainState, make_loop: Callable[[Any], Loop]):
+        """Creates the driver and its loop.
+
+        Args:
+            train_state: The models, optimizers and other objects whose state a restarted rank gets back.
+            make_loop: Gets this driver, and returns the object that follows the script's position in its data.
+        """
         self.train_state = train_state
         self.is_attached = False
         self._steps = 0
@@ -148,7 +154,7 @@ class Driver:
 
     @property
     def version(self) -> int:
-        """The number of exchanges that the parameters include. Outside a job there are no exchanges."""
+        """How many merges of the ranks' weights the parameters include. Outside a job there are no merges."""
         return 0
 
     @property
@@ -176,11 +182,21 @@ class Driver:
         self.is_attached = True
 
     def divide(self, loader: Any, is_first: bool, together: int) -> Share | None:
-        """Divides a loader among the ranks, and returns this rank's sampler. A single rank has nothing to divide."""
+        """Divides a loader among the ranks, and returns this rank's sampler. A single rank has nothing to divide.
+
+        Args:
+            is_first: False if a restarted rank may begin with a later loader than the ranks have first compared.
+            together: So many consecutive batches of a process go to the same rank.
+        """
         return None
 
     def deal(self, loader: Any, together: int, always: bool) -> Stream | None:
-        """Divides a stream among the ranks, and returns this rank's part. A single rank has nothing to divide."""
+        """Divides an ``IterableDataset`` among the ranks, and returns this rank's part. A single rank keeps it all.
+
+        Args:
+            together: So many consecutive batches of a process go to the same rank.
+            always: Whether to divide the batches even if the ranks read different data.
+        """
         return None
 
     def set_expected_batches(self, batches: int) -> None:
@@ -206,7 +222,11 @@ class Driver:
             self._steps += 1
 
     def merge(self, may_lag: bool = False) -> None:
-        """Merges the models of all ranks. Does nothing outside a job."""
+        """Merges the models of all ranks. Does nothing outside a job.
+
+        Args:
+            may_lag: On a slow link, the script may get the weights of the previous merge instead of waiting.
+        """
 
     def finish(self) -> None:
         """Ends the training with a last merge. Does nothing outside a job."""
@@ -215,7 +235,7 @@ class Driver:
         """Reports metrics of the current step to the job. Does nothing outside a job."""
 
     def find_common_values(self, tensor: torch.Tensor) -> torch.Tensor | None:
-        """Returns the values of a model's tensor that the ranks have in common, or None if it is not exchanged."""
+        """Returns a model's tensor as of the last merge of the ranks' weights, or None if it is not merged."""
         return None
 
 
@@ -226,6 +246,14 @@ class JobDriver(Driver):
     """
 
     def __init__(self, group: Group, options: start.Options, train_state: TrainState, make_loop: Callable[[Any], Loop]):
+        """Sets up the checks and the state that both kinds of job need. The first ``attach`` joins the training.
+
+        Args:
+            group: This rank's connection to the job.
+            options: The script's settings for the merges of the weights, such as their interval.
+            train_state: The models, optimizers and other objects whose state a restarted rank gets back.
+            make_loop: Gets this driver, and returns the object that follows the script's position in its data.
+        """
         self.group = group
         self._options = options
         self.rank = group.rank

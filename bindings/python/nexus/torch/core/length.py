@@ -28,6 +28,12 @@ class _ScheduleEstimate:
     """
 
     def __init__(self, scheduler: Any, final_step: int, progress_at_creation: int):
+        """Begins to follow a learning rate scheduler.
+
+        Args:
+            final_step: The scheduler's ``last_epoch`` at the end of its schedule.
+            progress_at_creation: About how many batches had been trained when the script made the scheduler.
+        """
         self._final_step = final_step
         self._current_step = scheduler.last_epoch
         # The speed of the scheduler is measured from this point.
@@ -35,7 +41,11 @@ class _ScheduleEstimate:
         self.total = 0.0
 
     def update(self, scheduler_step: int, progress: int) -> None:
-        """Extrapolates ``total`` from the progress that the training makes for each step of the scheduler."""
+        """Estimates after how many batches the schedule will end (``total``), from the batches per scheduler step.
+
+        Args:
+            progress: The batches that have been trained so far.
+        """
         if scheduler_step == self._current_step:
             return
         reference = self._reference
@@ -62,9 +72,9 @@ class LengthEstimator:
         self._progress_at_refresh = 0
 
     def estimate(self, progress: int) -> float:
-        """Returns the progress at which the longest schedule will end, or 0 if that is not known.
+        """Returns after how many batches the longest learning rate schedule will end, or 0 if that is not known.
 
-        Call it after each step, with the current progress of the training.
+        Call it after each step, with the number of batches so far.
         """
         if self._train_state.has_searched and time.monotonic() >= self._next_refresh_time:
             self._refresh_schedulers(progress)

@@ -93,13 +93,14 @@ def explain_unsaved_model(
 
 
 class SavedModelCheck:
-    """A check that the model file which the script has saved is not older than the last change of the model.
-
-    Args:
-        marker: An empty file whose modification time tells later attempts when the training has begun.
-    """
+    """A check that the model file which the script has saved is not older than the last change of the model."""
 
     def __init__(self, marker: Path):
+        """Records when the training has begun, so that older files are not taken for a saved model.
+
+        Args:
+            marker: An empty file whose modification time tells later attempts when the training has begun.
+        """
         now = time.time()
         self._training_start_time = now
         self._model_change_time = now
@@ -132,13 +133,14 @@ def _is_plain_zero(rate: object) -> bool:
 
 
 class ScheduleWatch:
-    """A check that the learning rate schedule ends at about the same step as the training.
-
-    Args:
-        is_enabled: Whether this rank logs the warnings. Only one rank of a job does.
-    """
+    """A check that the learning rate schedule ends at about the same step as the training."""
 
     def __init__(self, train_state: TrainState, is_enabled: bool):
+        """Begins to watch the optimizers and the learning rate schedulers of ``train_state``.
+
+        Args:
+            is_enabled: Whether this rank logs the warnings. Only one rank of a job does.
+        """
         self._train_state = train_state
         self._is_enabled = is_enabled
         self._steps = 0  # The steps of this attempt.

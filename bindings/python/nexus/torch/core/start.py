@@ -55,7 +55,7 @@ class Options:
         choose("buffers", ("mean", "local"), self.buffers)
 
     def make_overrides(self, group: Group) -> Overrides:
-        """Returns what the script and the job file prescribe for the exchanges. The policy chooses the rest."""
+        """Returns the settings for merging the weights that the script and the job file fix. Nexus chooses the rest."""
         return Overrides(self.every, self.overlap, self.outer_lr, self.outer_momentum, self.codec, group.codec)
 
 
@@ -103,11 +103,11 @@ class _FollowerGroup:
     codec: str
 
     def report(self, step: int, **values: float) -> None:
-        """Discards the metrics, because only the leader reports to the job."""
+        """Discards the metrics, because only process 0 of a rank (the leader) reports to the job."""
 
 
 def _join_as_leader() -> _FollowerGroup:
-    """Connects the leader process to the job, and returns the facts about the group that its followers need."""
+    """Connects process 0 of this rank to the job, and returns what its other processes must know, such as the rank."""
     group = join()
     _joined.append(group)
     replica.is_stopping = lambda: group.stopping

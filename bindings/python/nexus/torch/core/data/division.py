@@ -108,7 +108,7 @@ def require_all_data(loader: Any, rank: int, world: int) -> None:
 
 
 def resize_data(saved: SavedData) -> SavedData | None:
-    """Returns the saved division of the data if it also holds for another number of ranks.
+    """Returns what the ranks had agreed about dividing their data, if it also holds for another number of ranks.
 
     Returns None if the ranks must compare their data again: the script divides the data, or it has no fingerprints.
     """
@@ -124,16 +124,18 @@ class DividedData:
 
     It compares the data of the ranks once, and then lets each loader give the batches of this rank.
 
-    Args:
-        seed: The seed of the order of the data.
-        saved: A result of ``save``, or None if the ranks have not compared their data yet.
-        by_batch: False for a stored training of release 0.3.0 or earlier, which deals out single samples.
-
     Attributes:
         deals_stream: Whether Nexus deals out the batches of a stream. None until the ranks have compared a stream.
     """
 
     def __init__(self, group: Group, seed: int, saved: SavedData | None = None, by_batch: bool = True):
+        """Begins with no agreement on the data, or with the agreement that a restarted rank has saved.
+
+        Args:
+            seed: The seed of the order of the data.
+            saved: A result of ``save``, or None if the ranks have not compared their data yet.
+            by_batch: False for a stored training of release 0.3.0 or earlier, which deals out single samples.
+        """
         self._group = group
         self.seed = seed
         self._by_batch = by_batch
@@ -172,7 +174,7 @@ class DividedData:
 
     @property
     def has_distinct_batches(self) -> bool:
-        """Whether Nexus knows that the ranks get different batches: it deals out a stream, or has compared loaders."""
+        """Whether Nexus knows that the ranks get different batches: it divides a stream, or has compared loaders."""
         if self.deals_stream:
             return True
         return bool(self._division and self._division.fingerprints)
@@ -228,7 +230,7 @@ class DividedData:
         """
 
         def decide(checksum_first_samples: Callable[[], int]) -> bool:
-            """Returns whether Nexus deals out the stream. The ranks compare their streams only once in a training."""
+            """Returns whether Nexus divides the ``IterableDataset``. The ranks compare their first samples once."""
             if self.deals_stream is None:
                 if self._by_batch:
                     self.deals_stream = replica.lead(
@@ -259,7 +261,7 @@ class DividedData:
         return streams.deal(loader, rank, world, seed, together if self._by_batch else None, decide)
 
     def watch_stream(self, stream: streams.Stream | None) -> None:
-        """Watches the first stream that a loop of the script reads, because the loop may take every n-th batch itself.
+        """Watches the script's first ``IterableDataset``, because its loop may take every n-th batch itself.
 
         Then the data would be divided twice. ``record_batch`` finds that out.
         """
@@ -268,7 +270,7 @@ class DividedData:
 
     @property
     def is_watching(self) -> bool:
-        """Whether ``record_batch`` needs more batches to see if the loop divides a dealt stream a second time."""
+        """Whether more batches are needed to see if the script divides a stream that Nexus has divided already."""
         if not (self._watched_stream and self.deals_stream):
             return False
         return len(self._was_trained) < min(2 * self._group.world_size, _WATCHED_BATCHES_MAX)
@@ -316,7 +318,7 @@ class DividedData:
         return training_ranks > 1 and max(ranks_per_batch) == 1
 
     def _compare_streams(self, loader: Any, checksum: int, always: bool) -> bool:
-        """Returns whether Nexus deals out a stream, which it does if all ranks read the same first samples.
+        """Returns whether Nexus divides an ``IterableDataset``, which it does if all ranks read the same first samples.
 
         Rank 0 tells the user the result.
 

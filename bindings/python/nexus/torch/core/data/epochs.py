@@ -78,13 +78,17 @@ class EpochIterator:
     """The source of a loop's batches, which counts epochs and batches, and can continue from a saved position.
 
     Attributes:
-        share: The sampler of this rank, if Nexus divides the batches of a sampler.
-        stream: The stream, if Nexus deals out the batches of a stream.
         position: Where the loop is in its data.
         steps: The number of optimizer steps since the loop received its last batch.
     """
 
     def __init__(self, share: Share | None = None, stream: Stream | None = None):
+        """Begins before the first epoch.
+
+        Args:
+            share: The sampler that yields this rank's batches, if Nexus has replaced the loader's sampler.
+            stream: The loader's ``IterableDataset``, if Nexus divides its batches among the ranks.
+        """
         self.share = share
         self.stream = stream
         self.position = Position()
@@ -125,7 +129,7 @@ class EpochIterator:
 
         Returns:
             The remaining batches, and a list with the last skipped batch. That list is empty unless the skipped batches
-            had to be loaded, which is the case without a share.
+            had to be loaded, which is the case unless Nexus has replaced the loader's sampler.
         """
         batches_to_skip = 0
         if target:
@@ -156,7 +160,7 @@ class EpochIterator:
         return batches, last_skipped
 
     def _iterate_dealt_stream(self, batches: Iterator[Any], start: Callable[[], Iterator[Any]]) -> Iterator[Any]:
-        """Yields this rank's batches of a stream. If Nexus stops dealing meanwhile, continues with the whole stream.
+        """Yields this rank's part of an ``IterableDataset``, and all batches once Nexus stops dividing the dataset.
 
         For that, it opens the loader again with ``start``, and skips as many batches as the loop has received.
         """

@@ -235,7 +235,7 @@ def _resolve_indices(index_lists: list[Any]) -> list[int]:
 
 
 def _measure_sample(dataset: Any, index: int) -> list[Measure]:
-    """Reads a sample with seeded generators, and returns a measure of each of its fields.
+    """Reads a sample with seeded generators, and returns a checksum of each field that tolerates rounding.
 
     Returns an empty list after an error: the script may never ask for this sample, so it may be damaged.
     """
@@ -256,7 +256,7 @@ def _find_random_fields(first_read: list[Measure], second_read: list[Measure]) -
 
 
 def _measure_samples(dataset: Any, indices: list[int]) -> tuple[list[list[Measure]], int]:
-    """Measures the samples with these indices until the time is up. Reads each sample twice, to find random fields.
+    """Computes checksums of these samples until the time is up. Reads each sample twice, to find random fields.
 
     Returns:
         The measures of the fields of each sample, and the mask of the random fields.
@@ -297,7 +297,7 @@ def _list_arrays(dataset: Any) -> Iterator[Any]:
 
 
 def _measure_attributes(dataset: Any, dataset_size: int, indices: list[int]) -> dict[str, list[Measure]]:
-    """Measures the rows with these indices in each attribute of a dataset that has a row for each sample.
+    """Computes checksums of these rows in each attribute of a dataset that has a row for each sample.
 
     Such an attribute, for example ``targets``, may hold the data. The keys of the result are the attributes' names.
     """
@@ -310,7 +310,7 @@ def _measure_attributes(dataset: Any, dataset_size: int, indices: list[int]) -> 
 
 
 def _measure_block(array: Any, block_index: int) -> Measure:
-    """Measures one of the ``_BLOCKS`` ranges of rows of an array. Of a large block, only the first rows count."""
+    """Returns a checksum of one of an array's ``_BLOCKS`` ranges of rows. Of a large range only the start counts."""
     start = len(array) * block_index // _BLOCKS
     stop = len(array) * (block_index + 1) // _BLOCKS
     if hasattr(array, "shape"):
@@ -325,7 +325,7 @@ def _measure_block(array: Any, block_index: int) -> Measure:
 
 
 def _measure_blocks(arrays: list[Any]) -> list[int]:
-    """Returns a number for each block of rows, over all arrays. Stops early when the time is up, or at an error."""
+    """Returns a checksum for each block of rows, over all arrays. Stops early when the time is up, or at an error."""
     blocks: list[int] = []
     deadline = time.monotonic() + _SECONDS
     with suppress(Exception):
@@ -353,7 +353,11 @@ def _record_split(fingerprint: Fingerprint, index_lists: list[Any], sampler: Any
 
 
 def _summarize_sample(fields: list[Measure], random_fields: int) -> int:
-    """Returns one number for the fields of a sample that are not in the mask, or 0 if the sample was unreadable."""
+    """Combines the checksums of a sample's fields into one number, which is 0 if the sample was unreadable.
+
+    Args:
+        random_fields: A bit for each field that changes with each read. These fields are left out.
+    """
     if not fields:
         return _NOT_MEASURED
     stable_fields = [measured for index, measured in enumerate(fields) if not random_fields & _field_bit(index)]
@@ -388,6 +392,9 @@ def take_fingerprint(loader: Any, world: int, description: LoaderDescription) ->
     """Reads some data of a ``DataLoader``, and returns a fingerprint that another rank can compare with its own.
 
     The random number generators of the script keep their state.
+
+    Args:
+        description: The loader's quick checksums from ``describe_loader``, which become part of the fingerprint.
     """
     # The attempts of a single rank can differ in their split too, and for one rank no subset would count as a split.
     world = max(world, 2)

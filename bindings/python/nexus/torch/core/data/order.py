@@ -27,17 +27,19 @@ class Order:
 
     An item is the index of a sample, or the indices of a batch.
 
-    Args:
-        sampler: The sampler to draw from.
-        samplers: All samplers of the loader, whose generators take part in the order.
-        seeded: Whether the order follows from ``seed``, so that the script's generators keep their state. Otherwise
-            the order begins with the script's generators, as without Nexus.
-
     Attributes:
         head: The first items.
     """
 
     def __init__(self, sampler: Any, samplers: Sequence[Any], seed: int, seeded: bool = True):
+        """Begins to draw the indices of one epoch from a sampler.
+
+        Args:
+            sampler: The sampler to draw from.
+            samplers: All samplers of the loader, whose generators take part in the order.
+            seeded: Whether the order follows from ``seed``, so that the script's generators keep their state.
+                Otherwise the order begins with the script's generators, as without Nexus.
+        """
         self._sampler = sampler
         self._samplers = samplers
         self._seed = seed
@@ -94,9 +96,9 @@ class Order:
         self._sampler_states = [(generator, generator.get_state()) for generator in self._find_sampler_generators()]
 
     def _draw_next_block(self) -> None:
-        """Draws a block with the generators as the last block has left them, and then restores their present state.
+        """Draws more indices, with the random generators as the last draw has left them, and then restores these.
 
-        So the order and the script, which runs between the blocks, do not change each other's random numbers.
+        So the sampler and the script, which runs between the draws, do not change each other's random numbers.
         """
         present_states = [(generator, generator.get_state()) for generator, _ in self._sampler_states]
         with generators.seeded(self._seed):

@@ -73,10 +73,6 @@ class Share:
     The ranks get *blocks* of consecutive batches in turn. The processes of a rank deal out a block among themselves, so
     their batches of a step are those of one machine under torchrun. Batches from the beginning pad the last round.
 
-    Args:
-        processes: The number of processes in each rank, if they share the batches of the rank.
-        together: The number of batches that a process gets from a block.
-
     Attributes:
         number: The number of the epoch, which decides about the order.
         skipped: The number of batches that the next iterator leaves out at its beginning.
@@ -84,6 +80,13 @@ class Share:
     """
 
     def __init__(self, loader: Any, rank: int, world: int, division: Division, processes: int = 1, together: int = 1):
+        """Wraps the loader's sampler, and raises :class:`Invalid` if it has too little data for all ranks.
+
+        Args:
+            division: What the ranks have agreed on: the seed, and whether the script has divided the data itself.
+            processes: The number of processes in each rank, if they share the batches of the rank.
+            together: So many consecutive batches of a process go to the same rank.
+        """
         self._original = getattr(loader, sampler_name(loader))
         self._samplers = list(samplers(loader))
         self._item_sampler, self._items_are_samples = find_item_sampler(loader)
@@ -130,7 +133,7 @@ class Share:
         return (items + batch_size - 1) // batch_size
 
     def __len__(self) -> int:
-        """Returns the number of batches that this process gets in an epoch, with the padding of the last round."""
+        """Returns the number of batches that this process gets in an epoch, padded to be equal on all ranks."""
         batches = self._count_batches(len(self._item_sampler))
         if self._batches_max:
             batches = min(batches, self._batches_max)
@@ -144,7 +147,7 @@ class Share:
         self._order = None
 
     def draw(self) -> Order:
-        """Returns the order of the current epoch. The first call in an epoch begins to draw it from the sampler."""
+        """Returns the sampler's indices for all ranks in this epoch. The first call in an epoch begins to draw them."""
         if self._order is None:
             self._order = Order(self._item_sampler, self._samplers, self._seed + self.number, self.seeded)
         return self._order
@@ -154,7 +157,7 @@ class Share:
         return Order(self._item_sampler, self._samplers, seed)
 
     def count(self, order: Order, start: int, stop: int) -> int:
-        """Returns the number of batches in an order, but at most ``stop``. Draws the order up to that batch.
+        """Returns the number of batches in an epoch's indices (``order``), but at most ``stop``. Draws them that far.
 
         Args:
             start: The first batch that is still needed. The order may drop the items of earlier batches.
@@ -163,7 +166,7 @@ class Share:
         return min(self._count_batches(order.drawn), stop)
 
     def _take_items(self, order: Order, batch_index: int) -> list[Any]:
-        """Returns the items of the sampler that make up a batch of the order.
+        """Returns the sample indices of one batch, out of the indices that the sampler gives in an epoch (``order``).
 
         The processes of a rank may gather what they compute, so their batches must have the same size. With several
         processes, items from the beginning of the order therefore fill a short batch.
@@ -182,7 +185,7 @@ class Share:
         return batch
 
     def batch(self, order: Order, place: int, seed: int | None) -> Any:
-        """Returns the indices with which the loader loads a batch of an order.
+        """Returns the indices with which the loader loads one batch, out of the indices of a whole epoch (``order``).
 
         Args:
             place: The index of the batch in the whole order.
@@ -245,7 +248,10 @@ class _SampleShare(Share):
 
 
 def _make_share(loader: Any, rank: int, world: int, division: Division, processes: int = 1, together: int = 1) -> Share:
-    """Returns a share of whole batches, or of single samples for a stored training of release 0.3.0 or earlier."""
+    """Returns a sampler for this rank's batches, or for every n-th sample in a training of release 0.3.0 or earlier.
+
+    ``Share`` explains the arguments.
+    """
     share_class = Share if division.by_batch else _SampleShare
     return share_class(loader, rank, world, division, processes, together)
 
@@ -256,7 +262,11 @@ def divide(
     """Replaces the sampler of a loader, so that the loader gives only this rank's batches.
 
     Returns the new sampler, or None if the data cannot be divided. A loader that is divided already keeps its sampler.
-    ``processes`` and ``together`` are as for :class:`Share`.
+
+    Args:
+        division: What the ranks have agreed on: the seed, and whether the script has divided the data itself.
+        processes: The number of processes in each rank, if they share the batches of the rank.
+        together: So many consecutive batches of a process go to the same rank.
     """
     base = base_loader(loader)
     current_sampler = next(samplers(base), None)
@@ -417,6 +427,7 @@ def check_again(loader: Any, rank: int, world: int, division: Division, is_first
     """Raises :class:`Refusal` if a restarted rank does not have the data on which the ranks have agreed.
 
     Args:
+        division: What the ranks have agreed on, with the checksums of their data at the start of the training.
         is_first: Whether the script is where it was when the ranks agreed. In a later epoch it may have other data on
             purpose, so only a different copy of the same data is refused then.
     """

@@ -66,7 +66,7 @@ class Turns:
         return rounds * self.block_batches * self.batch_size
 
     def deal(self, samples: Iterator[Any], isolated: generators.IsolatedGenerators) -> Iterator[Any]:
-        """Reads the whole stream round by round, and yields the samples of this rank's blocks.
+        """Reads a whole ``IterableDataset``, whose batches go to the ranks in turn, and yields this rank's samples.
 
         Batches from the beginning pad the last round, so that all ranks get the same number of batches.
 
@@ -152,7 +152,7 @@ class Stream:
         return Stream, (self.data, self.turns, self.seed, self.epoch, decide, self.is_dealt)
 
     def decide_dealing(self) -> bool:
-        """Returns whether Nexus deals out the stream. The first call outside of a loader's worker decides that."""
+        """Returns whether Nexus divides this dataset among the ranks. The first call outside a worker decides that."""
         if self.is_dealt is None and self.decide and not _get_worker_info():
             self.is_dealt = self.decide()
         return bool(self.is_dealt) and int(self.epoch) >= 0
@@ -166,7 +166,7 @@ class Stream:
             self._opened.clear()
 
     def stop_dealing(self) -> None:
-        """Stops dealing out the stream, so that this rank gets all batches. Workers see that in the shared epoch."""
+        """Stops dividing the dataset, so that this rank gets all batches. Loader workers see that in ``epoch``."""
         self.is_dealt = False
         self.epoch.fill_(_DEALING_STOPPED)
 
@@ -182,7 +182,7 @@ class Stream:
             return _OpenStream(iter(self.data), isolated)
 
     def read(self) -> Iterator[Any]:
-        """Returns the samples of an epoch: those of this rank if the stream is dealt out, otherwise all samples."""
+        """Returns the samples of an epoch: this rank's part if Nexus divides the dataset, otherwise all samples."""
         if self.decide_dealing():
             samples, isolated = self._open()
             return self.turns.deal(samples, isolated)
@@ -275,7 +275,7 @@ class _SizedDealtDataset(_DealtDataset):
 
 
 def can_deal(loader: Any) -> bool:
-    """Returns whether Nexus can deal out the batches of a loader among the ranks.
+    """Returns whether a loader reads a stream whose batches Nexus can divide among the ranks.
 
     That needs a ``DataLoader`` over an ``IterableDataset``, or Accelerate's wrapper of such a loader. A data pipe does
     not count, because it divides itself.
@@ -288,11 +288,12 @@ def can_deal(loader: Any) -> bool:
 
 
 def _plan_turns(loader: Any, base: Any, rank: int, world: int, together: int | None) -> Turns:
-    """Returns the rule by which the ranks take turns on the stream of a loader.
+    """Returns the rule that says which batches of a loader's ``IterableDataset`` this rank keeps.
 
     Args:
         base: The ``DataLoader`` in ``loader``.
-        together: As for :func:`deal`.
+        together: So many consecutive batches of a process go to the same rank. None selects the rule of the releases
+            up to 0.3.0.
     """
     # Accelerate's dispatcher lets one process read the batches of all processes.
     is_dispatcher = derives_from(type(loader), "accelerate.DataLoaderDispatcher")

@@ -54,7 +54,7 @@ class Measure(NamedTuple):
 
 
 def is_near(first: int, second: int) -> bool:
-    """Returns whether two values of ``Measure.number`` may come from the same data.
+    """Returns whether two checksums (``Measure.number``) are so close that only rounding may separate their data.
 
     They may if they differ by at most one tolerance, modulo 2**32.
     """
@@ -62,7 +62,7 @@ def is_near(first: int, second: int) -> bool:
 
 
 def combine(parts: Sequence[Measure]) -> Measure:
-    """Returns one measure for several parts of the data, such as the fields of a sample."""
+    """Combines the rounding-tolerant checksums of several parts of the data, such as a sample's fields, into one."""
     # Independent rounding errors add up with the square root of their number.
     near = sum(part.near for part in parts) / math.sqrt(len(parts) or 1)
     exact = zlib.crc32(repr([part.exact for part in parts]).encode())
@@ -93,7 +93,7 @@ def _project(values: torch.Tensor) -> torch.Tensor:
 
 
 def _measure_tensor(tensor: torch.Tensor, rows: int) -> Measure:
-    """Measures a dense tensor: integers exactly, and floating-point values and images with a tolerance.
+    """Returns a checksum of a dense tensor: exact for integers, and tolerant of rounding for floats and images.
 
     Args:
         rows: The number of samples in the tensor.
@@ -131,7 +131,7 @@ def _are_numbers(values: Sequence[Any]) -> bool:
 
 
 def _measure_numpy(array: Any, dtype_kind: str, rows: int) -> Measure:
-    """Measures an array or a scalar of numpy like a tensor, or like a list if it does not hold real numbers.
+    """Returns a checksum of a numpy array or scalar: as of a tensor, or as of a list if it holds no real numbers.
 
     Args:
         dtype_kind: numpy's letter for the type of the elements.

@@ -45,7 +45,7 @@ def format_duration(seconds: float) -> str:
 
 
 def _is_similar(choice: Choice, previous: Choice, measurements: Measurements) -> bool:
-    """Returns whether a choice of the policy is so close to the previous choice that it needs no line in the log."""
+    """Returns whether new sync settings (interval, codec, momentum) are too close to the previous to be logged."""
     factor = _SIMILAR_INTERVAL_FACTOR
     has_similar_interval = previous.every / factor < choice.every < previous.every * factor
     begins_to_overlap = previous.overlap <= 0 and choice.overlap != 0
@@ -59,13 +59,14 @@ class ChoiceLog:
     """A writer of log lines about the policy's choices. It skips a choice that is like the last described choice."""
 
     def __init__(self, overrides: Overrides):
+        """Creates the log. ``overrides`` are the sync settings that the script has fixed, such as the interval."""
         self._overrides = overrides
         self._last_described: Choice | None = None
 
     def describe(self, choice: Choice, measurements: Measurements) -> str | None:
-        """Returns a log line that says how often and how the ranks exchange.
+        """Returns a log line that says how often and how the ranks merge their weights.
 
-        Returns None if the times are not measured yet, or if the choice is like the last described choice.
+        Returns None if the times are not measured yet, or if the settings in ``choice`` are like the last logged ones.
         """
         step_seconds = measurements.step_seconds
         are_times_known = step_seconds and (measurements.exchange_seconds or measurements.is_link_slow)
@@ -143,7 +144,7 @@ def explain_slow_link(overrides: Overrides, measurements: Measurements) -> str |
 
 @contextmanager
 def warn_if_first_model_is_slow(group: Group, elements: int) -> Iterator[None]:
-    """Surrounds the transfer of the first model to the ranks, and warns the user if the transfer takes long.
+    """Surrounds the transfer of the initial weights to the ranks, and warns the user if the transfer takes long.
 
     No step is measured yet, so the estimate comes from the rate of the link and the model's number of ``elements``.
     """
@@ -178,21 +179,23 @@ def warn_if_first_model_is_slow(group: Group, elements: int) -> Iterator[None]:
 
 
 class LinkWatch:
-    """A monitor of the fragments' round trips, which warns once if the link is too slow to gain from further machines.
-
-    Args:
-        read_measurements: Returns the current measurements, or None if another rank gives the warning. Their
-            ``exchange_seconds`` are not used.
-    """
+    """A monitor of the fragments' round trips, which warns once if the link is too slow for further machines."""
 
     def __init__(self, overrides: Overrides, read_measurements: Callable[[], Measurements | None]):
+        """Creates the monitor.
+
+        Args:
+            overrides: The sync settings that the script has fixed, such as the interval.
+            read_measurements: Returns the step time and more, or None if another rank gives the warning. Its
+                ``exchange_seconds`` are not used.
+        """
         self._overrides = overrides
         self._read_measurements = read_measurements
         self._round_trips_s: deque[float] = deque(maxlen=_RECENT_FRAGMENTS)
         self._has_warned = False
 
     def record_round_trip(self, seconds: float) -> None:
-        """Records the round trip of a fragment, and warns once if the recent round trips show too slow a link."""
+        """Records how long a part of the weights took to be merged and return. Warns once if the link is too slow."""
         self._round_trips_s.append(seconds)
         if len(self._round_trips_s) < 2 or self._has_warned:
             return

@@ -64,6 +64,10 @@ def _apply_piece(
 ) -> torch.Tensor | None:
     """Sets a piece of the model to ``piece - sent + base``: the merged values, plus what was learned since sending.
 
+    Args:
+        sent: The piece's values when this rank sent them for merging.
+        base: The merged values of all ranks.
+
     Returns:
         With ``compares``, a boolean tensor that says whether the piece was equal to ``sent``. None if no comparison was
         requested, or if the piece is already known to have been equal.
@@ -92,9 +96,10 @@ _ACTIONS: dict[str, Callable[..., torch.Tensor | None]] = {
 
 
 def _cut_into_pieces(tensor: torch.Tensor, span: Span, writes: bool) -> Iterator[tuple[torch.Tensor, slice]]:
-    """Yields this process's part of a span in small flat pieces, each with its slice of the flat array.
+    """Yields this process's shard of a tensor's range in small flat pieces, each with its slice of the flat array.
 
     Args:
+        span: The range of the tensor's elements, and its place in the flat array.
         writes: The caller changes the pieces. Every process that holds a shard writes it, but only its owner reads it.
     """
     shard = shards.locate(tensor)
@@ -139,7 +144,7 @@ def _pin(array: torch.Tensor, device: torch.device) -> None:
 def _start_in_this_process(
     action: str, tensors: Mapping[str, torch.Tensor], spans: Sequence[Span], arrays: Sequence[torch.Tensor], pins: bool
 ) -> Callable[[], bool]:
-    """Starts a copy between the arrays and this process's part of the spans. The arguments are those of ``start``.
+    """Starts a copy between this process's shards of the model and flat CPU arrays. ``start`` explains the arguments.
 
     Returns:
         A function that waits until the GPUs have finished, and returns whether all compared values were equal.
@@ -178,11 +183,12 @@ def start(
     arrays: Sequence[torch.Tensor],
     pins: bool,
 ) -> Future[bool]:
-    """Starts a copy between spans of the model and flat arrays, in all processes of the replica. The leader calls it.
+    """Starts a copy between the model and flat CPU arrays, in all processes of this rank. Process 0 calls it.
 
     Args:
         background: The thread that waits for the copy.
         action: A key of ``_ACTIONS``, such as "read" or "write".
+        spans: The ranges of the tensors to copy, each with its place in the arrays.
         arrays: The operands of the action. They come from ``replica.new_array``, so that the followers see them.
         pins: The arrays live as long as the process, and so may be pinned.
 
@@ -201,9 +207,9 @@ def _sample_replicated(tensors: Mapping[str, torch.Tensor]) -> dict[str, torch.T
 
 
 def compare_processes(trained: Mapping[str, torch.Tensor]) -> None:
-    """Raises :class:`Refusal` if samples of the trained tensors differ between the leader and a follower.
+    """Raises :class:`Refusal` if samples of the trained tensors differ between the processes of this rank.
 
-    Then the processes have not trained one model, and only the leader's training would count.
+    Then the processes have not trained one model, and only the training of process 0 would count.
     """
     for follower, follower_samples in enumerate(replica.ask("sample"), start=1):
         shared_tensors = {name: tensor for name, tensor in trained.items() if name in follower_samples}
@@ -216,10 +222,15 @@ def compare_processes(trained: Mapping[str, torch.Tensor]) -> None:
 
 
 def register_follower_handlers(tensors: ModelTensors) -> None:
-    """Registers a follower's handlers for the leader's orders to copy, sample or sum tensors. The leader has none."""
+    """Lets this process copy, sample or sum its tensors when process 0 of its rank asks. Does nothing in process 0."""
 
     def handle_copy(action: str, spans: list[Span], places: list[Place]) -> None:
-        """Starts this follower's part of a copy, and reports to the leader in the background when it has ended."""
+        """Starts to copy this process's shards to or from shared memory, and tells process 0 when that has ended.
+
+        Args:
+            spans: The ranges of the model's tensors to copy.
+            places: Where the flat arrays lie in the shared memory.
+        """
         all_tensors = {**tensors.extra, **tensors.frozen, **tensors.exchanged}
         arrays = [replica.find_values(place) for place in places]
         wait_for_copy = _start_in_this_process(action, all_tensors, spans, arrays, pins=True)

@@ -19,7 +19,7 @@ class FinalWeights(NamedTuple):
 
 
 def _differs_from_base(owner: Fragments, fragment: Fragment) -> bool:
-    """Returns whether the model's values in this fragment differ from the base, which is the last common model."""
+    """Returns whether one range of the model's weights differs from the last merged weights (the base)."""
     values = owner.acquire_buffer(fragment)
     owner.read(fragment, values)
     changed_names = fragment.find_changes(values)
@@ -28,7 +28,7 @@ def _differs_from_base(owner: Fragments, fragment: Fragment) -> bool:
 
 
 def _has_changed(fragment_sets: list[Fragments]) -> bool:
-    """Returns whether the model differs in any fragment from the base, which is the last common model."""
+    """Returns whether the model differs anywhere from the weights of the last merge of the ranks."""
     for fragments in fragment_sets:
         if any(_differs_from_base(fragments, fragment) for fragment in fragments):
             return True

@@ -28,12 +28,12 @@ KnownBlocks = dict[Fragment, bytes]
 
 
 def _count_blocks(fragment: Fragment) -> int:
-    """Returns the number of blocks in a fragment. The last block may be incomplete."""
+    """Returns the number of blocks, of ``BASE_BLOCK`` values each, in a range of the weights. The last may be short."""
     return (len(fragment.base) + BASE_BLOCK - 1) // BASE_BLOCK
 
 
 def _list_checksums(fragments: Sequence[Fragment]) -> torch.Tensor:
-    """Returns a float32 tensor with a row for each block of the fragments' base, which holds the block's CRC-32.
+    """Returns a float32 tensor with a row for each block of the weights, which holds the block's CRC-32.
 
     A float32 holds only 24 bits exactly, so a row has the upper and the lower 16 bits of the checksum.
     """
@@ -45,7 +45,7 @@ def _list_checksums(fragments: Sequence[Fragment]) -> torch.Tensor:
 
 
 def checksum(fragments: Sequence[Fragment]) -> int:
-    """Returns one checksum over all blocks of the fragments' base. It is never 0."""
+    """Returns one checksum of the fragments' copy of the weights (their base). It is never 0."""
     return zlib.crc32(_list_checksums(fragments).numpy()) | 1
 
 
@@ -55,7 +55,7 @@ def is_worth_comparing(fragments: Sequence[Fragment]) -> bool:
 
 
 def mark_all_blocks(fragments: Sequence[Fragment], is_known: bool) -> KnownBlocks:
-    """Returns flags that mark every block of the first model as present on this rank, or every block as missing."""
+    """Returns flags that mark all blocks of the initial weights as present on this rank, or all as missing."""
     flag = b"\x01" if is_known else b"\x00"
     return {fragment: flag * _count_blocks(fragment) for fragment in fragments}
 
@@ -63,10 +63,14 @@ def mark_all_blocks(fragments: Sequence[Fragment], is_known: bool) -> KnownBlock
 def find_known_blocks(
     group: Group, fragments: Sequence[Fragment], name: str, timeline: int = 0, create: bool = True
 ) -> KnownBlocks:
-    """Returns which blocks of the job's first model this rank has already, so that they need not travel.
+    """Returns which blocks of the job's initial weights this rank has already, so that it need not download them.
 
-    It compares the checksums of the fragments' base with the checksums that the first rank has put on the aggregators.
-    ``name``, ``timeline`` and ``create`` are passed to ``Group.base``.
+    It compares checksums of this rank's weights with the checksums that the first rank has put on the aggregators.
+
+    Args:
+        name: The name of the checksums on the aggregators.
+        timeline: In an elastic job, a number that grows with each restore of the weights. Otherwise 0.
+        create: Whether to upload the checksums if the aggregators have none yet; see ``Group.base``.
     """
     own_checksums = _list_checksums(fragments)
     first_checksums = own_checksums.clone()
@@ -79,7 +83,7 @@ def find_known_blocks(
 def wait_for_all(calls: Sequence[Call[int]], seconds: float | None = None) -> bool:
     """Waits for all transfers, for at most so many seconds in total, and returns whether all have ended.
 
-    The error of a failed transfer is raised only after all have ended, when no transfer writes into a base any more.
+    The error of a failed transfer is raised only after all have ended, when no transfer writes into the weights.
     """
     deadline = None if seconds is None else time.monotonic() + seconds
     for call in calls:

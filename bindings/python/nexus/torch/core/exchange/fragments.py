@@ -55,9 +55,10 @@ class _Division(NamedTuple):
 
 
 def _divide(total: int, grain: int) -> _Division:
-    """Divides ``total`` elements into fragments of about equal size.
+    """Divides the ``total`` elements of a model into ranges of about equal size, which are sent one by one.
 
-    With a ``grain`` above 0, a small model is divided at multiples of the grain if that gives more fragments.
+    Args:
+        grain: If above 0, a small model is cut at multiples of this size, provided that this gives more ranges.
     """
     needed = (total + FRAGMENT_ELEMENTS - 1) // FRAGMENT_ELEMENTS
     count = min(max(needed, 1), FRAGMENTS_MAX)
@@ -114,7 +115,7 @@ class Fragment:
                 yield name, dtype, slice(piece_start, min(piece_start + _PIECE, place.stop))
 
     def add_rounded_off(self, values: torch.Tensor) -> None:
-        """Adds to values that were read from 16-bit weights what the rounding to 16 bits has dropped of the base.
+        """Restores float32 precision in values from 16-bit weights: adds what rounding the merged weights has dropped.
 
         Otherwise the rounding error would look like something that the rank has learned. A value stays unchanged if it
         would no longer round to the model's weight.
@@ -127,7 +128,7 @@ class Fragment:
                 rounded.copy_(torch.where(exact.to(dtype) == rounded, exact, rounded))
 
     def find_changes(self, values: torch.Tensor) -> list[str]:
-        """Returns the names of the tensors in which ``values`` differ from the base, which is the last common model.
+        """Returns the names of the tensors in which ``values`` differ from the last merged weights (the base).
 
         Both are compared in the tensor's dtype, so that rounding is no change. A name may occur several times.
         """
@@ -150,11 +151,6 @@ class Fragments:
 
     The base begins with the model's values.
 
-    Args:
-        name: The beginning of the fragments' names on the aggregators.
-        beside: Other fragments of the same model, whose background thread these fragments share.
-        grain: Fragments may be as small as this, and are then multiples of it. 0 gives the division of release 0.4.0.
-
     Attributes:
         base: The last common values of all trained parameters.
         trained: The fragments of the trained parameters. There is at least one.
@@ -170,6 +166,13 @@ class Fragments:
         beside: Fragments | None = None,
         grain: int = 0,
     ):
+        """Cuts the model into ranges that are sent one by one, and copies its weights into main memory (the base).
+
+        Args:
+            name: The beginning of the fragments' names on the aggregators.
+            beside: Other fragments of the same model, whose background thread these fragments share.
+            grain: A small model is cut at multiples of so many elements. 0 gives the division of release 0.4.0.
+        """
         is_small = _FLOAT32_BYTES * count_elements(parameters) < SMALL_BYTES
         is_small_cpu_model = is_small and all(tensor.device.type == "cpu" for tensor in parameters.values())
         # The work for such a model is not worth a change of the thread.
@@ -177,12 +180,12 @@ class Fragments:
         self.background: BackgroundThread = beside.background if beside else BackgroundThread("fragments", is_inline)
         self._name = name
         self._grain = grain
-        self._first_fragment_copies = 0
+        self._first_fragment_copies = 0  # How often the sending of the model has begun.
         self.set_buffers(buffers)
         self.set_parameters(parameters)
 
     def set_parameters(self, parameters: TensorsByName) -> None:
-        """Divides these parameters into new fragments, and fills their base with the model's current values.
+        """Cuts these parameters into new ranges for sending, and copies their values into main memory (the base).
 
         It also empties the pool of staging buffers, so no buffer may be in use.
         """
@@ -202,7 +205,7 @@ class Fragments:
             self.read(fragment, fragment.base)
 
     def set_buffers(self, buffers: TensorsByName) -> None:
-        """Makes a new fragment for these buffers of the model, and fills its base with their current values."""
+        """Groups these buffers of the model for sending, and copies their values into main memory (the base)."""
         self.buffers = Fragment("buffers", buffers, start=0, base=replica.new_array(count_elements(buffers)))
         self.read(self.buffers, self.buffers.base)
 
@@ -244,7 +247,12 @@ class Fragments:
     # ---- copies that go on in the background ----
 
     def _start_copy(self, action: str, fragment: Fragment, *arrays: torch.Tensor, pins: bool = True) -> Future[bool]:
-        """Starts a copy between the model and the arrays with ``copies.start``. An empty fragment is done at once."""
+        """Starts a copy between a range of the model and flat CPU arrays. An empty range is done at once.
+
+        Args:
+            action: What to do with the arrays, such as "read" or "write"; see ``copies.start``.
+            pins: The arrays live as long as the process, and so may be pinned.
+        """
         if not fragment.spans:
             return completed_future(result=True)
         return copies.start(self.background, action, fragment.tensors, fragment.spans, arrays, pins)
@@ -290,7 +298,8 @@ class Fragments:
     def _copy_and_wait(self, action: str, fragment: Fragment, *arrays: torch.Tensor) -> bool:
         """Runs a copy from the arrays into the model, and returns whether all values that it compared were equal.
 
-        The last array may be part of a file, which the followers cannot see. Then it goes through a staging buffer.
+        The last array may be part of a file, which the rank's other processes cannot see. Then it goes through a
+        staging buffer in shared memory.
         """
         *other_arrays, source = arrays
         if replica.size == 1 or replica.find_place(source):
@@ -301,7 +310,7 @@ class Fragments:
         return was_equal
 
     def read(self, fragment: Fragment, into: torch.Tensor) -> None:
-        """Copies the model's values of a fragment into its base or into a staging buffer, and waits for the copy."""
+        """Copies a range of the model's current weights into the flat CPU array ``into``, and waits for the copy."""
         self._start_copy("read", fragment, into).result()
 
     def write(self, fragment: Fragment, values: torch.Tensor) -> None:
@@ -309,12 +318,12 @@ class Fragments:
         self._copy_and_wait("write", fragment, values)
 
     def write_model(self) -> None:
-        """Overwrites the model with the base, which holds the last common values."""
+        """Overwrites the model's parameters and buffers with the last merged values of all ranks (the base)."""
         for fragment in self:
             self.write(fragment, fragment.base)
 
     def fill_base(self, values: TensorsByName) -> None:
-        """Copies whole tensors into the base, by their names. Ignores a tensor that belongs to no fragment."""
+        """Copies tensors, by name, into the flat copy of the merged weights (the base). Ignores unknown names."""
         for fragment in self:
             for name, first, place in fragment.spans:
                 if name in values:
@@ -330,17 +339,17 @@ class Fragments:
             self.release_buffer(fragment, values)
 
     def find_changes(self) -> list[str]:
-        """Returns the names of the model's parameters that differ from the base, which is the last common model."""
+        """Returns the names of the model's parameters that differ from the last merged weights (the base)."""
         names = []
         for fragment, values in self.read_each():
             names += fragment.find_changes(values)
         return list(dict.fromkeys(names))  # This removes duplicates, and keeps the order.
 
     def find(self, tensor: torch.Tensor, bases: Sequence[torch.Tensor] = ()) -> torch.Tensor | None:
-        """Returns the last common values of a model's tensor, in its shape, or None if the tensor is not exchanged.
+        """Returns a model's tensor as of the last merge of the ranks' weights, or None if it is not merged.
 
         Args:
-            bases: Two flat arrays, of the parameters and of the buffers, to read instead of the current base.
+            bases: Two flat arrays, of the parameters and of the buffers, to read instead of the last merged values.
         """
         tensor_groups = (self.trained[0].tensors, self.buffers.tensors)
         for tensors, base in zip(tensor_groups, bases or (self.base, self.buffers.base)):

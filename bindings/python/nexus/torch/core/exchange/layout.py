@@ -26,9 +26,6 @@ _SAMPLE = "the sample of the extra entries"
 class BufferLayout:
     """The owner of a model's fragments, which decides what tensors they hold. It begins with the lean layout.
 
-    Args:
-        grain: The smallest size of a fragment, as in ``Fragments``.
-
     Attributes:
         entries: The names of the extra entries, which only the former layout holds. A model without extra entries has
             only the former layout.
@@ -38,6 +35,13 @@ class BufferLayout:
     """
 
     def __init__(self, tensors: ModelTensors, grain: int = 0):
+        """Selects the model's tensors that the ranks merge, and cuts them into ranges for sending (fragments).
+
+        Of the ``state_dict`` entries that are neither parameters nor buffers, only a sample is sent at first.
+
+        Args:
+            grain: The smallest size of a fragment, as in ``Fragments``.
+        """
         self._tensors = tensors
         extra_entries = {name: tensors.extra[name] for name in tensors.averaged_by_0_2 if name in tensors.extra}
         self.entries = list(extra_entries)
@@ -54,9 +58,12 @@ class BufferLayout:
         self._initial_parameter_count = len(self.fragments.base)
 
     def set_level(self, level: int) -> None:
-        """Selects which set of initially frozen parameters is exchanged too, and rebuilds the fragments for it.
+        """Includes parameters that were frozen at the start in the merging of the weights, and cuts the model anew.
 
-        After a change of the level, the base of the parameters has the model's current values.
+        After a change, the copy of the merged parameters (the base) has the model's current values.
+
+        Args:
+            level: How many of the frozen parameters to include, as an index into ``ModelTensors.list_levels``.
         """
         if level != self.level:
             self.level = level
@@ -64,9 +71,9 @@ class BufferLayout:
             self.fragments.set_parameters(self._tensors.trained)
 
     def match_stored_level(self, stored: torch.Tensor) -> None:
-        """Selects the set of unfrozen parameters that gives the base the size of the parameters stored in a file.
+        """Includes as many initially frozen parameters as a file has, so that its flat weights ``stored`` fit in size.
 
-        If no set fits, no frozen parameter is included.
+        If no choice fits, no frozen parameter is included.
         """
         size_by_level = [
             self._initial_parameter_count + count_elements(self._tensors.select_frozen(names))
@@ -76,9 +83,10 @@ class BufferLayout:
         self.set_level(level)
 
     def set_lean(self, is_lean: bool) -> None:
-        """Switches the fragment "buffers" between a sample of the extra ``state_dict`` entries (lean) and all of them.
+        """Chooses whether the ranks merge all extra ``state_dict`` entries, or only a sample of them (lean).
 
-        After a change of the layout, the base of the buffers has the model's current values.
+        Extra entries are neither parameters nor buffers. After a change, the copy of the merged buffers (their base)
+        has the model's current values.
         """
         if not self.entries or is_lean == self.is_lean:
             return
@@ -90,13 +98,14 @@ class BufferLayout:
         self.fragments.set_buffers(averaged)
 
     def match_stored_buffers(self, stored: torch.Tensor) -> None:
-        """Switches to the layout, lean or former, in which a file has stored these buffers. Their size tells which."""
+        """Chooses to merge all extra ``state_dict`` entries or only a sample, as the size of a file's buffers shows."""
         self.set_lean(is_lean=len(stored) != self._former_layout_size)
 
     def read_in_matching_layout(self, read_base: Callable[[], T]) -> T:
-        """Calls a function that reads the base from the aggregators, in whichever layout the aggregators have.
+        """Calls ``read_base``, which downloads the merged weights, with the set of buffers that the aggregators have.
 
-        It tries the lean layout first. The aggregators refuse a wrong size, and then it tries the former layout.
+        It first tries with only a sample of the ``state_dict`` entries that are neither parameters nor buffers (lean).
+        If the aggregators refuse that size, it tries with the whole entries.
         """
         self.set_lean(is_lean=True)
         try:

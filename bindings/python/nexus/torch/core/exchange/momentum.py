@@ -38,7 +38,9 @@ def read(group: Group, fragments: Fragments, name: Callable[[Fragment], str], ti
     """Reads the outer optimizer's momentum from the aggregators, so that a job which resumes this job can use it.
 
     Args:
-        name: Returns the name that a fragment has on the aggregators.
+        fragments: The ranges into which the model's weights are cut.
+        name: Returns the name that a range has on the aggregators.
+        timeline: In an elastic job, a number that grows with each restore of the weights. Otherwise 0.
 
     Returns:
         The momentum of all trained parameters. None, with a warning, if it cannot be read in time.
@@ -73,7 +75,7 @@ def restore(
     """Sets the outer optimizer's momentum for one fragment on the aggregators, in a job that resumes another job.
 
     A merge with the rate 0 and the momentum 0 changes no parameter, and keeps the mean of ``base - sent`` as the new
-    momentum. So this function sends ``base - momentum``.
+    momentum. So this function sends ``base - momentum``, where the base is the last merged weights.
 
     Args:
         name: The name of the fragment on the aggregators.

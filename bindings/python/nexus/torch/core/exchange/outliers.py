@@ -65,7 +65,7 @@ class Outlier:
     growth: float
 
     def make_error(self) -> Invalid:
-        """Returns the error for an outlier that cannot be compared with the values of the other ranks."""
+        """Returns the error for a tensor that has jumped so far that it must not be merged with the other ranks."""
         return Invalid(f"rank {self.rank}: {self.name} has jumped to {self.size:.2g}. {_ADVICE}")
 
     def check_result(self, outer_lr: float) -> None:
@@ -114,13 +114,14 @@ class FiniteCheck:
 def check(
     fragments: Fragments, fragment: Fragment, sent: torch.Tensor, rank: int, has_base: bool = True
 ) -> Outlier | None:
-    """Checks a fragment before it is sent, and returns the largest tensor that has jumped far beyond the base, if any.
+    """Checks weights before they are sent, and returns the largest tensor that has jumped to huge values, if any.
 
     Raises :class:`Invalid` if a value is not finite, or so large that even a tiny weight would let it spoil the mean.
 
     Args:
         sent: The copy of the model's values that will be sent.
-        has_base: The model has started from the fragment's base. Otherwise the values must only be finite.
+        has_base: The model has started from the last merged weights (the base), against which a jump is measured.
+            Otherwise the values must only be finite.
     """
     growth = BUFFER_GROWTH if fragment is fragments.buffers else PARAMETER_GROWTH
     outliers = []

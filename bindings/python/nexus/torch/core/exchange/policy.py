@@ -87,7 +87,7 @@ class Overrides:
 
     @property
     def is_cycle_automatic(self) -> bool:
-        """Whether the script lets the policy choose both the sync interval and the overlap."""
+        """Whether the script lets Nexus choose how often the ranks merge weights, and how long they train meanwhile."""
         return self.every is None and self.overlap is None
 
 
@@ -140,7 +140,7 @@ class Measurements:
 
     @property
     def is_training_long(self) -> bool:
-        """Whether the training is known to be so long that its growing cycles reach their steady length."""
+        """Whether the training is known to be so long that its growing sync interval reaches ``STEADY_STEPS``."""
         return self.total >= GROWTH * STEADY_STEPS
 
     @property
@@ -171,7 +171,7 @@ class Choice:
 
 
 def _choose_codec(overrides: Overrides, measurements: Measurements) -> str:
-    """Returns the codec that the script or the job file names, or else the codec that suits the link."""
+    """Returns how to compress the updates: as the script or the job file says, or else as suits the link's speed."""
     for named_codec in (overrides.codec, overrides.job_codec):
         if named_codec != "auto":
             return named_codec
@@ -193,7 +193,7 @@ def estimate_step(seconds: float, steps: int) -> float:
 
 
 def estimate_cost(overrides: Overrides, measurements: Measurements) -> float:
-    """Returns the duration of an exchange, counted in training steps, or 0 if no step is measured yet.
+    """Returns how many training steps one merge of the ranks' weights takes, or 0 if no step is measured yet.
 
     A measured time may include a network outage, the opening of connections or a late rank. So a time that is
     calculated from the link and the CPU limits it.
@@ -213,16 +213,16 @@ def estimate_cost(overrides: Overrides, measurements: Measurements) -> float:
 
 
 def _may_skip_last_exchange(overrides: Overrides, measurements: Measurements, cost: float) -> bool:
-    """Returns whether the last exchange, which takes ``cost`` steps, is so slow that the ranks may skip it."""
+    """Returns whether the final merge of the weights, which takes ``cost`` steps, is so slow that it may be skipped."""
     is_costly = measurements.is_link_slow and measurements.total > 0 and cost >= WAITING_SHARE * measurements.total
     # With a single fragment, too many steps would be lost without the last exchange.
     return is_costly and overrides.is_cycle_automatic and measurements.fragments > 1
 
 
 def _count_lag_steps(overrides: Overrides, measurements: Measurements, cost: float) -> int:
-    """Returns the steps of the longest epoch after which waiting ``cost`` steps for an exchange is too expensive.
+    """Returns the steps of the longest epoch after which waiting ``cost`` steps to merge the weights is too expensive.
 
-    After such an epoch, a test sees the model of the last exchange. The result is 0 if tests must always wait.
+    After such an epoch, an evaluation sees the previously merged weights. The result is 0 if it must always wait.
     """
     if measurements.is_link_slow and overrides.is_cycle_automatic and measurements.total:
         return int(cost / WAITING_SHARE)
@@ -230,22 +230,22 @@ def _count_lag_steps(overrides: Overrides, measurements: Measurements, cost: flo
 
 
 def may_lag(lag_steps: int, unseen_steps: float, remaining_steps: float) -> bool:
-    """Returns whether a test may see the model of the last exchange, instead of waiting for a new exchange.
+    """Returns whether the script may evaluate the previously merged weights, instead of waiting for a new merge.
 
-    Ask only if the script has not seen that model yet.
+    Ask only if the script has not seen those weights yet.
 
     Args:
-        lag_steps: The limit from ``Choice.lag_steps``.
-        unseen_steps: The steps since the script last had a common model.
+        lag_steps: The most steps by which the evaluated weights may be behind.
+        unseen_steps: The steps since the script last saw merged weights.
         remaining_steps: The steps until the end of the training.
     """
     return unseen_steps <= min(lag_steps, 2 * remaining_steps)
 
 
 def _align_with_epoch(overrides: Overrides, measurements: Measurements, every: int, cost: float) -> int:
-    """Adjusts the interval ``every`` so that a cycle ends with the epoch or the training, whichever ends first.
+    """Adjusts the sync interval ``every`` so that an interval ends with the epoch or the training, whichever is first.
 
-    Then no exchange is in flight there. ``cost`` is the duration of an exchange in steps.
+    Then no weights are in flight there. ``cost`` is the duration of a merge of the weights, in steps.
     """
     training_end = measurements.total
     if _may_skip_last_exchange(overrides, measurements, cost):
@@ -260,7 +260,7 @@ def _align_with_epoch(overrides: Overrides, measurements: Measurements, every: i
 
 
 def _count_steps_for_background_exchange(measurements: Measurements, cost: float) -> int:
-    """Returns the fewest steps of a cycle whose exchange, which takes ``cost`` steps, runs in the background."""
+    """Returns the shortest sync interval that hides a merge of the weights, of ``cost`` steps, behind the training."""
     slots = measurements.fragments + 1
     # Two fragments travel at a time. The ranks of a fixed job wait for a late fragment, so they leave more room.
     margin = 1.1 if measurements.is_elastic else 1.5
@@ -271,10 +271,10 @@ def _count_steps_for_background_exchange(measurements: Measurements, cost: float
 
 
 def _choose_cycle(overrides: Overrides, measurements: Measurements, cost: float) -> tuple[int, int]:
-    """Returns the steps of the next cycle, and how many steps the ranks train during its exchange (the overlap).
+    """Returns the steps until the next merge of the weights, and the steps that the ranks train during it (overlap).
 
-    Cycles begin short and grow with the training. They get longer if an exchange, which takes ``cost`` steps, would
-    take too large a share of them. The ranks wait for a cheap exchange, and overlap an expensive exchange with steps.
+    The intervals begin short and grow with the training. They get longer if a merge, which takes ``cost`` steps, would
+    take too large a share of them. The ranks wait for a cheap merge, and overlap an expensive merge with steps.
     """
     if overrides.every is not None:
         return overrides.every, overrides.overlap or 0
@@ -315,7 +315,7 @@ def full_momentum(measurements: Measurements) -> float:
 
 
 def _find_momentum_ramp(measurements: Measurements, every: int) -> float:
-    """Returns how far the outer momentum has risen, from 0 to 1, with cycles of ``every`` steps.
+    """Returns how far the warm-up of the outer optimizer's momentum is, from 0 to 1, for the sync interval ``every``.
 
     Momentum harms while the model changes quickly. So it rises from step 100 to 700, or earlier in a short training.
     """
@@ -327,9 +327,9 @@ def _find_momentum_ramp(measurements: Measurements, every: int) -> float:
 
 
 def _find_stable_momentum(measurements: Measurements, every: int) -> float:
-    """Returns the highest outer momentum that is stable with cycles of ``every`` steps.
+    """Returns the highest momentum of DiLoCo's outer optimizer that is stable with a sync interval of ``every`` steps.
 
-    In cycles of a few steps, the outer momentum adds to the inner optimizer's momentum, and the model oscillates.
+    With short intervals, the outer momentum adds to the inner optimizer's momentum, and the model oscillates.
     """
     inner_momentum = min(max(measurements.inner_momentum, 0.9), 0.99)
     # This is 2 optimizer steps for an inner momentum of 0.9, and 8 for 0.95.
@@ -338,7 +338,7 @@ def _find_stable_momentum(measurements: Measurements, every: int) -> float:
 
 
 def choose_outer_step(overrides: Overrides, measurements: Measurements, every: int) -> tuple[float, float]:
-    """Returns the outer optimizer's learning rate and momentum for a cycle of ``every`` steps.
+    """Returns the learning rate and momentum of DiLoCo's outer optimizer, for a sync interval of ``every`` steps.
 
     The mean of the ranks' changes is less noisy than each rank's change, and so allows longer steps. Momentum makes
     these longer steps. It rises early in the training, and fades towards a known end.
@@ -373,9 +373,13 @@ def choose_outer_step(overrides: Overrides, measurements: Measurements, every: i
 
 
 def choose(overrides: Overrides, measurements: Measurements) -> Choice:
-    """Chooses the interval, the overlap, the outer step and the codec of the next cycle, unless the script sets them.
+    """Chooses when the ranks next merge their weights, and the overlap, outer rate, momentum and codec of that merge.
 
     If the script sets ``every`` and a codec, the choice depends on no measured time.
+
+    Args:
+        overrides: The settings that the script has fixed, which are kept.
+        measurements: The speed of the steps and of the link, and the position in the training.
     """
     cost = estimate_cost(overrides, measurements)
     every, overlap = _choose_cycle(overrides, measurements, cost)
@@ -400,15 +404,15 @@ def choose(overrides: Overrides, measurements: Measurements) -> Choice:
 def fit_to_cycle(
     overrides: Overrides, rate: float, momentum: float, steps: int, recent_steps: Sequence[int]
 ) -> tuple[float, float]:
-    """Returns the outer rate and momentum, adjusted if the cycle was cut short, as at the end of an epoch.
+    """Returns the outer rate and momentum, adjusted if the weights are merged early, as at the end of an epoch.
 
-    A whole step of momentum would overshoot after such a cycle. So the model moves less, and the momentum fades less.
+    A whole step of momentum would overshoot after so few steps. So the model moves less, and the momentum fades less.
     ``rate / (1 - momentum)`` stays the same, and so does the speed of the training. Values that the script has set stay
     unchanged.
 
     Args:
-        steps: The steps that the cycle has had.
-        recent_steps: The steps of the cycles before it.
+        steps: The steps since the previous merge.
+        recent_steps: The lengths of the sync intervals before that merge.
     """
     share = steps / max(recent_steps) if any(recent_steps) else 1
     is_set_by_script = overrides.outer_lr is not None or overrides.outer_momentum is not None

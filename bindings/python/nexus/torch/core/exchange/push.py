@@ -40,10 +40,13 @@ class Push:
         check: Callable[[torch.Tensor], Outlier | None],
         sent: torch.Tensor | None = None,
     ):
-        """Starts to copy the fragment from the model, and to check the copy in the background. ``start`` sends it.
+        """Starts to copy a range of the weights from the model, and to check it in the background. ``start`` sends it.
 
         Args:
-            check: Gets the values to send, and returns their outlier, if any. If it raises, no later push starts.
+            fragments: All ranges of the model, with their staging buffers and their background thread.
+            fragment: The range to send.
+            check: Gets the values to send, and returns a tensor that has jumped to huge values, if any. If it raises,
+                no later push starts.
             sent: Values to send instead of the model's values.
         """
         self.fragments = fragments
@@ -78,7 +81,7 @@ class Push:
         return (self._end_time or time.monotonic()) - self._start_time
 
     def _effective_rule(self, rule: MergeRule) -> MergeRule:
-        """Returns the rule for this fragment. The model's buffers get an exact, plain mean instead of an outer step."""
+        """Returns the outer optimizer's settings to merge with. The model's buffers get an exact, plain mean."""
         return MergeRule() if self.fragment is self.fragments.buffers else rule
 
     def _record_end(self) -> None:
@@ -92,13 +95,14 @@ class Push:
 
         Args:
             name: The name of the fragment on the aggregators.
-            weight: The weight of this rank in the mean. An outlier makes it tiny.
+            rule: The outer optimizer's learning rate and momentum, and the codec that compresses the update.
+            weight: The weight of this rank in the mean. It becomes tiny if the check has found huge values.
             is_timed: Whether to record the times at which the merge starts and ends.
             merge_options: Further arguments of ``group.merge`` in an elastic job.
         """
 
         def start_merge() -> Call[Any]:
-            """Starts the merge, whose result goes into the fragment's base. It runs in the background thread."""
+            """Sends the weights, from the background thread. The merged weights will arrive in ``fragment.base``."""
             rate, momentum, codec = self._effective_rule(rule)
             call = group.merge(
                 self.fragment.base,
@@ -120,7 +124,11 @@ class Push:
         self._call = self._background.submit(start_merge)
 
     def check_result(self, rule: MergeRule) -> None:
-        """Raises :class:`Invalid` if the finished merge shows that only this rank had huge values in the fragment."""
+        """Raises :class:`Invalid` if the finished merge shows that only this rank had huge values in the fragment.
+
+        Args:
+            rule: The outer optimizer's settings with which the fragment was merged.
+        """
         if self.outlier:
             self.outlier.check_result(self._effective_rule(rule).rate)
 

@@ -23,9 +23,12 @@ class UnsentUpdate:
     """A rank's own weights, which are set aside in a file while the model temporarily has the common weights."""
 
     def __init__(self, parts: Sequence[CommonValues]):
-        """Moves the rank's own values of these fragments into a temporary file, and gives the model the common values.
+        """Moves the rank's own weights into a temporary file, and gives the model the last merged weights of all ranks.
 
         Raises ``OSError`` if the disk has no room. The model is unchanged in that case.
+
+        Args:
+            parts: The ranges of the model to replace, each with its merged weights.
         """
         self._parts = [part for part in parts if len(part.values)]
         sizes = [len(part.values) for part in self._parts]

@@ -25,8 +25,8 @@ class Activity:
         self._processes = 1
         self._is_exchanging = False
         self._script_activity = IN_STEPS  # What the thread does outside an exchange.
-        self._done = 0
-        self._total = 0
+        self._done = 0  # The batches so far.
+        self._total = 0  # The batches of the whole training, or 0 if unknown.
         self._model_version: int | None = None
         self._progress = 0
         self._progress_at_last_exchange = 0  # The progress just before the last exchange ended.
@@ -89,14 +89,14 @@ class Activity:
         self._total = round(total)
 
     def report_model_progress(self, progress: int, version: int) -> None:
-        """Reports the progress of the training, and how much of that progress the common model surely includes.
+        """Reports how many batches are trained, and how many of them the merged weights of the ranks surely include.
 
-        An exchange may take a whole cycle. So its model surely includes only the steps that were made before the
-        previous exchange ended.
+        A merge may take a whole sync interval. So its weights surely include only the steps that were made before the
+        previous merge ended.
 
         Args:
             progress: The value of ``run.progress``.
-            version: A number that grows when an exchange ends.
+            version: A number that grows when a merge ends.
         """
         has_exchange_ended = self._model_version is not None and self._model_version != version
         if has_exchange_ended:

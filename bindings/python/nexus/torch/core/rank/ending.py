@@ -69,7 +69,7 @@ def report_errors_at_exit() -> None:
 def check_group(group: Group) -> None:
     """Raises :class:`Refusal` if the ranks of this job cannot end with the same model.
 
-    That is so if the job has a quorum, or if an earlier attempt of this rank has found that the models differ.
+    That is so if a merge may leave out slow ranks (a quorum), or if this rank found different models before a restart.
     """
     report_errors_at_exit()
     if group.quorum < group.world_size:
@@ -158,7 +158,7 @@ def _write_error_file(error: Error) -> None:
 
 
 def _report_uncaught_exception() -> None:
-    """Tells the worker at the exit which error of Nexus has ended the script. A refusal also sets the exit code."""
+    """Tells the worker at the exit which error of Nexus has ended the script. A ``Refusal`` also prevents a restart."""
     error = getattr(sys, "last_value", None)
     if isinstance(error, Refusal):
         _exit_with_error(error)

@@ -40,19 +40,20 @@ class LastModel:
     model is saved when the script exits. Such a script may not exit within its grace period, so the model is also saved
     while the job ends.
 
-    Args:
-        save: Writes the model. It may be called between any two instructions of the script, and returns False if it
-            cannot write the model there. Then the signal waits for the next call of ``save_and_exit_if_signalled``.
-        seconds: After the signal, the process trains on until it calls ``save_and_exit_if_signalled``, for at most this
-            long. It does so only if the whole job ends, or with ``is_alone``: other ranks must not wait for it.
-        is_alone: No other rank waits for this rank.
-
     Attributes:
         is_waiting: The signal has arrived, and the model is not saved yet.
     """
 
     def __init__(self, save: Callable[[], bool], seconds: float = 0, is_alone: bool = False):
-        """Installs the exit hook. In the main thread, it also installs the handlers that the script has not set."""
+        """Installs the exit hook. In the main thread, it also installs the handlers that the script has not set.
+
+        Args:
+            save: Writes the model. It may be called between any two instructions of the script, and returns False if it
+                cannot write there. Then the signal waits for the next call of ``save_and_exit_if_signalled``.
+            seconds: After the signal, the process trains on until it calls ``save_and_exit_if_signalled``, for at most
+                this long. It does so only if the whole job ends, or with ``is_alone``: no rank must wait for it.
+            is_alone: No other rank waits for this rank.
+        """
         self._save = save
         self._train_on_s = seconds
         self._is_alone = is_alone

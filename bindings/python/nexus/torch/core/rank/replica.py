@@ -74,12 +74,12 @@ class Replica:
     def has_to_stop(self) -> bool:
         """Returns whether the rank must stop.
 
-        Several processes use the answer that came with the last call of ``lead``, so that they stop at the same step.
+        Several processes use the answer that process 0 has last sent them, so that they stop at the same step.
         """
         return self.is_stopping() if self._is_alone else self._shared_stopping
 
     def connect(self, folder: str, attempt: str) -> None:
-        """Connects the leader and its followers through a Unix socket in this folder, and waits until that is done."""
+        """Connects process 0 of the rank with its other processes, through a Unix socket in this folder. It blocks."""
         folder_descriptor = os.open(folder, os.O_PATH)
         # The path of a socket must be short, so it names the folder by its descriptor.
         address = f"/proc/self/fd/{folder_descriptor}/replica-{attempt}"
@@ -164,7 +164,7 @@ class Replica:
     # ---- calls that all processes make ----
 
     def lead(self, name: str, function: Callable[[], T], seconds: float = math.inf) -> T:
-        """Runs a function only on the leader, and gives all processes its result, or its error of Nexus.
+        """Runs a function only in process 0 (the leader), and gives all processes its result, or its error of Nexus.
 
         Args:
             name: Identifies the call, so that a process which has taken another branch is detected.
@@ -187,7 +187,7 @@ class Replica:
         return result
 
     def _serve_until_result(self, call_name: str, timeout_s: float) -> Any:
-        """Carries out the leader's orders in a follower, until the leader sends the result or the error of its call."""
+        """Runs the handlers that process 0 asks for, until process 0 sends its call's result or error."""
         while True:
             message_type, name, payload = self._receive(self._connections[0], sender=0, timeout_s=timeout_s)
             if message_type == "error":
@@ -235,11 +235,11 @@ class Replica:
     # ---- orders, which the leader gives inside a call of ``lead`` ----
 
     def serve(self, name: str, handler: Callable[..., Any]) -> None:
-        """Registers the handler that a follower runs when the leader gives the order with this name."""
+        """Registers the handler that this process runs when process 0 of its rank calls ``order`` with this name."""
         self._handlers[name] = handler
 
     def order(self, name: str, *arguments: Any, is_question: bool = False) -> None:
-        """Makes all followers run their handler of this name, without waiting. The leader calls it in ``lead``.
+        """Makes the rank's other processes run their handler of this name, without waiting. Call it inside ``lead``.
 
         Args:
             is_question: The followers send back the results of their handlers, which ``read_answers`` must read.
@@ -264,16 +264,16 @@ class Replica:
         return answers
 
     def ask(self, name: str, *arguments: Any) -> list[Any]:
-        """Makes all followers run their handler of this name, and returns their results to the leader."""
+        """Makes the rank's other processes run their handler of this name, and returns their results to process 0."""
         self.order(name, *arguments, is_question=True)
         return self.read_answers(name)
 
     def report(self, value: Any) -> None:
-        """Sends the result of a finished order from a follower's background thread to the leader's ``read_reports``."""
+        """Tells process 0, from a background thread, the result of work that it has ordered. See ``read_reports``."""
         self._send(self._report_connections, value)
 
     def read_reports(self) -> list[Any]:
-        """Waits in a background thread of the leader until each follower has called ``report``. Returns the values."""
+        """Waits in a background thread of process 0 until all other processes call ``report``. Returns their values."""
         values = []
         for follower, connection in enumerate(self._report_connections, start=1):
             (value,) = self._receive(connection, follower)
@@ -338,7 +338,13 @@ class _Mirror:
     def __init__(
         self, replica: Replica, name: str, make: Callable[[], Any], attributes: Collection[str], silent: Collection[str]
     ):
-        """Creates the real object on the leader."""
+        """Creates the real object, by calling ``make`` only in process 0 of the rank (the leader).
+
+        Args:
+            replica: The channel between the processes of the rank.
+            attributes: The attributes of the real object that all processes can read.
+            silent: The methods that run in process 0 without a message. In other processes they return None.
+        """
         # An ordinary assignment would go through __setattr__ to the real object.
         vars(self).update(
             _replica=replica,
