@@ -60,7 +60,7 @@ class Frontend:
 
 
 def _make_frontend(train_state: TrainState, has_model: bool) -> Frontend:
-    """Returns the frontend for a script that loops over ``run.batches``, or, without a model, for a framework."""
+    """Chooses the loop classes: for a script that iterates ``run.batches``, or, without a model, for a framework."""
     if not has_model:
         return Frontend(train_state)
     return Frontend(
@@ -78,6 +78,13 @@ class Batches:
     """
 
     def __init__(self, run: DiLoCo, data: Any, length: int | None):
+        """Stores what an epoch needs.
+
+        Args:
+            run: The training that iterates over the data.
+            data: The loader, as the run has prepared it for this rank.
+            length: The result of ``len``, or None if the data has no length.
+        """
         self._run = run
         self._data = data
         self._length = length
@@ -168,7 +175,12 @@ class DiLoCo(Run):
             self._driver.attach(models, optimizers)
 
     def _make_driver(self, options: Options, frontend: Frontend) -> Driver:
-        """Returns the driver for where the script runs: outside a job, in an elastic job, or in a fixed job."""
+        """Returns the object that runs the training: outside a job, or in a job with a varying or fixed set of ranks.
+
+        Args:
+            options: The script's settings for merging the weights.
+            frontend: The objects to save, and the loop class for each kind of job.
+        """
         if not in_job():
             return Driver(frontend.train_state, partial(frontend.alone, self))
         group = join_once()
@@ -244,7 +256,7 @@ class DiLoCo(Run):
             self._finish_training()
 
     def _finish_training(self) -> None:
-        """Lets the driver end the training. Refuses a loop that never called ``step``, and warns if nothing trained."""
+        """Merges the weights a last time. Refuses a loop that never called ``step``, and warns if nothing trained."""
         self._close_batch_iterator()
         if self._batches_since_step > 0 and not self.steps:
             raise Refusal(_MISSING_STEP_MESSAGE)

@@ -129,10 +129,6 @@ class ValueProbe:
 
     A probe keeps its value alive only if the value allows no weak reference, as a list does not.
 
-    Args:
-        value: Any object of the script.
-        skipped_ids: The parts to leave out, as results of ``_identify``.
-
     Attributes:
         markers: A change marker for each number, tensor, array and random generator in the value.
         sizes: The sorted sizes of its floating-point tensors.
@@ -141,6 +137,12 @@ class ValueProbe:
     """
 
     def __init__(self, value: Any, skipped_ids: set[int]):
+        """Summarizes the numbers, tensors and random generators in a value, to notice later whether they change.
+
+        Args:
+            value: Any object of the script.
+            skipped_ids: The contained objects to leave out, as results of ``_identify``.
+        """
         self.markers: list[Any] = []
         self.sizes: list[int] = []
         self.samples = sample_weights(())
@@ -185,6 +187,7 @@ class ChangeDetector:
     """
 
     def __init__(self, train_state: TrainState):
+        """Starts without findings. ``train_state`` has the objects that Nexus saves, which are never reported."""
         self._train_state = train_state
         self._time_budget = TimeBudget(_TIME_SHARE, _FREE_SECONDS)
         self._first_probes: dict[str, ValueProbe] = {}  # From the first step of the round.
@@ -195,7 +198,7 @@ class ChangeDetector:
         self.batch_checksum = 0
 
     def _probe_variables(self) -> Iterator[tuple[str, Any, ValueProbe]]:
-        """Returns an iterator over the key, the value and a probe of each variable that may hold unsaved state.
+        """Returns an iterator over the key, value and a cheap summary of each script variable that a restart may lose.
 
         Numbers and variables that are already known to be unsaved are left out. The probes skip all that is saved.
         """
@@ -250,10 +253,10 @@ class ChangeDetector:
         return False
 
     def _compare(self, is_second_step: bool) -> None:
-        """Compares the variables with their probes from the first step of the round, and records those that hold state.
+        """Compares the script's variables with their earlier summaries, and records those that a restart would lose.
 
         Args:
-            is_second_step: True exactly one step after the first probes. False at the end of the round.
+            is_second_step: True exactly one step after the summaries were taken. False for a later, last comparison.
         """
         checksum = 0
         for key, value, probe in self._probe_variables():
@@ -277,9 +280,10 @@ class ChangeDetector:
             self.batch_checksum = checksum
 
     def step(self) -> None:
-        """Counts a batch, and looks at the variables in the first two batches of a round.
+        """Counts a batch. In two batches in a row, looks for script variables that change but are not saved.
 
-        Call it once per batch, always at the same place in the loop. A round begins only if the time budget allows it.
+        Call it once per batch, always at the same place in the loop. It looks again only after ``end_round``, and only
+        if the time budget allows it.
         """
         if not self._steps_in_round and not self._time_budget.has_room:
             return
@@ -290,7 +294,7 @@ class ChangeDetector:
 
     @activity.exchanging
     def _probe_or_compare(self) -> None:
-        """Probes the script's variables in the first step of a round, and compares them in the second step."""
+        """Summarizes the script's variables in one step, and checks in the next step which of them have changed."""
         with self._time_budget.spending():
             if self._steps_in_round == 1:
                 self._first_probes = {key: probe for key, _, probe in self._probe_variables()}
@@ -305,7 +309,7 @@ class ChangeDetector:
         return format_names(self._unsaved_keys)
 
     def end_round(self) -> None:
-        """Ends the round with a last comparison. What the script changes before the next step does not count."""
+        """Checks a last time which script variables have changed. Changes from here to the next step are ignored."""
         if self._steps_in_round > 1:
             with self._time_budget.spending():
                 self._compare(is_second_step=False)

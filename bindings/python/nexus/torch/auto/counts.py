@@ -36,15 +36,6 @@ class StepVariableCheck:
     """A check that the restored step variables of a script do not fall back in the first batches after a restart.
 
     A step variable is an integer that has grown about as much as the number of steps or batches.
-
-    Args:
-        before: The variables as the restarted script had set them itself.
-        saved: The variables that the script has got back.
-        totals: The numbers of steps and of batches so far.
-        checks: So many calls of ``check`` read the variables. Later calls do nothing.
-        advice: What the message tells the user to do. ``{name}`` stands for the variable.
-        harmless_fall: A variable that falls by at most so much causes only a warning, because it may count the batches
-            of a single epoch.
     """
 
     def __init__(
@@ -56,6 +47,17 @@ class StepVariableCheck:
         advice: str,
         harmless_fall: float = math.inf,
     ):
+        """Picks the restored integers of the script that seem to count steps or batches.
+
+        Args:
+            before: The variables as the restarted script had set them itself.
+            saved: The variables that the script has got back.
+            totals: The numbers of steps and of batches so far.
+            checks: So many calls of ``check`` read the variables. Later calls do nothing.
+            advice: What the message tells the user to do. ``{name}`` stands for the variable.
+            harmless_fall: A variable that falls by at most so much causes only a warning, because it may count the
+                batches of a single epoch.
+        """
         self._step_variables: dict[str, RestoredInteger] = {}
         for key, value in saved.numbers.items():
             if type(value) is int and type(before.get(key)) is int:

@@ -61,9 +61,12 @@ class _EpochStartCounts(NamedTuple):
 
 @functools.cache
 def intercept_steps(rates: GroupLearningRates, scheduler_class: Any) -> None:
-    """Patches ``step`` of a scheduler class, so that ``rates`` steps those schedulers that follow the group's progress.
+    """Patches ``step`` of a scheduler class, so that the learning rate follows the batches of all ranks together.
 
     The class is patched, because a method of the instance would become part of the scheduler's ``state_dict``.
+
+    Args:
+        rates: Decides which schedulers follow that count, and steps them.
     """
     original_step = scheduler_class.step
 
@@ -80,13 +83,13 @@ class ReplayLoop(ElasticLoop):
     """An elastic loop that keeps a late script from doing harm while it catches up. A trainer uses it directly."""
 
     def join(self) -> None:
-        """Prepares the replay. If the rank has to catch up, protects the files of its earlier attempts."""
+        """Prepares for epochs that the other ranks have finished: the script must not overwrite its files in them."""
         self._replay = ReplayGuard(self._driver.train_state.models, task_path(self._driver.group, "trained"))
         if self._driver.is_catching_up:
             self._replay.files.protect()
 
     def may_save(self, path: str | os.PathLike[str]) -> bool:
-        """Returns whether ``run.save`` may write a file. A rank that catches up replaces no earlier attempt's file."""
+        """Returns whether ``run.save`` may write a file. While repeating finished epochs, it replaces no older file."""
         is_blocked = self._driver.is_catching_up and self._replay.files.blocks_save(path)
         if shards.is_in_use():
             # All processes take part in saving a sharded model, so process 0 decides for them.
@@ -94,9 +97,11 @@ class ReplayLoop(ElasticLoop):
         return not is_blocked
 
     def on_caught_up(self, record: EpochRecord | None) -> None:
-        """Ends the replay when the script has caught up with the group.
+        """Lets a late or restarted script train normally, once it has reached the epoch of the other ranks.
 
-        With an epoch record, the script gets the group's variables, and its moving averages restart from the model.
+        Args:
+            record: The counts and script variables that another rank has published, if any. The script gets these
+                variables, and its moving averages restart from the model.
         """
         self._replay.end()
         if not record:
@@ -121,6 +126,12 @@ class _ElasticScriptLoop(ReplayLoop):
     is_inferred = True
 
     def __init__(self, run: DiLoCo, driver: ElasticDriver):
+        """Stores the run and its driver.
+
+        Args:
+            run: The object that ``diloco()`` returns to the script.
+            driver: Gets the batches of this rank, and merges its weights with those of the other ranks.
+        """
         super().__init__(driver)
         self._run = run
         self._train_state = cast(DiscoveredState, driver.train_state)
@@ -144,7 +155,7 @@ class _ElasticScriptLoop(ReplayLoop):
             intercept_steps(self._driver.rates, cast(Any, type(scheduler)))
 
     def read_progress(self) -> int:
-        """Returns ``run.progress``: the batches of the group, or while the script catches up, the replayed batches."""
+        """Returns ``run.progress``: the batches of all ranks, or on a late rank, those of the epochs it has repeated."""
         return self._driver.script_progress
 
     def count_step(self) -> None:
@@ -153,7 +164,11 @@ class _ElasticScriptLoop(ReplayLoop):
         self._after_step(is_last=True)
 
     def _end_replayed_epoch(self, record: EpochRecord) -> None:
-        """Adjusts the script's variables after a replayed epoch, according to the group's newest epoch record."""
+        """Keeps a late script from stopping early or losing its best model, after an epoch that others had finished.
+
+        Args:
+            record: The epoch number and the script variables that a rank has published last.
+        """
         self._replay.end_replayed_epoch(record.variables, record.number)
 
     def _prepare_step(self) -> None:
@@ -163,7 +178,8 @@ class _ElasticScriptLoop(ReplayLoop):
     def _before_step(self, optimizer: Any) -> None:
         """Runs before each ``optimizer.step``, and announces the step to the run.
 
-        It drops the gradients of a void batch, and lowers the learning rate if the optimizer is warming up.
+        It drops the gradients of a batch that must not train (a void batch), such as one of an epoch that is already
+        finished. It lowers the learning rate if the optimizer is warming up.
 
         Raises:
             Refusal: If the step is captured in a CUDA graph, or if the loop does not use the loader that Nexus has got.
@@ -210,6 +226,12 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
     """
 
     def __init__(self, loader: Any, run: DiLoCo, driver: ElasticDriver):
+        """Takes over the loader's iteration, so that it gives the batches that are assigned (leased) to this rank.
+
+        Args:
+            run: The object that ``diloco()`` returns to the script.
+            driver: Gets the batches of this rank, and merges its weights with those of the other ranks.
+        """
         super().__init__(run, driver)
         whole_length = len(loader)
         batches = driver.prepare_batches(loader)
@@ -224,7 +246,11 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         replace_iteration(loader, lambda _: self._iterate())
 
     def on_caught_up(self, record: EpochRecord | None) -> None:
-        """Ends the replay, and begins to check that the loop continues from its restored step variables."""
+        """Lets a late script train normally, and begins to check that its loop keeps the restored step counters.
+
+        Args:
+            record: The step count and script variables that another rank has published, if any.
+        """
         if record and record.variables:
             self._step_variable_check = StepVariableCheck(
                 self._replay.variables.read(),
@@ -236,7 +262,7 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         super().on_caught_up(record)
 
     def _prepare_step(self) -> None:
-        """Checks the restored step variables. If the loop has only previewed batches so far, begins its epoch."""
+        """Checks the script's restored step counters. At a loop's first step, joins the epoch of the other ranks."""
         if self._step_variable_check:
             self._step_variable_check.check(self._replay.variables.read)
         on_step = self._on_step
@@ -256,10 +282,10 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         return _LoopSite(frame.f_code, frame.f_lineno, modes) if frame else None
 
     def _begin_epoch(self, variables: SavedVariables) -> tuple[GroupEpoch, bool]:
-        """Enters the next epoch of the group.
+        """Joins the next epoch that the ranks train together. A rank that is new first gets their weights.
 
         Args:
-            variables: The script's variables at the beginning of the epoch, for its epoch record.
+            variables: The script's variables at the beginning of the epoch, to publish for ranks that join later.
 
         Returns:
             The epoch, and whether entering it has changed the model or the order of the data.
@@ -281,6 +307,10 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         """Returns the number of the script's first epoch, which is at most the newest epoch of the group.
 
         The number is 0, unless a restarted script has loaded a checkpoint of its own, and skips the epochs before it.
+
+        Args:
+            record: The epoch number and script variables that a rank has published, if any.
+            newest_epoch: The latest epoch that any rank has begun.
         """
         skipped = 0
         if record and record.variables:
@@ -296,7 +326,11 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         return min(skipped, newest_epoch)
 
     def _warn_of_step_variable(self, start: _EpochStartCounts) -> None:
-        """Warns once, after an epoch, if a variable of the script counts only this rank's part of the group's steps."""
+        """Warns once, after an epoch, if a variable of the script counts only this rank's part of the group's steps.
+
+        Args:
+            start: The script's integers and the counts of batches and steps when the epoch began.
+        """
         driver = self._driver
         present = self._replay.variables.read_step_counts()
         batches = driver.counter.batches - start.rank_batches
@@ -317,10 +351,11 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
             )
 
     def _iterate(self) -> Iterator[Any]:
-        """Implements ``iter(loader)``: yields batches without leases until the loop makes a step, then leased batches.
+        """Implements ``iter(loader)``: yields all batches until the loop makes a step, then those leased to this rank.
 
-        An iteration without a step, such as a test, gets all the data, and is no epoch of the group. The calls that
-        look at stack frames must stay in this generator.
+        A lease assigns batches to one rank, so that no other rank trains them. An iteration without a step, such as a
+        test, gets all the data, and is no training epoch. The calls that look at stack frames must stay in this
+        generator.
         """
         driver = self._driver
         site = self._find_loop_site()
@@ -338,7 +373,7 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         is_finalizing = sys.is_finalizing  # A script may keep its iterator until the modules are gone.
 
         def turn_preview_into_epoch() -> None:
-            """Begins the group's epoch at the loop's first step, and tries to let the previewed batches count."""
+            """Joins the ranks' epoch at the loop's first step, and tries to count the batches so far as trained."""
             nonlocal epoch
             self._training_sites.add(site)
             epoch, has_changed = self._begin_epoch(variables)
@@ -387,6 +422,13 @@ class UnleasedLoop(_ElasticScriptLoop):
     """
 
     def __init__(self, loader: Any, run: DiLoCo, driver: ElasticDriver):
+        """Hooks into the loader's iteration, if there is a loader.
+
+        Args:
+            loader: A loader whose batches cannot be assigned to ranks by index, such as a stream, or None.
+            run: The object that ``diloco()`` returns to the script.
+            driver: Merges the weights of this rank with those of the other ranks.
+        """
         super().__init__(run, driver)
         self._has_loader = loader is not None
         # A loop without a loader may wrongly begin at step 0, unless it has got its position from ``run.steps``.
@@ -398,7 +440,7 @@ class UnleasedLoop(_ElasticScriptLoop):
             replace_iteration(loader, functools.partial(self._iterate, type(loader).__iter__))
 
     def join(self) -> None:
-        """Prepares the replay, records the script's settings, and makes the object that follows the group's epochs."""
+        """Guards a late script's files, records its settings, and makes the object that follows the ranks' epochs."""
         super().join()
         self._driver.revision.record_settings()
         self._epochs = self._driver.make_unleased_epochs(self._replay.read_changed, self._end_replayed_epoch)
@@ -420,7 +462,11 @@ class UnleasedLoop(_ElasticScriptLoop):
         return self._driver.steps
 
     def on_caught_up(self, record: EpochRecord | None) -> None:
-        """Ends the replay. If the loop has not asked for its position, prepares the check whether it begins anew."""
+        """Lets a late script train normally. Unless it has read ``run.steps``, watches for a loop that starts at 0.
+
+        Args:
+            record: The step count and script variables that another rank has published, if any.
+        """
         before = self._replay.variables.read() if self._may_begin_anew else {}
         super().on_caught_up(record)
         if not record:
@@ -437,7 +483,7 @@ class UnleasedLoop(_ElasticScriptLoop):
                 self._warn_of_loop_beginning_anew()
 
     def on_merge_requested(self) -> None:
-        """Records the position of a loop without a loader when the script merges, because the loop may have ended."""
+        """Publishes the step count of a loop without a loader at ``run.merge()``, because the loop may have ended."""
         if not self._has_loader:
             self._epochs.publish_position()
 

@@ -34,16 +34,18 @@ class RestoredEngines:
 
     A named object is such an engine if it has counted all batches of the training, and knows the length of an epoch.
 
-    Args:
-        named: The objects of ``state=``.
-        saved: Their saved states.
-        batches: The number of batches that the training has run.
-
     Attributes:
         names: The names of the engines in ``state=``.
     """
 
     def __init__(self, named: NamedState, saved: State, batches: int):
+        """Finds the objects in ``state=`` that run the loop, such as Ignite's ``Engine``, and loads their saved state.
+
+        Args:
+            named: The objects of ``state=``.
+            saved: Their saved states.
+            batches: The number of batches that the training has run.
+        """
         self._named = named
         self._batches = batches
         self.names = [

@@ -31,19 +31,7 @@ MakeIterator = Callable[[], Iterator[Any]]
 
 
 class ScriptEpochs(EpochIterator):
-    """The replacement for a loader's iteration. It tells a listener what happens between the batches.
-
-    Args:
-        loader: The loader whose ``__iter__`` is replaced.
-        share: This rank's share of the data, if Nexus divides a loader with a sampler.
-        listener: Is told about the batches and the epochs.
-        target: The saved position to which a restarted rank catches up.
-        script: The variables and the history of the script.
-        stream: This rank's part of the data, if Nexus divides a stream.
-        on_self_resume: Is called if the script resumes from its own checkpoint, in an epoch after the target. With
-            None, the listener detects that case.
-        test_detector: Is told about the steps near the end of an epoch, to detect a test in the last batch.
-    """
+    """The replacement for a loader's iteration. It tells a listener what happens between the batches."""
 
     def __init__(
         self,
@@ -56,6 +44,19 @@ class ScriptEpochs(EpochIterator):
         on_self_resume: Callable[[], None] | None = None,
         test_detector: EvaluationDetector | None = None,
     ):
+        """Replaces the loader's ``__iter__``, to follow the script's epochs and to skip finished ones after a restart.
+
+        Args:
+            loader: The script's loader.
+            share: The sampler of this rank's batches, if Nexus divides a loader with a sampler.
+            listener: Is told about the batches and the epochs.
+            target: The saved epoch and batch at which a restarted rank continues.
+            script: The script's variables, and its saved state after each epoch.
+            stream: This rank's part of the data, if Nexus divides an iterable dataset.
+            on_self_resume: Is called if the script resumes from its own checkpoint, in an epoch after the target. With
+                None, the listener detects that case.
+            test_detector: Is told about the steps near the end of an epoch, to detect a test in the last batch.
+        """
         # This object keeps no reference to the loader, so the loader ends its workers as soon as the script drops it.
         super().__init__(share, stream)
         self.listener = listener
@@ -99,7 +100,7 @@ class ScriptEpochs(EpochIterator):
         return self.share is not None and self.position.batches_given == len(self.share)
 
     def skip_to_target(self, before: Callable[[], None]) -> None:
-        """Makes the next epoch that of the saved position, without a replay, for a loop that knows its own position.
+        """Makes a restarted loop begin at the saved epoch, not repeat earlier ones, because it knows its own position.
 
         Args:
             before: Is called at the beginning of that epoch.
@@ -154,7 +155,7 @@ class ScriptEpochs(EpochIterator):
         return position.ended or (bool(self.share) and position.batches_given >= len(loader))
 
     def _continue_at_target(self, loader: Any, make_iterator: MakeIterator, target: Position) -> Iterator[Any]:
-        """Returns the batches after the saved position, without a replay: the rest of its epoch, or the next epoch."""
+        """Returns the batches after ``target``, the position saved before a restart: its epoch's rest, or the next."""
         if self._is_at_epoch_end(target, loader):
             self._restore()
             return self._begin_epoch(loader, make_iterator)
@@ -191,13 +192,13 @@ class ScriptEpochs(EpochIterator):
                 self._script.end_replayed_epoch(position.epoch, target_epoch, self.listener.restore_model)
 
     def _restore(self) -> None:
-        """Ends the catching up, if the rank is catching up: restores the script's variables, then the train state."""
+        """Gives a restarted script that has reached its saved position its variables, then its model and optimizers."""
         if self.listener.is_catching_up:
             self._script.restore()
         self.listener.restore()
 
     def _end_epoch(self) -> None:
-        """Adds the state after the present epoch to the script's history, if the epoch has trained."""
+        """Saves the model and the script's variables after an epoch that has trained, for a restarted script to see."""
         if self.position.trains:
             self._script.end_epoch(self.position.epoch)
 

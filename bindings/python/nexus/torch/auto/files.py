@@ -30,7 +30,7 @@ class FileGuard:
         self._guarded_save: Any = None
 
     def protect(self) -> None:
-        """Patches ``torch.save``, so that it skips each file that an earlier attempt of the script has written."""
+        """Patches ``torch.save``, so that it skips each file that the script had written before its restart."""
         if self._original_save:
             return
         original_save = torch.save
@@ -47,7 +47,7 @@ class FileGuard:
         self._guarded_save = guarded_save
 
     def blocks_save(self, path: str | os.PathLike[str]) -> bool:
-        """Returns whether a save must be skipped, because it would replace a file of an earlier attempt.
+        """Returns whether a save must be skipped, because it would replace a file from before the script's restart.
 
         Otherwise it records the path as written by this attempt, which may then replace the file again.
         """

@@ -42,7 +42,7 @@ def _explain_short_epoch() -> None:
 
 
 def _count_saved_batches(saved: Snapshot) -> int:
-    """Returns the batches that a rank had trained at a snapshot: up to its last exchange, and since that exchange."""
+    """Returns how many batches a rank had trained at a saved state: up to its last merge of weights, and since then."""
     return (saved.batches or 0) + saved.since
 
 
@@ -56,6 +56,12 @@ class FixedLoaderLoop(FixedLoop):
     is_inferred = True
 
     def __init__(self, loader: Any, run: DiLoCo, driver: FixedDriver):
+        """Stores the loader. ``start`` hooks into it.
+
+        Args:
+            run: The object that ``diloco()`` returns to the script.
+            driver: Merges the weights of the ranks, and saves and restores this rank's state.
+        """
         super().__init__(driver)
         self._loader = loader
         self._run = run
@@ -141,7 +147,7 @@ class FixedLoaderLoop(FixedLoop):
 
     @property
     def can_rewind(self) -> bool:
-        """Whether a snapshot would get the state from the end of the last epoch, because no training has followed."""
+        """Whether an epoch has ended and no training has followed, so that a save gets the state from that end."""
         return self._last_epoch.is_captured
 
     def begin_epoch(self) -> None:
@@ -185,7 +191,7 @@ class FixedLoaderLoop(FixedLoop):
         self._last_epoch.discard()
 
     def after_batch(self) -> None:
-        """Counts a trained batch, which may begin an exchange, and saves a snapshot if that is due."""
+        """Counts a trained batch, which may begin a merge of the ranks' weights, and saves the state if that is due."""
         self._last_epoch.discard()
         self._save_first_state()
         if not self._is_batch_counted:
@@ -194,7 +200,7 @@ class FixedLoaderLoop(FixedLoop):
         self._driver.save_state()
 
     def offer_saving(self, local_tensors: TensorsByName) -> None:
-        """Saves a snapshot after an exchange if the epoch has ended. Otherwise the end of the batch saves it."""
+        """Saves the state after a merge of weights if the epoch has ended. Otherwise the batch's end saves it."""
         # A restarted script could not continue in the middle of the body of its loop.
         if self._epochs.position.ended:
             self._driver.save_state()
@@ -275,6 +281,12 @@ class FixedStepLoop(FixedLoop):
     is_inferred = True
 
     def __init__(self, run: DiLoCo, driver: FixedDriver):
+        """Stores the run and its driver. ``start`` hooks into the optimizers.
+
+        Args:
+            run: The object that ``diloco()`` returns to the script.
+            driver: Merges the weights of the ranks, and saves and restores this rank's state.
+        """
         super().__init__(driver)
         self._run = run
         self._train_state = cast(DiscoveredState, driver.train_state)
@@ -289,6 +301,7 @@ class FixedStepLoop(FixedLoop):
         saved = self._driver.saved
         self._variables = ScriptVariables(train_state.models)
         self._saved = saved
+        # The values in ``state=`` that change before a step, such as the generator of the batches.
         self._early_names = list(saved.early) if saved and saved.early else []
         # The first step compares the named values with these probes, to find the early values.
         self._initial_probes = {}
@@ -320,9 +333,9 @@ class FixedStepLoop(FixedLoop):
         self._restore_now = _call_before_forward(self._restore)
 
     def _restore(self) -> None:
-        """Restores the saved state at the first forward pass, except for the random generators and the early values.
+        """Restores a restarted rank's state at its first forward pass, except what drawing a batch has changed.
 
-        The loop has already drawn a batch with those, so they keep their present state.
+        The random generators, and the values in ``state=`` that change before a step, keep their present state.
         """
         assert self._saved
         self._driver.restore(
@@ -339,13 +352,13 @@ class FixedStepLoop(FixedLoop):
         return deepcopy({name: named[name] for name in self._early_names if name in named})
 
     def offer_saving(self, local_tensors: TensorsByName) -> None:
-        """Prepares the snapshot of an exchange that has just ended.
+        """Prepares to save this rank's state for a restart, after the ranks have merged their weights.
 
-        The snapshot is written just before the next step, when the schedulers have stepped. So this method copies what
-        the next batch and forward pass will change. Without an optimizer, it saves the snapshot at once.
+        The state is written just before the next step, when the schedulers have stepped. So this method copies what
+        the next batch and forward pass will change. Without an optimizer, it saves the state at once.
 
         Args:
-            local_tensors: The tensors of this rank that differ from the common model.
+            local_tensors: The tensors of this rank that differ from the merged model.
         """
         if not self._train_state.optimizers:
             self._driver.save_state()
@@ -360,7 +373,7 @@ class FixedStepLoop(FixedLoop):
         )
 
     def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
-        """Completes a snapshot with the values that were copied after the last exchange and before the next step."""
+        """Puts the generators, tensors and variables that were copied since the last merge into the state to save."""
         if copied := self._after_exchange:
             snapshot.generators = copied.generators
             snapshot.own = copied.own
@@ -368,7 +381,7 @@ class FixedStepLoop(FixedLoop):
             snapshot.at_step = copied.at_step
 
     def _before_first_step(self) -> None:
-        """Finds the named values that have changed since the start, and gives a restarted script its variables."""
+        """Finds the values in ``state=`` that change before a step, and gives a restarted script its variables."""
         saved = self._saved
         named_values = self._run.state
         self._early_names += [

@@ -50,6 +50,12 @@ class EpochHistory:
     """A folder with one file per epoch, which has the models, stateful objects and variables after that epoch."""
 
     def __init__(self, train_state: TrainState, variables: ScriptVariables, folder: Path):
+        """Opens the folder in which a restarted script finds the state that it had after each epoch.
+
+        Args:
+            train_state: The models and the other stateful objects to save.
+            variables: Reads and writes the variables of the user's script.
+        """
         self._train_state = train_state
         self._variables = variables
         self._folder = folder
@@ -133,7 +139,7 @@ class EpochHistory:
         return {epoch: state for epoch, state in states.items() if state is not None}
 
     def add_missing(self, states: dict[int, dict[str, Any]]) -> None:
-        """Takes the history of another rank, and writes the epochs for which this worker has no file."""
+        """Writes another rank's saved states after each epoch to disk, for the epochs that this worker lacks."""
         for epoch, state in states.items():
             if not (self._folder / str(int(epoch))).exists():
                 self._write_file(int(epoch), state)

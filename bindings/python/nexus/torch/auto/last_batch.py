@@ -20,13 +20,15 @@ class EvaluationDetector:
 
     Its forward hook exists only from a step to the end of the batch, so ``torch.compile`` does not see the hook in the
     training. The *mode* of a forward pass says whether gradients are enabled, and whether each model is in training.
-
-    Args:
-        models: The models that the script trains.
-        before_test: Is called before the first forward pass of the test.
     """
 
     def __init__(self, models: Sequence[torch.nn.Module], before_test: Callable[[], None]):
+        """Installs no hook yet: ``watch`` does.
+
+        Args:
+            models: The models that the script trains.
+            before_test: Is called before the first forward pass of the test.
+        """
         self._models = models
         self._before_test = before_test
         # The modes of the forward passes after the steps of other batches. None until such a batch was watched.

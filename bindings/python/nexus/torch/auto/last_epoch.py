@@ -34,6 +34,12 @@ class LastEpoch:
     """
 
     def __init__(self, train_state: TrainState, variables: ScriptVariables):
+        """Starts without a captured state.
+
+        Args:
+            train_state: The optimizers, the schedulers and the values of ``state=``.
+            variables: Reads the variables of the user's script.
+        """
         self._train_state = train_state
         self._variables = variables
         self._scheduler_refs: list[weakref.ref[Any]] | None = None
@@ -66,7 +72,7 @@ class LastEpoch:
         self._captured = None
 
     def rewind(self, snapshot: Snapshot) -> tuple[Position, Values] | None:
-        """Sets the named state, learning rates and schedulers of a snapshot back to the end of the last epoch.
+        """Sets ``state=``, the learning rates and the schedulers in a state to be saved back to the last epoch's end.
 
         Returns:
             The position and the script's variables at that moment, or None if the snapshot stays as it is.

@@ -91,9 +91,9 @@ def _is_related_process(number: int) -> bool:
 
 
 def _find_program_roles(pid: int) -> list[str]:
-    """Returns the role "process of PROGRAM" if a process runs another program than this process, and otherwise [].
+    """Returns the label "process of PROGRAM" if a process runs another program than this process, and otherwise [].
 
-    Threads and the workers of a loader run the same program.
+    Threads and the workers of a loader run the same program. The label keeps a restart from restoring a stale ID.
     """
     with suppress(OSError):
         program = os.readlink(f"/proc/{pid}/exe")
@@ -103,7 +103,7 @@ def _find_program_roles(pid: int) -> list[str]:
 
 
 def _find_clock_roles(value: float) -> list[str]:
-    """Returns a role "CLOCK UNIT" for each clock that could have given this value while the process was running."""
+    """Returns a label "CLOCK UNIT" for each clock of which the value may be a reading. Readings are not restored."""
     roles = []
     for clock, read in _CLOCKS.items():
         now = read()

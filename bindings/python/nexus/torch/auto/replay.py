@@ -23,14 +23,15 @@ _LISTED_FILES_MAX = 10
 
 
 class ReplayGuard:
-    """The guard of a script's variables and files while a late rank of an elastic job replays the finished epochs.
-
-    Args:
-        models: The models that the group trains.
-        marker: A file that exists if an earlier attempt of this rank has trained on this worker.
-    """
+    """The guard of a script's variables and files while a late rank of an elastic job replays the finished epochs."""
 
     def __init__(self, models: Sequence[torch.nn.Module], marker: Path):
+        """Prepares to guard a script that joins late, and so repeats epochs that the other ranks have finished.
+
+        Args:
+            models: The models that the ranks train.
+            marker: A file that exists if this rank has trained on this worker before a restart.
+        """
         self._models = models
         self._marker = marker
         self.variables = ScriptVariables(models)
@@ -40,7 +41,7 @@ class ReplayGuard:
         self._has_trained_here = marker.exists()
 
     def _has_earlier_files(self) -> bool:
-        """Returns whether the script has the files of an earlier attempt, to which the group's best loss belongs."""
+        """Returns whether the script's files from before a restart are here, such as the model with the best loss."""
         return replica.lead("the files", lambda: self._has_trained_here or self.files.has_blocked_save)
 
     def record_initial(self) -> None:
@@ -55,7 +56,7 @@ class ReplayGuard:
 
     @activity.exchanging
     def read_changed(self) -> SavedVariables:
-        """Returns the variables for an epoch record: the changed numbers, and the names of changed model copies."""
+        """Returns the variables to publish for ranks that join later: changed numbers, and names of model copies."""
         saved = keep_changed(self.variables.describe())
         return replace(saved, modules={}, copies=list(saved.modules))
 
@@ -64,7 +65,7 @@ class ReplayGuard:
         self.variables.write(replace(saved, numbers=numbers, changed=list(numbers)))
 
     def end_replayed_epoch(self, saved: SavedVariables | None, epochs: int) -> None:
-        """Sets the script's variables after a replayed epoch, so that it neither stops early nor loses its best model.
+        """Keeps a late script from stopping early or losing its best model, after an epoch that others had finished.
 
         Integers that grow by less than 1 per epoch are reset: they count the epochs without improvement. A script that
         has its earlier files gets the group's best loss. Any other script forgets the best loss, and saves the model.
@@ -99,7 +100,7 @@ class ReplayGuard:
         self._assign_numbers(saved, untouched_by_epoch)
 
     def restore_caught_up(self, saved: SavedVariables, stateful_objects: Sequence[Any]) -> None:
-        """Gives a script that has caught up the group's variables, and restarts its moving averages from the model.
+        """Gives a late script the other ranks' variables when it reaches them, and resets its moving averages.
 
         Args:
             saved: The variables of the group.
@@ -150,7 +151,7 @@ class ReplayGuard:
         return False
 
     def end(self) -> None:
-        """Ends the replay: lets the script replace files again, and warns of the files that it wrote meanwhile."""
+        """Lets a late script replace files again once it has reached the others. Warns of files written on its way."""
         if written := self.files.release():
             listing = ", ".join(written[:_LISTED_FILES_MAX])
             if len(written) > _LISTED_FILES_MAX:

@@ -29,11 +29,17 @@ class ScriptState:
     """
 
     def __init__(self, group: Group, train_state: DiscoveredState):
+        """Prepares to save and restore the variables of the user's script, and its state after each epoch.
+
+        Args:
+            group: The ranks of the job.
+            train_state: The models, optimizers and other stateful objects, given by the script or found on the heap.
+        """
         self.variables = ScriptVariables(train_state.models)
         self.change_detector = train_state.change_detector
         self._untrained = train_state.untrained
         self.history = EpochHistory(train_state, self.variables, task_path(group, "history"))
-        self._idle_epochs: list[int] = []
+        self._idle_epochs: list[int] = []  # Iterations over the loader that did not train.
         self._empty_epochs: list[int] = []  # Idle epochs of which the script took no batch.
         self._saved_variables = SavedVariables()  # What ``restore`` will write.
         self.files = FileGuard()
@@ -47,11 +53,11 @@ class ScriptState:
         self.on_epoch_end: Callable[[], None] = lambda: None
 
     def describe(self, values: Values | None = None, for_others: bool = False) -> SavedScript:
-        """Returns the part of a snapshot that describes the script.
+        """Returns what a restart needs of the script itself: its variables, and which epochs did not train.
 
         Args:
             values: The variables to save. None stands for their present values.
-            for_others: Whether a rank on another worker may get the snapshot. That rank also needs the history.
+            for_others: Whether a rank on another worker may get the result. It also needs the state after each epoch.
         """
         return SavedScript(
             self.variables.describe(values),
@@ -61,7 +67,7 @@ class ScriptState:
         )
 
     def set_target(self, saved: SavedScript) -> None:
-        """Sets the saved state to which the script catches up. The variables are written later, by ``restore``."""
+        """Takes the script's saved variables and epochs after a restart. ``restore`` assigns the variables later."""
         self._saved_variables = saved.variables
         self._idle_epochs = saved.idle
         self._empty_epochs = saved.unread or []
@@ -69,7 +75,7 @@ class ScriptState:
 
     @activity.exchanging
     def begin_epoch(self, number: int, previous_has_trained: bool) -> None:
-        """Records whether the previous epoch was idle. Until an epoch has trained, also records the initial state."""
+        """Records whether the previous epoch has trained. Until one has, also records the script's initial values."""
         if number > 0:
             if previous_has_trained:
                 self._has_begun_training = True
@@ -134,10 +140,10 @@ class ScriptState:
         return number not in self._idle_epochs
 
     def end_replayed_epoch(self, number: int, target_epoch: int, restore_model: Callable[[], None]) -> None:
-        """Prepares a script that catches up for the code after a replayed epoch, such as a test of the model.
+        """Prepares a restarted script for the code after an epoch that it had finished before, such as a test.
 
-        The script gets the state that it had after this epoch. If the history lacks that state, the script gets the
-        newest model instead.
+        The script gets the state that it had after this epoch. If that state was not kept, the script gets the newest
+        model instead.
 
         Args:
             number: The epoch that the script has finished again.
@@ -202,12 +208,12 @@ class ScriptState:
         self._restored_variables = SavedVariables()
 
     def check_step_variables(self) -> None:
-        """Checks that a restored step variable has not fallen back. Call it after each batch."""
+        """Checks that the loop has not set back a step counter that a restart has restored. Call it once per batch."""
         if self._step_variable_check:
             self._step_variable_check.check(self.variables.read)
 
     def restore(self) -> None:
-        """Ends the catching up: gives the script its saved variables, and lets it replace files again."""
+        """Gives a restarted script its saved variables at its saved position, and lets it replace files again."""
         self.files.release()
         self._integers_before_restore = self._integers_before_restore or self._read_integers()
         self._restored_variables = self._saved_variables

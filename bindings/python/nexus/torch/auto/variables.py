@@ -100,13 +100,14 @@ def format_names(keys: Iterable[str]) -> list[str]:
 
 
 class ScriptVariables:
-    """The numbers and modules in the variables of the user's script. It saves and restores them through stack frames.
-
-    Args:
-        models: The models that Nexus saves anyway.
-    """
+    """The numbers and modules in the variables of the user's script. It saves and restores them through stack frames."""
 
     def __init__(self, models: Sequence[torch.nn.Module]):
+        """Starts without recorded values.
+
+        Args:
+            models: The models that Nexus saves anyway. Only other modules in the script's variables are saved here.
+        """
         frames.check_interpreter()
         self._models = models
 

@@ -42,6 +42,7 @@ class BaseGroup(dist.ProcessGroup):  # type: ignore[misc]
     options = None
 
     def __init__(self, store: Any, rank: int, size: int):
+        """Sets up a group of ``size`` ranks with torch's key-value ``store``. Adds a stub backend from torch 2.14."""
         super().__init__(rank, size)
         self._store = store
         self._name = ""

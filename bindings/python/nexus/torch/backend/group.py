@@ -113,14 +113,17 @@ class ProcessGroup(BaseGroup):
 
     The methods have the names and arguments that torch calls. Each operation starts in the background, and returns a
     ``Work``. When the backend is registered, the methods get wrappers for the profiler and for NCCL.
-
-    Args:
-        ranks: The members of the group, as ranks of the job.
     """
 
     supports_splitting = True
 
     def __init__(self, store: Any, ranks: tuple[int, ...], timeout: timedelta):
+        """Connects the members, and prepares NCCL if they are all on one worker.
+
+        Args:
+            store: torch's key-value store for this group.
+            ranks: The members of the group, as ranks of the job.
+        """
         members = frozenset(ranks)
         _group_counts[members] += 1
         self._main_communicator = Communicator(ranks, name=f"torch.distributed {_group_counts[members]}")

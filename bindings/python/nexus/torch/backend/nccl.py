@@ -133,6 +133,7 @@ class NcclGroup:
     """torch's NCCL process group for the members of a communicator. It is created when it is first needed."""
 
     def __init__(self, communicator: Communicator):
+        """Creates no NCCL group yet. ``communicator`` connects the same ranks through Nexus, to set one up later."""
         self._communicator = communicator
         # The GPU of this rank. It is None until the ranks have agreed on whether they use NCCL.
         self._device: torch.device | None = None

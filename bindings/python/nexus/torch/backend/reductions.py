@@ -57,6 +57,11 @@ class AllReduceRouter:
     """
 
     def __init__(self, communicator: Communicator):
+        """Agrees with all ranks on whether large all-reduces go through the job's aggregators (its reduction servers).
+
+        Args:
+            communicator: Runs the collectives directly between the members of the process group.
+        """
         self._communicator = communicator
         self._group = communicator._group
         # Starts the second call of an all-reduce when its first call has ended.
@@ -89,10 +94,10 @@ class AllReduceRouter:
         return self._start_aggregated(unwrap(tensor), op)
 
     def _start_aggregated(self, tensor: torch.Tensor, op: str) -> Call[Any]:
-        """Starts an all-reduce through the aggregators.
+        """Starts an all-reduce through the aggregators, the job's servers that add up the tensors of the ranks.
 
-        A round of the aggregators cannot be cancelled. So the round starts only when all ranks have announced it, with
-        an empty all-reduce of the communicator.
+        Such an all-reduce cannot be cancelled. So it starts only when all ranks have announced it, with an empty
+        all-reduce directly between the ranks.
         """
         staged = (tensor if tensor.is_cuda else tensor.cpu()).detach().contiguous()
         stream = current_stream(tensor)

@@ -41,7 +41,12 @@ def _make_head(body_size: int = 0, ticket: int = 0) -> array.array[int]:
 
 
 def _send_message(communicator: Communicator, peer: int, head_tag: int, ticket: int, content: Any) -> None:
-    """Sends a pickled object without waiting: first a head with its size, then the body with the ticket as its tag."""
+    """Sends a pickled object without waiting: first a head with its size, then the body with the ticket as its tag.
+
+    Args:
+        head_tag: The tag on which the peer waits for the head.
+        ticket: A number that tells this message from the others between the two ranks.
+    """
     body = pickle.dumps(content)
     communicator.send(_make_head(len(body), ticket), peer, head_tag, async_op=True)
     communicator.send(body, peer, ticket, async_op=True)
@@ -175,6 +180,7 @@ class Store(dist.Store):  # type: ignore[misc]
     """A key-value store of torch.distributed whose values are on rank 0. Like a ``TCPStore``, it ends with rank 0."""
 
     def __init__(self, connection: StoreConnection):
+        """Opens the next, empty store on the server of rank 0, to which ``connection`` leads."""
         super().__init__()
         self._connection = connection
         self._store_number = next(connection.store_numbers)
@@ -246,7 +252,7 @@ class Store(dist.Store):  # type: ignore[misc]
         return True
 
     def clone(self) -> Store:
-        """Returns the store itself. Threads can share it, because each request has a ticket of its own."""
+        """Returns the store itself. Threads can share it, because each answer finds its request by a unique number."""
         return self
 
     # C++ calls these methods by other names.

@@ -54,18 +54,20 @@ def _wait_for_call(call: Call[Any], timeout: timedelta | None, error_hint: str) 
 
 
 class Work(dist.Work):  # type: ignore[misc]
-    """A call of Nexus that runs in the background, as a ``Work`` of torch. ``wait()`` raises the error of the call.
-
-    Args:
-        tensors: The tensors that have the result when the call has ended.
-        error_hint: Is appended to the text of an error.
-    """
+    """A call of Nexus that runs in the background, as a ``Work`` of torch. ``wait()`` raises the error of the call."""
 
     #: The works that nobody has waited for yet. The C++ code of older versions of torch keeps only the C++ half of a
     #: work, and would wait for ever without the Python half.
     _kept_alive: set[Work] = set()
 
     def __init__(self, call: Call[Any], tensors: list[torch.Tensor], error_hint: str = ""):
+        """Wraps an operation that has started.
+
+        Args:
+            call: The handle of the running collective, send or receive in Nexus.
+            tensors: The tensors that have the result when the call has ended.
+            error_hint: Is appended to the text of an error.
+        """
         super().__init__()
         self.call = call
         self._tensors = tensors
@@ -141,6 +143,13 @@ class Barrier(Work):
     """The work of a barrier. Unlike other works, it may have a timeout of its own, which may also be zero."""
 
     def __init__(self, call: Call[Any], opts: Any, error_hint: str = ""):
+        """Wraps a barrier that has started.
+
+        Args:
+            call: The handle of the running barrier in Nexus.
+            opts: torch's ``BarrierOptions``, a timeout, or None.
+            error_hint: Is appended to the text of an error.
+        """
         super().__init__(call, [], error_hint)
         timeout = getattr(opts, "timeout", opts)
         # torch's options have a negative timeout if none is set.

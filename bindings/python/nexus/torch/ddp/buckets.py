@@ -31,7 +31,7 @@ def split_by_parameter(bucket: torch.Tensor, parameters: Parameters) -> Sequence
 
 
 def choose_part_size(parameters: Parameters) -> int:
-    """Returns the number of elements at which a part is full, so that the model has at most ``PARTS_MAX`` parts."""
+    """Returns how many gradient elements fill one all-reduce (a part), so that a step has at most ``PARTS_MAX``."""
     total = sum(parameter.numel() for parameter in parameters)
     return max(total // PARTS_MAX + 1, PART_FLOATS_MIN)
 
@@ -112,7 +112,7 @@ class BucketAssigner:
             dist._compute_bucket_assignment_by_size = original
 
     def answer_broadcast(self, tensor: torch.Tensor) -> None:
-        """Writes the fixed assignment into a tensor that the reducer broadcasts when it rebuilds its buckets.
+        """Writes the buckets that Nexus has chosen into a tensor that torch's reducer broadcasts to rebuild its own.
 
         The reducer makes two broadcasts from rank 0. The first has the parameter indexes of all buckets, followed by
         the number of buckets. The second has the size of each bucket. Other broadcasts stay unchanged.

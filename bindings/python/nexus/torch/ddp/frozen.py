@@ -15,7 +15,7 @@ _NOT_COMPUTED = 0
 
 
 def find_changed_addresses(untrained: UntrainedState) -> set[int]:
-    """Returns the ``data_ptr`` of each untrained tensor that must be saved because the training has changed it."""
+    """Returns the ``data_ptr`` of each tensor that has changed although no optimizer trains it. It must be saved."""
     return {value.data_ptr() for value in untrained.read().values() if isinstance(value, torch.Tensor)}
 
 
@@ -42,7 +42,7 @@ class OmittedParameters:
         }
 
     def agree(self, group: Group) -> None:
-        """Decides with all ranks to omit the frozen parameters, if they are large and equal on all ranks."""
+        """Decides with all ranks to save no frozen parameters, if these are large and equal on all ranks."""
         if self._initial_checksum is None:
             return
         rows = gather_durable(group, "frozen", [self._initial_checksum])
@@ -51,9 +51,14 @@ class OmittedParameters:
             self.checksums = dict.fromkeys(self._find_frozen(), _NOT_COMPUTED)
 
     def leave_out(self, tensors: TensorsByName, untrained: UntrainedState) -> TensorsByName:
-        """Returns the tensors without the omitted parameters, and computes the checksums that are missing.
+        """Returns the tensors to save: all but the frozen parameters that a restarted script creates again.
 
-        A parameter that the training has unfrozen or changed is never omitted again.
+        It computes the missing checksums of those parameters. A parameter that the training has unfrozen or changed is
+        saved from then on.
+
+        Args:
+            tensors: The model's parameters and buffers.
+            untrained: Tells which frozen tensors have changed.
         """
         frozen = self._find_frozen()
         changed = find_changed_addresses(untrained) if self.checksums else set()
@@ -65,7 +70,7 @@ class OmittedParameters:
         return {name: tensor for name, tensor in tensors.items() if name not in self.checksums}
 
     def check(self, rank: int) -> None:
-        """Raises :class:`Refusal` if the restarted script has created other values for an omitted parameter."""
+        """Raises :class:`Refusal` if the restarted script has created other values for an unsaved frozen parameter."""
         tensors = tensors_of(self._model)
         for name, checksum in self.checksums.items():
             if checksum != sum_bytes(tensors[name].detach()):

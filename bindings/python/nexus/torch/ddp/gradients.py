@@ -67,16 +67,6 @@ def _make_future(tensor: torch.Tensor) -> Any:
 class GradientAverager:
     """Averages the gradients and the buffers of one model across the ranks, as the communication hook of torch's DDP.
 
-    Args:
-        parameters: The parameters that get a gradient.
-        list_buffers: Returns the buffers to average.
-        may_have_unused: Whether a step may leave parameters unused.
-        rounds: The protocol that lets ranks restart, or None if they cannot.
-        codec: How the gradients are compressed on their way.
-        zero_copy: Spares libnexus a copy of each averaged part.
-        in_place: Whether torch's buckets may be overwritten before an exchange counts.
-        common: The features that all ranks have.
-
     Attributes:
         on_exchanged: Is called after each exchange.
         steps: For how many exchanges this rank has had data.
@@ -98,6 +88,19 @@ class GradientAverager:
         in_place: bool,
         common: Hello,
     ):
+        """Divides the gradients into a few flat arrays (parts), each of which is averaged by one all-reduce.
+
+        Args:
+            group: The ranks of the job.
+            parameters: The parameters that get a gradient.
+            list_buffers: Returns the model's buffers to average.
+            may_have_unused: Whether a step may leave parameters unused.
+            rounds: Sends a restarted rank the state of the others. None if ranks cannot restart.
+            codec: How the gradients are compressed on their way.
+            zero_copy: Spares libnexus a backup copy of the averaged gradients.
+            in_place: Whether torch's buckets may be overwritten while the averaging may still have to be repeated.
+            common: The protocol features that the Nexus releases of all ranks support.
+        """
         self._group = group
         self._list_buffers = list_buffers
         self._rounds = rounds
@@ -136,7 +139,8 @@ class GradientAverager:
         self._gradient_sample = _zeros(0)
         self._steps_with_equal_gradients = 0
         self._has_unfinished_exchange = False
-        # The offer holds until the first exchange has ended.
+        # Until the first step has ended: whether this rank proposes that all ranks confirm the receipt of the averaged
+        # gradients, so that libnexus needs no copy of them.
         self._offers_to_confirm = zero_copy.enabled and not rounds
         self._reset_step()
 
@@ -153,7 +157,7 @@ class GradientAverager:
         return SpikeDetector(description, self._group.rank, self._group.world_size, path)
 
     def _assign_places(self) -> list[int]:
-        """Gives the gradient of each parameter a slice of its part. Returns the sizes of the parts."""
+        """Gives each gradient a slice of the flat array (part) in which it is all-reduced. Returns the array sizes."""
         sizes = []
         for part, parameters in enumerate(self._part_parameters):
             start = 0
@@ -206,11 +210,11 @@ class GradientAverager:
         return future
 
     def _takes_part_in_step(self) -> bool:
-        """Returns whether this rank exchanges the gradients of the current step.
+        """Returns whether this rank averages the gradients of the current step with the other ranks.
 
-        A restarted rank does not while it catches up, because these steps will be undone. A rank that has caught up
-        with the final checkpoint and trains on must first reopen the training. If that fails, backward raises the
-        error.
+        A restarted rank does not while its script runs up to the saved position, because these steps will be undone.
+        A rank that has loaded the final checkpoint and trains on must first check that the other ranks do so too. If
+        that fails, backward raises the error.
         """
         rounds = self._rounds
         if not rounds:
@@ -224,7 +228,10 @@ class GradientAverager:
         return not rounds.progress.is_catching_up
 
     def _use_bucket_as_part(self, buffer: torch.Tensor, parameters: Sequence[torch.Tensor]) -> bool:
-        """Makes a bucket the array of a part, which saves a copy. Returns False if the two do not match exactly."""
+        """Chooses to all-reduce a bucket of torch in place, which saves a copy. Returns False if that is impossible.
+
+        Nexus sends the gradients in fixed groups (parts). The bucket must have exactly the gradients of one group.
+        """
         part, _ = self._places[id(parameters[0])]
         if not self._may_use_buckets:
             return False
@@ -240,7 +247,7 @@ class GradientAverager:
         return True
 
     def _stage_gradient(self, parameter: torch.Tensor, gradient: torch.Tensor) -> None:
-        """Copies a gradient into the staging array of its part. The array is allocated at its first use."""
+        """Copies a gradient from torch's bucket into the float32 array that is all-reduced, allocating that if new."""
         part, elements = self._places[id(parameter)]
         if part not in self._staging_arrays:
             size = self._part_sizes[part]
@@ -255,7 +262,7 @@ class GradientAverager:
         self._missing_gradients[part] -= 1
 
     def report_usage(self, used: torch.Tensor) -> Any:
-        """Stands in for the all-reduce with which torch finds unused parameters. The usage travels in the metadata.
+        """Stands in for the all-reduce with which torch finds unused parameters. The map is sent with the gradients.
 
         Args:
             used: 1 for each parameter that this rank has used, otherwise 0.
@@ -273,7 +280,7 @@ class GradientAverager:
         return future
 
     def _finish_step_if_ready(self) -> None:
-        """Finishes the exchange and completes torch's futures, once torch has delivered everything for this step."""
+        """Waits for the averaged gradients and completes torch's futures, once backward has delivered everything."""
         if any(self._missing_gradients):
             return
         if self.waits_for_usage and not self._usage_report:
@@ -314,7 +321,7 @@ class GradientAverager:
     # ---- the exchange ----
 
     def _start_all_reduce(self, name: str, array: torch.Tensor, codec: str) -> Call[Any]:
-        """Starts to average an array in place. If ranks can restart, the call has the number of the open round."""
+        """Starts to average an array in place. If ranks can restart, the call is numbered, so that they can join it."""
         call: Call[Any] = self._group.all_reduce(
             array,
             name=f"{self._name}.{name}",
@@ -325,7 +332,10 @@ class GradientAverager:
         return call
 
     def _send_part(self, part: int) -> None:
-        """Starts the all-reduce of a part. First records what the checksum and the check for spikes need."""
+        """Starts to all-reduce one flat array of gradients, after noting its peak and, of the first array, a sample.
+
+        The peak reveals a huge gradient. The sample reveals ranks that train on the same data.
+        """
         if part == 0:
             self._gradient_sample = self._parts[0][:_SAMPLE_SIZE].clone()
         self._gradient_spikes.measure(part, self._parts[part])
@@ -356,9 +366,9 @@ class GradientAverager:
             self._rounds.progress.count_exchange()
 
     def _try_exchange(self) -> bool:
-        """Sends the metadata, and waits for its mean and for the means of all parts.
+        """Averages this rank's flags and buffer changes (the metadata), and waits for that and for all gradients.
 
-        Returns False if the exchange must be repeated, because a rank had lost its state.
+        Returns False if the averaging must be repeated, because a restarted rank first had to get the others' state.
         """
         checksum = 1 + self._compute_checksum() % _CHECKSUM_MAX
         writes_checkpoint = bool(self._rounds and self._rounds.wants_checkpoint())
@@ -387,7 +397,7 @@ class GradientAverager:
         return True
 
     def _resend_parts(self) -> None:
-        """Sends this rank's gradients again, after an exchange that does not count has overwritten the parts."""
+        """Restores this rank's own gradients and all-reduces them again, because a restart has voided their mean."""
         self._calls = []
         for part in self._in_place_parts:
             buckets.refill(self._parts[part], self._part_parameters[part])
@@ -411,20 +421,20 @@ class GradientAverager:
         self._buffer_spikes.check(lambda _: [(sent_buffer_changes, self._metadata[self._buffer_section])])
 
     def _write_header(self, header: Header) -> None:
-        """Encodes this rank's header at the beginning of the metadata array."""
+        """Writes this rank's flags and checksum at the beginning of the array that is averaged beside the gradients."""
         self._metadata.numpy()[: self._header_codec.size] = self._header_codec.encode(header)
 
     @property
     def _header_sum(self) -> Header:
-        """The sum of the headers of all ranks in the last exchange."""
+        """The flags and checksums that were sent beside the last gradients, each summed over all ranks."""
         means = self._metadata[: self._header_codec.size].tolist()
         return Header(**self._header_codec.decode(means))
 
     def _confirm_results(self) -> None:
-        """Ends an exchange of a training whose ranks cannot restart, and therefore do not vote.
+        """Waits, if necessary, until all ranks have the averaged gradients. Only for ranks that cannot restart.
 
-        If libnexus keeps no copy of the results, it waits until all ranks have them: only then may the parts change.
-        The first exchange decides whether the ranks work in that way.
+        If an aggregator fails, a rank may have to pass the averages on. So if libnexus keeps no copy of them, the
+        arrays must not change before that. In the first step, the ranks agree on whether to do without the copy.
         """
         if self._offers_to_confirm:
             # All ranks have the same sum of headers, so they decide alike.
@@ -520,7 +530,11 @@ class GradientAverager:
     # ---- ranks without gradients ----
 
     def send_zeros(self, header: Header = _HEADER_OF_RESTARTED_RANK, script_has_ended: bool = False) -> bool:
-        """Takes part in an exchange with zeros instead of gradients, so that the other ranks can finish their step.
+        """Takes part in a step's all-reduces with zeros instead of gradients, so that the other ranks can go on.
+
+        Args:
+            header: The flags to send, such as whether this rank has data.
+            script_has_ended: Whether this rank's script has ended, so that no other rank may still train.
 
         Returns:
             False if the training is over: no rank has data, and no rank writes a checkpoint.
@@ -549,7 +563,7 @@ class GradientAverager:
         return True
 
     def exchange_without_data(self, script_has_ended: bool = False) -> bool:
-        """Takes part in one exchange, and in its vote, after this rank has run out of data.
+        """Sends zeros for one step of the other ranks after this rank has run out of data, and helps restarted ranks.
 
         If its script has ended, rank 0 writes the final checkpoint in such an exchange.
 

@@ -55,7 +55,11 @@ class HeaderCodec:
 
 
 def choose_codec(common: Hello, world_size: int) -> HeaderCodec | release_0_4.PackedHeaderCodec:
-    """Returns the header format that all ranks understand. ``common`` names the features that all ranks have."""
+    """Returns the encoding of the flags beside the gradients that the Nexus releases of all ranks understand.
+
+    Args:
+        common: The protocol features that all ranks support.
+    """
     if Feature.NAMED_FIELDS in common.features:
         return HeaderCodec(world_size)
     return release_0_4.PackedHeaderCodec(world_size)

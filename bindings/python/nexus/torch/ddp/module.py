@@ -132,6 +132,10 @@ def _make_rounds(
 
     Returns None if the script has not passed an optimizer and a loader. A rank can then restart only together with all
     other ranks, under torchrun.
+
+    Args:
+        also, state: Further objects that a restarted rank needs, without names and by name.
+        zero_copy_results: The averaged tensors that must stay unchanged until all ranks have received them.
     """
     if optimizer is None or loader is None:
         has_restarted_alone = group.attempt and "TORCHELASTIC_RUN_ID" not in os.environ
@@ -328,7 +332,13 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
     def _make_averager(
         self, group: Group, broadcast_buffers: bool, rounds: Rounds | None, codec: str, common: Hello
     ) -> GradientAverager:
-        """Creates the object that averages the gradients and buffers, to suit the options of torch's class."""
+        """Creates the object that averages the gradients and buffers, to suit the options of torch's class.
+
+        Args:
+            rounds: Sends a restarted rank the state of the others. None if ranks cannot restart.
+            codec: How the gradients are compressed on their way.
+            common: The protocol features that the Nexus releases of all ranks support.
+        """
         module: torch.nn.Module = self.module
         ignored: Any = self.parameters_to_ignore
 

@@ -118,11 +118,21 @@ class Progress:
     def __init__(
         self, group: Group, train_state: TrainState, script: ScriptObserver, loader: DataLoader[Any], folder: Path
     ):
+        """Sets up the records of a rank that has made no step yet.
+
+        Args:
+            group: The ranks of the job.
+            train_state: The model, the optimizers and the other objects to save.
+            script: Reads and restores the variables of the user's script, and watches its loop.
+            loader: The loader whose batches are divided among the ranks.
+            folder: A folder on the worker that survives a restart, for the states of the random generators.
+        """
         self._group = group
         self.train_state = train_state
         self._script = script
         self._loader = loader
         self._model = train_state.models[0]
+        # The frozen parameters that are not saved.
         self._omitted = OmittedParameters(self._model)
         self._rng_after_steps = RngHistory(folder / "generators")
         self._rng_at_epoch_starts = RngHistory(folder / "passes")
@@ -157,6 +167,7 @@ class Progress:
         self._batches_after_resize = 0
         self._resized_scheduler_steps: list[int] | None = None
 
+        # Records the script's settings, because the script of a resumed job may have changed them.
         self._revision = Revision(train_state, not RESUMED or group.oldest_release >= RELEASE_0_5)
         self._revision.record_batch_size(loader)
         self._revision.record_buffers()
@@ -187,7 +198,7 @@ class Progress:
         """Agrees with all ranks on the seed of the data order, and on how the data is divided.
 
         Args:
-            common: The features that all ranks have.
+            common: The protocol features that the Nexus releases of all ranks support.
 
         Returns:
             Whether rank 0 was restarted before this agreement. Then all ranks were restarted, or no rank has trained.
@@ -235,7 +246,7 @@ class Progress:
         self._epoch_iterator = self._script.follow(self._loader, optimizers, share, stream, self, target)
 
     def _begin_catching_up(self, saved: SynchronousSnapshot) -> None:
-        """Takes the division of the data and the model from a snapshot. ``restore`` applies the rest of it later."""
+        """Loads the data split and the weights of a saved state as the script starts. ``restore`` loads the rest."""
         has_data_division = saved.agreed or saved.deals is not None
         if saved.schedule and saved.schedule.width != self._group.world_size:
             self._resize_position(saved, saved.schedule)
@@ -283,7 +294,7 @@ class Progress:
         return {name: tensor for name, tensor in tensors_of(self._model).items() if name not in self._omitted.checksums}
 
     def restore_model(self) -> None:
-        """Gives the model the values in the snapshot with which this rank catches up."""
+        """Gives the model the saved weights and buffers from which this restarted or resumed rank continues."""
         self._load_model(self._saved.model)
 
     def _load_model(self, values: TensorsByName) -> None:
@@ -295,13 +306,13 @@ class Progress:
 
     @property
     def is_resuming(self) -> bool:
-        """Whether the script is catching up with the state of a former job, not of an earlier attempt of this job."""
+        """Whether the script has yet to reach the position of a checkpoint that another job has written."""
         return self.is_catching_up and self._revision.is_of_former_job(self._saved.settings)
 
     # ---- for the exchange of gradients ----
 
     def write_rng_history(self) -> None:
-        """Saves this rank's random generators for a restart. It must be called before an exchange can count."""
+        """Saves this rank's random generators to disk for a restart. Call it before the ranks accept a step."""
         self._rng_after_steps.write(self.steps + 1, generators.get_state())
         if self._batches_per_epoch is not None:
             return
@@ -325,7 +336,7 @@ class Progress:
         }
 
     def count_exchange(self) -> None:
-        """Advances the state by one step, after an exchange has counted and the model has got its results."""
+        """Counts a step whose gradients all ranks have averaged, and records the data position and buffers after it."""
         self.steps += 1
         self.last_step.forget()
         activity.record_progress(self.steps, self._length.estimate(self.steps))
@@ -377,14 +388,14 @@ class Progress:
 
     @cached_property
     def _tensors(self) -> ModelTensors:
-        """The model's tensors, classified as for a single rank: ``local`` has all that are not frozen."""
+        """The model's tensors, sorted into frozen parameters (``frozen``) and all others (``local``)."""
         return ModelTensors.find([self._model], world=1, average_buffers=False)
 
     def index_model(self, stored: State) -> ModelIndex:
-        """Returns an index of the model's tensors in a result of ``read_state``.
+        """Returns a table that says where the model's tensors are in ``stored``, a result of ``read_state``.
 
-        A checkpoint ends with this index, from which the masters serve the model. The index has a frozen parameter
-        only if the training has changed it.
+        A checkpoint ends with this table, so that the cluster's masters can serve the weights from the file. The table
+        has a frozen parameter only if the training has changed it.
         """
         saved = SynchronousSnapshot.from_dict(stored)
         world_size = self._group.world_size
@@ -418,7 +429,7 @@ class Progress:
         return SavedTrainState.from_dict(to_plain(saved.to_dict()))
 
     def keep_script_values(self) -> None:
-        """Records the script's variables and its named state, for a snapshot during the next exchange.
+        """Records the script's variables and its ``state=`` dict, in case the state is saved during the next backward.
 
         Plain values and tensors are copied, because the next batch may change them before its exchange. Stateful
         objects need no copy, because they change only after a step.
@@ -465,7 +476,11 @@ class Progress:
             self._first_epoch_counters = epoch_counters
 
     def _resize_schedules(self, former_schedule: SavedSchedule) -> None:
-        """Converts the saved step counts of the schedulers and of the script to this job's number of ranks."""
+        """Converts the saved step counts of the schedulers and of the script to this job's number of ranks.
+
+        Args:
+            former_schedule: The learning rate schedule in the checkpoint, with the former number of ranks (``width``).
+        """
         epoch, _ = self._saved.position
         ratio = former_schedule.width / self._group.world_size
         resizing = schedules.Resizing(self.train_state, former_schedule, epoch, ratio)
@@ -496,7 +511,7 @@ class Progress:
 
     @activity.exchanging
     def after_batch(self) -> None:
-        """Handles the end of a batch. If the batch had an exchange, records the state that belongs to that step."""
+        """Handles the end of a batch. If its gradients were averaged, records what a restart from here would need."""
         position = self._epoch_iterator.position
         self._finished_batches = position.batches_given
         if self._data.is_watching:

@@ -38,6 +38,7 @@ class RngHistory:
     """
 
     def __init__(self, path: Path):
+        """Uses ``path`` for the last steps, and a second file beside it for the steps of checkpoints."""
         self._recent_path = path
         self._checkpoints_path = path.with_name(f"{path.name}-kept")
         self._entries: Entries = []

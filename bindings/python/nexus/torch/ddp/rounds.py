@@ -49,16 +49,19 @@ class Rounds:
 
     A round is an exchange of gradients, followed by a vote on whether any rank has lost its state.
 
-    Args:
-        progress: The state of this rank, which a restarted rank or a checkpoint may need.
-        zero_copy: The results that are released with each vote.
-
     Attributes:
         ended_rounds: How many rounds have ended, including those that did not count.
         started_after_end: Whether this rank has started after the end of the training.
     """
 
     def __init__(self, group: Group, progress: Progress, zero_copy: ZeroCopyResults):
+        """Prepares the vote after each step on whether a rank has restarted. Rank 0 also prepares to save at a stop.
+
+        Args:
+            group: The ranks of the job.
+            progress: This rank's weights, optimizer state and data position, for a restarted rank or a checkpoint.
+            zero_copy: The averaged tensors that must stay unchanged until the next vote.
+        """
         self._group = group
         self.progress = progress
         self._zero_copy = zero_copy
@@ -79,7 +82,7 @@ class Rounds:
     # ---- the start ----
 
     def open(self, equalize_models: Callable[[], bool]) -> None:
-        """Asks the aggregators how many rounds have ended, and makes the models equal if no round has.
+        """Asks the aggregators how often the ranks have averaged gradients. If never, gives all the same weights.
 
         Args:
             equalize_models: Gives all ranks the model of rank 0. Returns False if this rank still has other values.
@@ -95,13 +98,13 @@ class Rounds:
             self.started_after_end = True
 
     def find_state(self, send_zeros: Callable[[], bool], common: Hello) -> State:
-        """Returns the state from which this rank continues, or an empty state if the training begins.
+        """Returns the weights and other state from which this rank continues. Empty if the training begins.
 
         The state comes from another rank or from a checkpoint.
 
         Args:
-            send_zeros: Takes part in an exchange without gradients, and returns whether the training goes on.
-            common: The features that all ranks have.
+            send_zeros: Takes part in a step of the other ranks without gradients. Returns whether the training goes on.
+            common: The protocol features that the Nexus releases of all ranks support.
         """
         if not self.started_after_end:
             if not self.ended_rounds:
@@ -120,9 +123,12 @@ class Rounds:
         return state
 
     def _request_state(self, send_zeros: Callable[[], bool]) -> State:
-        """Votes "lost" in each round until another rank has sent its state, and returns that state.
+        """Tells the other ranks after each step that this rank has restarted, until one sends its state. Returns that.
 
         If the training has ended meanwhile, it returns the final checkpoint.
+
+        Args:
+            send_zeros: Takes part in a step of the other ranks without gradients. Returns whether the training goes on.
         """
         self._is_requesting_state = True
         try:
@@ -158,7 +164,7 @@ class Rounds:
         return state
 
     def reopen(self) -> None:
-        """Resumes the rounds, because the restarted script trains on after the final checkpoint.
+        """Takes up the training with the other ranks again, because the script trains on after the final checkpoint.
 
         That is right if all ranks had left the script with an error code, and were restarted. Raises :class:`Refusal`
         if other ranks have really ended.
@@ -203,7 +209,7 @@ class Rounds:
         return is_consistent
 
     def begin_round(self) -> None:
-        """Records that this rank has the gradients for a round.
+        """Records that this rank has computed its gradients, and waits for their mean.
 
         No optimizer changes the model at this point. So if a stop signal is waiting, rank 0 saves its model and ends.
         """
@@ -212,7 +218,7 @@ class Rounds:
             self._last_model.save_and_exit_if_signalled()
 
     def wants_checkpoint(self, script_has_ended: bool = False) -> bool:
-        """Returns whether this rank announces a checkpoint in this round: a periodic or the final checkpoint."""
+        """Returns whether this rank should write a checkpoint in this step: a periodic one, or the final one."""
         if script_has_ended:
             is_due = not self._has_written_final
         else:
@@ -220,14 +226,14 @@ class Rounds:
         return is_due and self._group.rank == 0 and self.progress.steps > 0 and self.progress.can_save
 
     def end_round(self, any_rank_writes: bool, this_rank_writes: bool) -> bool:
-        """Ends a round in which this rank had gradients: saves what a restart needs, and votes.
+        """Saves what a restart needs after the gradients are averaged, and asks whether any rank has restarted.
 
         Args:
-            any_rank_writes: Whether any rank has announced a checkpoint in this round.
+            any_rank_writes: Whether any rank has announced a checkpoint in this step.
             this_rank_writes: Whether this rank has announced it.
 
         Returns:
-            Whether the round counts. If not, the exchange must be repeated.
+            Whether the averaged gradients are valid. If not, they must be averaged again, with the restarted rank.
         """
         self.progress.write_rng_history()
         if any_rank_writes:
@@ -252,7 +258,7 @@ class Rounds:
             self._checkpoint.write_final(self.progress.steps + 1, self.progress.read_state(is_checkpoint=True))
 
     def vote(self, waits_for_checkpoint: bool = False) -> bool:
-        """Tells all ranks that this rank has its state. If another rank has lost its state, helps to restore it.
+        """Tells all ranks that this rank still has its weights and state. Helps to send them to a restarted rank.
 
         Args:
             waits_for_checkpoint: Whether rank 0 writes a checkpoint before it votes, which takes longer.
@@ -278,7 +284,7 @@ class Rounds:
         collective()
 
     def _cast_vote(self, is_lost: bool, waits_for_checkpoint: bool = False) -> None:
-        """Tells all ranks whether this rank has lost its state, reads their votes, and ends the round."""
+        """Tells all ranks whether this rank has lost its state by a restart, and learns the same of each of them."""
         rank = self._group.rank
         # The votes are parameters on the aggregators, which subtract the mean of the ranks' changes. A rank sends 0
         # except in its own element, and scales that element so that it becomes the new vote.
@@ -306,7 +312,7 @@ class Rounds:
         return pack(state or self.progress.read_state())
 
     def _broadcast_state(self) -> State:
-        """Broadcasts the state of the first rank that has not lost it. All ranks take part.
+        """Sends restarted ranks the weights and state of the first rank that still has them. All ranks take part.
 
         Returns:
             The state, if this rank has requested it. The result is empty on the other ranks, and also if the sender

@@ -22,14 +22,15 @@ GROWTH = 1024.0
 
 
 class SpikeDetector:
-    """Detects huge values that only this rank contributes to the arrays that are averaged in each step.
-
-    Args:
-        description: What the arrays are called in messages, such as "a gradient".
-        path: A file that tells the next attempt of this rank about a spike.
-    """
+    """Detects huge values that only this rank contributes to the arrays that are averaged in each step."""
 
     def __init__(self, description: str, rank: int, world_size: int, path: Path):
+        """Reads whether this rank has failed because of a huge value (a spike) before its restart.
+
+        Args:
+            description: What the arrays are called in messages, such as "a gradient".
+            path: The file that tells a restarted rank about that spike.
+        """
         self._description = description
         self._rank = rank
         self._world_size = world_size
@@ -58,11 +59,11 @@ class SpikeDetector:
         self._peaks[part] = peak
 
     def check(self, list_sent_and_mean: Callable[[int], Iterable[tuple[torch.Tensor, torch.Tensor]]]) -> None:
-        """Raises :class:`Invalid` if this rank alone has sent a spike in the current step.
+        """Raises :class:`Invalid` if this rank alone has sent a value far above all earlier values in this step.
 
         Args:
-            list_sent_and_mean: Given a part, returns pairs of the values that this rank has sent and their mean over
-                all ranks.
+            list_sent_and_mean: Given the number of an array, as passed to ``measure``, returns pairs of the values that
+                this rank has sent and their mean over all ranks.
         """
         peaks = dict(zip(self._peaks, torch.stack(list(self._peaks.values())).tolist()))
         if not math.isfinite(sum(peaks.values())):

@@ -40,16 +40,16 @@ class ZeroCopyResults:
             self._tensors.append(tensor)
 
     def register_model(self, data: torch.Tensor) -> None:
-        """Registers the bytes of a whole model until the next exchange, so that libnexus does not copy them.
+        """Tells libnexus to keep no backup copy of a broadcast model. ``data`` must not change until ``release_all``.
 
-        Their size counts even if ``enabled`` is false, because a model with few gradients can be large too.
+        A large model is registered even if ``enabled`` is false, because a model with few gradients can be large too.
         """
         self.register(data, even_if_disabled=len(data) >= BYTES_MIN)
 
     def release_all(self) -> None:
-        """Takes all tensors back from libnexus, so that they may change again.
+        """Tells libnexus to stop using the registered tensors as backups, so that they may change again.
 
-        Call it after an exchange that each rank has begun only after it had received the results.
+        Call it only when all ranks are known to have received the results in these tensors.
         """
         # A closed group has no handle, and a forked child process must not use the handle of its parent.
         while self._tensors and self._group._handle and self._group._pid == os.getpid():
