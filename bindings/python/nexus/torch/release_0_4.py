@@ -58,6 +58,7 @@ def _choose_steady_cycle(exchange_steps: float, fragments: int) -> tuple[int, in
 
     Args:
         exchange_steps: The duration of an exchange, in training steps.
+        fragments: The number of slices in which the weights travel.
     """
     for interval in _INTERVALS:
         if interval <= _WAITING_INTERVAL_MAX and exchange_steps <= _WAITING_SHARE_MAX * interval:
@@ -75,6 +76,7 @@ def _choose_slow_cycle(exchange_steps: float, measurements: Any) -> tuple[int, i
 
     Args:
         exchange_steps: The duration of an exchange, in training steps.
+        measurements: Has the steps so far and in total, and the number of slices (fragments) of the weights.
     """
     slots = measurements.fragments + 1
     # With fewer steps than slots, some pairs of fragments must return within one step.
@@ -100,6 +102,7 @@ def choose_cycle(overlap: int | None, measurements: Any, is_slow: bool) -> tuple
 
     Args:
         overlap: The script's argument ``overlap``.
+        measurements: The times of a step and of an exchange, and the steps so far and in total.
         is_slow: Whether the link between the ranks is slow.
     """
     exchange_steps = measurements.exchange_seconds / measurements.step_seconds if measurements.step_seconds else 0
@@ -122,7 +125,7 @@ def choose_cycle(overlap: int | None, measurements: Any, is_slow: bool) -> tuple
 
 
 def encode_sync_header(header: Any) -> bytes:
-    """Encodes a ``SyncHeader`` as a row of release 0.4.0, which packs some facts into signs, bits and other fields."""
+    """Encodes a rank's status message as release 0.4.0 does, packing some facts into signs, bits and other fields."""
     row = sync_header.Row(**{name: getattr(header, name) for name in sync_header.Row._fields})
     packed_seed = header.seed | (header.level << sync_header.SEED_BITS)
     if header.grows:
@@ -175,7 +178,7 @@ _CONFIRMING_RANKS_MAX = 512
 
 
 def gather_digests(group: Group, digest: bytes) -> list[bytes]:
-    """Returns the digest of each rank, through an ``all_gather`` in the form of release 0.4.0.
+    """Returns the checksum (digest) of each rank, through an ``all_gather`` in the form of release 0.4.0.
 
     That form is a bitwise OR of an array with a place for each rank. The array ends with an unused 32-bit word, in
     which each rank must set its bit.

@@ -22,6 +22,12 @@ class SingleRankExchange(Exchange):
     """The exchange of a job with one rank. In place of each exchange, it only checks the weights and saves state."""
 
     def __init__(self, group: Group, journal: Journal, tensors: ModelTensors, overrides: Overrides):
+        """Prepares the checkpoints and the check for weights that are not finite.
+
+        Args:
+            journal: The rank's saved state on its worker's disk.
+            overrides: The script's settings. Only ``every`` counts: the batches between two checks.
+        """
         self._group = group
         self._journal = journal
         self._tensors = tensors
@@ -44,7 +50,7 @@ class SingleRankExchange(Exchange):
         return self._journal.has_time_for_snapshot or self._wants_checkpoint
 
     def join(self, compare_models: Callable[[], None]) -> State:
-        """Returns the newest saved state, from the journal or the checkpoint. Returns {} in a new training."""
+        """Returns the newest saved state, from the worker's disk or the job's checkpoint, or {} in a new training."""
         replay_range, _ = checkpoints.adopt_checkpoint_if_newer(
             self._checkpoint, self._journal, self._journal.find_replay_range(), self._group, self._tensors
         )
@@ -55,7 +61,7 @@ class SingleRankExchange(Exchange):
         return self._journal.read_snapshot(replay_range.first)
 
     def advance(self, batches: int, wait: bool, apply_results: bool) -> bool:
-        """Checks the weights and counts a cycle. Returns True, because without other ranks an exchange ends at once."""
+        """Checks that the weights are finite, and counts an exchange. Returns True: a single rank waits for nobody."""
         self._finite_check.require(self._tensors.learned)
         self.version += 1
         # Comparing the processes of this rank blocks the training, so it happens ever more rarely.
@@ -73,7 +79,7 @@ class SingleRankExchange(Exchange):
             self._checkpoint.start_write(self.version, self._make_checkpoint(read_state))
 
     def save_now(self, read_state: Callable[[], State]) -> None:
-        """Writes a checkpoint at once, because the rank must stop. Does nothing before the first cycle has ended."""
+        """Writes a checkpoint at once, because the rank must stop. Does nothing before the first ``advance``."""
         if self.version:
             self._finite_check.require(self._tensors.learned)
             self._checkpoint.write(self.version, self._make_checkpoint(read_state))
@@ -103,7 +109,10 @@ class SingleRankExchange(Exchange):
     def meet(
         self, digest: Digest, changed: bool, check: DigestCheck, read_state: Callable[[], State], keeps_weights: bool
     ) -> bool:
-        """Writes the final checkpoint at the end of the training. Returns True, because no other rank can differ."""
+        """Writes the final checkpoint at the end of the training. Returns True, because no other rank can differ.
+
+        ``read_state`` returns the state to save. The other arguments matter only in a job with several ranks.
+        """
         self._finite_check.require(self._tensors.learned)
         self._has_final_checkpoint = True
         self._journal.wait_for_writes()

@@ -30,16 +30,18 @@ def checksum(values: torch.Tensor) -> int:
 
 
 class BaseParameters:
-    """A rank's copy of the last common model (the base), which libnexus keeps equal to that on the aggregators.
+    """A rank's copy of the last merged weights (the base), which libnexus keeps equal to that on the aggregators.
 
     Attributes:
-        generation: Part of the fragments' names on the aggregators. Each restore begins another generation.
-        version: The version that the fragments have on the aggregators between two cycles.
-        merged: The fragments that already had the result of the last cycle when this rank joined.
-        owes_first_model: All ranks have the first model, and upload it to the aggregators after their first step.
+        generation: Part of the fragments' names on the aggregators. It changes when the ranks upload the weights
+            anew, so that old and new values never mix.
+        version: The number of merges that the aggregators have made in this generation, between two exchanges.
+        merged: The fragments for which the last exchange was already complete when this rank joined.
+        owes_first_model: All ranks have the same initial weights, and upload them after their first step.
     """
 
     def __init__(self, group: Group, layout: BufferLayout):
+        """Wraps ``layout``, which holds the weights and buffers as flat tensors in slices (fragments)."""
         self._group = group
         self.layout = layout
         self.fragments = layout.fragments
@@ -61,7 +63,7 @@ class BaseParameters:
         return FLOAT32_BYTES * len(self.fragments.base)
 
     def _remote_name(self, fragment: Fragment) -> str:
-        """Returns the name of a fragment on the aggregators. Each generation has its own names."""
+        """Returns a fragment's name on the aggregators. A new upload of the weights (generation) has new names."""
         return f"{fragment.name}.{self.generation:x}" if self.generation else fragment.name
 
     def count_elements_by_name(self, fragments: list[Fragment]) -> dict[str, int]:
@@ -75,17 +77,22 @@ class BaseParameters:
     # ---- results ---------------------------------------------------------------------------------------
 
     def as_result(self, headers: SyncHeaders, seconds: float) -> CycleResult:
-        """Returns the base, without a copy, as the result of a cycle that had these headers and took this long."""
+        """Wraps the merged weights, without a copy, in the record that is saved to disk after an exchange.
+
+        Args:
+            headers: What the ranks have told each other before that exchange.
+            seconds: The time that the script has needed since the exchange before.
+        """
         return CycleResult(self.fragments.base, self.fragments.buffers.base, headers, seconds)
 
     def slice_result(self, result: CycleResult, fragment: Fragment) -> torch.Tensor:
-        """Returns the values of a fragment in a result from the disk, and frees the memory of values read earlier."""
+        """Returns one fragment's slice of merged weights that are mapped from disk, and frees the pages read so far."""
         whole: torch.Tensor = result.buffers if fragment is self.fragments.buffers else result.base
         loading.release_pages(whole)
         return whole[fragment.start : fragment.start + len(fragment.base)]
 
     def load(self, result: CycleResult) -> None:
-        """Copies a result from the disk into the base. The aggregators do not get these values."""
+        """Copies merged weights from the disk into this rank's copy (the base). The aggregators do not get them."""
         self.release()
         self.layout.match_stored_buffers(result.buffers)
         self.layout.match_stored_level(result.base)
@@ -96,17 +103,17 @@ class BaseParameters:
 
     @property
     def is_uploading(self) -> bool:
-        """Whether the first model is still on its way to the aggregators."""
+        """Whether the initial weights are still on their way to the aggregators."""
         return not all(call.done() for call in self._uploads)
 
     def wait_for_upload(self) -> None:
-        """Waits until the aggregators have this rank's part of the first model."""
+        """Waits until the aggregators have this rank's part of the initial weights."""
         uploads = self._uploads
         self._uploads = []
         first_model.wait_for_all(uploads)
 
     def release(self) -> None:
-        """Detaches the base from the aggregators, so that this rank may overwrite or resize it."""
+        """Detaches this rank's copy of the merged weights from the aggregators, so that it may change or grow."""
         self.wait_for_upload()
         self.owes_first_model = False
         for fragment in self.nonempty_fragments:
@@ -115,12 +122,12 @@ class BaseParameters:
     def _start_attaching(
         self, generation: int, create: bool, known: first_model.KnownBlocks | None = None
     ) -> list[Call[int]]:
-        """Starts to read each fragment of a generation from the aggregators. Each returned call yields a version.
+        """Starts to read the merged weights from the aggregators. Each returned call yields a fragment's merge count.
 
         Args:
-            generation: The generation that the base belongs to from here on.
+            generation: Selects the upload of the weights that this rank uses from here on.
             create: Create the fragments that the aggregators lack.
-            known: The blocks for which this rank has the right values already.
+            known: The blocks of the weights for which this rank has the right values already.
         """
         self.release()
         self.generation = generation
@@ -136,9 +143,13 @@ class BaseParameters:
         ]
 
     def _read_versions(self, generation: int, create: bool) -> dict[Fragment, int]:
-        """Reads all fragments from the aggregators into the base, and returns the version of each fragment.
+        """Reads the merged weights from the aggregators, and returns how often each fragment was merged (its version).
 
         The buffers come last, so no call is still open if the aggregators refuse the size of the buffers.
+
+        Args:
+            generation: Selects the upload of the weights to read.
+            create: Create the fragments that the aggregators lack.
         """
         versions = {}
         for fragment, call in zip(self.nonempty_fragments, self._start_attaching(generation, create)):
@@ -149,21 +160,30 @@ class BaseParameters:
         return versions
 
     def set_level(self, level: int) -> None:
-        """Resizes the base to include the unfrozen parameters of this level, and announces the new size to the job."""
+        """Resizes this rank's copy of the merged weights for unfrozen parameters, and tells the job the new size.
+
+        ``level`` selects which of the formerly frozen parameters are exchanged; 0 means none.
+        """
         if level != self.layout.level:
             self.release()
             self.layout.set_level(level)
             self._group.announce_model(len(self.fragments.base), merges=True)
 
     def next_generation(self, level: int) -> int:
-        """Returns the generation that begins when the model grows to this level. All ranks compute the same number."""
+        """Returns the number that names the weights on the aggregators after the script has unfrozen parameters.
+
+        ``level`` selects which of the formerly frozen parameters are exchanged. All ranks compute the same number.
+        """
         return zlib.crc32(f"{self.generation} {level}".encode())
 
     def read(self, headers: SyncHeaders) -> bool:
-        """Reads the parameters from the aggregators, during or after the cycle that has these headers.
+        """Reads the merged weights from the aggregators, for a rank that has restarted or has unfrozen parameters.
+
+        Args:
+            headers: What the ranks have told each other before the latest exchange, which may still be running.
 
         Returns:
-            False if the aggregators have lost fragments, or have fragments from another cycle.
+            False if the aggregators have lost a part of the weights, or have a part from another exchange.
         """
         leader_header = headers.leader_header
         self.version = headers.version_after
@@ -182,16 +202,23 @@ class BaseParameters:
         return False
 
     def compare_with_rank_0(self, generation: int) -> first_model.KnownBlocks | None:
-        """Returns the blocks in which this base equals that of rank 0, or None if the model is too small to compare."""
+        """Returns the blocks in which this rank's initial weights equal those of rank 0, and so need no download.
+
+        Returns None if the model is too small to compare. ``generation`` is the number that names this upload.
+        """
         if not first_model.is_worth_comparing(self.nonempty_fragments):
             return None
         return first_model.find_known_blocks(self._group, self.nonempty_fragments, f"checksums.{generation:x}")
 
     def create(self, generation: int, known: first_model.KnownBlocks | None) -> dict[Fragment, int]:
-        """Creates a generation of the parameters on the aggregators, and returns the version of each fragment.
+        """Uploads the weights to the aggregators, and returns how often each fragment was merged there (its version).
 
-        The aggregators get each block from a rank that knows it, and otherwise from rank 0. They keep what they have
-        of this generation already.
+        The aggregators get each block from a rank that has it, and otherwise from rank 0. They keep what they have
+        of this upload already.
+
+        Args:
+            generation: The number that names this upload.
+            known: The blocks for which this rank has the right values.
         """
         with ExitStack() as stack:
             if self._group.rank == 0:
@@ -200,13 +227,16 @@ class BaseParameters:
         return dict(zip(self.nonempty_fragments, versions))
 
     def defer_upload(self, generation: int) -> None:
-        """Replaces ``create`` if all ranks have the first model. They train first, and call ``start_upload`` later."""
+        """Postpones the upload of the initial weights until ``start_upload``. All ranks have them, and can train.
+
+        ``generation`` is the number that names this upload on the aggregators.
+        """
         self.release()
         self.generation = generation
         self.owes_first_model = True
 
     def start_upload(self) -> None:
-        """Starts to upload the first model, if that was deferred.
+        """Starts to upload the initial weights to the aggregators, if that was deferred.
 
         All ranks do this together, so that each aggregator gets its part from the nearest rank.
         """
@@ -215,7 +245,7 @@ class BaseParameters:
             self._uploads = self._start_attaching(self.generation, create=True, known=known)
 
     def send(self, push: Push, rule: MergeRule, weight: float, is_timed: bool = False) -> None:
-        """Starts to merge a fragment on the aggregators, after they have got the first model.
+        """Starts to merge a slice of the weights (fragment) on the aggregators, once they have the initial weights.
 
         Args:
             push: The fragment and the values to send.

@@ -71,7 +71,7 @@ def count_progress(headers: SyncHeaders | None, world: int, batches: int = 0) ->
     """Returns ``run.progress`` after an exchange: the batches of all ranks and processes together.
 
     Args:
-        headers: The sync headers of the exchange.
+        headers: The status messages of all ranks for the exchange, with their counts of batches.
         world: The number of ranks.
         batches: The batches of one rank. This counts only if no header is that of a training rank.
     """
@@ -81,10 +81,10 @@ def count_progress(headers: SyncHeaders | None, world: int, batches: int = 0) ->
 
 
 def _make_lean_copy(contents: FixedCheckpoint, tensors: ModelTensors) -> State:
-    """Returns a smaller form of a checkpoint, for copies of it.
+    """Returns a smaller form of a checkpoint, which a slow uplink can copy sooner.
 
-    That form also lacks the outer momentum, and what the rank has learned since its last exchange, which is as large
-    as the model.
+    That form lacks the optimizers' moments, the outer momentum, and what the rank has learned since its last exchange,
+    which is as large as the model.
     """
     state = make_lean(contents.state)
     if contents.result.size:
@@ -102,7 +102,7 @@ def open_checkpoint(
     Args:
         group: The ranks of the job.
         tensors: The tensors of the model.
-        find_parts: Returns which fragments on the aggregators have the values of a result.
+        find_parts: Returns under which names the aggregators have the given merged weights.
     """
 
     def make_index(stored: State) -> ModelIndex:
@@ -126,16 +126,20 @@ def open_checkpoint(
 def write_final(
     checkpoint: GroupCheckpoint, header: SyncHeader, state: State, result: CycleResult, is_changed: bool
 ) -> None:
-    """Writes the checkpoint of a finished training, with the header in which this rank says that it has finished.
+    """Writes the checkpoint of a finished training, numbered so that it outranks the checkpoint of the last exchange.
 
-    The file gets the cycle of that header as its number, so it outranks an ordinary checkpoint of the last exchange.
+    Args:
+        header: The message with which this rank tells the other ranks that it has finished.
+        state: This rank's stored snapshot.
+        result: The final weights.
+        is_changed: The script has set these weights itself, so the aggregators lack them.
     """
     final = FixedCheckpoint(state, result, repeat_header(header, world=1), is_changed=is_changed or None)
     checkpoint.write_final(header.cycle, final.to_dict())
 
 
 def _read_newest(checkpoint: GroupCheckpoint) -> tuple[int, FixedCheckpoint | None]:
-    """Returns the cycle of the last exchange in the newest checkpoint, and its contents. Without one: (0, None)."""
+    """Reads the job's newest checkpoint. Returns how many exchanges it includes and its contents, or (0, None)."""
     number, stored = checkpoint.read_newest() or (0, None)
     contents = FixedCheckpoint.from_dict(loading.mark_mapped(stored)) if stored else None
     if contents and contents.end:
@@ -147,10 +151,14 @@ def _read_newest(checkpoint: GroupCheckpoint) -> tuple[int, FixedCheckpoint | No
 def adopt_final(
     checkpoint: GroupCheckpoint, journal: Journal, last_headers: SyncHeaders, rank: int, world: int
 ) -> ReplayRange | None:
-    """Fills this rank's journal from the final checkpoint, for a rank that was restarted after the training ended.
+    """Gives a rank that was restarted after the end of the training the final model, from the job's checkpoint.
+
+    Args:
+        journal: The rank's saved state on its worker's disk, which is replaced.
+        last_headers: The last status messages of the ranks. They show whether the checkpoint is the final one.
 
     Returns:
-        The new contents of the journal, or None if the checkpoint does not have the final model.
+        The exchanges that the rank's files cover afterwards, or None if the checkpoint lacks the final model.
     """
     cycle, contents = _read_newest(checkpoint)
     if not contents or not contents.end:
@@ -179,13 +187,13 @@ def warn_of_skipped_batches(rank: int, batches: int) -> None:
 def adopt_state(
     journal: Journal, cycle: int, state: State, result: CycleResult, reseed_for_rank: int | None
 ) -> ReplayRange:
-    """Replaces the journal of this rank by a state from elsewhere. Returns the new contents of the journal.
+    """Replaces this rank's saved state by a state from a checkpoint or another rank. Returns the exchanges it covers.
 
     Args:
-        journal: The journal of this rank.
-        cycle: The cycle after which the state was saved.
+        journal: The rank's files on its worker's disk.
+        cycle: The number of the exchange after which the state was saved.
         state: A stored snapshot.
-        result: The common parameters after that cycle.
+        result: The merged weights after that exchange.
         reseed_for_rank: This rank, if the state comes from another rank. The state then gets its own random generators.
     """
     if reseed_for_rank is not None:
@@ -199,7 +207,12 @@ def adopt_state(
 
 
 def adopt_first_release(journal: Journal, group: Group, overrides: Overrides) -> None:
-    """Converts a snapshot of release 0.1.0 into the journal of a restarted rank, unless the journal has a snapshot."""
+    """Converts the state that a restarted rank has saved under release 0.1.0, unless it has a current snapshot.
+
+    Args:
+        journal: The rank's files on its worker's disk, which get the converted state.
+        overrides: The script's settings, which supply what that release has not saved.
+    """
     if not group.attempt or journal.has_snapshot:
         return
     legacy = first_release.read(group)
@@ -220,7 +233,7 @@ def adopt_first_release(journal: Journal, group: Group, overrides: Overrides) ->
 
 
 def _drop_unmerged(snapshot: Snapshot, tensors: ModelTensors) -> None:
-    """Removes from a snapshot what the rank has learned since its last exchange, so that it fits another base.
+    """Removes from a snapshot what the rank has learned since its last exchange, so that it fits other merged weights.
 
     The batches since that exchange still count as trained.
     """
@@ -246,10 +259,14 @@ def write_last(
     cycle: int = 0,
     result: CycleResult | None = None,
 ) -> None:
-    """Writes the newest common model into a checkpoint as the rank ends, unless the checkpoint has it already.
+    """Writes the newest merged weights into a checkpoint as the rank ends, unless the checkpoint has them already.
 
-    That model is ``result``, which belongs to ``cycle``, or else the last result in the journal. The rest of the state
-    comes from the newest snapshot, which may be older.
+    The rest of the state comes from the newest snapshot, which may be older.
+
+    Args:
+        journal: The rank's snapshots and merged weights on its worker's disk.
+        cycle: The number of the exchange that has produced ``result``.
+        result: The merged weights in memory. They are used only if they are newer than those on the disk.
     """
     checkpoint.wait()
     if cycle > 0 and checkpoint.written_progress >= cycle:
@@ -277,7 +294,10 @@ def write_current_model(
 ) -> None:
     """Writes a checkpoint as a single rank ends: its newest snapshot, and its current model if that is newer.
 
-    ``batches`` is the number of batches that the current model includes.
+    Args:
+        journal: The rank's snapshots on its worker's disk.
+        cycle: The sync intervals so far, which give the checkpoint its number.
+        batches: The number of batches that the current model includes.
     """
     journal.wait_for_writes()
     replay_range = journal.find_replay_range()
@@ -295,13 +315,13 @@ def _convert_between_one_and_several_ranks(
 ) -> None:
     """Converts the checkpoint of a single rank for a job with several ranks, or the other way, in place.
 
-    A single rank has its model in its snapshot, and several ranks have it in the base.
+    A single rank has its model in its snapshot, and several ranks have it in the flat merged weights (the base).
 
     Args:
         contents: The checkpoint of the former job.
         model: The model in that checkpoint.
         tensors: The tensors of this job's model.
-        fragments: The fragments of this job, or None if it has one rank.
+        fragments: The flat weights that this job exchanges, or None if it has one rank.
     """
     for process_state in list_process_states(contents.state):
         snapshot = Snapshot.from_dict(process_state)
@@ -349,7 +369,10 @@ def _adapt_former_job(
     tensors: ModelTensors,
     fragments: Fragments | None,
 ) -> None:
-    """Adapts the checkpoint of the job that this job resumes to this job's size and frozen parameters, in place."""
+    """Adapts the checkpoint of the job that this job resumes to this job's size and frozen parameters, in place.
+
+    ``fragments`` holds the flat weights that this job exchanges, and is None if the job has one rank.
+    """
     model = read_model(checkpoint.path, tensors)
     if model is None:
         # Without an index of its model the checkpoint cannot be converted. A single rank saves no sync headers.
@@ -377,10 +400,15 @@ def adopt_checkpoint_if_newer(
     tensors: ModelTensors,
     fragments: Fragments | None = None,
 ) -> tuple[ReplayRange | None, Any]:
-    """Replaces this rank's journal, which contains ``replay_range``, by a newer checkpoint of the group.
+    """Replaces the state on this rank's disk by the job's checkpoint, if the checkpoint is newer.
+
+    Args:
+        journal: The rank's files on its worker's disk.
+        replay_range: The exchanges that these files cover, or None if they have no usable state.
+        fragments: The flat weights that this job exchanges, or None if it has one rank.
 
     Returns:
-        What the journal contains afterwards, and the outer momentum of a resumed job's checkpoint or else None.
+        The exchanges that the files cover afterwards, and the outer momentum of a resumed job's checkpoint or None.
     """
     cycle, contents = _read_newest(checkpoint)
     if not contents:

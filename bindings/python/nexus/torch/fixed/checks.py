@@ -38,6 +38,7 @@ class ConsistencyChecks:
     """
 
     def __init__(self, group: Group, train_state: TrainState):
+        """Prepares the checks. ``train_state`` has the script's optimizers, whose learning rates the ranks compare."""
         self._group = group
         self._train_state = train_state
         self.same_rates = False
@@ -51,7 +52,12 @@ class ConsistencyChecks:
         self._expects_same_rates = same_rates
 
     def make_digest(self, finished: bool, weights_checksum: int) -> Digest:
-        """Returns this rank's digest for an exchange, and remembers the checksum of the learning rates in it."""
+        """Returns the checksums that the ranks compare in an exchange, and remembers that of the learning rates.
+
+        Args:
+            finished: This rank's script has ended.
+            weights_checksum: A checksum of the weights that the script has set itself, or 0 if it has set none.
+        """
         self._sent_rates_checksum = self._train_state.checksum_of_rates % _RATES_CHECKSUM_MODULUS
         return Digest(finished, self._sent_rates_checksum, weights_checksum)
 

@@ -108,6 +108,13 @@ class FixedDriver(driver.JobDriver):
         train_state: TrainState,
         make_loop: Callable[[FixedDriver], FixedLoop],
     ):
+        """Sets up the driver. It joins the other ranks later, in ``attach``.
+
+        Args:
+            options: The arguments that the script has passed to ``diloco``.
+            train_state: The script's optimizers, schedulers and other stateful objects.
+            make_loop: Makes the object that follows the script's kind of training loop.
+        """
         ending.check_group(group)
         self.saved: Snapshot | None = None
         # The optimizer has stepped in the current batch.
@@ -285,7 +292,7 @@ class FixedDriver(driver.JobDriver):
 
     @property
     def is_catching_up(self) -> bool:
-        """Whether a restarted rank is still catching up with its saved position."""
+        """Whether a restarted rank is still on its way back to the place in the loop at which its state was saved."""
         return bool(self.saved)
 
     @property
@@ -320,12 +327,22 @@ class FixedDriver(driver.JobDriver):
         return self._data.has_distinct_batches
 
     def divide(self, loader: Any, is_first: bool, together: int) -> Share | None:
-        """Divides a loader's data among the ranks. Returns this rank's share, or None if Nexus does not divide it."""
+        """Lets a loader give only this rank's batches. Returns its new sampler, or None if Nexus does not divide it.
+
+        Args:
+            is_first: False if a restarted rank may begin with a later loader than the loader that the ranks compared.
+            together: So many consecutive batches of a process go to the same rank.
+        """
         self.revision.record_batch_size(loader)
         return self._data.divide(loader, is_first, together, is_seeded=self.loop.is_framework)
 
     def deal(self, loader: Any, together: int, always: bool) -> Stream | None:
-        """Lets a loader over a stream give only this rank's batches. Returns None if Nexus does not deal its data."""
+        """Lets a loader over a stream give only this rank's batches. Returns None if Nexus does not divide its data.
+
+        Args:
+            together: So many consecutive batches of a process go to the same rank.
+            always: Divide the stream even if the ranks read different streams.
+        """
         self.revision.record_batch_size(loader)
         stream = self._data.deal(loader, together, always)
         if not self.loop.is_framework:
@@ -423,7 +440,10 @@ class FixedDriver(driver.JobDriver):
         self._handle_ended_exchange(version_before)
 
     def _handle_ended_exchange(self, version_before: int) -> None:
-        """Records the model's change and lets the loop save the state, if an exchange has ended since that version."""
+        """Records that the weights have changed and lets the loop save the state, if an exchange has just ended.
+
+        ``version_before`` is the number of exchanges that the model included before the caller's work.
+        """
         if self.version <= version_before:
             return
         if self.world > 1:

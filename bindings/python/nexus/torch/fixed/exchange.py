@@ -97,7 +97,7 @@ class Clock:
             self.waited_seconds += time.perf_counter() - began
 
     def keep_step_time(self) -> None:
-        """Remembers the step time so far, because an evaluation begins within a lap. ``resume`` continues from it."""
+        """Remembers the step time so far, as an evaluation begins between two exchanges. ``resume`` goes on from it."""
         self._kept_seconds = self.peek()
 
     def resume(self) -> None:
@@ -109,7 +109,7 @@ class Clock:
         return self._now() - self._steps_began
 
     def lap(self) -> tuple[float, float]:
-        """Begins a new lap. Returns the seconds of the steps in the old lap, and the seconds of that whole lap."""
+        """Restarts the stopwatch at an exchange. Returns the seconds since the last call: of steps, and in all."""
         now = self._now()
         steps_seconds = now - self._steps_began
         lap_seconds = now - self._lap_began
@@ -177,19 +177,19 @@ class Exchange:
         """Records that the model has given up the updates of these batches, because their exchange is left out."""
 
     def begin_lag(self, batches: int, may_lag: bool) -> bool:
-        """Tries to give the script a common model without a new exchange, by going back to the last exchange's result.
+        """Tries to give the script a common model without a new exchange, by going back to the last merged weights.
 
         Args:
             batches: The batches since the last exchange began.
             may_lag: Whether the script accepts a model that lacks these batches.
 
         Returns:
-            True if the model has that result until ``end_lag``. Otherwise the batches need an exchange.
+            True if the model has these weights until ``end_lag``. Otherwise the batches need an exchange.
         """
         return False
 
     def end_lag(self, restore_updates: bool) -> None:
-        """Ends what ``begin_lag`` began. With ``restore_updates``, the model gets back the updates it has set aside."""
+        """Ends an evaluation of the last merged weights. With ``restore_updates``, the model gets its updates back."""
 
     @property
     def interval_state(self) -> Any:
@@ -208,7 +208,7 @@ class Exchange:
 
     @property
     def is_state_requested(self) -> bool:
-        """Whether a rank that has moved to another worker waits for the state of this rank, or may take it later."""
+        """Whether a rank that has lost its files, as on a new worker, waits for this rank's state or may need it."""
         return False
 
     @property
@@ -225,7 +225,12 @@ class Exchange:
         self._clock.resume()
 
     def begin(self, cycle: Cycle, check: DigestCheck) -> None:
-        """Begins the exchange that ends this cycle. ``check`` gets the digests of the ranks when they arrive."""
+        """Begins to merge the weights of the ranks.
+
+        Args:
+            cycle: What this rank has done since the last exchange.
+            check: Gets the checksums of all ranks when they arrive, and raises an error if the scripts have diverged.
+        """
 
     def advance(self, batches: int, wait: bool, apply_results: bool) -> bool:
         """Does the work of the current exchange that is due. Returns whether the exchange has ended.

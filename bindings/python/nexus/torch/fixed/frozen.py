@@ -51,9 +51,13 @@ class FrozenParameters:
             log.info("all ranks have got the frozen %s of rank 0", abbreviate_names(self.given))
 
     def keep_across_restarts(self, untrained: UntrainedState, saved: Snapshot | None) -> None:
-        """Makes the values that came from rank 0 part of the saved state, and warns of other values that are lost.
+        """Adds the frozen values that came from rank 0 to the saved state, and warns of other values that are lost.
 
         A restarted script may have made other frozen values than those with which the rank has trained.
+
+        Args:
+            untrained: Saves and restores the tensors that no optimizer trains.
+            saved: The state from before the restart, or None in a new training.
         """
         if saved:
             self.given = saved.given
@@ -77,9 +81,10 @@ class FrozenParameters:
             )
 
     def record_unfrozen(self, optimizers: Sequence[Any]) -> None:
-        """Raises ``level`` so that it covers all parameters that the script has unfrozen.
+        """Notices parameters that the script has unfrozen, so that the next exchange includes them.
 
-        These parameters train on each rank alone, and join with the next exchange.
+        ``level`` selects a set of formerly frozen parameters, and rises until that set has them all. Until the
+        exchange, they train on each rank alone.
         """
         unfrozen = self._tensors.select_frozen(self._tensors.find_unfrozen(optimizers))
         if not unfrozen:

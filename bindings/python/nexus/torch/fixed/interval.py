@@ -34,7 +34,7 @@ class _SavedInterval(Record):
 
 
 def _encode_choice(choice: Choice) -> tuple[Any, ...]:
-    """Returns the fields of a choice that are saved.
+    """Returns the part of the policy's settings that a snapshot stores: interval, overlap and outer optimizer.
 
     Release 0.4.0 reads only these fields. The other fields follow from the next sync headers.
     """
@@ -71,14 +71,16 @@ class SyncInterval:
 
     The numbers of batches follow from the sync headers alone, so all ranks choose the same. For the outer optimizer,
     the choice of the leading rank counts.
-
-    Args:
-        overrides: The settings that the script has given.
-        measure_model: Returns the measurements that are known without sync headers, such as the size of the model.
-        oldest_release: The oldest release among the ranks.
     """
 
     def __init__(self, overrides: Overrides, measure_model: Callable[[], Measurements], oldest_release: int):
+        """Makes a first choice, before any time is measured.
+
+        Args:
+            overrides: The settings that the script has given.
+            measure_model: Returns the measurements that need no other rank, such as the size of the model.
+            oldest_release: The oldest release of Nexus among the ranks.
+        """
         self._overrides = overrides
         self._measure_model = measure_model
         self._choice_log = ChoiceLog(overrides)
@@ -137,7 +139,7 @@ class SyncInterval:
         self._lag_steps, self._total_batches, self._last_evaluation = saved.lag
 
     def record_evaluation(self, batches_since_exchange: int) -> bool:
-        """Records that the script needs a common model. Returns whether the result of the last exchange suffices.
+        """Records that the script needs a common model. Returns whether the last merged weights are recent enough.
 
         A restarted rank may ask again at the same batch, and gets the same answer.
         """
@@ -152,7 +154,7 @@ class SyncInterval:
     # ---- before the sync headers of an exchange ----
 
     def fit_outer_step(self, batches: int) -> tuple[float, float]:
-        """Returns the outer learning rate and momentum, adapted to a cycle that ends after ``batches`` batches."""
+        """Returns the outer learning rate and momentum, adapted to an exchange that comes after ``batches`` batches."""
         recent = [min(cycle_batches, self.every) for cycle_batches in self._recent_cycle_batches]
         return policy.fit_to_cycle(self._overrides, self.choice.outer_lr, self.choice.outer_momentum, batches, recent)
 
@@ -170,20 +172,21 @@ class SyncInterval:
 
     @property
     def awaits_headers(self) -> bool:
-        """Whether the sync headers of an exchange choose its own overlap. They do at the start, and on a slow link.
+        """Whether an exchange waits for all ranks' measurements (sync headers) to choose how long it overlaps steps.
 
-        Otherwise the overlap of the last choice holds, so that no rank waits for the header of a later rank.
+        It does so at the start, and on a slow link. Otherwise the last chosen overlap holds, so that no rank waits
+        for a later rank.
         """
         return self._overrides.is_cycle_automatic and (self._is_slow or not self._times)
 
     @property
     def may_delay(self) -> bool:
-        """Whether a rank may train on before it has the sync headers of an exchange."""
+        """Whether a rank may train on while it waits for the other ranks' measurements (sync headers)."""
         return self.awaits_headers and not self._has_older_rank
 
     @property
     def timing(self) -> Timing:
-        """The timing of an exchange that does not wait for its sync headers."""
+        """When the weights leave and return in an exchange that does not wait for the other ranks' measurements."""
         return Timing(self.choice.overlap, is_eager=self._overrides.is_cycle_automatic and not self._has_older_rank)
 
     def exchange_seconds_for_header(self, measurements: Measurements) -> float:
@@ -198,7 +201,7 @@ class SyncInterval:
     # ---- with the sync headers ----
 
     def _times_including(self, headers: SyncHeaders) -> list[tuple[float, float]]:
-        """Returns the recent pairs of step time and exchange time, with those of these headers if they are usable."""
+        """Returns recent pairs of step time and exchange time, plus the pair in the ranks' ``headers`` if usable."""
         training_headers = headers.training.values()
         # The last rank to arrive does not wait for others, so the shortest time is that of the exchange itself.
         exchange_seconds = min(header.exchange_seconds for header in training_headers)
@@ -236,9 +239,10 @@ class SyncInterval:
         )
 
     def _ask_policy(self, measurements: Measurements, headers: SyncHeaders | None) -> Choice:
-        """Returns the policy's choice for these measurements.
+        """Returns the sync interval, the overlap, the outer optimizer and the codec that suit these measurements.
 
-        Headers in the form of release 0.4.0 get the cycles of that release, also if they come from the journal.
+        If the ranks' status messages (``headers``) have the form of release 0.4.0, the rule of that release chooses
+        the interval, also in a replay after a restart.
         """
         overrides = self._overrides
         uses_policy_of_0_4 = headers.uses_policy_of_0_4 if headers else self._has_older_rank
@@ -252,28 +256,31 @@ class SyncInterval:
         return replace(policy.choose(overrides, measurements), codec=codec)
 
     def find_codec(self, headers: SyncHeaders) -> str:
-        """Returns the codec of the exchange with these headers.
+        """Returns how the updates are compressed in an exchange, given what the ranks have reported in ``headers``.
 
-        A rank that has lost its state must find the same codec, so the step times of earlier cycles do not count.
+        A rank that has lost its state must find the same codec, so the step times of earlier exchanges do not count.
         """
         step_seconds = max(header.step_seconds for header in headers.training.values())
         measurements = replace(self._measure_group(headers), step_seconds=step_seconds)
         return self._ask_policy(measurements, headers).codec
 
     def find_timing(self, headers: SyncHeaders) -> Timing:
-        """Returns when the fragments travel in the exchange with these headers. Call it only if ``awaits_headers``."""
+        """Returns at which batches the weights leave and return, given the ranks' measurements in ``headers``.
+
+        Call it only if ``awaits_headers``.
+        """
         if headers.uses_policy_of_0_4 and not headers.is_slow:
             return Timing(self.choice.overlap)
         overlap = self._ask_policy(self._measure_group(headers), headers).overlap
         return Timing(overlap, headers.delay, is_eager=not headers.uses_policy_of_0_4)
 
     def choose(self, headers: SyncHeaders, inner: InnerOptimizer, timing: Timing) -> str | None:
-        """Chooses the next cycle after an exchange. Returns a line for the log, if the choice deserves a line.
+        """Chooses the interval and the settings of the next exchange. Returns a log line, if the choice deserves it.
 
         Args:
-            headers: The sync headers of that exchange.
+            headers: What the ranks have reported for the exchange that has just ended.
             inner: The script's own optimizer.
-            timing: The timing of that exchange.
+            timing: When the weights left and returned in that exchange.
         """
         batches_per_step, inner_momentum = inner
         measurements = replace(self._measure_group(headers), period=batches_per_step, inner_momentum=inner_momentum)

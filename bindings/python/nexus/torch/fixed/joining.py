@@ -67,6 +67,15 @@ class Joining:
         find_codec: Callable[[SyncHeaders], str],
         tensors: ModelTensors,
     ):
+        """Looks up which saved state this rank has on its disk.
+
+        Args:
+            header_table: Gathers the status messages (sync headers) of all ranks.
+            base: This rank's copy of the merged weights.
+            journal: This rank's snapshots and merged weights on its worker's disk.
+            checkpoint: The job's checkpoint, which is the last resort.
+            find_codec: Returns the compression of the exchange that has the given headers.
+        """
         self._group = group
         self._rank = group.rank
         self._header_table = header_table
@@ -89,7 +98,7 @@ class Joining:
     def find_starting_point(self, compare_models: Callable[[], None]) -> StartingPoint:
         """Negotiates with the other ranks until this rank has a state to continue from, or the training begins anew.
 
-        The rank uses its own journal if it can. Otherwise it gets the state of another rank, or of the checkpoint.
+        The rank uses the files on its own disk if it can, and otherwise another rank's state or the checkpoint.
 
         Args:
             compare_models: Checks that the ranks have the same model. It is called only if the training begins.
@@ -122,7 +131,7 @@ class Joining:
     # ---- after the end -----------------------------------------------------------------------------------
 
     def _load_finished_training(self) -> StartingPoint | None:
-        """Loads the final parameters if this rank's journal reaches the end of the training. Otherwise returns None.
+        """Loads the final weights if this rank's files on disk reach the end of the training. Otherwise returns None.
 
         Such a rank needs no other rank.
         """
@@ -152,7 +161,10 @@ class Joining:
     # ---- replaying the journal ---------------------------------------------------------------------------
 
     def _can_replay_journal(self, headers: SyncHeaders) -> bool:
-        """Returns whether this rank can catch up with the cycle of these headers from its own journal, in time."""
+        """Returns whether this restarted rank can catch up from the files on its own disk, before the others time out.
+
+        ``headers`` are the status messages of all ranks from their latest exchange.
+        """
         replay_range = self._replay_range
         leader_header = headers.leader_header
         if not replay_range or self._journal.read_mark("generation").number != leader_header.generation:
@@ -174,9 +186,13 @@ class Joining:
         return True
 
     def _fits_base(self, last_result: torch.Tensor, headers: SyncHeaders) -> bool:
-        """Returns whether the last result in the journal fits the parameters that this rank has read from the group.
+        """Returns whether the last merged weights on this rank's disk fit the weights just read from the aggregators.
 
-        Unfrozen parameters may have joined since that result, which changes the size.
+        Unfrozen parameters may have joined since then, which changes the size.
+
+        Args:
+            last_result: The weights from the disk.
+            headers: The status messages of all ranks from their latest exchange.
         """
         base = self._base.fragments.base
         if headers.leader_header.grows:
@@ -187,15 +203,15 @@ class Joining:
     # ---- lost among other ranks --------------------------------------------------------------------------
 
     def _make_lost_header(self) -> SyncHeader:
-        """Returns the header with which this rank reports that it needs a state, and whether it has an old state."""
+        """Returns the message which reports that this rank needs a state, and whether it has an old one."""
         return SyncHeader(RankStatus.LOST, has_state=bool(self._replay_range))
 
     def _sit_out_cycle(self, headers: SyncHeaders, merged: set[Fragment]) -> None:
-        """Takes part in the exchange of a cycle with weight 0, so that the other ranks can complete the exchange.
+        """Takes part in an exchange with weight 0, so that the other ranks need not wait for this rank's recovery.
 
         Args:
-            headers: The sync headers of the cycle.
-            merged: The fragments that have their result already.
+            headers: The status messages of all ranks for that exchange.
+            merged: The slices of the weights (fragments) that are merged already.
         """
         if headers.training:
             transfer = Transfer(
@@ -215,10 +231,13 @@ class Joining:
             handover.send(path=None, sender=self._rank, receivers=headers.lost, cycle=headers.leader_header.cycle)
 
     def _receive_state(self, headers: SyncHeaders) -> bool:
-        """Sits out the cycle of these headers, and then receives the leading rank's state into the journal.
+        """Takes part in an exchange with weight 0, and then receives another rank's training state onto the disk.
+
+        Args:
+            headers: The status messages of all ranks for that exchange. They determine the rank that sends.
 
         Returns:
-            Whether the state has arrived. If not, the rank asks again in the next cycle.
+            Whether the state has arrived. If not, the rank asks again at the next exchange.
         """
         if not self._has_base or headers.leader_header.grows:
             self._has_base = self._base.read(headers)
@@ -251,9 +270,10 @@ class Joining:
     # ---- all ranks are lost ------------------------------------------------------------------------------
 
     def _make_offer(self, lost_headers: SyncHeaders) -> SyncHeader:
-        """Returns the header in which this rank offers its newest saved state, after all ranks were lost.
+        """Returns the message (offer) that describes this rank's newest saved state, when no rank can simply go on.
 
-        Rank 0 also considers the group's checkpoint. The other ranks do so only if no rank has a state.
+        The ranks continue from the newest offer, or begin the training if none has a state. Rank 0 also considers the
+        job's checkpoint. The other ranks do so only if their last messages, ``lost_headers``, show no saved state.
         """
         any_rank_has_state = any(header.has_state for header in lost_headers.ranks.values())
         if self._rank == 0 or not any_rank_has_state:
@@ -282,10 +302,10 @@ class Joining:
         )
 
     def _add_first_model(self, offer: SyncHeader) -> SyncHeader:
-        """Returns the offer with a checksum of the first model, and with whether this rank's link is slow for it.
+        """Adds a checksum of the initial weights, and whether the link is slow for them, to this rank's start message.
 
-        The ranks need both to decide whether they train while that model travels. The offer stays as it is if a rank
-        lacks that feature, if the model is small, or if the rate of the link is unknown.
+        The ranks need both to decide whether they train while these weights are uploaded. The message (``offer``) stays
+        as it is if a rank lacks that feature, if the model is small, or if the rate of the link is unknown.
         """
         if not self._any_rank_can_upload or not first_model.is_worth_comparing(self._base.nonempty_fragments):
             return offer
@@ -297,21 +317,25 @@ class Joining:
         return offer._replace(first_model=first_model.checksum(self._base.nonempty_fragments), is_slow=is_slow)
 
     def _find_momentum(self, last_result: CycleResult | None) -> torch.Tensor | None:
-        """Returns the outer momentum for this rank's last result: that of the checkpoint, or else the result's own."""
+        """Returns the saved outer momentum: that of the checkpoint, or that stored with the last merged weights."""
         if last_result and self._momentum is None:
             momentum: torch.Tensor | None = last_result.momentum
             return momentum
         return self._momentum
 
     def _load_last_result(self) -> int:
-        """Loads the last result in this rank's journal into the base, and returns its checksum."""
+        """Loads the last merged weights from this rank's disk into memory (the base), and returns their checksum."""
         assert self._replay_range
         self._base.load(self._journal.read_result(self._replay_range.last))
         self._has_base = False
         return self._base.checksum()
 
     def _restore_from_offers(self, offers: SyncHeaders, compare_models: Callable[[], None]) -> bool:
-        """Gives the aggregators the parameters of the newest offer, or begins the training if no rank has a state.
+        """Gives the aggregators the newest weights that any rank has saved, or begins the training if there are none.
+
+        Args:
+            offers: The message of each rank about its newest saved state.
+            compare_models: Checks that the ranks have the same model, if the training begins.
 
         Returns:
             Whether this rank can continue. If not, it needs the state of another rank, or the ranks must try again.
@@ -356,7 +380,10 @@ class Joining:
         return has_same_state
 
     def _begin_training(self, offers: SyncHeaders, compare_models: Callable[[], None]) -> None:
-        """Begins a new training: compares the models, makes that of rank 0 the common model, and clears the journal."""
+        """Begins a new training: compares the models, gives all ranks the weights of rank 0, and deletes saved state.
+
+        ``offers`` are the start messages of all ranks, with checksums of their models.
+        """
         compare_models()
         self._base.release()
         self._base.set_level(0)
@@ -379,9 +406,9 @@ class Joining:
         self._journal.write_mark("generation", Mark(self._base.generation))
 
     def _may_defer_upload(self, offers: SyncHeaders) -> bool:
-        """Returns whether the ranks may train before the aggregators have the first model.
+        """Returns whether the ranks may train before the aggregators have the initial weights.
 
-        They may if all ranks have the same first model, and a link would need long for it.
+        They may if their start messages (``offers``) show equal weights on all ranks, and a link that is slow for them.
         """
         distinct_models = {(offer.first_model, offer.checksum) for offer in offers.ranks.values()}
         offered_checksum = offers.ranks[self._rank].first_model
@@ -401,10 +428,14 @@ class Joining:
         """Gives the aggregators the parameters of the rank ``donor``, in a job that has ranks of release 0.4.0.
 
         In such a job, new parameters always come from rank 0. So for any other donor the ranks create zeros, and the
-        donor adds its ``result`` in a merge, which changes no bit.
+        donor adds its weights in a merge, which changes no bit.
+
+        Args:
+            generation: The number that names this upload on the aggregators.
+            result: On the donor, its saved weights. None on the other ranks.
 
         Returns:
-            The versions that the fragments had before that merge.
+            How often each fragment had been merged before that merge (its version).
         """
         base = self._base
         fragments = base.fragments
@@ -433,7 +464,10 @@ class Joining:
     def _upload_momentum(self, versions: dict[Fragment, int], donor: int, result: CycleResult | None) -> None:
         """Gives the aggregators the outer momentum that the rank ``donor`` has saved. The other ranks have weight 0.
 
-        A fragment with a higher version in ``versions`` has got its momentum in an earlier attempt.
+        Args:
+            versions: How often each fragment was merged. A higher count than expected means that the fragment has got
+                its momentum in an earlier attempt.
+            result: On the donor, its saved weights, which may include the momentum. None on the other ranks.
         """
         weight = 1.0 if donor == self._rank else 0.0
         for fragment, version in versions.items():

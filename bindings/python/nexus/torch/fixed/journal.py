@@ -96,7 +96,7 @@ class ReplayRange:
 
 
 class Journal:
-    """The snapshots and cycle results of a rank on its local disk.
+    """A rank's files on its worker's disk: occasional snapshots, and the merged weights of each exchange (cycle).
 
     A failed write only gives a warning, because a rank without its files can continue with the state of another rank.
     """
@@ -115,7 +115,7 @@ class Journal:
         self._warned_reasons: set[str] = set()
 
     def _warn_once(self, reason: str) -> None:
-        """Warns that the journal is incomplete, once for each reason."""
+        """Warns that this rank cannot save all that it needs for a restart, once for each reason."""
         if reason not in self._warned_reasons:
             self._warned_reasons.add(reason)
             log.warning(
@@ -129,7 +129,7 @@ class Journal:
         self._warn_once(f"{error.strerror or error} in {self.folder}")
 
     def _list_cycles(self, prefix: str) -> list[int]:
-        """Returns the cycles that have a file with this prefix ("snapshot" or "result"), in ascending order."""
+        """Returns the numbers of the exchanges that have a file with this prefix ("snapshot" or "result"), sorted."""
         suffixes = (path.name.removeprefix(f"{prefix}-") for path in self.folder.glob(f"{prefix}-*"))
         return sorted(int(suffix) for suffix in suffixes if suffix.isdecimal())
 
@@ -144,14 +144,14 @@ class Journal:
             return False
 
     def _delete_cycles(self, is_unwanted: Callable[[int], bool]) -> None:
-        """Deletes the snapshots and results of the cycles for which ``is_unwanted`` is true. Ignores errors."""
+        """Deletes the files of the exchanges whose number ``is_unwanted`` selects. Ignores errors."""
         for prefix in ("snapshot", "result"):
             for cycle in filter(is_unwanted, self._list_cycles(prefix)):
                 with suppress(OSError):
                     (self.folder / f"{prefix}-{cycle}").unlink()
 
     def _measure_space(self) -> None:
-        """Updates the number of bytes that results may take, from the free space on the disk."""
+        """Updates how many bytes the files with merged weights may take, from the free space on the disk."""
         with suppress(OSError):
             self._space_for_results = int(_RESULT_SPACE_SHARE * shutil.disk_usage(self.folder).free)
 
@@ -168,7 +168,7 @@ class Journal:
             return None
 
     def _try_read_result(self, cycle: int) -> CycleResult | None:
-        """Returns the result of a cycle, or None if its file is missing or damaged."""
+        """Reads the merged weights of exchange number ``cycle``. Returns None if the file is missing or damaged."""
         stored = self._try_read(f"result-{cycle}")
         return None if stored is None else CycleResult.from_dict(stored)
 
@@ -178,10 +178,10 @@ class Journal:
         return bool(self._list_cycles("snapshot"))
 
     def find_replay_range(self) -> ReplayRange | None:
-        """Finds the newest intact snapshot and the results that follow it without a gap, and deletes all later files.
+        """Finds the newest intact snapshot and the merged weights that follow it without a gap. Deletes later files.
 
         Returns:
-            The cycles that a restarted rank can replay, or None if there is no intact snapshot.
+            The exchanges that a restarted rank can repeat from these files, or None if there is no intact snapshot.
         """
         for first in reversed(self._list_cycles("snapshot")):
             if self._try_read(f"snapshot-{first}") is None:
@@ -204,15 +204,15 @@ class Journal:
         return ReplayRange(first, last, seconds)
 
     def read_snapshot(self, cycle: int) -> State:
-        """Reads this rank's state after a cycle from the disk. Raises an error if the file is missing or damaged."""
+        """Reads this rank's state after exchange ``cycle``. Raises an error if the file is missing or damaged."""
         return loading.read(self.folder / f"snapshot-{cycle}")
 
     def read_result(self, cycle: int) -> CycleResult:
-        """Reads the common model after a cycle from the disk. Raises an error if the file is missing or damaged."""
+        """Reads the merged weights of exchange number ``cycle``. Raises an error if the file is missing or damaged."""
         return CycleResult.from_dict(loading.read(self.folder / f"result-{cycle}"))
 
     def read_mark(self, name: str) -> Mark:
-        """Returns what ``write_mark`` has stored under this name, or an empty mark."""
+        """Reads a small fact that ``write_mark`` has stored for a restarted rank. Returns an empty mark without it."""
         return Mark.from_dict(self._try_read(name) or {})
 
     # ---- writing ---------------------------------------------------------------------------------------
@@ -222,12 +222,12 @@ class Journal:
         self._try_write(name, mark.to_dict())
 
     def reaches(self, cycle: int) -> bool:
-        """Waits for the pending result, and returns whether the journal has all results up to exactly this cycle."""
+        """Waits for the running write. Returns whether the merged weights on disk end exactly at exchange ``cycle``."""
         self.wait_for_result()
         return self._last_written_cycle == cycle
 
     def _start_result(self, cycle: int, result: CycleResult) -> None:
-        """Writes the result of a cycle in the background, and then records that the journal reaches this cycle."""
+        """Writes the merged weights of exchange ``cycle`` in the background, so that a restarted rank can replay it."""
 
         def write() -> None:
             if self._try_write(f"result-{cycle}", result.to_dict()):
@@ -236,9 +236,10 @@ class Journal:
         self._result_thread.submit(write)
 
     def append(self, cycle: int, result: CycleResult, size_bytes: int) -> None:
-        """Begins to write the result of a cycle. Its tensors must not change before ``wait_for_result``.
+        """Begins to write the merged weights of exchange number ``cycle``, so that a restarted rank can replay it.
 
-        If the results take too much time or space, the journal leaves them out until the next snapshot.
+        The tensors must not change before ``wait_for_result``. If these files take too much time or space, they are
+        left out until the next snapshot.
         """
         if not self.reaches(cycle - 1):
             return
@@ -252,24 +253,24 @@ class Journal:
             self._start_result(cycle, result)
 
     def wait_for_result(self) -> None:
-        """Waits until the last result is written, and charges that time to the budget for results."""
+        """Waits until the last merged weights are on disk, and charges the wait to the time budget for such writes."""
         if not self._result_thread.is_idle:
             with self._result_budget.spending():
                 self._result_thread.wait()
 
     def wait_for_writes(self) -> None:
-        """Waits until the background threads have written all results and snapshots."""
+        """Waits until the background threads have written all merged weights and snapshots."""
         self._result_thread.wait()
         self._snapshot_thread.wait()
 
     @property
     def _bytes_per_snapshot(self) -> int:
-        """The bytes of results after which a new snapshot is due, so that the results can be deleted."""
+        """The bytes of merged weights on disk after which a new snapshot is due, so that these files can be deleted."""
         return max(_RESULTS_PER_SNAPSHOT * self._bytes_per_result, _RESULT_BYTES_PER_SNAPSHOT)
 
     @property
     def has_time_for_snapshot(self) -> bool:
-        """Whether to write a snapshot: the time budget allows it, or the next result fills the journal.
+        """Whether to write a snapshot: the time budget allows it, or the merged weights on disk near their size limit.
 
         The previous snapshot must be finished in either case.
         """
@@ -277,20 +278,24 @@ class Journal:
         return (self._snapshot_budget.has_room or is_nearly_full) and self._snapshot_thread.is_idle
 
     def start_snapshot(self, cycle: int, read_state: Callable[[], State], result: CycleResult) -> None:
-        """Begins to write the state after a cycle, and the result of that cycle if the journal lacks it.
+        """Begins to write this rank's training state to disk, and the merged weights if they are not there yet.
 
-        The state may change as soon as this returns, and the result after ``wait_for_result``. The background finishes
-        a large file, and deletes the older files when the new files are flushed.
+        The background finishes a large file, and deletes the older files when the new files are flushed.
+
+        Args:
+            cycle: The number of the last exchange.
+            read_state: Returns the state, which may change as soon as this method returns.
+            result: The merged weights of that exchange. They must not change before ``wait_for_result``.
         """
         snapshot_path = self.folder / f"snapshot-{cycle}"
 
         def write_result() -> None:
-            """Writes the result of the snapshot's cycle, unless ``append`` has done that."""
+            """Writes the merged weights that belong to the snapshot, unless ``append`` has done that."""
             if self._last_written_cycle == cycle or self._try_write(f"result-{cycle}", result.to_dict()):
                 self._last_written_cycle = cycle
 
         def finish_snapshot() -> None:
-            """Completes the snapshot file after the result, because a snapshot is useless without its result."""
+            """Completes the snapshot file after the merged weights, because a snapshot is useless without them."""
             result_written.result()
             try:
                 draft.finish(flush=False)
@@ -298,7 +303,7 @@ class Journal:
                 self._warn_of_write_error(error)
 
         def flush_and_delete_older() -> None:
-            """Flushes both files, and then deletes the older cycles. These stay if a new file is missing."""
+            """Flushes both files, and then deletes those of older exchanges. These stay if a new file is missing."""
             with suppress(OSError):
                 flush_files(snapshot_path, self.folder / f"result-{cycle}", self.folder, self.folder.parent)
                 self._delete_cycles(lambda other_cycle: other_cycle < cycle)
@@ -321,7 +326,7 @@ class Journal:
         self._snapshot_thread.submit(flush_and_delete_older)
 
     def write_snapshot(self, cycle: int, read_state: Callable[[], State], result: CycleResult) -> bool:
-        """Writes the state and the result after a cycle, and waits. Returns whether both files are written."""
+        """Writes the state and the merged weights after exchange ``cycle``, and waits. Returns whether it succeeded."""
         self.start_snapshot(cycle, read_state, result)
         self.wait_for_writes()
         return self._last_written_cycle == cycle and (self.folder / f"snapshot-{cycle}").exists()

@@ -78,7 +78,7 @@ class FixedLearnerOwner(Protocol):
 
     @property
     def is_catching_up(self) -> bool:
-        """Whether a restarted rank is still catching up with its saved position."""
+        """Whether a restarted rank is still on its way back to the place in the loop at which its state was saved."""
 
     @property
     def can_rewind(self) -> bool:
@@ -89,7 +89,7 @@ class FixedLearnerOwner(Protocol):
 
 
 def _make_exchange(group: Group, tensors: ModelTensors, options: Options) -> Exchange:
-    """Opens this rank's journal, and returns the exchange that suits the number of ranks."""
+    """Returns the object that merges the weights and saves this rank's state, for one rank or for several ranks."""
     journal = Journal(task_path(group, "state"), group.rank)
     overrides = options.make_overrides(group)
     adopt_first_release(journal, group, overrides)
@@ -112,6 +112,13 @@ class FixedLearner:
     """
 
     def __init__(self, group: Group, options: Options, train_state: TrainState, owner: FixedLearnerOwner):
+        """Finds the model's tensors, and sets up the exchange and the checks. ``join`` then gets the common weights.
+
+        Args:
+            options: The arguments that the script has passed to ``diloco``.
+            train_state: The script's models, optimizers and other stateful objects.
+            owner: The driver, which knows the steps and the position of the training loop.
+        """
         self._group = group
         self._train_state = train_state
         self._owner = owner
@@ -129,6 +136,7 @@ class FixedLearner:
         self._weight_watch = WeightWatch(train_state.models, self._tensors.trained)
         self._undo_detector = UndoDetector(self._tensors.trained)
         self._is_only_process = group.world_size == 1 and replica.size == 1
+        # Knows whether the model still has the weights of its last optimizer step.
         self._last_step = LastStepWeights(self._tensors.learned) if self._is_only_process else None
         self._release = RELEASE_0_4  # See Snapshot.release.
         self._phase = _Phase.LOCAL
@@ -325,7 +333,10 @@ class FixedLearner:
         return batch_checksum or self._weight_watch.checksum_learned_weights()
 
     def _describe_cycle(self, is_closing: bool) -> Cycle:
-        """Collects what the exchange must know about the batches since the last exchange."""
+        """Collects what the exchange must know about the batches since the last exchange.
+
+        ``is_closing`` means that the rank waits for the merged weights, because the script needs them next.
+        """
         digest = self._checks.make_digest(finished=False, weights_checksum=self._weight_watch.set_weights_checksum)
         cycle = Cycle(digest, self.batches_since_exchange, self._weight_watch.is_set, is_closing)
         has_other_ranks = self._group.world_size > 1
@@ -504,7 +515,7 @@ class FixedLearner:
         return has_unmerged
 
     def _make_final_digest(self) -> tuple[Digest, list[str]]:
-        """Returns the digest that the ranks compare at the end, and the frozen parameters that have changed."""
+        """Returns the checksums that the ranks compare at the end, and the frozen parameters that have changed."""
         weights_checksum = self._weight_watch.checksum_present_weights() if self.has_loaded else 0
         digest = self._checks.make_digest(finished=True, weights_checksum=weights_checksum)
         changed_frozen = self._train_state.untrained.list_changed() if self._group.world_size > 1 else []
@@ -530,7 +541,7 @@ class FixedLearner:
         final_digests: list[Digest] = []
 
         def check(digests: dict[int, Digest]) -> None:
-            """Raises an error if another rank still trains. Otherwise keeps the digests for the final comparison."""
+            """Raises an error if another rank still trains. Otherwise keeps the ranks' checksums for the comparison."""
             self._checks.require_all_finished(digests, self._owner.steps)
             final_digests[:] = digests.values()
 

@@ -59,7 +59,10 @@ class FrameworkLoop(FixedLoop):
         return position
 
     def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
-        """Adds the framework's current position to a snapshot. Some keys have their own fields there."""
+        """Adds the framework's current position to a snapshot. Some keys have their own fields there.
+
+        The position is the same if the snapshot is meant for another rank (``for_others``).
+        """
         current = self._read_position() if self._read_position else {}
         position = {key: value for key, value in current.items() if key not in _TRANSIENT_KEYS}
         for key in _SNAPSHOT_FIELDS:
@@ -96,6 +99,7 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
     """
 
     def __init__(self, driver: FixedDriver):
+        """Begins before the first epoch. ``driver`` is told of each batch, and exchanges and saves the model."""
         super().__init__(driver)
         self._epochs = EpochIterator()
         self._epochs.position.ended = True

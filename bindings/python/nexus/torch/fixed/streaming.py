@@ -60,7 +60,12 @@ class _LastCycle(NamedTuple):
 
 
 def _check_headers(headers: SyncHeaders, check: DigestCheck) -> None:
-    """Raises an error if ``check`` refuses the digests, or if the ranks have unfrozen parameters at different steps."""
+    """Raises an error if the ranks' scripts have diverged, or have unfrozen parameters at different steps.
+
+    Args:
+        headers: The status messages of all ranks for an exchange.
+        check: Compares the checksums of the learning rates and the weights in these messages.
+    """
     check(headers.digests)
     if len({(header.level, header.grows) for header in headers.training.values()}) > 1:
         raise Refusal(
@@ -74,6 +79,13 @@ class StreamingExchange(Exchange):
     _interval: SyncInterval
 
     def __init__(self, group: Group, journal: Journal, tensors: ModelTensors, overrides: Overrides):
+        """Agrees on a protocol with the other ranks, and lays out the weights in slices (fragments) for the exchange.
+
+        Args:
+            journal: This rank's snapshots and merged weights on its worker's disk.
+            tensors: The model's tensors, grouped by how they are exchanged.
+            overrides: The settings that the script has given. Nexus chooses the others.
+        """
         self._group = group
         self._journal = journal
         self._tensors = tensors
@@ -146,7 +158,7 @@ class StreamingExchange(Exchange):
         return self._base.layout.level
 
     def join(self, compare_models: Callable[[], None]) -> State:
-        """Joins the other ranks, and prepares to replay the cycles since this rank's snapshot.
+        """Joins the other ranks. A restarted rank also prepares to repeat the steps since its snapshot.
 
         Returns:
             The snapshot from which this rank continues, or {} in a new training.
@@ -181,7 +193,7 @@ class StreamingExchange(Exchange):
     # ---- the common parameters ---------------------------------------------------------------------------
 
     def _common_values(self, fragment: Fragment) -> torch.Tensor:
-        """Returns the common values of a fragment at this rank's version. In a replay they come from the journal."""
+        """Returns a fragment's merged weights after this rank's last exchange. In a replay they come from the disk."""
         if self._replayed_result:
             return self._base.slice_result(self._replayed_result, fragment)
         return fragment.base
@@ -205,7 +217,13 @@ class StreamingExchange(Exchange):
     # ---- exchanges -------------------------------------------------------------------------------------
 
     def _make_header(self, status: RankStatus, digest: Digest, **fields: Any) -> SyncHeader:
-        """Returns this rank's sync header for the next cycle, with these further fields."""
+        """Returns the status message (sync header) that this rank sends to all ranks for the next exchange.
+
+        Args:
+            status: Whether this rank trains or has finished.
+            digest: The checksums that the ranks compare.
+            fields: Further fields of the message.
+        """
         return SyncHeader(
             status,
             rates=digest.rates,
@@ -219,10 +237,11 @@ class StreamingExchange(Exchange):
         )
 
     def _find_repeated_cycle(self) -> tuple[SyncHeaders | None, CycleResult | None]:
-        """Looks up the next cycle, in case this rank has taken part in it before a restart.
+        """Looks up the next exchange, in case this rank has taken part in it before a restart.
 
         Returns:
-            The headers of that cycle, or None if it is new. And its result, or None if the journal lacks the result.
+            The ranks' status messages for that exchange, or None if it is new. And its merged weights, or None if this
+            rank's disk lacks them.
         """
         if self.version < self._last_journaled_cycle:
             result = self._journal.read_result(self.version + 1)
@@ -284,16 +303,20 @@ class StreamingExchange(Exchange):
         )
 
     def _count_delay(self, measurements: Measurements) -> int:
-        """Returns how many batches this rank trains while the sync headers and its share of the first model travel."""
+        """Returns how many batches this rank trains while its status message and initial weights are being sent."""
         if not policy.choose(self._overrides, measurements).overlap:
             return 0
         upload_seconds = measurements.float32_seconds / measurements.ranks if self._base.owes_first_model else 0
         return min(1 + int(upload_seconds / measurements.step_seconds), policy.STEPS_MAX)
 
     def _should_time_steps_first(self, cycle: Cycle, step_seconds: float) -> bool:
-        """Returns whether to time a few more steps before this rank sends its first sync header.
+        """Returns whether to time a few more steps before this rank first reports its speed to the other ranks.
 
         The first step is a poor guide to later steps, and an expensive exchange needs a good estimate.
+
+        Args:
+            cycle: What the rank has done since the previous exchange.
+            step_seconds: The measured time of one batch.
         """
         if cycle.is_closing or not self._interval.may_delay:
             return False
@@ -307,7 +330,7 @@ class StreamingExchange(Exchange):
         return self.version == 0 and self._count_delay(measurements) > 0
 
     def _make_training_header(self, cycle: Cycle, step_seconds: float, delay: int = 0) -> SyncHeader:
-        """Returns this rank's sync header for an exchange, with its measurements and its proposed outer step.
+        """Returns this rank's status message for an exchange, with its timings and its outer optimizer's settings.
 
         Args:
             cycle: What the rank has done since the previous exchange.
@@ -358,9 +381,13 @@ class StreamingExchange(Exchange):
         )
 
     def begin(self, cycle: Cycle, check: DigestCheck) -> None:
-        """Begins the exchange that ends this cycle: sends the sync header, and starts the transfer unless delayed.
+        """Begins an exchange: sends this rank's status (sync header), and starts to send the weights unless delayed.
 
-        A restarted rank that repeats the cycle sends no header, and uses the headers from the first time.
+        A restarted rank that repeats the exchange sends no status, and uses the headers from the first time.
+
+        Args:
+            cycle: What this rank has done since the last exchange.
+            check: Gets the checksums of all ranks when they arrive, and raises an error if the scripts have diverged.
         """
         all_steps_seconds, self._cycle_seconds = self._clock.lap()
         self._process_batches += cycle.batches
@@ -387,9 +414,9 @@ class StreamingExchange(Exchange):
             self._transfer = None if self._delay else self._start_transfer(cycle, headers, result)
 
     def _send_header(self, header: SyncHeader) -> None:
-        """Starts to send this rank's sync header, and then the first model if its upload was deferred.
+        """Starts to send this rank's status for an exchange, and then the initial weights if they are still owed.
 
-        That model leaves after the first headers have arrived, so that the headers do not queue behind it.
+        These weights leave after the status of all ranks has arrived, so that no status message queues behind them.
         """
         self._header_table.start(header)
         self._delay = header.delay
@@ -401,12 +428,12 @@ class StreamingExchange(Exchange):
     def _start_transfer(
         self, cycle: Cycle, headers: SyncHeaders | None = None, result: CycleResult | None = None
     ) -> Transfer:
-        """Chooses when the fragments of the current exchange travel, and returns the transfer that moves them.
+        """Chooses at which batches the weights leave and return in this exchange, and returns the object that does it.
 
         Args:
-            cycle: The cycle that the exchange ends.
-            headers: The sync headers if they are known already, as in a repeated cycle.
-            result: The result of a repeated cycle, if the journal has it.
+            cycle: What this rank has done since the last exchange.
+            headers: The ranks' status messages if they are known already, as when a restarted rank repeats an exchange.
+            result: The merged weights of a repeated exchange, if this rank's disk has them.
         """
         if cycle.is_closing:
             timing = Timing()  # The script waits for the result, so nothing overlaps.
@@ -427,10 +454,15 @@ class StreamingExchange(Exchange):
         )
 
     def _grow_model(self, header: SyncHeader, level: int, check: DigestCheck) -> SyncHeaders:
-        """Adds the parameters that the script has unfrozen to the exchange. Returns the sync headers of this cycle.
+        """Adds the parameters that the script has unfrozen to the exchange. Returns the status messages of all ranks.
 
-        The larger model is a new generation on the aggregators. It begins as the model of rank 0, and this cycle
-        replaces it by the plain mean.
+        The aggregators get the larger model under new names (a new generation). It begins as the model of rank 0, and
+        this exchange replaces it by the plain mean.
+
+        Args:
+            header: This rank's status message for the exchange.
+            level: Selects which of the formerly frozen parameters are exchanged from here on.
+            check: Raises an error if the checksums of the ranks show that their scripts have diverged.
         """
         growth_header = header._replace(
             level=level,
@@ -488,11 +520,11 @@ class StreamingExchange(Exchange):
             return True
 
     def _complete_cycle(self, headers: SyncHeaders, replayed_result: CycleResult | None) -> None:
-        """Moves on to the next version after a cycle, and appends the cycle's result to the journal.
+        """Counts a finished exchange, writes its merged weights to disk for a restart, and decides on a snapshot.
 
         Args:
-            headers: The sync headers of the cycle.
-            replayed_result: The result, if the cycle was replayed from the journal. Then nothing is written.
+            headers: The status messages of all ranks for that exchange.
+            replayed_result: The merged weights, if a restarted rank has read them from disk. Then nothing is written.
         """
         self.version += 1
         self._headers = headers
@@ -519,14 +551,14 @@ class StreamingExchange(Exchange):
             self._journal.append(self.version, self._current_result(), size_bytes)
 
     def _current_result(self) -> CycleResult:
-        """Returns the base with the headers and the duration of the last cycle, for the journal or a checkpoint."""
+        """Returns the merged weights with the ranks' last status messages and the time taken, as a record to save."""
         return self._base.as_result(self._headers, self._cycle_seconds)
 
     def _find_parts(self, result: CycleResult) -> AggregatorParts:
-        """Returns under which names and in which version the aggregators have the values of a result.
+        """Returns under which names and merge count the aggregators have the merged weights in ``result``.
 
-        With that, the worker can get the model for a checkpoint from the aggregators. The answer is empty for a result
-        of other fragments than the aggregators have now.
+        With that, the worker can get the model for a checkpoint from the aggregators. The answer is empty if the
+        weights were uploaded anew or have changed their size since ``result``.
         """
         headers = result.headers
         fragments = self._fragments
@@ -545,7 +577,7 @@ class StreamingExchange(Exchange):
 
     @property
     def is_state_requested(self) -> bool:
-        """Whether a lost rank waits for the state of this rank, or may take it from the final checkpoint later."""
+        """Whether a rank that has lost its state waits for this rank's, or may take it from the final checkpoint."""
         headers = self._headers
         leads_lost_ranks = bool(headers.lost) and headers.is_cycle and headers.leader == self._group.rank
         has_caught_up = self.version >= self._live_cycle
@@ -613,7 +645,10 @@ class StreamingExchange(Exchange):
             checkpoints.write_last(self._checkpoint, self._journal, self._tensors, self.version, self._current_result())
 
     def _hand_over_state(self, read_state: Callable[[], State] | None) -> None:
-        """Sends this rank's state to the lost ranks, through a temporary file. With None, tells them to ask again."""
+        """Sends this rank's training state to the ranks that have lost theirs, through a temporary file.
+
+        If ``read_state`` is None, the state cannot be read here, and these ranks are told to ask again.
+        """
         path = self._journal.folder.with_suffix(".sent")
         try:
             if read_state:
@@ -628,9 +663,9 @@ class StreamingExchange(Exchange):
         self._live_cycle = self.version + 1
 
     def _count_skipped_batches(self, batches_since_exchange: int) -> dict[int, list[int]]:
-        """Returns for each lost rank how many batches it skips by continuing at this rank's position.
+        """Returns for each rank that has lost its state how many batches it skips by going on at this rank's position.
 
-        Each rank gets two numbers: the first holds if its last cycle has counted, and the second if it has not.
+        Each rank gets two numbers: the first holds if its last exchange was completed, and the second if it was not.
         """
         position = self._interval.batches + batches_since_exchange
         # For a rank that this process has not seen training, assume that it was lost two cycles ago.
@@ -683,9 +718,14 @@ class StreamingExchange(Exchange):
     def meet(
         self, digest: Digest, changed: bool, check: DigestCheck, read_state: Callable[[], State], keeps_weights: bool
     ) -> bool:
-        """Waits until the scripts of all ranks have ended, and meanwhile hands this rank's state to lost ranks.
+        """Waits until the scripts of all ranks have ended, and meanwhile serves ranks that have lost their state.
 
-        ``Exchange.meet`` describes the arguments.
+        Args:
+            digest: The final checksums of this rank.
+            changed: The model does not have the last merged weights.
+            check: Gets the checksums of all ranks, and may raise an error.
+            read_state: Returns the state for the final checkpoint.
+            keeps_weights: The model's current weights are the final weights.
 
         Returns:
             Whether all ranks have the same parameters.

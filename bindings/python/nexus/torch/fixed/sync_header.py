@@ -100,7 +100,7 @@ class SyncHeader(NamedTuple):
     fragments: Byte = 0
 
     def with_final_digest(self, digest: Digest) -> SyncHeader:
-        """Returns a copy of this header with the fields of the digest that only a finished rank sends."""
+        """Returns a copy of this header with the summaries of the frozen and trained weights, sent only at the end."""
         return self._replace(frozen=digest.frozen, sketch=_SKETCH.pack(*digest.sketch))
 
     @property
@@ -167,9 +167,9 @@ class SyncHeaders:
 
     @property
     def is_cycle(self) -> bool:
-        """Whether the headers belong to a cycle of the training, which means that some rank has its state.
+        """Whether the training is under way or has ended, which means that some rank has its state.
 
-        Otherwise all ranks are starting or recovering. A cycle has fragments only if a rank trains.
+        Otherwise all ranks are starting or recovering. Weights are exchanged only if a rank still trains.
         """
         return bool(self.with_state)
 
@@ -190,23 +190,23 @@ class SyncHeaders:
 
     @property
     def leader(self) -> int:
-        """The lowest rank that has its state. Its header decides for the cycle, and lost ranks get its state."""
+        """The lowest rank that has its training state. Its settings count, and ranks without a state get its state."""
         return min(self.with_state)
 
     @property
     def leader_header(self) -> SyncHeader:
-        """The header of the lowest rank that has its state. Its values count for the whole cycle."""
+        """The message of the lowest rank that has its training state. Its settings hold for the whole exchange."""
         return self.ranks[self.leader]
 
     @property
     def version_after(self) -> int:
-        """The version of the fragments on the aggregators after this cycle. It rises only if a rank trains."""
+        """How often the aggregators have merged the weights after this exchange. It rises only if a rank trains."""
         version = self.leader_header.version
         return version + 1 if self.training else version
 
     @property
     def uses_policy_of_0_4(self) -> bool:
-        """Whether the headers have the form of release 0.4.0, so that the policy of that release chooses the cycles."""
+        """Whether the headers have the form of release 0.4.0, so that its rule chooses the sync interval."""
         return self.leader_header.release == 0
 
     @property
@@ -216,7 +216,7 @@ class SyncHeaders:
 
     @property
     def delay(self) -> int:
-        """The number of batches after which the first fragment leaves: the longest delay that any rank asks for."""
+        """The number of batches before the ranks begin to send weights: the longest delay that any rank asks for."""
         return max((header.delay for header in self.training.values()), default=0)
 
     @property
@@ -231,7 +231,7 @@ class SyncHeaders:
 
     @property
     def digests(self) -> dict[int, Digest]:
-        """The digests of the ranks that train or have finished, by rank. Lost ranks have nothing to compare."""
+        """The checksums that show diverged scripts, by rank. Ranks without their state have nothing to compare."""
         return {
             rank: header.digest
             for rank, header in self.ranks.items()
@@ -271,14 +271,18 @@ class RecordWithHeaders(Record):
 
 
 class HeaderTable:
-    """The table on the aggregators through which the ranks gather their sync headers.
+    """The table on the aggregators through which the ranks gather their status messages (sync headers).
 
     Attributes:
-        common: The release and the features that all ranks support. They decide the format of the table.
         last: The last complete headers that this rank has read.
     """
 
     def __init__(self, group: Group, common: Hello):
+        """Opens the table in a format that all ranks can read.
+
+        Args:
+            common: The oldest release of Nexus among the ranks, and the protocol features that all ranks support.
+        """
         self._group = group
         self.common = common
         if Feature.NAMED_FIELDS in common.features:

@@ -56,7 +56,7 @@ class _ScheduledEvent(NamedTuple):
 
 
 def plan_events(fragments: int, overlap: int) -> list[Event]:
-    """Returns when each of ``fragments`` fragments leaves and returns, spread over ``overlap`` batches.
+    """Returns when each of ``fragments`` slices of the weights leaves and returns, over ``overlap`` batches.
 
     The overlap is divided into slots. A fragment leaves at the beginning of its slot, and returns two slots later.
     """
@@ -71,7 +71,12 @@ def plan_events(fragments: int, overlap: int) -> list[Event]:
 
 
 def _schedule_events(base: BaseParameters, timing: Timing) -> deque[_ScheduledEvent]:
-    """Returns the departures and returns of all nonempty fragments in their order, including those of the buffers."""
+    """Returns at which batch each slice of the weights and buffers (fragment) is sent and comes back merged, in order.
+
+    Args:
+        base: The merged weights, divided into fragments. Empty fragments are left out.
+        timing: The batches over which the exchange is spread.
+    """
     trained = base.fragments.trained
     buffers = base.fragments.buffers
     events = [_ScheduledEvent(timing.delay, leaves=True, fragment=buffers)]
@@ -97,20 +102,7 @@ def busy_seconds(spans: list[tuple[float, float]]) -> float:
 
 
 class Transfer:
-    """One running exchange, which sends the fragments to the aggregators and applies the results between batches.
-
-    Args:
-        base: The common parameters.
-        rank: This rank.
-        timing: When the fragments travel.
-        find_codec: Returns the codec of an exchange with the given sync headers.
-        header_source: The table in which the sync headers are on their way, or the headers of a repeated exchange.
-        check_headers: Gets the sync headers before any fragment is sent, and may raise an error.
-        merged: The fragments whose base has the result already, so that they are not sent.
-        result: All results of a cycle that is replayed from the journal. Then nothing is sent.
-        is_lost: The rank has no model, and takes part with weight 0.
-        link_watch: Is told how long each fragment has travelled.
-    """
+    """One running exchange, which sends the fragments to the aggregators and applies the results between batches."""
 
     def __init__(
         self,
@@ -125,6 +117,20 @@ class Transfer:
         is_lost: bool = False,
         link_watch: LinkWatch | None = None,
     ):
+        """Plans at which batches the slices of the weights (fragments) leave and return. ``advance`` moves them.
+
+        Args:
+            base: This rank's copy of the merged weights.
+            rank: This rank.
+            timing: The batches over which the exchange is spread.
+            find_codec: Returns the compression of an exchange, given the ranks' status messages (sync headers).
+            header_source: The table in which these headers are on their way, or the headers of a repeated exchange.
+            check_headers: Gets the headers before any fragment is sent, and may raise an error.
+            merged: The fragments that are merged already, so that they are not sent.
+            result: The merged weights from the disk, if a restarted rank replays the exchange. Then nothing is sent.
+            is_lost: The rank has no model, and takes part with weight 0.
+            link_watch: Is told how long each fragment has travelled.
+        """
         self._base = base
         self._rank = rank
         self.timing = timing
@@ -139,17 +145,18 @@ class Transfer:
         self._headers: SyncHeaders | None = None
         self._pushes: dict[Fragment, Push] = {}
         self._began = time.perf_counter()
+        # The times at which the merge of each fragment began and ended.
         self._merge_spans: list[tuple[float, float]] = []
         # For each fragment that has returned: whether the model has exactly its result.
         self._equals_result: list[Future[bool]] = []
 
     @property
     def is_common(self) -> bool:
-        """Whether the model has exactly the results of this exchange, without any local update on top."""
+        """Whether the model has exactly the merged weights of this exchange, without any local update on top."""
         return all(is_equal.result() for is_equal in self._equals_result)
 
     def wait_for_headers(self) -> SyncHeaders:
-        """Returns the sync headers of this exchange. The first call waits for them, and checks them."""
+        """Returns the status messages of all ranks for this exchange. The first call waits, and checks them."""
         if not self._headers:
             source = self._header_source
             self._headers = source if isinstance(source, SyncHeaders) else source.wait()
@@ -187,9 +194,10 @@ class Transfer:
         return not self._events
 
     def _is_next_event_due(self, batches: int) -> bool:
-        """Returns whether the next event has reached its batch, or is a result that an eager rank can take early.
+        """Returns whether it is time to send or receive the next slice of the weights (fragment).
 
-        Fragments never leave early, because a restarted rank must know which of its steps they have carried.
+        An eager rank takes merged weights as soon as they have arrived. Fragments never leave early, because a
+        restarted rank must know which of its steps they have carried.
         """
         event = self._events[0]
         if event.batch <= batches:
@@ -200,14 +208,14 @@ class Transfer:
         return push.has_started and push.done()
 
     def wait_for_pushes(self) -> None:
-        """Waits for the merges that have started, so that nothing writes into the base any more."""
+        """Waits for the merges that have started, so that this rank's copy of the merged weights stops changing."""
         for push in self._pushes.values():
             push.wait()
 
     def _prepare_push(self, fragment: Fragment) -> Push:
-        """Copies a fragment out of the model and starts to check it for outliers. Does not send it yet.
+        """Copies a slice of the weights out of the model and starts to check it for outliers. Does not send it yet.
 
-        A lost rank has no model, so it copies the base.
+        A rank that has lost its state has no model, so it copies the last merged weights.
         """
         fragments = self._base.fragments
         if self._is_lost:
@@ -233,9 +241,9 @@ class Transfer:
         return MergeRule(leader_header.outer_lr, leader_header.outer_momentum, codec)
 
     def _send_prepared(self, wait: bool) -> None:
-        """Sends the fragments that are copied out of the model, as soon as the sync headers say how to merge them.
+        """Sends the weights that are copied out of the model, as soon as the ranks have agreed how to merge them.
 
-        Without ``wait``, this does nothing while the headers or the first model are still on their way.
+        Without ``wait``, this does nothing while the ranks' status messages or the initial weights are on their way.
         """
         has_headers = isinstance(self._header_source, SyncHeaders) or self._header_source.done()
         if not wait and (not has_headers or self._base.is_uploading):
