@@ -155,7 +155,7 @@ class _ElasticScriptLoop(ReplayLoop):
             intercept_steps(self._driver.rates, cast(Any, type(scheduler)))
 
     def read_progress(self) -> int:
-        """Returns ``run.progress``: the batches of all ranks, or on a late rank, those of the epochs it has repeated."""
+        """Returns ``run.progress``: the batches of all ranks, or on a late rank, those of the repeated epochs."""
         return self._driver.script_progress
 
     def count_step(self) -> None:

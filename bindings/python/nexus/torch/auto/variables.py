@@ -100,7 +100,7 @@ def format_names(keys: Iterable[str]) -> list[str]:
 
 
 class ScriptVariables:
-    """The numbers and modules in the variables of the user's script. It saves and restores them through stack frames."""
+    """The numbers and modules in the variables of the script. It saves and restores them through stack frames."""
 
     def __init__(self, models: Sequence[torch.nn.Module]):
         """Starts without recorded values.
