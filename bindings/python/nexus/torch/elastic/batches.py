@@ -71,12 +71,6 @@ class _ReplaceableSampler:
 class LeasedBatches:
     """The data of a loader with a sampler, from which a rank can load any unit of any epoch.
 
-    Args:
-        loader: The script's loader.
-        world: The number of ranks.
-        size: The batches in a unit. A trainer leases all batches of a step together.
-        limit: The most batches that an epoch may have.
-
     Attributes:
         seed: The seed of the order of the data, which is the same on all ranks.
         fingerprint: The number of units, followed by the encoded fingerprint of the data.
@@ -84,6 +78,14 @@ class LeasedBatches:
     """
 
     def __init__(self, loader: Any, world: int, size: int = 1, limit: int | None = None):
+        """Copies the loader, and takes a fingerprint by which the ranks check that they have the same data.
+
+        Args:
+            loader: The script's loader.
+            world: The number of ranks.
+            size: The batches that the coordinator assigns together (a unit), such as those of one step of a trainer.
+            limit: The most batches that an epoch may have.
+        """
         self._unit_size = size
         self._limit = limit
         self._world = world
@@ -99,7 +101,7 @@ class LeasedBatches:
         self.fingerprint = [len(self), *take_fingerprint(base_loader, world, description).encode()]
 
     def __len__(self) -> int:
-        """Returns the number of units in an epoch."""
+        """Returns the number of units in an epoch. A unit is a batch, or all batches of one step of a trainer."""
         batch_count = len(self._share)
         if self._limit:
             batch_count = min(batch_count, self._limit)
@@ -107,7 +109,7 @@ class LeasedBatches:
 
     @property
     def prefetched_units(self) -> int:
-        """The number of units that the loader requests ahead for its workers."""
+        """How many units (batches, or steps of a trainer) the loader requests ahead for its workers."""
         base_loader = loaders.base_loader(self._loader)
         if not base_loader.num_workers:
             return 0
@@ -177,7 +179,11 @@ class LeasedBatches:
         return loader, sampler
 
     def load(self, units: Iterable[Unit]) -> Generator[tuple[Unit, list[Any]], None, None]:
-        """Loads the units through a copy of the script's loader, and yields each unit with its batches."""
+        """Loads the requested batches through a copy of the script's loader, and yields each unit with its batches.
+
+        Args:
+            units: What to load. A unit names one batch, or the batches of one step, by epoch and position.
+        """
         # The units that the loader has requested and not delivered yet, each with its number of batches.
         requested: deque[tuple[Unit, int]] = deque()
 
@@ -231,16 +237,18 @@ class StreamBatches:
 
     Each rank reads the whole stream, with random generators that are equal on all ranks, and skips the units of other
     ranks. For an earlier unit the stream begins again. If that would take long, the next unit stands in.
-
-    Args:
-        loader: The stream.
-        size: The batches in a unit.
-        batches: The batches in an epoch. The stream begins again if it has fewer.
     """
 
     prefetched_units = 0
 
     def __init__(self, loader: Any, size: int, batches: int):
+        """Keeps the stream, without reading it yet.
+
+        Args:
+            loader: The stream.
+            size: The batches that the coordinator assigns together (a unit), such as those of one step of a trainer.
+            batches: The batches in an epoch. The stream begins again if it has fewer.
+        """
         self._loader = loader
         self._unit_size = size
         self._batches_per_epoch = batches
@@ -254,7 +262,7 @@ class StreamBatches:
         self.fingerprint: list[int] = []
 
     def __len__(self) -> int:
-        """Returns the number of units in an epoch."""
+        """Returns the number of units in an epoch. A unit is a batch, or all batches of one step of a trainer."""
         return math.ceil(self._batches_per_epoch / self._unit_size)
 
     def compare(self, identity: int, fingerprint: list[int]) -> Difference | None:
@@ -299,7 +307,11 @@ class StreamBatches:
                 )
 
     def load(self, units: Iterable[Unit]) -> Generator[tuple[Unit, list[Any]], None, None]:
-        """Yields each unit with its batches, and skips the batches of the stream that lie between the units."""
+        """Reads the requested batches from the stream, skips those between, and yields each unit with its batches.
+
+        Args:
+            units: What to read. A unit names one batch, or the batches of one step, by epoch and position.
+        """
         for unit in units:
             _, epoch, position = unit
             stream = self._stream
@@ -320,7 +332,7 @@ class StreamBatches:
 
 
 def divide_units(epoch: int, unit_count: int) -> Iterator[Unit]:
-    """Yields this process's units of a whole epoch, without leases.
+    """Yields the positions (units) of this process's batches in a whole epoch, without asking the coordinator.
 
     The processes of the rank take turns. The last step wraps around, so that all of them get equally many units.
     """
@@ -331,17 +343,19 @@ def divide_units(epoch: int, unit_count: int) -> Iterator[Unit]:
 class LeaseQueue:
     """The queue of units that this rank has leased in an epoch. A step takes one unit for each process.
 
-    Args:
-        coordinator: Gives the leases.
-        epoch: Leases of other epochs are dropped.
-        skip: Gets each unit, and returns whether the loop has trained that unit already.
-
     Attributes:
         units: The leased units that no loader has taken yet.
         steps: The leases of each step whose unit a loader has taken, and not given to the loop yet.
     """
 
     def __init__(self, coordinator: Coordinator, epoch: int, skip: Callable[[Unit], bool]):
+        """Begins with an empty queue of assigned batches.
+
+        Args:
+            coordinator: Assigns ranges of batches (leases) to this rank.
+            epoch: Leases of other epochs are dropped.
+            skip: Gets each unit, a batch or the batches of a step, and returns whether the loop has trained it already.
+        """
         self._coordinator = coordinator
         self._epoch = epoch
         self._skip = skip
@@ -349,14 +363,14 @@ class LeaseQueue:
         self.steps: deque[list[Lease]] = deque()
 
     def fill(self, wanted: int = 1) -> bool:
-        """Takes available leases until the queue has ``wanted`` units. Returns whether the queue has any unit."""
+        """Asks the coordinator for batches until ``wanted`` units are queued. Returns whether any is queued."""
         while len(self.units) < wanted and (lease := self._coordinator.next_lease()):
             if lease.number == self._epoch:
                 self.units.extend(Unit(lease, lease.origin, position) for position in range(lease.start, lease.stop))
         return bool(self.units)
 
     def __iter__(self) -> Iterator[Unit]:
-        """Yields the unit of this process for each step, and ends when the leases run out.
+        """Yields, for each step, which batches (unit) this process must load. Ends when no more are assigned.
 
         If there are fewer units than processes, they wait for the next iterator, because more may come meanwhile. Only
         the first step of an iterator accepts too few units: then some processes repeat the units of others.

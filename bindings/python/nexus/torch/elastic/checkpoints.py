@@ -63,7 +63,7 @@ class StateSource(Protocol):
 
     @property
     def has_final_weights(self) -> bool:
-        """Whether the model differs from the base only by what the script has set."""
+        """Whether the model differs from the merged weights only by what the script has set."""
 
 
 class _ExchangeId(NamedTuple):
@@ -81,10 +81,6 @@ class _ExchangeId(NamedTuple):
 class CheckpointWriter:
     """Decides when this rank writes a checkpoint of the group, and writes it.
 
-    Args:
-        model_hash: See :class:`ElasticCheckpoint`.
-        shapes_hash: See :class:`ElasticCheckpoint`.
-
     Attributes:
         saved_progress: The progress of the group at the last checkpoint.
     """
@@ -100,6 +96,16 @@ class CheckpointWriter:
         tensors: ModelTensors,
         source: StateSource,
     ):
+        """Prepares the writing of checkpoints. Nothing is written yet.
+
+        Args:
+            fragments: The model's weights in slices, with the merged weights (the base) that checkpoints contain.
+            late: The frozen parameters that are on the aggregators, which checkpoints contain too.
+            model_hash: Identifies the model, so that no other model is continued from the checkpoint.
+            shapes_hash: The same hash without the values of the frozen parameters.
+            tensors: The model's tensors by name.
+            source: Gives the loss, and the training state beside the model.
+        """
         self._group = group
         self._coordinator = coordinator
         self._fragments = fragments
@@ -117,7 +123,7 @@ class CheckpointWriter:
         return status.is_leader and status.progress > self.saved_progress
 
     def _locate_on_aggregators(self, timeline: int) -> AggregatorParts:
-        """Returns, for each array of common values, the names and sizes of its fragments on the aggregators."""
+        """Returns, for each flat array of merged weights, the names and sizes of its slices on the aggregators."""
         arrays = [(lot.base, lot.trained) for lot in (self._fragments, *self._late.unfrozen_lots)]
         arrays.append((self._fragments.buffers.base, [self._fragments.buffers]))
         located = []
@@ -134,7 +140,10 @@ class CheckpointWriter:
         self.checkpoint.record_exchange(parts, status.progress, self._source.read_loss())
 
     def _update_recorded_exchange(self, status: Status) -> None:
-        """Records each new cycle for the worker while this rank leads the group, and withdraws the record after."""
+        """Tells the worker of each new exchange, so that it can save the merged weights if this rank is killed.
+
+        Only the rank that writes the checkpoints (the leader) does so. A former leader withdraws its record.
+        """
         if status.is_leader:
             if self._recorded_exchange != (status.timeline, status.cycle, status.merged):
                 self._record_exchange(status)
@@ -145,7 +154,7 @@ class CheckpointWriter:
     def is_due(self, status: Status, is_last: bool = False) -> bool:
         """Returns whether this rank must write a checkpoint now.
 
-        Call it after each batch and each closing cycle, because it also keeps the worker informed of the exchanges.
+        Call it after each batch and each full merge, because it also keeps the worker informed of the exchanges.
 
         Args:
             is_last: The rank is about to stop, so the interval between checkpoints does not matter.
@@ -156,10 +165,10 @@ class CheckpointWriter:
         return (self.checkpoint.is_due() or is_last) and bool(self._coordinator.state())
 
     def save(self, status: Status, waits: bool = False) -> None:
-        """Begins to write a checkpoint, if this rank is the leader and has progress to save.
+        """Begins to write a checkpoint, if this is the lowest training rank (the leader) and there are new batches.
 
-        No merge may be in flight, and later merges start when the base is copied. The coordinator hands out a position
-        that is so old that the base has all its batches.
+        No merge may be in flight, and later merges start when the merged weights are copied. The coordinator hands out
+        a position in the data that is so old that these weights include all batches before it.
 
         Args:
             waits: Return only when the checkpoint is written. That is always so when the job ends.
@@ -185,7 +194,7 @@ class CheckpointWriter:
             self.checkpoint.wait()
 
     def finish(self, status: Status) -> None:
-        """Leaves the rounds, and saves the final model for the case that rank 0 and the aggregators are lost.
+        """Stops merging, and saves the final model for the case that rank 0 and the aggregators are lost.
 
         No merge may be in flight. Rank 0 does not wait for the copy: if rank 0 succeeds, no rank needs the copy.
         """
@@ -218,7 +227,7 @@ class CheckpointWriter:
         return True
 
     def _make_checkpoint(self, position: bytes, outer_momentum: Any = None) -> ElasticCheckpoint:
-        """Collects the content of a checkpoint. The tensors of the base are not copied."""
+        """Collects a checkpoint's content, without copying weights. ``position`` is the group's place in the data."""
         return ElasticCheckpoint(
             model_hash=self._model_hash,
             shapes_hash=self._shapes_hash,

@@ -25,14 +25,16 @@ _END_WAIT_CLAIMS = 5
 
 
 class StreamClaims:
-    """The claims by which this rank reserves batches of a shared stream during one epoch.
-
-    Args:
-        write_record: Offers an epoch record, and waits for the next record, which may be that of another rank. Its
-            arguments are the number of batches that are taken, and the first batch of each rank's open claim.
-    """
+    """The claims by which this rank reserves batches of a shared stream during one epoch."""
 
     def __init__(self, member: GroupMember, epoch: int, write_record: Callable[[int, dict[int, int]], None]):
+        """Begins an epoch in which this rank has reserved no batch yet.
+
+        Args:
+            member: This rank's connection to the group, and its step counter.
+            write_record: Offers an epoch record, and waits for the next record, which may be that of another rank. Its
+                arguments are the number of batches that are taken, and the first batch of each rank's open claim.
+        """
         self._learner = member.learner
         self._counter = member.counter
         self._rank = member.rank
@@ -42,7 +44,7 @@ class StreamClaims:
 
     @property
     def _record(self) -> EpochRecord:
-        """The newest epoch record, or a record without any claim if the newest record is of an earlier epoch."""
+        """The ranks' newest shared record of who has reserved which batches, or an empty one if this epoch has none."""
         record = self._learner.record or EpochRecord()
         return record if record.number >= self._epoch else EpochRecord(self._epoch, claims={})
 
@@ -64,7 +66,7 @@ class StreamClaims:
         return record.batches_given + max(trained_since - trained_unclaimed, 0)
 
     def _claims_of_other_ranks(self) -> dict[int, int]:
-        """Returns the first batch of each other rank's open claim, by rank."""
+        """Returns, by rank, the first of the stream's batches that each other rank has currently reserved (claimed)."""
         claims = self._record.claims or {}
         return {rank: first_batch for rank, first_batch in claims.items() if rank != self._rank}
 
@@ -73,19 +75,19 @@ class StreamClaims:
         return replica.lead("a step", lambda: statistics.median(self._counter.batch_seconds or [_CLAIM_S]))
 
     def _choose_claim_size(self, min_batches: int) -> int:
-        """Returns the batches for the next claim: about a second of work, rounded down to whole optimizer steps."""
+        """Returns how many batches to reserve next: about a second of work, rounded down to whole optimizer steps."""
         batches_per_update = self._counter.batches_per_update
         size = min(int(_CLAIM_S / self._median_batch_seconds()), _CLAIM_BATCHES_MAX)
         rounded_size = size // batches_per_update * batches_per_update
         return max(rounded_size, batches_per_update, min_batches)
 
     def claim(self, batch_index: int, min_batches: int = 1, trained_unclaimed: int = 0) -> bool:
-        """Returns whether a batch of the stream belongs to this rank. If the batch is free, tries to claim it first.
+        """Returns whether this rank may train a batch of the stream. If no rank has the batch, tries to reserve it.
 
         Args:
             batch_index: The index of the batch in the stream.
-            min_batches: A new claim has at least so many batches.
-            trained_unclaimed: The batches that this rank has trained without a claim.
+            min_batches: A new reservation (claim) has at least so many batches.
+            trained_unclaimed: The batches that this rank has trained before it knew that the stream is shared.
         """
         while batch_index >= self._claim_end:
             if self._is_epoch_over or self._find_first_free_batch(trained_unclaimed) > batch_index:
@@ -99,7 +101,7 @@ class StreamClaims:
         return True
 
     def finish(self) -> None:
-        """Withdraws this rank's claim at the end of the stream, and waits a while for the other ranks' claims."""
+        """Withdraws this rank's reservation at the stream's end, and waits a while for other ranks' last batches."""
         while self._rank in (self._record.claims or {}) and not self._is_epoch_over:
             self._write_record(self._record.batches_given, self._claims_of_other_ranks())
         began = time.monotonic()

@@ -75,7 +75,7 @@ def find_first_epoch(saved: Snapshot, total_steps: float) -> int:
 
 
 def _convert_variables(saved: Snapshot) -> SavedVariables:
-    """Returns the script's variables in the small form of an epoch record.
+    """Returns the script's variables from a fixed job's saved state, in the small form that joining ranks get.
 
     That form has only the numbers that the training has changed, and only the names of copies of the model.
     """
@@ -96,13 +96,15 @@ def convert(
     total_steps: float,
     revision: Revision,
 ) -> Conversion:
-    """Turns the snapshot of a fixed job into the position, learning rates and variables of an elastic job.
+    """Turns the saved state of a fixed job into the position, learning rates and variables of an elastic job.
 
     A fixed job counts the batches of one process, and an elastic job counts those of all processes together.
 
     Args:
-        batches: The data of the epoch, or None if the loop has no leases.
+        train_state: The optimizers and schedulers of the script that continues the training.
+        batches: The data of the epoch, or None if the coordinator does not assign the batches.
         total_steps: The steps of the whole training, if a trainer tells them.
+        revision: Applies the settings that the script has changed since the fixed job, such as learning rates.
     """
     assert saved.schedule
     former_processes = saved.schedule.width

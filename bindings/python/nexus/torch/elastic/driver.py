@@ -79,7 +79,7 @@ class ElasticLoop(driver.Loop):
         """Is called when the script asks for the common model, after which it may not train on."""
 
     def on_caught_up(self, record: EpochRecord | None) -> None:
-        """Is called when the script has caught up with the group, with the record whose state the script gets."""
+        """Is called when a late rank has reached the group's epoch. ``record`` has the state that it gets, if any."""
 
 
 class ElasticDriver(driver.JobDriver):
@@ -102,6 +102,13 @@ class ElasticDriver(driver.JobDriver):
         train_state: TrainState,
         make_loop: Callable[[ElasticDriver], ElasticLoop],
     ):
+        """Sets up the step counting, the learning rates and the handler of SIGTERM. The rank joins the group later.
+
+        Args:
+            options: The options that the script has passed to DiLoCo.
+            train_state: The script's models, optimizers, schedulers and other state.
+            make_loop: Makes the object that adapts this driver to the script's kind of training loop.
+        """
         if options.buffers != "mean":
             raise Refusal(
                 'with gang.elastic a rank can be replaced at any time, so it cannot keep buffers="local": '
@@ -175,7 +182,7 @@ class ElasticDriver(driver.JobDriver):
         log.info("rank %d joins after %d batches of the group%s", self.rank, progress, remark)
 
     def _on_caught_up(self, record: EpochRecord | None) -> None:
-        """Tells the loop that the script is where the group is."""
+        """Tells the loop that a late rank has reached the group's epoch. ``record`` has the state that it gets."""
         self.loop.on_caught_up(record)
         if self.is_catching_up:  # a file that the script has saved on its way does not have the current model
             self._saved_model_check.record_model_change()
@@ -208,7 +215,7 @@ class ElasticDriver(driver.JobDriver):
 
     @property
     def version(self) -> int:
-        """The version of the common model: the number of cycles that the group has opened."""
+        """The version of the merged weights: the number of exchanges (cycles) that the group has begun."""
         return self._learner.status.cycle if self.has_entered else 0
 
     @property
@@ -227,7 +234,7 @@ class ElasticDriver(driver.JobDriver):
         return int(self._total_steps) or self.rates.total
 
     def report(self, values: dict[str, float]) -> None:
-        """Sends metrics to the job, unless they come from a replayed or void batch."""
+        """Sends metrics to the job, unless they come from a batch that does not count, as while a rank catches up."""
         # A framework also tests the model in a void batch, and these results count.
         is_ignored = self.is_catching_up if self.loop.is_framework else self.is_void
         if not is_ignored:
@@ -243,18 +250,20 @@ class ElasticDriver(driver.JobDriver):
     # ---- epochs ----
 
     def divide(self, loader: Any, is_first: bool, together: int) -> None:
-        """Lets the loader give all the data. An elastic job divides the data by leases, not into fixed shares."""
+        """Lets the loader give all the data: in an elastic job, the coordinator assigns batches as ranks ask."""
         self.revision.record_batch_size(loader)
         undo_process_division(loader)
 
     def prepare_batches(
         self, loader: Any, size: int = 1, limit: int | None = None
     ) -> LeasedBatches | StreamBatches | None:
-        """Wraps a loader so that its batches can be leased. Returns None for a stream without a known end.
+        """Wraps a loader so that this rank can load whichever batches the coordinator assigns (leases) to it.
+
+        Returns None for a stream without a known end.
 
         Args:
             loader: A loader, or the number of batches of a loop that draws its batches itself.
-            size: The batches in a unit of a lease.
+            size: The batches that are always assigned together (a unit), such as those of one optimizer step.
             limit: The most batches that an epoch may have.
         """
         if isinstance(loader, int):
@@ -272,12 +281,12 @@ class ElasticDriver(driver.JobDriver):
         return self._epoch_batches
 
     def convert_snapshot(self, saved: Snapshot) -> conversion.Conversion:
-        """Returns the point at which this job continues the snapshot of a fixed job."""
+        """Translates the saved state of a job with fixed ranks into the position at which this job continues it."""
         return conversion.convert(saved, self.train_state, self._epoch_batches, self._total_steps, self.revision)
 
     @activity.exchanging
     def lease(self, loader: Any, epoch: int, size: int, limit: int | None) -> Epoch:
-        """Closes the former epoch of a framework, and opens an epoch whose batches the coordinator leases.
+        """Closes a trainer's former epoch, and opens an epoch whose batches the coordinator assigns to the ranks.
 
         ``size`` and ``limit`` are as for :meth:`prepare_batches`, which runs again only if they, the loader or its
         length have changed.
@@ -308,7 +317,10 @@ class ElasticDriver(driver.JobDriver):
         variables: SavedVariables | None = None,
         on_replayed: Callable[[EpochRecord], None] = lambda _: None,
     ) -> GroupEpoch:
-        """Returns an epoch with leases that is not open yet. :class:`GroupEpoch` describes the arguments."""
+        """Returns an unopened epoch whose batches the coordinator assigns to the ranks.
+
+        The constructor of :class:`GroupEpoch` describes the arguments.
+        """
         return GroupEpoch(self._member, batches, epoch, variables, on_replayed)
 
     def make_duplicate_check(self) -> DuplicateBatchCheck:
@@ -318,13 +330,19 @@ class ElasticDriver(driver.JobDriver):
     def make_unleased_epochs(
         self, read_variables: Callable[[], SavedVariables], on_replayed: Callable[[EpochRecord], None]
     ) -> UnleasedEpochs:
-        """Returns the epochs of a loop without leases. :class:`UnleasedEpochs` describes the arguments."""
+        """Returns the tracker of epochs for a loop whose batches the coordinator cannot assign, as in a stream.
+
+        The constructor of :class:`UnleasedEpochs` describes the arguments.
+        """
         return UnleasedEpochs(self._member, self.make_duplicate_check(), read_variables, on_replayed)
 
     def preview(
         self, batches: LeasedBatches | StreamBatches, epoch: int
     ) -> Generator[tuple[Unit, list[Any]], None, None]:
-        """Yields the units of a whole epoch without leases, for an iteration that may only test or look at the data."""
+        """Yields all batches of an epoch, for an iteration that may only test the model or look at the data.
+
+        The coordinator is not asked for them, so they do not count as trained. Each comes with its position (unit).
+        """
         status = self._learner.status
         batches.seed = status.seed if status.timeline else self.seed
         return batches.load(divide_units(epoch, len(batches)))
@@ -385,7 +403,7 @@ class ElasticDriver(driver.JobDriver):
         self._learner.end_batch()
 
     def merge(self, may_lag: bool = False) -> None:
-        """Gives the model the common parameters.
+        """Gives the model the weights that are merged over all ranks, for example before it is tested or saved.
 
         Args:
             may_lag: The parameters of the last rounds may suffice, although they lack the newest steps.

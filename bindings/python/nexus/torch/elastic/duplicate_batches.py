@@ -75,12 +75,15 @@ class DuplicateBatchCheck:
 
     A loop that has a checksum of its batch calls ``compare``. Any other loop calls ``before_batch`` and ``after_step``,
     which recognize the batch by its effects.
-
-    Args:
-        get_timeline: Returns the current timeline of the model.
     """
 
     def __init__(self, group: Group, train_state: TrainState, get_timeline: Callable[[], int]):
+        """Prepares the check, which runs only once.
+
+        Args:
+            train_state: Has the script's models, optimizers and registered random generators.
+            get_timeline: Returns the number of the weights' history, under which the aggregators keep the checksums.
+        """
         self._group = group
         self._train_state = train_state
         self._get_timeline = get_timeline
@@ -95,7 +98,7 @@ class DuplicateBatchCheck:
         return weights
 
     def _list_generators(self) -> list[_GeneratorState]:
-        """Returns the current states of all random generators in the named state."""
+        """Returns the current states of all random generators that are registered in ``run.state``."""
         return list(_find_generators(("dict", self._train_state.named.read())))
 
     def _list_gradients(self) -> list[torch.Tensor]:

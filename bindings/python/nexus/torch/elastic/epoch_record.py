@@ -91,7 +91,7 @@ class EpochRecord(Record):
 
     @staticmethod
     def decode(data: bytes) -> EpochRecord:
-        """Reverses :meth:`encode`. Raises :class:`Refusal` if the writer has used the record to fail all ranks."""
+        """Reverses :meth:`encode`. Raises :class:`Refusal` if the record carries an error that must end all ranks."""
         record = EpochRecord.from_dict(unpack(zlib.decompress(data)))
         if record.refusal:
             raise Refusal(record.refusal)

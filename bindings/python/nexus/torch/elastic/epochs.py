@@ -28,11 +28,6 @@ _ORDER_WARNING_EPOCHS = 2
 class GroupEpoch:
     """One epoch that all ranks train together. It gives this rank the batches that the coordinator leases to it.
 
-    Args:
-        number: The number of the epoch, from 0.
-        variables: The variables of the script at the beginning of the epoch.
-        on_replayed: Is called with the newest epoch record if the script ends this epoch while it is catching up.
-
     Attributes:
         origin: The progress of the group at the beginning of the epoch.
         is_closed: Whether this rank has ended the epoch.
@@ -46,6 +41,15 @@ class GroupEpoch:
         variables: SavedVariables | None = None,
         on_replayed: Callable[[EpochRecord], None] = lambda _: None,
     ):
+        """Prepares the epoch. :meth:`open` enters it.
+
+        Args:
+            member: This rank's connection to the group, with its step counter and learning rates.
+            batches: The data, from which this rank can load any batch that the coordinator assigns to it.
+            number: The number of the epoch, from 0.
+            variables: The variables of the script at the beginning of the epoch.
+            on_replayed: Is called with the newest epoch record if the script ends this epoch while it is catching up.
+        """
         self._member = member
         self._learner = member.learner
         self._counter = member.counter
@@ -71,7 +75,7 @@ class GroupEpoch:
 
     @property
     def progress(self) -> int:
-        """The progress of the group, as far as it belongs to this epoch or to earlier epochs."""
+        """The batches that all ranks together have trained, up to the end of this epoch at most."""
         learner = self._learner
         if learner.record and learner.record.number == self.number + 1:
             return learner.record.progress
@@ -79,7 +83,7 @@ class GroupEpoch:
 
     @activity.exchanging
     def open(self) -> bool:
-        """Enters the epoch, or enters it again in a new timeline.
+        """Enters the epoch with the group's weights and data order; again if the group has returned to a checkpoint.
 
         Returns:
             Whether that has changed the model or the order of the data.
@@ -111,7 +115,7 @@ class GroupEpoch:
         return has_changed
 
     def _make_record(self) -> EpochRecord:
-        """Returns the epoch record that the group gets if this rank is the first to begin the epoch."""
+        """Returns the state and data checksums that all ranks go by if this rank is the first to begin the epoch."""
         batches = self._batches
         self._rates.find_schedulers()
         order_checksum = zlib.crc32(repr(batches.identify_order(self.number)).encode())
@@ -133,7 +137,7 @@ class GroupEpoch:
         )
 
     def _begin_at_coordinator(self) -> None:
-        """Proposes this rank's epoch record, and waits until the coordinator has begun the epoch with any record."""
+        """Asks the coordinator to begin the epoch, and waits for that. The first rank's state (record) counts."""
         learner = self._learner
         if not self._proposed_record:
             self._proposed_record = self._make_record()
@@ -181,9 +185,9 @@ class GroupEpoch:
             )
 
     def count_unleased_step(self, batches_given: int, is_unchanged: bool) -> None:
-        """Accounts for a step that the loop makes with the first batches of the epoch, before it has any lease.
+        """Accounts for a step that the loop makes with the epoch's first batches, before any were assigned to it.
 
-        The step counts if this rank gets the first lease of the epoch. Otherwise the step stays void.
+        The step counts only if the coordinator then assigns (leases) the beginning of the epoch to this rank.
 
         Args:
             batches_given: The batches that each process has given the loop for this step.
@@ -199,14 +203,14 @@ class GroupEpoch:
         self._steps_made += 1
 
     def _count_if_trained(self, unit: Unit) -> bool:
-        """Returns whether the loop has trained a unit before its lease came, and if so, counts it as trained."""
+        """Returns whether the loop has trained these batches before they were assigned to it. If so, they count."""
         is_trained = unit.epoch == self.number and unit.position in self._trained_before_lease
         if is_trained:
             self._counter.make_valid([unit.lease])
         return is_trained
 
     def _wait_for_lease(self) -> bool:
-        """Waits until this rank has a leased unit. Returns False if the epoch is over instead."""
+        """Waits until the coordinator has assigned batches to this rank. Returns False if the epoch is over instead."""
         learner = self._learner
         while not self.is_over and not self._leases.fill():
             # The epoch cannot end without the batches whose gradients are only accumulated so far.
@@ -219,7 +223,10 @@ class GroupEpoch:
         return not self.is_over
 
     def iterate_batches(self) -> Generator[list[Any], None, None]:
-        """Yields the batches of each unit that this rank trains, then void batches if needed, and ends the epoch."""
+        """Yields the batches that the coordinator assigns to this rank, as a list for each step, and ends the epoch.
+
+        If the loop needs more steps than it has got, batches follow that do not count (void batches).
+        """
         learner = self._learner
         batches = self._batches
         while self._wait_for_lease():
@@ -251,7 +258,7 @@ class GroupEpoch:
         self.end()
 
     def _end_batch(self) -> None:
-        """Counts the step of the finished batch, if it had one, and lets the learner serve the open rounds."""
+        """Counts the step of the finished batch, if it had one, and lets the exchange of weights go on."""
         if self._counter.has_stepped:
             self._steps_made += 1
         self._learner.end_batch()
@@ -319,6 +326,14 @@ class Epoch(GroupEpoch):
         batches_per_step: int,
         step_context: ExitStack,
     ):
+        """Enters an epoch of the group for a trainer. ``DiLoCo.lease`` leads here.
+
+        Args:
+            member: This rank's connection to the group, with its step counter and learning rates.
+            batches: The data, from which this rank can load any batch that the coordinator assigns to it.
+            number: The number of the epoch, from 0.
+            step_context: Closing it ends the trainer's current step, and advances the schedulers.
+        """
         super().__init__(member, batches, number)
         self._batches_per_step = batches_per_step
         self._length = len(batches)

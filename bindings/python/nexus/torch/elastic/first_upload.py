@@ -23,22 +23,28 @@ class FirstModelUpload:
     """
 
     def __init__(self, fragments: Fragments):
+        """Begins with no upload running.
+
+        Args:
+            fragments: The model's weights in slices, with the base: this rank's copy of the last merged weights.
+        """
         self._fragments = fragments
         self._calls: Sequence[Call[int]] = ()
         self._first_weights: torch.Tensor | None = None
 
     @property
     def is_open(self) -> bool:
-        """Whether an upload runs in the background, or has a result that the model has not got yet."""
+        """Whether the initial weights are still being uploaded, or the model has yet to take the answer to that."""
         return self._first_weights is not None
 
     def begin(self, calls: Sequence[Call[int]], known: first_model.KnownBlocks | None) -> None:
-        """Waits for the calls that transfer the base, or leaves them in the background if the rank can train already.
+        """Waits for the transfer of the initial weights, or leaves it in the background if the rank can train already.
 
-        The rank can train if its model has all values of the first model. It still waits if the calls end quickly.
+        The rank can train if its model has all initial weights. It still waits if the transfer ends quickly.
 
         Args:
-            known: For each fragment, which blocks of the first model this rank has.
+            calls: The running transfers to or from the aggregators.
+            known: For each slice of the weights, which blocks of the initial weights this rank has.
         """
         assert not self.is_open
         has_whole_model = known is not None and all(all(blocks) for blocks in known.values())
@@ -62,7 +68,7 @@ class FirstModelUpload:
         return first_model.wait_for_all(self._calls, seconds)
 
     def collect(self) -> None:
-        """Completes an upload that has ended: adds to the model what other ranks have merged into the base since."""
+        """Completes the upload of the initial weights, if it has ended: the model gets what was merged meanwhile."""
         if self._first_weights is None or not self.wait(seconds=0):
             return
         for fragment in self._fragments.trained:

@@ -23,9 +23,6 @@ _UNKNOWN_STEP_S = 0.2
 class IntervalProposer:
     """Makes this rank's proposals for the sync interval and the outer optimizer. The leader's proposal counts.
 
-    Args:
-        get_total: Returns the batches of the whole training, if they are known.
-
     Attributes:
         measurements: What the last proposal was based on.
     """
@@ -39,6 +36,15 @@ class IntervalProposer:
         train_state: TrainState,
         get_total: Callable[[], int | None],
     ):
+        """Begins without a proposal.
+
+        Args:
+            overrides: The settings that the script has passed to ``diloco``. The other settings are chosen here.
+            merger: Exchanges the weights, and knows what an exchange costs.
+            counter: Knows how long a batch takes.
+            train_state: Has the script's optimizers, whose learning rate and momentum affect the choice.
+            get_total: Returns the batches of the whole training, if they are known.
+        """
         self._overrides = overrides
         self._coordinator = coordinator
         self._merger = merger
@@ -56,7 +62,7 @@ class IntervalProposer:
         self._send_counts_at_last_test = list(merger.send_counts)
 
     def reset(self) -> None:
-        """Forgets the last proposal, because a new timeline begins."""
+        """Forgets the last proposed sync interval, because the rank has just joined or returned to a checkpoint."""
         self._proposed_cycle = -1
         self._final_batches = 0
 
@@ -69,9 +75,10 @@ class IntervalProposer:
         return self._final_batches > 0 and abs(self._count_remaining_batches(status)) < self._final_batches
 
     def may_lag(self, status: Status) -> bool:
-        """Returns whether the script may test the common model of the last rounds, which saves a further exchange.
+        """Returns whether the script may evaluate the last merged weights, although they lack the newest steps.
 
-        That model must be new to the script in each fragment, and the policy must accept the steps that it lacks.
+        That saves an exchange. All of the weights must have been merged since the last evaluation, and the policy must
+        accept the number of missing steps.
         """
         counts = zip(self._merger.send_counts, self._send_counts_at_last_test)
         is_new_model = all(current > at_last_test for current, at_last_test in counts)
@@ -80,12 +87,12 @@ class IntervalProposer:
         return is_new_model and policy.may_lag(self._max_lag_batches, batches_since_test, remaining_batches)
 
     def record_test(self, status: Status) -> None:
-        """Remembers for :meth:`may_lag` that the script has just got a common model, for example to test it."""
+        """Remembers for :meth:`may_lag` that the script has just got merged weights, for example to evaluate them."""
         self._progress_at_last_test = status.progress
         self._send_counts_at_last_test = list(self._merger.send_counts)
 
     def _collect_measurements(self, status: Status) -> Measurements:
-        """Returns the input of the policy. The policy counts the steps of one process, not the batches of the group."""
+        """Returns the facts from which the sync interval is chosen. Steps are those of one process, not the group."""
         ranks = max(status.ranks, 1)
         processes = ranks * replica.size
         measurements = Measurements(
@@ -131,7 +138,7 @@ class IntervalProposer:
                 log.info("%s", line)
 
     def start_rounds(self, status: Status) -> None:
-        """Sends the fragments of the open rounds. Near the end of the training, these rounds carry no data."""
+        """Starts the merges that the coordinator asks for. Near the end of the training, they carry no data."""
         is_near_end = self._is_near_end(status)
         if is_near_end and status.is_leader and not self._has_logged_skip:
             self._has_logged_skip = True

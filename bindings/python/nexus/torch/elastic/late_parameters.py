@@ -69,12 +69,7 @@ def agree_on_checksum(group: Group, checksum: int) -> int:
 
 
 class LateParameters:
-    """Keeps this rank's frozen parameters equal to those of the group, and tracks which of them are unfrozen.
-
-    Args:
-        checksums: For each frozen parameter, the checksum of the values that the script has made.
-        main_fragments: The fragments of the trained parameters.
-    """
+    """Keeps this rank's frozen parameters equal to those of the group, and tracks which of them are unfrozen."""
 
     def __init__(
         self,
@@ -84,6 +79,13 @@ class LateParameters:
         checksums: dict[str, int],
         main_fragments: Fragments,
     ):
+        """Begins with an empty table of frozen parameters. :meth:`enter_timeline` fills it.
+
+        Args:
+            tensors: The model's tensors by name, including the frozen parameters.
+            checksums: For each frozen parameter, the checksum of the values that the script has made.
+            main_fragments: The fragments of the trained parameters.
+        """
         self._group = group
         self._coordinator = coordinator
         self._tensors = tensors
@@ -99,7 +101,7 @@ class LateParameters:
 
     @property
     def unfrozen_lots(self) -> list[Fragments]:
-        """The lots that have an unfrozen parameter. They are merged in the rounds."""
+        """The sets of formerly frozen parameters (lots) in which any is trained now, so that the ranks merge them."""
         numbers = {row.lot for row in self._rows.values() if row.is_unfrozen}
         return [lot for number, lot in self._lots.items() if number in numbers]
 
@@ -114,7 +116,7 @@ class LateParameters:
     # ---- the table ----
 
     def _start_table_read(self) -> Call[Any]:
-        """Starts to read this rank's version of the table from the aggregators.
+        """Starts to read the group's table of frozen parameters from the aggregators, in the version this rank knows.
 
         If they lack that version, they take the rows of this rank. If they have a newer version, the call fails with
         :class:`Conflict`.
@@ -140,7 +142,10 @@ class LateParameters:
         return False
 
     def _read_newest_table(self) -> None:
-        """Replaces this rank's rows with the newest table, by trying higher versions until the aggregators agree."""
+        """Fetches the group's newest table, which says which frozen parameters are uploaded or unfrozen.
+
+        It tries higher versions until the aggregators accept one.
+        """
         self._finish_poll()
         while True:
             try:
@@ -151,9 +156,10 @@ class LateParameters:
         self._rows = {name: _Row(*row) for name, row in zip(self._local_checksums, self._table.int().tolist())}
 
     def _add_to_table(self, names: Iterable[str], is_unfrozen: bool) -> None:
-        """Puts those of the parameters that have no lot into a new lot, and marks them all as unfrozen if asked to.
+        """Announces in the group's table that these frozen parameters go to the aggregators, and if they are unfrozen.
 
-        If another rank changes the table first, this rank tries again on top of that change.
+        Those that are not there yet form a new lot, a set of parameters that travel together. If another rank changes
+        the table first, this rank tries again on top of that change.
         """
 
         def needs_change(row: _Row) -> bool:
@@ -170,10 +176,15 @@ class LateParameters:
     # ---- the lots ----
 
     def _list_names_in_lot(self, lot_number: int) -> list[str]:
+        """Returns the names of the frozen parameters that were added to the aggregators together, as this lot."""
         return [name for name, row in self._rows.items() if row.lot == lot_number]
 
     def _transfer_lot(self, lot: Fragments, create: bool) -> None:
-        """Reads the base of a lot from the aggregators. With ``create``, uploads this rank's base if they have none."""
+        """Reads the group's values of a set of frozen parameters (a lot) from the aggregators.
+
+        Args:
+            create: Upload this rank's values if the aggregators have none.
+        """
         for fragment in lot.trained:
             self._group.base(fragment.base, name=fragment.name, timeline=self._timeline, create=create)
 
@@ -183,7 +194,7 @@ class LateParameters:
         return received
 
     def _wait_for_lot(self, lot: Fragments, names: list[str]) -> bool:
-        """Reads a lot as soon as a training rank has uploaded it. Returns False if no rank does so in time.
+        """Downloads a set of frozen parameters (a lot) once another rank has uploaded it. Returns False on a timeout.
 
         The wait ends early if no other rank trains. Both time limits begin anew whenever the aggregators have more of
         the lot.
@@ -230,11 +241,13 @@ class LateParameters:
         return bool(row.is_unfrozen) or row.checksum != self._local_checksums[name]
 
     def _load_new_lots(self, is_entering: bool, saved_lots: dict[int, torch.Tensor] | None = None) -> None:
-        """Gives the model the lots of the table that are new to this rank, and uploads those that the aggregators lack.
+        """Gives the model the group's values of each set of frozen parameters (lot) that is new to this rank.
+
+        It uploads the sets that the aggregators lack.
 
         Args:
-            is_entering: The rank enters a timeline, so its model may lack the group's values.
-            saved_lots: The lots of the checkpoint, if this rank creates the timeline.
+            is_entering: The rank is just taking the group's weights, so its model may lack the group's values.
+            saved_lots: The values in the checkpoint, if this rank starts the group's training from there.
         """
         new_numbers = {row.lot for row in self._rows.values()} - {_NO_LOT, *self._lots}
         for number in sorted(new_numbers):
@@ -260,6 +273,7 @@ class LateParameters:
         """Gives the model the frozen parameters of the group. Raises :class:`NotFound` if unfrozen values are lost.
 
         Args:
+            timeline: The number of the weights' history. It changes when the group returns to a checkpoint.
             checkpoint: Is given only if this rank creates the timeline: a result of :meth:`to_saved`, or an empty
                 :class:`SavedLots`.
         """
@@ -283,7 +297,7 @@ class LateParameters:
         self._load_new_lots(is_entering=False)
 
     def refresh(self, waits: bool) -> None:
-        """Takes the lots that other ranks have added.
+        """Takes on the frozen parameters that other ranks have unfrozen, or have asked for because theirs differ.
 
         Args:
             waits: Read the table now. Otherwise the table is polled in the background, at intervals.
@@ -302,11 +316,11 @@ class LateParameters:
 
     @property
     def lots(self) -> dict[int, Fragments]:
-        """All lots, by their numbers."""
+        """The sets of frozen parameters that were added to the aggregators together (lots), by their numbers."""
         return self._lots
 
     def to_saved(self) -> SavedLots:
-        """Returns the table and the base of each lot, for a checkpoint. The tensors are not copied."""
+        """Returns the table of frozen parameters and the group's values, for a checkpoint. No tensor is copied."""
         return SavedLots(
             rows=[astuple(row) for row in self._rows.values()],
             table_version=self._table_version,
@@ -314,7 +328,7 @@ class LateParameters:
         )
 
     def abandon(self) -> None:
-        """Ends the calls and drops the lots of a timeline that is over."""
+        """Forgets the frozen parameters on the aggregators, because the group has returned to a checkpoint."""
         self._finish_poll()
         for lot in self._lots.values():
             for fragment in lot.trained:

@@ -80,7 +80,7 @@ class ElasticLearnerOwner(Protocol):
         """The batches of the whole training, if they are known."""
 
     def convert_snapshot(self, saved: Snapshot) -> Conversion:
-        """Returns the point at which this job continues the snapshot of a fixed job."""
+        """Translates the saved state of a job with fixed ranks into the position at which this job continues it."""
 
     def on_timeline_entered(self) -> None:
         """Is called when the model has got the parameters of the group."""
@@ -100,6 +100,13 @@ class ElasticLearner:
     """
 
     def __init__(self, group: Group, options: Options, train_state: TrainState, owner: ElasticLearnerOwner):
+        """Finds the model's tensors, and connects to the coordinator. The weights stay as they are.
+
+        Args:
+            options: The options that the script has passed to DiLoCo.
+            train_state: The script's models, optimizers, schedulers and other state.
+            owner: The driver, which has the step counter, the stop signal and the length of the training.
+        """
         self._group = group
         self._overrides = options.make_overrides(group)
         self._train_state = train_state
@@ -148,7 +155,7 @@ class ElasticLearner:
         self.is_finished = False
 
     def _connect(self) -> _LeaderParts:
-        """Connects to the coordinator, which checks that all ranks have one model, and makes the leader's parts."""
+        """Connects to the coordinator, which checks that all ranks have one model. Makes the objects that merge it."""
         layout = BufferLayout(self._tensors)
         self._group.announce_model(len(layout.fragments.base), merges=True)
         shapes = [*map(same_model.checksum_layout, self._train_state.models), len(layout.fragments.base)]
@@ -188,13 +195,16 @@ class ElasticLearner:
 
     @property
     def timeline(self) -> int:
-        """The timeline of the model, or 0 while the model still has the weights that the script has made."""
+        """The number of the weights' history, which changes when the group returns to a checkpoint.
+
+        It is 0 while the model still has the weights that the script has made.
+        """
         return self._merger.timeline
 
     def peek_fixed_position(self) -> Snapshot | None:
-        """Returns the saved position of a fixed job that this rank will continue, without entering a timeline.
+        """Returns the saved position of a fixed job that this rank will continue, without taking the group's weights.
 
-        The loop needs the position first, because the rank cannot enter before the loop has given it the data.
+        The loop needs the position first, because the rank cannot take them before the loop has given it the data.
         """
         if not RESUMED or self.timeline:
             return None
@@ -203,7 +213,7 @@ class ElasticLearner:
     def load_checkpoint_weights(self) -> None:
         """Gives the model the weights of the newest checkpoint, so that a resumed script sees them before it trains.
 
-        The rank enters a timeline only later, when it has its data.
+        The rank takes the group's current weights only later, when it has its data.
         """
         if path := self._timeline.find_newest_checkpoint():
             load_model(path, self._tensors)
@@ -228,7 +238,7 @@ class ElasticLearner:
         return replica.lead("enter", lambda: not torch.equal(sample_before, self._sample_weights()))
 
     def _join_rounds(self) -> None:
-        """Tells the coordinator that this rank takes part in the rounds from now on, unless it does already."""
+        """Tells the coordinator that this rank takes part in merging the weights from now on, if it does not yet."""
         if self._is_in_rounds:
             return
         self.refresh_status()
@@ -237,10 +247,10 @@ class ElasticLearner:
         self._proposer.propose(self.status)
 
     def join_rounds_with_fresh_base(self) -> None:
-        """Lets a rank that is about to train take part in the rounds, and first renews its base if that is old.
+        """Lets a rank that is about to train take part in the merges, and first fetches newer weights if its are old.
 
-        The base has aged while it was read, and while the script replayed epochs. So the aggregators might reject what
-        the rank learns first.
+        Other ranks have trained on while it downloaded the weights (its base) and replayed epochs. So the aggregators
+        might reject what the rank learns first.
         """
         if not self._is_in_rounds and self.refresh_status().cycle > self._entry_cycle + _BASE_AGE_MAX_CYCLES:
             self.merge_all(request_cycle=True)
@@ -249,7 +259,7 @@ class ElasticLearner:
     def refresh_status(self) -> Status:
         """Refreshes ``status`` and ``record`` from the coordinator, and returns the status.
 
-        If the group has a newer timeline, the model gets the parameters of that timeline.
+        If the group has returned to a checkpoint (has a newer timeline), the model gets the group's weights.
         """
         status = self.coordinator.status()
         self.status = status
@@ -264,7 +274,7 @@ class ElasticLearner:
         return status
 
     def _switch_timeline(self) -> None:
-        """Discards this rank's model and current batch, and enters the timeline that the group has restored."""
+        """Discards this rank's weights and current batch, and follows the group, which has returned to a checkpoint."""
         log.warning("the group returns to a checkpoint, so rank %d gives up its model", self._group.rank)
         self._end_lag(restore_local=False)
         self._merger.abandon()
@@ -272,7 +282,7 @@ class ElasticLearner:
         self._counter.make_void()
 
     def require_timeline(self, timeline: int) -> None:
-        """Raises :class:`Unavailable` if the model is no longer in the given timeline.
+        """Raises :class:`Unavailable` if the group has returned to a checkpoint since ``timeline`` was the current one.
 
         The script cannot go back to the group's checkpoint, but the next attempt of the rank can.
         """
@@ -285,7 +295,7 @@ class ElasticLearner:
 
     @activity.exchanging
     def wait_until(self, condition: Callable[[Status], bool], reason: str) -> None:
-        """Serves the rounds until the condition holds, or the timeline changes. A long wait logs the reason."""
+        """Keeps merging until the condition holds or the group returns to a checkpoint. A long wait logs the reason."""
         wait = LoggedWait(self.coordinator, self._group.rank, reason)
         timeline = self.timeline
         self._counter.stop_clock()
@@ -299,7 +309,10 @@ class ElasticLearner:
         raise AssertionError
 
     def _publish_refusal(self, reason: str) -> None:
-        """Offers epoch records with the refusal until the group has one, or time runs out. Then raises the refusal."""
+        """Tells all ranks of a fatal error, and then raises it as :class:`Refusal`.
+
+        The error travels in an epoch record, which is sent until the coordinator has taken it, or time runs out.
+        """
         self._join_rounds()
         offered_number = -1
         deadline = time.monotonic() + _REFUSAL_TIMEOUT_S
@@ -335,11 +348,11 @@ class ElasticLearner:
 
     @property
     def has_final_weights(self) -> bool:
-        """Whether the model differs from the base only by what the script has set, and not by unmerged steps."""
+        """Whether the model differs from the merged weights only by what the script has set, not by unmerged steps."""
         return not self.has_unmerged_batches or self.has_loaded_weights
 
     def _may_lack_state(self, record: EpochRecord) -> bool:
-        """Returns whether the checkpoint may have train state that an epoch record lacks."""
+        """Returns whether a joining rank may need the checkpoint, because the small ``record`` lacks some state."""
         if record.has_large_state:
             return True
         # The record of the first epoch cannot know yet whether the training changes frozen parameters.
@@ -409,7 +422,7 @@ class ElasticLearner:
 
     @activity.exchanging
     def end_batch(self) -> None:
-        """Ends a batch, after its optimizers and schedulers have stepped. If it has trained, serves the open rounds."""
+        """Ends a batch, after its optimizers and schedulers have stepped. If it has trained, lets merges go on."""
         has_changed_model = self._counter.end_batch()
         if has_changed_model:
             self._merger.count_step()
@@ -417,7 +430,7 @@ class ElasticLearner:
         self._counter.start_clock()
 
     def report_trained(self) -> None:
-        """Tells the coordinator, lease by lease, which batches this rank has trained since its last report."""
+        """Tells the coordinator which of its assigned batches this rank has trained since its last report."""
         pending = self._counter.take_pending()
         for lease, batches in groupby(pending):
             self.coordinator.trained(lease, len(list(batches)))
@@ -448,7 +461,7 @@ class ElasticLearner:
     # ---- rounds ----
 
     def _call_or_switch_timeline(self, action: Callable[[], None]) -> None:
-        """Runs an action. If it fails because the aggregators have another timeline, enters that timeline."""
+        """Runs an action. If it fails because the group has returned to a checkpoint, takes the group's weights."""
         try:
             action()
         except (Conflict, NotFound):
@@ -456,9 +469,9 @@ class ElasticLearner:
 
     @activity.exchanging
     def serve_rounds(self) -> None:
-        """Applies the results of merges, and sends the fragments of open rounds. It waits only if a round says so.
+        """Applies the merged weights that have arrived, and sends the slices that the coordinator asks for (rounds).
 
-        If the rank must stop, it sends everything that it has learned.
+        It waits only if the coordinator says so. If the rank must stop, it sends everything that it has learned.
         """
         self._end_lag()
         if self._is_in_rounds:
@@ -467,7 +480,7 @@ class ElasticLearner:
             self._drain()
 
     def _advance_rounds(self) -> None:
-        """Applies finished merges, saves a due checkpoint, starts new merges, and waits for urgent results."""
+        """Applies finished merges, saves a due checkpoint, starts new merges, and waits for the urgent ones."""
         merger = self._merger
         merger.collect()
         status = self.refresh_status()
@@ -502,12 +515,12 @@ class ElasticLearner:
 
     @activity.exchanging
     def use_common_model(self, request_cycle: bool, may_lag: bool) -> None:
-        """Gives the model the common parameters, for example so that the script can test or save them.
+        """Gives the model the weights that are merged over all ranks, so that the script can test or save them.
 
         Args:
-            request_cycle: See :meth:`merge_all`.
-            may_lag: The parameters of the last rounds may suffice, without this rank's newest steps. Open rounds then
-                wait for the next step.
+            request_cycle: Ask the coordinator for an exchange, instead of waiting for one. See :meth:`merge_all`.
+            may_lag: The last merged weights may suffice, without this rank's newest steps. Merges that the coordinator
+                asks for then wait for the next step.
         """
         if may_lag and not self._is_lagging and self.has_unmerged_batches and not self._weight_loads:
             self._try_to_begin_lag()
@@ -516,7 +529,10 @@ class ElasticLearner:
         self._proposer.record_test(self.status)
 
     def _try_to_begin_lag(self) -> None:
-        """Sets the unmerged steps aside and gives the model the base, if the policy allows that instead of a merge."""
+        """Gives the model the last merged weights for an evaluation, if the policy allows that instead of a new merge.
+
+        This rank's own weights, which have its newest steps, are set aside until :meth:`_end_lag`.
+        """
         self._wait_for_merges()
         if not replica.has_to_stop() and replica.lead("a test", lambda: self._proposer.may_lag(self.status)):
             self._is_lagging = self._merger.begin_lag()
@@ -528,10 +544,10 @@ class ElasticLearner:
             advice.log_lagging_test()
 
     def _end_lag(self, restore_local: bool = True) -> None:
-        """Ends the time in which the model is the base, and this rank's unmerged steps are set aside.
+        """Ends an evaluation of the last merged weights, for which this rank's own weights were set aside, if any.
 
         Args:
-            restore_local: The model gets these steps back. Otherwise they are dropped.
+            restore_local: The model gets its own weights back. Otherwise their unmerged steps are dropped.
         """
         if self._is_lagging:
             self._is_lagging = False
@@ -540,11 +556,11 @@ class ElasticLearner:
 
     @activity.exchanging
     def merge_all(self, request_cycle: bool) -> None:
-        """Merges all that this rank has trained, gives the model the common parameters, and saves a due checkpoint.
+        """Merges all that this rank has trained, gives the model the merged weights, and saves a due checkpoint.
 
         Args:
-            request_cycle: Ask the coordinator to open a cycle for that. A rank that has not taken part in the rounds
-                always asks, because its base may be old.
+            request_cycle: Ask the coordinator for an exchange of all weights (a cycle). A rank that has not taken part
+                in the merges always asks, because its weights may be old.
         """
         if self._weight_loads and self.has_unmerged_batches:
             self._refuse_changed_weights()
@@ -570,7 +586,7 @@ class ElasticLearner:
             self._stop_signal.exit_if_fatal()
 
     def _serve_until_merged(self, timeline: int) -> None:
-        """Takes part in rounds until all batches of this rank are merged or on their way, or the timeline changes."""
+        """Merges until all that this rank has trained is merged or on its way, or the group returns to a checkpoint."""
         merger = self._merger
         send_counts_before = list(merger.send_counts)
         wait = LoggedWait(self.coordinator, self._group.rank, "the last changes of the model are on their way")
@@ -590,7 +606,7 @@ class ElasticLearner:
         self._copy_base_to_model()
 
     def _copy_base_to_model(self) -> None:
-        """Overwrites the model with the base, and samples the weights to notice later changes by the script."""
+        """Overwrites the model with the last merged weights, and samples them to notice later changes by the script."""
         self._merger.write_model()
         self._weight_loads.clear()
         self._common_sample = self._sample_weights()
@@ -598,7 +614,7 @@ class ElasticLearner:
     # ---- the end ----
 
     def _drain(self) -> None:
-        """Stops the rank in order: sends all that it has learned, lets the leader save, and exits after SIGTERM."""
+        """Stops the rank in order: sends all it has learned, checkpoints if it leads, and exits after SIGTERM."""
         self._is_drained = True
         if self.has_unmerged_batches and not self._weight_loads:
             self.merge_all(request_cycle=True)
@@ -613,7 +629,7 @@ class ElasticLearner:
             self._stop_signal.exit_if_fatal()
 
     def save_last_checkpoint(self) -> None:
-        """Lets the leader save the base before the rank ends, unless a merge writes into the base.
+        """Saves the merged weights before the rank ends, if it is the rank that writes checkpoints and no merge runs.
 
         The script may be anywhere, even in a step. Errors of saving are ignored.
         """
@@ -687,7 +703,7 @@ class ElasticLearner:
     def has_trained_unseen(self) -> bool:
         """Returns whether the script has trained without Nexus noticing any step.
 
-        That is so if the weights have changed, although the rank has neither entered a timeline nor loaded weights.
+        That is so if the weights have changed, although they have come neither from the group nor from a load.
         """
 
         def have_weights_changed() -> bool:
@@ -712,7 +728,7 @@ class ElasticLearner:
         return self.status
 
     def leave(self, status: Status) -> bool:
-        """Leaves the rounds, and writes the final checkpoint. Returns whether this rank has the model of the group.
+        """Stops merging, and writes the final checkpoint. Returns whether this rank has the model of the group.
 
         Args:
             status: The result of :meth:`stop_training`.

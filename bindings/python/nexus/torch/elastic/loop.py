@@ -25,7 +25,7 @@ class ElasticEpochLoop(ElasticLoop, EpochLoop):
     _duplicate_check: DuplicateBatchCheck | None = None  # only if the loop draws its batches itself
 
     def open(self, data: Any) -> tuple[LeasedBatches | StreamBatches, int]:
-        """Prepares a loader, or a number of batches, for leases. Returns that data, and its batches in an epoch."""
+        """Prepares a loader, or a number of batches, for the coordinator to divide. Returns it and its length."""
         if isinstance(data, int) and not self._duplicate_check:
             self._duplicate_check = self._driver.make_duplicate_check()
         data = loaders.as_loader(data)
@@ -50,7 +50,7 @@ class ElasticEpochLoop(ElasticLoop, EpochLoop):
         super().end_epoch(number)
 
     def iterate_batches(self, batches: LeasedBatches | StreamBatches, length: int | None) -> Generator[Any, None, None]:
-        """Opens the current epoch, and yields the batches that are leased to this rank. Each batch begins a step."""
+        """Opens the current epoch, and yields the batches that the coordinator gives this rank. Each begins a step."""
         driver = self._driver
         driver.rates.find_schedulers()
         self._group_epoch = driver.make_epoch(batches, self.epoch)

@@ -20,7 +20,7 @@ _RECORDED_VALUE_BYTES_MAX = 16 << 10
 
 
 def _fits_in_record(saved: Any) -> bool:
-    """Returns whether a value of the named state is small enough for an epoch record, and has no distributed tensor."""
+    """Returns whether a value of ``run.state`` is small enough to send to joining ranks, and has no sharded tensor."""
     if count_bytes(saved) > _RECORDED_VALUE_BYTES_MAX:
         return False
     return not any(map(shards.is_distributed, flatten(saved)))
@@ -28,9 +28,6 @@ def _fits_in_record(saved: Any) -> bool:
 
 class GroupMember:
     """This rank as the group's epochs see it: its learner, step counter and learning rates, and how far it has come.
-
-    Args:
-        on_caught_up: Is called when the script reaches the group, with the record whose state it is about to get.
 
     Attributes:
         is_catching_up: True until the script is where the group is.
@@ -48,6 +45,14 @@ class GroupMember:
         on_caught_up: Callable[[EpochRecord | None], None],
         revision: Revision,
     ):
+        """Finds out whether this rank comes late, so that its script must catch up with the other ranks.
+
+        Args:
+            learner: Keeps this rank's weights in sync with the group.
+            train_state: The script's models, optimizers, schedulers and other state.
+            on_caught_up: Is called when the script reaches the group, with the record whose state it is about to get.
+            revision: Applies the script's changed settings, such as learning rates, to the state of a resumed job.
+        """
         self.learner = learner
         self.counter = counter
         self.rates = rates
@@ -62,7 +67,7 @@ class GroupMember:
         self._checkpoint_state: SavedTrainState | None = None
 
     def make_record(self, epoch: int, progress: int, **fields: Any) -> EpochRecord:
-        """Returns an epoch record with this rank's steps, learning rates and small state, and with further fields."""
+        """Returns what a joining rank needs to continue here: this rank's steps, learning rates and small state."""
         state = self.learner.read_state()
         small_values = {name: saved for name, saved in state.named.items() if _fits_in_record(saved)}
         return EpochRecord(
@@ -86,9 +91,10 @@ class GroupMember:
         self.rates.write(self._revision.revise(record.settings, record.rates))
 
     def load_state(self, record: EpochRecord) -> SavedTrainState:
-        """Gives the script the step count, the named state, and what its model has beside the trained weights.
+        """Gives a joining rank the group's step count, ``run.state``, and the model's state beside the trained weights.
 
-        Small values come from the record, and large values from the newest checkpoint. Returns the combined state.
+        Small values come from the record, which another rank has published, and large values from the newest
+        checkpoint. Returns the combined state.
         """
         if not self._has_fetched_state:
             self._checkpoint_state = self.learner.fetch_checkpoint_state(record)
@@ -115,7 +121,11 @@ class GroupMember:
         return record.number
 
     def replay_epoch(self, progress: int) -> None:
-        """Records that the script replays an epoch which the group has finished, and which began at ``progress``."""
+        """Records that a late rank's script runs, without training, through an epoch that the group has finished.
+
+        Args:
+            progress: The batches that all ranks had trained when that epoch began.
+        """
         self.replayed_progress = progress
         # Counted from the group's current progress, the schedulers have nothing to make up for in this epoch.
         self.rates.begin_epoch(self.learner.status.progress)

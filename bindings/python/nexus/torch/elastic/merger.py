@@ -85,6 +85,15 @@ class Merger:
         link_watch: LinkWatch,
         upload: FirstModelUpload,
     ):
+        """Prepares the merging of this rank's weights. Nothing is sent yet.
+
+        Args:
+            fragments: The model's weights in slices, with the base: this rank's copy of the last merged weights.
+            late: The parameters that were frozen at the start, and may have to be exchanged later.
+            overrides: The settings that the script has passed to ``diloco``.
+            link_watch: Gets the duration of each round, and warns of a slow network.
+            upload: The transfer of the initial weights, which must end before anything is merged.
+        """
         self._group = group
         self._coordinator = coordinator
         self._fragments = fragments
@@ -106,11 +115,14 @@ class Merger:
 
     @property
     def merged_frozen_names(self) -> set[str]:
-        """The names of the formerly frozen parameters that are merged, because a script has unfrozen their lot."""
+        """The names of the formerly frozen parameters that are merged, because a script has unfrozen them.
+
+        Parameters that went to the aggregators together (a lot) are all merged if any of them is unfrozen.
+        """
         return self._late.merged_names
 
     def unfreeze(self, names: list[str]) -> None:
-        """Includes these frozen parameters in the rounds of all ranks from now on."""
+        """Makes all ranks merge these formerly frozen parameters from now on, because the script trains them."""
         self._late.unfreeze(names)
 
     def refresh_late_parameters(self) -> None:
@@ -118,31 +130,35 @@ class Merger:
         self._late.refresh(waits=True)
 
     def enter_timeline(self, timeline: int) -> None:
-        """Records the timeline whose parameters the base has just got, and measures the link to the aggregators."""
+        """Records that this rank has just got the group's weights, and measures the speed of its network link.
+
+        Args:
+            timeline: The number of the weights' history. It changes when the group returns to a checkpoint.
+        """
         self.timeline = timeline
         self._link_rate = self._group.measure_link(_FLOAT32_BYTES * len(self._fragments.base))
 
     @property
     def is_idle(self) -> bool:
-        """Whether no merge and no upload is in flight, so that nothing changes the base."""
+        """Whether no merge and no upload is in flight, so that nothing changes the merged weights (the base)."""
         return not self._in_flight and not self._upload.is_open
 
     @property
     def must_wait(self) -> bool:
-        """Whether the rank must wait for the result of a round before it makes another step."""
+        """Whether the rank must wait for the merged weights of a round before it makes another optimizer step."""
         # With more fragments than buffers, steps ahead would delay the fragments that wait for a buffer.
         steps_ahead = _STEPS_AHEAD if len(self.send_counts) <= _IN_FLIGHT_MAX else 0
         return any(flight.round.waits and flight.steps >= steps_ahead for flight in self._in_flight)
 
     def count_step(self) -> None:
-        """Counts a step of this rank, also for each round that is in flight."""
+        """Counts a training step, also in each unfinished merge, which limits how far the rank may run ahead."""
         self._steps += 1
         for flight in self._in_flight:
             flight.steps += 1
 
     @property
     def finished_rounds(self) -> int:
-        """How many rounds this rank has ended."""
+        """How many merges of one slice of the weights (rounds) this rank has completed."""
         return sum(self.send_counts) - len(self._in_flight)
 
     def _estimate_exchange_seconds(self) -> float:
@@ -153,7 +169,7 @@ class Merger:
         return min(self._round_seconds) * len(self.send_counts)
 
     def add_costs(self, measurements: Measurements) -> Measurements:
-        """Returns the policy's input, completed with the size of the model and the measured costs of an exchange."""
+        """Adds the model's size and the measured speeds to the measurements from which the sync interval is chosen."""
         self._link_rate = self._group.link_rate or self._link_rate
         return replace(
             measurements,
@@ -165,7 +181,7 @@ class Merger:
         )
 
     def choose(self, measurements: Measurements) -> Choice:
-        """Returns the policy's choice of sync interval and codec, and uses that codec for the next rounds."""
+        """Chooses the sync interval and the compression (codec), and uses that compression for the next merges."""
         # Once chosen, 2 bits stay: at each change of the codec, the aggregators drop the changes that they keep for a
         # rank that catches up.
         codec = "int2" if self._codec == "int2" else self._overrides.codec
@@ -177,10 +193,10 @@ class Merger:
         return choice
 
     def start(self, is_empty: bool = False) -> None:
-        """Sends the fragments of open rounds, as far as buffers are free.
+        """Sends the slices of the weights that the coordinator asks for (its open rounds), as far as buffers are free.
 
         Args:
-            is_empty: The pushes have the weight 0, so they carry no data.
+            is_empty: The rank takes part with the weight 0 in the average, so it sends no data.
         """
         if self._upload.is_open:
             return
@@ -188,7 +204,7 @@ class Merger:
             self._start_round(round, is_empty)
 
     def _make_pushes(self, fragment_index: int) -> list[Push]:
-        """Returns the pushes for a round of one fragment.
+        """Returns the uploads (pushes), not started yet, that merge one slice of the weights (a fragment).
 
         The buffers travel with the last fragment, and unfrozen parameters are spread over the rounds of all fragments.
         """
@@ -206,7 +222,7 @@ class Merger:
         ]
 
     def _start_round(self, round: Round, is_empty: bool) -> None:
-        """Starts the pushes of one round, weighted by the batches that were trained since the fragment's last push."""
+        """Starts to merge one slice of the weights. This rank counts by the batches trained since it last sent it."""
         pushes = self._make_pushes(round.fragment)
         weight = self._coordinator.send(round)
         rule = self._make_rule(round)
@@ -240,9 +256,10 @@ class Merger:
         return outlier
 
     def _make_rule(self, round: Round) -> MergeRule:
-        """Returns the outer rate, momentum and codec for a round, fitted to the length of the cycle. Records the send.
+        """Returns the outer optimizer's rate and momentum, and the compression, for one merge. Records the send.
 
-        The first push of a round sets the rule for all ranks. A cycle that is short for one rank is short for all.
+        Rate and momentum are fitted to the steps since this slice of the weights was last sent (its cycle). The first
+        rank that sends sets the rule for all ranks. A cycle that is short for one rank is short for all.
         """
         steps_at_sends = self._steps_at_sends[round.fragment]
         cycle_lengths = [later - earlier for earlier, later in pairwise([*steps_at_sends, self._steps])]
@@ -254,7 +271,7 @@ class Merger:
         return MergeRule(outer_lr, outer_momentum, self._codec)
 
     def collect(self) -> None:
-        """Gives the model the results that have arrived, without waiting for further results."""
+        """Gives the model the merged weights that have arrived, without waiting for unfinished merges."""
         self._upload.collect()
         self._late.refresh(waits=False)
         arrived = [flight for flight in self._in_flight if all(push.done() for push in flight.pushes)]
@@ -262,7 +279,7 @@ class Merger:
             self._finish_round(flight)
 
     def _finish_round(self, flight: _RoundInFlight) -> None:
-        """Checks and times a round whose pushes are done, applies its results, and reports it to the coordinator."""
+        """Checks and times a completed merge, gives the model the merged weights, and tells the coordinator."""
         results = [push.wait() for push in flight.pushes]
         for push in flight.pushes:
             push.check_result(flight.rule)
@@ -289,9 +306,9 @@ class Merger:
                 push.wait(_POLL_S)
 
     def find_base(self, tensor: torch.Tensor) -> torch.Tensor | None:
-        """Returns the common values of a tensor of the model, or None if the tensor is not exchanged.
+        """Returns the last merged values (the base) of a tensor of the model, or None if the tensor is not exchanged.
 
-        It first waits until nothing writes into the base. The model stays as it is.
+        It first waits until no transfer writes into these values. The model stays as it is.
         """
         self._upload.wait()
         for flight in self._in_flight:
@@ -304,7 +321,7 @@ class Merger:
         return None
 
     def write_model(self) -> None:
-        """Overwrites the parameters and buffers of the model with the base."""
+        """Overwrites the parameters and buffers of the model with the last merged weights (the base)."""
         # While the first model is uploaded, the trained parameters have its values already.
         written = [self._fragments.buffers] if self._upload.is_open else list(self._fragments)
         for fragment in written:
@@ -313,9 +330,9 @@ class Merger:
             lot.write_model()
 
     def begin_lag(self) -> bool:
-        """Sets this rank's own values aside on disk, and gives the model the base until :meth:`end_lag`.
+        """Sets this rank's own weights aside on disk, and gives the model the last merged weights, for an evaluation.
 
-        No merge may be in flight. Returns False if the disk has no room.
+        :meth:`end_lag` undoes that. No merge may be in flight. Returns False if the disk has no room.
         """
         common_values: list[CommonValues] = []
         with suppress(OSError):
@@ -325,13 +342,20 @@ class Merger:
         return self._unsent is not None
 
     def end_lag(self, restore_local: bool) -> None:
-        """Drops the values that :meth:`begin_lag` has set aside. With ``restore_local``, the model gets them back."""
+        """Drops this rank's own weights, which :meth:`begin_lag` has set aside for an evaluation.
+
+        Args:
+            restore_local: The model gets these weights back first, so that it can train on.
+        """
         if self._unsent and restore_local:
             self._unsent.restore()
         self._unsent = None
 
     def abandon(self) -> None:
-        """Waits for the calls of a timeline that is over, discards their results, and releases its base."""
+        """Discards all unfinished merges, because the group has returned to a checkpoint (begun a new timeline).
+
+        It waits for their transfers, and releases the old merged weights.
+        """
         self._upload.abandon()
         self._fragments.background.wait()
         for flight in self._in_flight:

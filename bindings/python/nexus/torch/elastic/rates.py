@@ -91,10 +91,6 @@ class GroupLearningRates:
     A call of ``step()`` within an epoch advances its scheduler to the group's progress. Calls with arguments, and calls
     between epochs, run as the script has written them.
 
-    Args:
-        get_progress: Returns the batches that the group has trained.
-        on_found: Is called with each scheduler that is found.
-
     Attributes:
         scheduler_progress: The progress of the group to which the schedulers have been advanced.
     """
@@ -106,6 +102,14 @@ class GroupLearningRates:
         get_progress: Callable[[], int],
         on_found: Callable[[Any], None] = lambda _: None,
     ):
+        """Begins without any scheduler. :meth:`find_schedulers` looks for them.
+
+        Args:
+            train_state: Has the script's optimizers and schedulers.
+            counter: Counts the batches and steps of this rank.
+            get_progress: Returns the batches that the group has trained.
+            on_found: Is called with each scheduler that is found.
+        """
         self._train_state = train_state
         self._counter = counter
         self._get_progress = get_progress
@@ -205,10 +209,10 @@ class GroupLearningRates:
             )
 
     def begin_epoch(self, origin: int) -> None:
-        """Begins an epoch, in which the schedulers follow the group.
+        """Begins an epoch, in which the schedulers step for the batches of all ranks.
 
         Args:
-            origin: The progress to which the current state of the schedulers belongs.
+            origin: The number of batches of all ranks to which the current state of the schedulers belongs.
         """
         self._epoch_origin = origin
         self.scheduler_progress = origin

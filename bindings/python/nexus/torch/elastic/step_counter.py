@@ -79,8 +79,8 @@ class StepCounter:
         """Records that the loop of each process of this rank gets a batch.
 
         Args:
-            leases: The lease of each of these batches, or None if the data has no leases.
-            void: The batch does not count.
+            leases: The coordinator's assignment (lease) of each of these batches, or None if it assigns no data.
+            void: The batch does not count, and the model will not keep its step.
         """
         self.batches += 1
         self.steps_without_batch = 0
@@ -90,22 +90,25 @@ class StepCounter:
             self._pending += leases or [None] * replica.size
 
     def make_valid(self, leases: Sequence[Lease | None]) -> None:
-        """Lets the current batch count, although it may have begun as void. Its step includes these leased batches."""
+        """Lets the current batch count as training after all. ``leases`` has the assignment of each of its batches."""
         self._is_void = False
         self._pending += leases
 
     def make_void(self) -> None:
-        """Marks the current batch as void. Outside a batch, it clears the mark of the former batch or step instead."""
+        """Marks the current batch as not counting (void): the model will not keep its step.
+
+        Outside a batch, it clears the mark of the former batch or step instead.
+        """
         self._is_void = self.has_batch
 
     def take_pending(self) -> list[Lease | None]:
-        """Returns the lease of each batch that is not reported as trained yet, and forgets these batches."""
+        """Returns and forgets the batches not yet reported as trained, each as its assignment (lease) or None."""
         pending = self._pending
         self._pending = []
         return pending
 
     def begin_step(self, is_catching_up: bool) -> None:
-        """Counts a step that begins outside any batch. Such a step is void while the rank is catching up."""
+        """Counts a step that begins outside any batch. It is no real training while a late rank is catching up."""
         if not self.has_batch:
             self._is_void = is_catching_up
             self.steps_without_batch += 1

@@ -21,14 +21,16 @@ class StopSignal:
     A handler of the script still runs, and then the script decides when it ends. A follower of a replica ends with its
     leader.
 
-    Args:
-        prepare_stop: Is called inside the handler, and returns whether the rank may end at once.
-
     Attributes:
         has_arrived: Whether the process has received the signal.
     """
 
     def __init__(self, prepare_stop: Callable[[], bool]):
+        """Installs the handler of SIGTERM.
+
+        Args:
+            prepare_stop: Is called inside the handler, and returns whether the rank may end at once.
+        """
         self.has_arrived = False
         self._prepare_stop = prepare_stop
         self._pid = os.getpid()

@@ -38,7 +38,7 @@ class TimelineSource(StateSource, Protocol):
     """What a timeline needs to know, and only the learner knows."""
 
     def convert_snapshot(self, saved: Snapshot) -> Conversion:
-        """Returns the point at which this job continues the snapshot of a fixed job."""
+        """Translates the saved state of a job with fixed ranks into the position at which this job continues it."""
 
 
 def is_fixed_checkpoint(stored: State) -> bool:
@@ -71,12 +71,7 @@ class LoggedWait:
 
 
 class Timeline:
-    """This rank's access to the group's timeline, the history of the common parameters, and to its checkpoints.
-
-    Args:
-        model_hash: The hash of the model that the coordinator has got.
-        shapes_hash: The same hash without the values of the frozen parameters.
-    """
+    """This rank's access to the group's timeline, the history of the common parameters, and to its checkpoints."""
 
     def __init__(
         self,
@@ -90,6 +85,17 @@ class Timeline:
         source: TimelineSource,
         upload: FirstModelUpload,
     ):
+        """Prepares the access to the group's weights and checkpoints. :meth:`enter` fetches the weights.
+
+        Args:
+            layout: Has the model's weights in slices, with the base: this rank's copy of the merged weights.
+            late: Keeps the frozen parameters equal on all ranks.
+            model_hash: The hash of the model that the coordinator has got.
+            shapes_hash: The same hash without the values of the frozen parameters.
+            tensors: The model's tensors by name.
+            source: Gives the training state for checkpoints, and converts the saved state of a fixed job.
+            upload: Lets the transfer of the initial weights go on in the background.
+        """
         self._group = group
         self._coordinator = coordinator
         self._layout = layout
@@ -106,9 +112,9 @@ class Timeline:
         self._checkpoint = self._writer.checkpoint
 
     def peek_fixed_position(self) -> Snapshot | None:
-        """Returns the position in a fixed job's checkpoint, if this rank will create a timeline from that checkpoint.
+        """Returns the position in a fixed job's checkpoint, if this rank will start the group from that checkpoint.
 
-        It first waits until a timeline exists, or this rank is chosen to create one.
+        It first waits until the group has weights (a timeline), or this rank is chosen to provide them.
         """
         wait = LoggedWait(self._coordinator, self._group.rank, _NO_MODEL_YET)
         status = self._coordinator.status()
@@ -126,10 +132,10 @@ class Timeline:
         )
 
     def enter(self) -> int:
-        """Fills the base with the common parameters, and returns the number of their timeline.
+        """Fetches the group's weights into this rank's copy (the base). Returns the number of their history (timeline).
 
-        The rank reads them from the aggregators, or creates a timeline if the coordinator chooses it for that. It tries
-        again until one of the two succeeds.
+        The rank reads them from the aggregators, or provides them from a checkpoint or its own model if the coordinator
+        chooses it for that. It tries again until one of the two succeeds.
         """
         coordinator = self._coordinator
         wait = LoggedWait(coordinator, self._group.rank, _NO_MODEL_YET)
@@ -153,14 +159,14 @@ class Timeline:
             status = wait.poll_coordinator()
 
     def _should_compare_checksums(self) -> bool:
-        """Returns whether the ranks compare their first models, so that blocks which they have need not travel.
+        """Returns whether the ranks compare their initial weights, so that blocks which they have need not travel.
 
         A creator of release 0.4.0 gives no checksums.
         """
         return self._group.oldest_release >= RELEASE_0_5 and first_model.is_worth_comparing(self._fragments.trained)
 
     def _copy_model_to_base(self) -> None:
-        """Makes this rank's own model its base."""
+        """Copies the model's own weights into the base, this rank's copy of the weights that all ranks share."""
         for fragment in self._fragments:
             self._group.release_base(fragment.name)
             self._fragments.read(fragment, fragment.base)
@@ -168,13 +174,14 @@ class Timeline:
     def _start_parameter_transfers(
         self, timeline: int, create: bool, known: first_model.KnownBlocks | None
     ) -> list[Call[int]]:
-        """Starts to read the base of the trained parameters from the aggregators, and returns the calls.
+        """Starts to read the group's trained parameters from the aggregators, and returns the running calls.
 
-        All fragments travel at once, so that all aggregators send or receive.
+        All slices (fragments) travel at once, so that all aggregators send or receive.
 
         Args:
-            create: Upload this rank's base where the aggregators have none.
-            known: For each fragment, which blocks of the first model this rank has.
+            timeline: The number of the weights' history. It changes when the group returns to a checkpoint.
+            create: Upload this rank's values where the aggregators have none.
+            known: For each fragment, which blocks of the initial weights this rank has.
         """
         return [
             self._group.base(
@@ -196,10 +203,10 @@ class Timeline:
             self._group.base(buffers.base, name=buffers.name, timeline=timeline, create=create)
 
     def _download_base(self, status: Status) -> None:
-        """Reads the base of an existing timeline from the aggregators.
+        """Downloads the group's current weights from the aggregators into this rank's copy (the base).
 
-        Early in the training, the rank skips the blocks of the first model that its script has made too. Before the
-        first cycle, it also helps the creator to upload these blocks.
+        Early in the training, the rank skips the blocks of the initial weights that its script has made too. Before the
+        first exchange, it also helps to upload these blocks.
         """
         trained = self._fragments.trained
         known = None
@@ -221,12 +228,13 @@ class Timeline:
             self._upload.begin(calls, known if helps_upload else None)
 
     def _upload_base(self, timeline: int, outer_momentum: Any, publish: Callable[[], None] | None = None) -> None:
-        """Gives the aggregators the base of a new timeline.
+        """Uploads the weights (the base) with which the group starts or restarts its training to the aggregators.
 
         Args:
+            timeline: The number of the new history of the weights.
             outer_momentum: The saved momentum of the outer optimizer, or None.
-            publish: Is given only if the base is this rank's own model; then the upload may go on in the background.
-                It is called as soon as other ranks can begin to read.
+            publish: Is given only if the weights are this rank's own model; then the upload may go on in the
+                background. It is called as soon as other ranks can begin to read.
         """
         trained = self._fragments.trained
         self._transfer_buffers(timeline, create=True)
@@ -259,7 +267,7 @@ class Timeline:
             )
 
     def _create_timeline(self) -> int:
-        """Begins a timeline from the newest checkpoint, or else from the script's model. Returns its number."""
+        """Starts the group from the newest checkpoint, or else the script's model. Returns the timeline's number."""
         for fragment in self._fragments:
             self._group.release_base(fragment.name)
         saved_progress, stored = self._checkpoint.read_newest() or (0, {})
@@ -272,12 +280,17 @@ class Timeline:
         return self._create_from_script_model()
 
     def _publish(self, timeline: int, saved_lots: SavedLots) -> None:
-        """Sets up the frozen parameters of a new timeline, and lets the other ranks enter it."""
+        """Sets up the frozen parameters, and lets the other ranks fetch the weights with which this rank starts.
+
+        Args:
+            timeline: The number of the new history of the weights.
+            saved_lots: The frozen parameters in the checkpoint. It is empty without a checkpoint.
+        """
         self._late.enter_timeline(timeline, saved_lots)
         self._coordinator.publish_timeline()
 
     def _create_from_script_model(self) -> int:
-        """Begins a timeline at the start of the training, with this rank's model. Returns its number."""
+        """Starts the group's training from scratch, with this rank's weights. Returns the new timeline's number."""
         self._copy_model_to_base()
         if self._group.attempt:
             log.warning("there is no checkpoint yet, so the training begins anew")
@@ -287,7 +300,7 @@ class Timeline:
         return timeline
 
     def _create_from_checkpoint(self, checkpoint: ElasticCheckpoint) -> int:
-        """Begins a timeline with the model and the position of an elastic checkpoint. Returns its number."""
+        """Restarts the group from a checkpoint's weights and position. Returns the new timeline's number."""
         if checkpoint.model_hash != self._model_hash and checkpoint.shapes_hash != self._shapes_hash:
             raise Refusal("the checkpoint of this job is of another model: give the job another checkpoint.dir")
         self._fragments.base.copy_(checkpoint.base)
@@ -307,7 +320,7 @@ class Timeline:
         return timeline
 
     def _create_from_fixed_job(self, checkpoint: CheckpointToConvert, weights: TensorsByName | None) -> int:
-        """Begins a timeline that continues the checkpoint of a fixed job. Returns its number.
+        """Starts the group from the checkpoint of a job with fixed ranks. Returns the new timeline's number.
 
         Args:
             weights: The tensors of the model in the checkpoint, or None if they could not be read by name.
@@ -364,5 +377,5 @@ class Timeline:
         self._writer.save(status, waits)
 
     def finish(self, status: Status) -> None:
-        """Leaves the rounds, and writes the final checkpoint. See :meth:`CheckpointWriter.finish`."""
+        """Stops merging, and writes the final checkpoint. See :meth:`CheckpointWriter.finish`."""
         self._writer.finish(status)

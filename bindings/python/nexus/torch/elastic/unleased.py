@@ -29,10 +29,6 @@ class UnleasedEpochs:
 
     An iteration over the stream becomes an epoch only at its first step, because the script may just test the model.
 
-    Args:
-        read_variables: Returns the variables of the script, for an epoch record.
-        on_replayed: Is called with the newest epoch record if the script ends an epoch while it is catching up.
-
     Attributes:
         number: The current epoch.
         has_begun: Whether the loop has ever made a step.
@@ -46,6 +42,14 @@ class UnleasedEpochs:
         read_variables: Callable[[], SavedVariables],
         on_replayed: Callable[[EpochRecord], None],
     ):
+        """Begins before the first epoch.
+
+        Args:
+            member: This rank's connection to the group, with its step counter and learning rates.
+            duplicate_check: Warns if two ranks draw the same batches.
+            read_variables: Returns the variables of the script, for an epoch record.
+            on_replayed: Is called with the newest epoch record if the script ends an epoch while it is catching up.
+        """
         self._member = member
         self._learner = member.learner
         self._counter = member.counter
@@ -120,11 +124,11 @@ class UnleasedEpochs:
             self._counter.make_void()
 
     def _has_same_first_batch(self, record: EpochRecord) -> bool:
-        """Returns whether the stream of the record's writer is known to begin with the same batch as this stream."""
+        """Returns whether the rank that has published ``record`` is known to have read the same first batch."""
         return self._first_batch_checksum != 0 and record.order_checksum == self._first_batch_checksum
 
     def _share_stream_if_equal(self) -> bool:
-        """Begins to claim batches if other ranks do so, or if another rank turns out to read the same stream.
+        """Begins to divide the stream with other ranks if they do so already, or turn out to read the same stream.
 
         Returns whether the sharing has begun with this call.
         """
@@ -175,7 +179,13 @@ class UnleasedEpochs:
         self._rates.begin_epoch(origin)
 
     def _write_record(self, batches_given: int, claims: dict[int, int] | None, has_ended: bool = False) -> None:
-        """Offers the coordinator an epoch record with this rank's position. Another rank's offer may win instead."""
+        """Sends the coordinator this rank's position and state, for the other ranks. Another rank's may win instead.
+
+        Args:
+            batches_given: The batches of this epoch that this rank has got, or that are taken of a shared stream.
+            claims: If the ranks share the stream, the first batch that each rank has reserved.
+            has_ended: This rank has finished the epoch.
+        """
         learner = self._learner
         self._next_record_time = time.monotonic() + _RECORD_INTERVAL_S
         if self._counts_group_steps and self._rates.schedulers:
@@ -198,7 +208,7 @@ class UnleasedEpochs:
     def _write_record_and_wait(
         self, batches_given: int, claims: dict[int, int] | None, has_ended: bool = False
     ) -> None:
-        """Offers an epoch record, and waits until the coordinator has a new record, of this rank or of another."""
+        """Publishes this rank's position with :meth:`_write_record`, and waits until it or another rank's has won."""
         self._write_record(batches_given, claims, has_ended)
         former_number = self._learner.status.note_pass
         self._learner.wait_until(
@@ -231,7 +241,7 @@ class UnleasedEpochs:
 
     @property
     def _has_position_to_publish(self) -> bool:
-        """Whether this rank is further than the newest record, in an open epoch whose stream is not shared."""
+        """Whether this rank is ahead of the last published position, in an open epoch whose stream is not shared."""
         record = self._learner.record
         is_further = not record or (record.number, record.steps) < (self.number, self._counter.steps)
         return is_further and not self._claims and not self._is_epoch_over
@@ -249,7 +259,7 @@ class UnleasedEpochs:
             self._write_record_and_wait(self._batches_given, claims=None)
 
     def _claim_current_batch(self) -> bool:
-        """Returns whether this rank may train the batch that it has just read. In a shared stream it needs a claim."""
+        """Returns whether this rank may train the batch just read. In a shared stream, it must reserve the batch."""
         if not self._claims or not self.is_in_epoch:
             return True
         return self._claims.claim(self._batches_read - 1, trained_unclaimed=self._trained_unclaimed)

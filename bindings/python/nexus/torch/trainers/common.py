@@ -90,6 +90,11 @@ class MetricReporter:
     """
 
     def __init__(self, run: Run):
+        """Begins with no loss recorded.
+
+        Args:
+            run: The DiLoCo training of this rank, which sends the metrics to the job.
+        """
         self._run = run
         self._loss_sum: Any = 0.0
         self._step_count = 0.0
@@ -107,7 +112,7 @@ class MetricReporter:
             self._step_count += weight
 
     def count_step(self) -> None:
-        """Counts a step whose partial losses were added with the weight 0. A void step does not count."""
+        """Counts a step whose partial losses were added with the weight 0, unless the model discards the step."""
         if not self._run.is_void:
             self._step_count += 1
 

@@ -46,6 +46,12 @@ class _HuggingFaceCallback:
     WRAPPED: tuple[str, ...] = ("train", "training_step", "get_train_dataloader")
 
     def __init__(self, run: DiLoCo, trainer: Any):
+        """Creates the callback. ``connect`` adds it to the trainer.
+
+        Args:
+            run: The DiLoCo training of this rank, which merges its weights with those of the other ranks.
+            trainer: The ``Trainer`` of Transformers.
+        """
         self._run = run
         self._trainer = trainer
         self._meter = MetricReporter(run)
@@ -203,6 +209,12 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
     """
 
     def __init__(self, run: DiLoCo, trainer: Any):
+        """Creates the callback for a job with a fixed number of ranks.
+
+        Args:
+            run: The DiLoCo training of this rank, which also divides the data and saves the position for a restart.
+            trainer: The ``Trainer`` of Transformers.
+        """
         super().__init__(run, trainer)
         # For each loader that is in use, the object that selects the batches of this rank.
         self._dividers: WeakValueDictionary[int, Share | Stream] = WeakValueDictionary()
@@ -407,6 +419,12 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
     WRAPPED = (*_HuggingFaceCallback.WRAPPED, "get_batch_samples")
 
     def __init__(self, run: DiLoCo, trainer: Any):
+        """Creates the callback for a job whose ranks come and go.
+
+        Args:
+            run: The DiLoCo training of this rank, which also gets this rank's batches from the coordinator.
+            trainer: The ``Trainer`` of Transformers.
+        """
         super().__init__(run, trainer)
         # Up to this step, the trainer has logged, evaluated and saved, or the steps were made before this rank joined.
         self._handled_step = 0
@@ -485,7 +503,7 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
             del accelerator.prepare_data_loader
 
     def get_batch_samples(self, original: Any, /, epoch_iterator: Any, *arguments: Any, **options: Any) -> Any:
-        """Replaces ``Trainer.get_batch_samples``: takes the batches of the next step that this rank has leased.
+        """Replaces ``Trainer.get_batch_samples``: takes the next step's batches as the coordinator assigns them.
 
         The trainer's own iterator is not used. If the group has no more steps, the trainer ends its epoch.
         """
@@ -523,7 +541,7 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
                 vars(state).update({name: saved_state[name] for name in _BEST_CHECKPOINT_FIELDS if name in saved_state})
 
     def on_epoch_begin(self, args: Any, state: Any, control: Any, train_dataloader: Any, **_: Any) -> None:
-        """Enters the next epoch of the group, in which this rank leases its steps."""
+        """Enters the next epoch of the group, in which the coordinator assigns (leases) steps to this rank."""
         batches_per_step = args.gradient_accumulation_steps
         batch_limit = find_length(train_dataloader) or state.max_steps * batches_per_step
         self._epoch = self._run.lease(train_dataloader, self._next_epoch, per_step=batches_per_step, limit=batch_limit)
@@ -575,7 +593,7 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
         trainer._tr_loss.zero_()
 
     def on_pre_optimizer_step(self, args: Any, state: Any, control: Any, optimizer: Any, **_: Any) -> None:
-        """Drops the gradients of a void batch, which must not change the weights."""
+        """Drops the gradients of a batch that does not count (is void), such as one of a rank that is catching up."""
         if self._run.is_void:
             # A gradient scaler must have unscaled gradients before its step, and raises an error at a second time.
             with suppress(RuntimeError):

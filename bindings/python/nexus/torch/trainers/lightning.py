@@ -41,6 +41,11 @@ class _LightningCallback:
     """
 
     def __init__(self, run: DiLoCo, trainer: Any):
+        """Hooks into the trainer's strategy, to divide the training data and to end the run.
+
+        Args:
+            run: The DiLoCo training of this rank, which merges its weights with those of the other ranks.
+        """
         self._run = run
         self._trainer = trainer
         self._meter = MetricReporter(run)
@@ -215,6 +220,11 @@ class _FixedLightningCallback(_LightningCallback):
     """
 
     def __init__(self, run: DiLoCo, trainer: Any):
+        """Refuses limits by time, which would make the ranks act at different steps, and tells the trainer its rank.
+
+        Args:
+            run: The DiLoCo training of this rank, which also divides the data and saves the position for a restart.
+        """
         time_limits = [getattr(callback, "_duration", None) for callback in trainer.callbacks]
         if run.world > 1 and (getattr(trainer, "_val_check_time_interval", None) or any(time_limits)):
             raise Refusal(
@@ -404,13 +414,15 @@ class _LeasedLoader:
     """A stand-in for the training loader that yields only the batches which this rank leases in an elastic job.
 
     It has the type and the public attributes of the real loader.
-
-    Args:
-        length: The batches of all ranks in an epoch.
-        iterate: Yields the leased batches of one epoch of the real loader.
     """
 
     def __init__(self, loader: Any, length: int, iterate: Callable[[Any], Iterator[Any]]):
+        """Wraps the real loader.
+
+        Args:
+            length: The batches of all ranks in an epoch.
+            iterate: Yields those batches of one epoch of the real loader that the coordinator assigns to this rank.
+        """
         self._loader = loader
         self._length = length
         self._iterate = iterate
@@ -444,7 +456,7 @@ def _drop_gradients_if_void(run: DiLoCo, optimizer: Any) -> None:
 
 @cache
 def _drop_void_gradients_after_scaler(run: DiLoCo, optimizer: Any) -> None:
-    """Registers a hook that drops the gradients of a void batch within ``optimizer.step``. The cache does that once.
+    """Registers, only once, a hook in ``optimizer.step`` that drops the gradients of a batch that does not count.
 
     A gradient scaler fails unless it has seen gradients, and it sees those of a fused optimizer only right before the
     step. So they cannot be dropped earlier.
@@ -462,6 +474,11 @@ class _ElasticLightningCallback(_LightningCallback):
     """
 
     def __init__(self, run: DiLoCo, trainer: Any):
+        """Hooks into ``fit``, and into the trainer's decision when to validate.
+
+        Args:
+            run: The DiLoCo training of this rank, which also gets this rank's batches from the coordinator.
+        """
         super().__init__(run, trainer)
         self._epoch: Epoch | None = None
         self._pending_batches: deque[Any] = deque()  # The batches that the current step still needs.
@@ -499,7 +516,7 @@ class _ElasticLightningCallback(_LightningCallback):
         return self._is_validation_due and bool(trainer.fit_loop.epoch_loop._should_check_val_epoch())
 
     def _prepare_train_loader(self, loader: Any) -> Any:
-        """Returns a stand-in for the loader that yields the leased batches. Refuses a stream without a known end."""
+        """Returns a stand-in for the loader that yields this rank's batches. Refuses a stream without a known end."""
         self._run.divide(loader)  # In an elastic job, this call undoes a division among the processes of the rank.
         trainer = self._trainer
         length = find_length(loader)
@@ -514,7 +531,7 @@ class _ElasticLightningCallback(_LightningCallback):
         return _LeasedLoader(loader, length, self._iterate_leased_batches)
 
     def _iterate_leased_batches(self, loader: Any) -> Iterator[Any]:
-        """Enters the trainer's current epoch in the group, and yields the batches that this rank leases in it."""
+        """Enters the trainer's current epoch, and yields the batches that the coordinator assigns to this rank."""
         trainer = self._trainer
         if len(trainer.fit_loop._combined_loader.flattened) > 1:
             raise Refusal(
@@ -549,7 +566,7 @@ class _ElasticLightningCallback(_LightningCallback):
             _set_all_counts(tracker, self._run.epoch)
 
     def on_before_optimizer_step(self, trainer: Any, module: Any, optimizer: Any) -> None:
-        """Drops the gradients of a void batch, which must not change the weights.
+        """Drops the gradients of a batch that does not count (is void), such as one of a rank that is catching up.
 
         This is the event for it, because Lightning's closure computes the gradients within the optimizer's step.
         """
@@ -609,7 +626,10 @@ class _ElasticLightningCallback(_LightningCallback):
             loop.update_lr_schedulers("epoch", update_plateau_schedulers=False)
 
     def _to_global_step(self, progress: int) -> int:
-        """Converts the group's progress, in leased steps, to optimizer steps, by the ratio that this rank has seen."""
+        """Converts the steps that all ranks have trained (``progress``) to Lightning's count of optimizer steps.
+
+        With manual optimization a step may have any number of optimizer steps, so this rank's ratio is used.
+        """
         return progress * self._optimizer_steps // self._leased_steps
 
     def _has_reached_max_steps(self, epoch: Epoch) -> bool:
