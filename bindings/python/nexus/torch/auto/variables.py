@@ -316,10 +316,11 @@ def find_epoch_variables(variables: Values) -> dict[str, int]:
 
 
 def find_present_epoch_variables(variables: Values) -> dict[str, int]:
-    """Returns the epoch variables whose initial values differ only if the script resumes from its own checkpoint.
+    """Returns the script's epoch variables that show whether the script has loaded a checkpoint of its own.
 
-    After a restart, these are all epoch variables. But the user may have edited the script of a resumed job, for
-    example its ``num_epochs``. There, only names such as ``start_epoch`` count.
+    The caller compares them with their values at the first start of the training. After a restart, each variable
+    about epochs can show that. But the user may have edited the script of a resumed job, for example its
+    ``num_epochs``. There, only names for the current epoch count, such as ``start_epoch``.
     """
     return {
         key: value

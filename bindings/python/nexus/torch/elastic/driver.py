@@ -59,10 +59,10 @@ class ElasticLoop(driver.Loop):
     _driver: ElasticDriver
 
     def start(self) -> None:
-        """Moves this rank to the newest epoch of the group.
+        """Lets a rank that joins a running training begin in the newest epoch of the other ranks.
 
-        The driver's handler of SIGTERM is not installed again. A handler that the framework has set meanwhile calls
-        the driver's handler, and must not delay the signal.
+        Unlike ``ElasticEpochLoop.start``, this does not install Nexus's handler of SIGTERM again. A trainer such as
+        Lightning may have set its own handler meanwhile. That handler calls Nexus's, and must not delay the signal.
         """
         self._driver.skip_to_newest()
 

@@ -179,7 +179,9 @@ class UnleasedEpochs:
         self._rates.begin_epoch(origin)
 
     def _write_record(self, batches_given: int, claims: dict[int, int] | None, has_ended: bool = False) -> None:
-        """Sends the coordinator this rank's position and state, for the other ranks. Another rank's may win instead.
+        """Sends the coordinator this rank's position in the data and its state, so that a joining rank can begin there.
+
+        If several ranks send a record at the same time, the coordinator keeps only one of them.
 
         Args:
             batches_given: The batches of this epoch that this rank has got, or that are taken of a shared stream.
@@ -202,7 +204,7 @@ class UnleasedEpochs:
             rank=self._member.rank,
             claims=claims,
         )
-        # For the coordinator, each record begins an epoch of its own, without any batches to lease.
+        # The coordinator accepts a record only at the beginning of an epoch, so each record opens an empty epoch.
         learner.coordinator.begin_pass(learner.status.note_pass + 1, 0, record.encode())
 
     def _write_record_and_wait(

@@ -113,7 +113,7 @@ class BaseParameters:
         first_model.wait_for_all(uploads)
 
     def release(self) -> None:
-        """Detaches this rank's copy of the merged weights from the aggregators, so that it may change or grow."""
+        """Stops libnexus from using this rank's array of merged weights, so that the caller may change or resize it."""
         self.wait_for_upload()
         self.owes_first_model = False
         for fragment in self.nonempty_fragments:

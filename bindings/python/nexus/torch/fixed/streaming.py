@@ -544,7 +544,7 @@ class StreamingExchange(Exchange):
             loss = None  # The exchange does not know the loss.
             self._checkpoint.record_exchange(self._find_parts(self._current_result()), progress, loss)
         if headers.leader_header.grows:
-            # A replay cannot pass this cycle, so the journal begins again with a snapshot.
+            # Unfrozen parameters have joined. A restarted rank cannot replay that, so it needs a new full snapshot.
             self._wants_snapshot = True
         elif self._interval.is_fixed or self.every >= _JOURNALED_STEPS_MIN:
             size_bytes = FLOAT32_BYTES * sum(len(fragment.base) for fragment in self._fragments)

@@ -98,7 +98,11 @@ class BufferLayout:
         self.fragments.set_buffers(averaged)
 
     def match_stored_buffers(self, stored: torch.Tensor) -> None:
-        """Chooses to merge all extra ``state_dict`` entries or only a sample, as the size of a file's buffers shows."""
+        """Adopts the layout with which a saved training has exchanged the model's buffers.
+
+        A ``state_dict`` may have entries that are neither parameters nor buffers. Release 0.2.0 exchanged them with
+        the buffers, and the lean layout has only a few of their values. The length of ``stored`` tells the layout.
+        """
         self.set_lean(is_lean=len(stored) != self._former_layout_size)
 
     def read_in_matching_layout(self, read_base: Callable[[], T]) -> T:

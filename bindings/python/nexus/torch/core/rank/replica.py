@@ -68,7 +68,10 @@ class Replica:
 
     @property
     def is_alone(self) -> bool:
-        """Whether no other process runs the calling code: the rank has one process, or this code is inside ``lead``."""
+        """Whether no other process of the rank runs the calling code.
+
+        That is so if the rank has one process, or inside a function that only its first process runs (see ``lead``).
+        """
         return self._is_alone
 
     def has_to_stop(self) -> bool:
