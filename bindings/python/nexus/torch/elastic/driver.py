@@ -400,6 +400,7 @@ class ElasticDriver(driver.JobDriver):
         self._step_context.close()
 
     def end_batch(self) -> None:
+        """Ends a batch of the loop. If it has changed the model, also receives and sends the weights that are due."""
         self._learner.end_batch()
 
     def merge(self, may_lag: bool = False) -> None:
