@@ -102,7 +102,7 @@ def count(is_synchronous):
     if is_synchronous:
         model = nexus.torch.DistributedDataParallel(model, optimizer, loader)
     else:
-        nexus.torch.diloco(model, optimizer, loader, every=4, outer_lr=1, outer_momentum=0)
+        nexus.torch.diloco(model, optimizer, loader, every=4, outer_lr=1, outer_momentum=0, codec="none")
     for number, _ in enumerate(loader):
         optimizer.zero_grad()
         model(None).backward()
