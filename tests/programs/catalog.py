@@ -35,13 +35,14 @@ class Program:
 
 
 # Most sizes give a short last batch, and a number of batches that the processes cannot share evenly.
+# A rehearsal needs 20 steps of the baseline, also with two processes.
 PROGRAMS = {
     "sft_lora": Program("language", "texts", "language", Size(128, 3e-2, 96), Size(64, 3e-3, 64), "steps"),
-    "dpo": Program("language", "preferences", "preference", Size(132, 3e-3), Size(52, 3e-4)),
+    "dpo": Program("language", "preferences", "preference", Size(132, 3e-3), Size(84, 3e-4)),
     "grpo": Program(
         "language", "prompts", "reward", Size(66, 1e-2), Size(22, 2e-4), watch="trl:GRPOTrainer.compute_loss"
     ),
-    "seq2seq": Program("translator", "translations", "translation", Size(268, 1e-2), Size(60, 1e-3)),
+    "seq2seq": Program("translator", "translations", "translation", Size(268, 1e-2), Size(84, 1e-3)),
     "embeddings": Program("encoder", "pairs", "ranking", Size(260, 1e-2), Size(132, 3e-4)),
     "whisper": Program("whisper", "speech", "transcription", Size(128, 1e-2, 96), Size(32, 3e-4, 48), "steps"),
     "timm_classifier": Program("resnet", "images", "image_classes", Size(260, 3e-3), Size(196, 5e-3, side=40)),
