@@ -17,6 +17,8 @@ pytestmark = pytest.mark.nightly
 
 INPUTS = torch.randn(256, 8, generator=torch.Generator().manual_seed(0))
 SAMPLES = [{"x": x, "labels": x[:1] - x[1:2]} for x in INPUTS]
+# The default outer step differs between the releases. With these options, both must give the same bits.
+OPTIONS = {"every": 4, "outer_lr": 0.8, "outer_momentum": 0.5}
 
 
 class Model(torch.nn.Module):
@@ -54,7 +56,7 @@ def hugging_face():
         use_cpu=True,
     )
     trainer = transformers.Trainer(Model(), arguments, train_dataset=SAMPLES)
-    nexus.torch.diloco(trainer, every=4)
+    nexus.torch.diloco(trainer, **OPTIONS)
     trainer.train()
     trainer.model.show(trainer.state.global_step, trainer.optimizer)
 
@@ -78,7 +80,7 @@ def lightning():
             ]
 
     module, trainer = Module(), lightning.Trainer(max_epochs=2, accelerator="cpu", barebones=True)
-    nexus.torch.diloco(trainer, every=4)
+    nexus.torch.diloco(trainer, **OPTIONS)
     trainer.fit(module, torch.utils.data.DataLoader(SAMPLES, 4, shuffle=True))
     module.model.show(trainer.global_step, trainer.optimizers[0])
 
