@@ -260,3 +260,14 @@ def test_the_variables_that_hold_unsaved_state_are_named():
         "rebound",
     ]
     assert gradients and lazy and sparse.is_sparse
+
+
+def test_the_variables_of_loops_are_told_from_other_variables():
+    def train():
+        for epoch in range(1):
+            copied = epoch
+            for number, (x, *rest) in enumerate([(1, 2)]):
+                total = copied + number + x + len(rest)
+                return total, frames.find_loop_variables()
+
+    assert train()[1] == {"epoch", "number", "x", "rest"}

@@ -165,12 +165,19 @@ def test_a_count_that_falls_after_a_restart(caplog, before, values, outcome):
     saved = SavedVariables({"main:step": 100, "main:size": 50}, first={"main:step": 0})
     counts = StepVariableCheck({"main:step": before, "main:size": 1}, saved, [100], 3, WHILE_ADVICE, harmless_fall=20)
     try:
-        for value in values:
-            counts.check({"main:step": value, "main:size": 2}.copy)
+        for step in values:
+            counts.check({"main:step": step, "main:size": 2}.copy)
     except Refusal as error:
         assert outcome == "stops" and "`while step < total:`" in str(error)
     else:
         assert outcome == "warns" * ("the loop over step has begun anew" in caplog.text)
+
+
+def test_a_counter_that_no_loop_assigns_only_warns(caplog):
+    saved = SavedVariables({"main:number": 100}, first={"main:number": 0})
+    counts = StepVariableCheck({"main:number": 4}, saved, [100], 3, WHILE_ADVICE, harmless_fall=20)
+    counts.check({"main:number": 5}.copy)
+    assert "the variable number has fallen back" in caplog.text and "repeats" not in caplog.text
 
 
 def follow(folder, monkeypatch, loader, model, saved=None, target=None, last_batch=None):

@@ -10,6 +10,7 @@ import math
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from nexus.torch.auto import frames
 from nexus.torch.auto.variables import Values, format_names
 from nexus.torch.core.rank import Refusal, log
 from nexus.torch.core.state import SavedVariables
@@ -72,7 +73,7 @@ class StepVariableCheck:
         """Warns if a step variable has fallen below its restored value. Call it after each batch.
 
         Raises:
-            Refusal: If the variable has fallen so far that the training would repeat whole epochs.
+            Refusal: If the variable of a ``for`` loop has fallen so far that the training would repeat whole epochs.
         """
         if not (self._step_variables and self._checks_left):
             return
@@ -85,9 +86,24 @@ class StepVariableCheck:
                 del self._step_variables[key]
                 if value > before:  # Otherwise the script has reset the variable on purpose.
                     falls[key] = restored - value
-        if not falls:
+        if falls:
+            self._report(falls)
+
+    def _report(self, falls: dict[str, int]) -> None:
+        """Stops the job or warns, given by how much each step variable has fallen."""
+        loop_variables = frames.find_loop_variables()
+        keys_of_loops = [key for key in falls if format_names([key])[0] in loop_variables]
+        if not keys_of_loops:
+            # A counter such as next(itertools.count()) does not show that any step is repeated. It may only be printed.
+            name = format_names(falls)[0]
+            log.warning(
+                "the variable %s has fallen back after the restart, because Nexus cannot save its source: if the "
+                "training depends on it, count with `%s += 1`",
+                name,
+                name,
+            )
             return
-        worst_key = max(falls, key=falls.__getitem__)
+        worst_key = max(keys_of_loops, key=falls.__getitem__)
         name = format_names([worst_key])[0]
         text = f"the loop over {name} has begun anew, and repeats its steps: {self._advice.format(name=name)}"
         if falls[worst_key] > self._harmless_fall:

@@ -15,7 +15,7 @@ import os
 import platform
 import sys
 from collections.abc import Iterator
-from types import FrameType
+from types import CodeType, FrameType
 from typing import Any
 
 import nexus
@@ -80,6 +80,32 @@ def find_scopes(write: bool = False) -> Iterator[tuple[str, Any]]:
                 ctypes.pythonapi.PyFrame_LocalsToFast(ctypes.py_object(frame), 0)
             if frame.f_trace is None:
                 variables.clear()  # The copy would keep the tensors of the last batch alive.
+
+
+def find_loop_variables() -> set[str]:
+    """Returns the names that a ``for`` statement assigns, in the functions of the user's script on the call stack."""
+    names: set[str] = set()
+    frame: Any = sys._getframe()
+    while frame := frame.f_back:
+        if is_script(frame.f_code.co_filename):
+            names.update(_list_loop_targets(frame.f_code))
+    return names
+
+
+def _list_loop_targets(code: CodeType) -> Iterator[str]:
+    """Yields the names that the ``for`` statements of a function assign, such as "step" in ``for step, x in ...``."""
+    is_in_target = False
+    for instruction in dis.get_instructions(code):
+        name = instruction.opname
+        if is_in_target and name == "STORE_FAST_STORE_FAST":
+            yield from instruction.argval
+        elif is_in_target and name == "STORE_FAST_LOAD_FAST":  # The load belongs to the body of the loop.
+            yield instruction.argval[0]
+            is_in_target = False
+        elif is_in_target and name.startswith("STORE_"):
+            yield instruction.argval
+        elif not name.startswith(("UNPACK_", "EXTENDED_ARG")):
+            is_in_target = name == "FOR_ITER"
 
 
 def _find_loop_frames() -> tuple[list[FrameType], FrameType | None]:
