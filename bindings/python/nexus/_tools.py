@@ -140,8 +140,8 @@ def _train_together(method: Callable[..., Any], trainer: Any) -> Callable[..., A
 @functools.lru_cache(maxsize=None)
 def _say_apart() -> None:
     print(
-        f"nexus: warning: each of the {os.environ['NEXUS_WORLD_SIZE']} ranks trains a model of its own, and they exchange "
-        "nothing. To train one model together, submit the job with --diloco",
+        f"nexus: warning: each of the {os.environ['NEXUS_WORLD_SIZE']} ranks trains a model of its own, "
+        "and they exchange nothing. To train one model together, submit the job with --diloco",
         file=sys.stderr,
     )
 

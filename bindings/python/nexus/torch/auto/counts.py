@@ -90,15 +90,15 @@ class StepVariableCheck:
             self._report(falls)
 
     def _report(self, falls: dict[str, int]) -> None:
-        """Stops the job or warns, given by how much each step variable has fallen."""
+        """Stops the job or warns. ``falls`` says by how much each step variable has fallen."""
         loop_variables = frames.find_loop_variables()
         keys_of_loops = [key for key in falls if format_names([key])[0] in loop_variables]
         if not keys_of_loops:
             # A counter such as next(itertools.count()) does not show that any step is repeated. It may only be printed.
             name = format_names(falls)[0]
             log.warning(
-                "the variable %s has fallen back after the restart, because Nexus cannot save its source: if the "
-                "training depends on it, count with `%s += 1`",
+                "the variable %s has fallen back to a lower value after the restart. Nexus cannot save the object "
+                "that sets this variable. If the training depends on the variable, count with `%s += 1`",
                 name,
                 name,
             )

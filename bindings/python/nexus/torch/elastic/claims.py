@@ -44,7 +44,7 @@ class StreamClaims:
 
     @property
     def _record(self) -> EpochRecord:
-        """The ranks' newest shared record of who has reserved which batches, or an empty one if this epoch has none."""
+        """The newest record of the batches that each rank has reserved. It is empty at the start of an epoch."""
         record = self._learner.record or EpochRecord()
         return record if record.number >= self._epoch else EpochRecord(self._epoch, claims={})
 
