@@ -16,10 +16,10 @@ fragments.FRAGMENT_ELEMENTS = 1 << 16  # 16 fragments, as of a large model
 model = torch.nn.Linear(1024, 1023)
 optimizer = torch.optim.SGD(model.parameters(), 1e-5)
 loader = torch.utils.data.DataLoader(torch.ones(200, 1024))
-nexus.torch.diloco(model, optimizer, loader, codec="none")
+run = nexus.torch.diloco(model, optimizer, loader, codec="none")
 scheduler = torch.optim.lr_scheduler.OneCycleLR(optimizer, 1e-5, len(loader))
 for step, batch in enumerate(loader):
-    print("step", step, flush=True)
+    print(run.version, "exchanges before step", step, flush=True)
     while step == int(sys.argv[2]) and not os.path.exists(sys.argv[1]):
         time.sleep(0.1)
     model(batch).square().mean().backward()
@@ -47,9 +47,10 @@ YAML
     touch "$work/slow"
     until_true 120 "the warning" expect 0 "link is too slow to gain from further machines: .* has 100\. What helps: train fewer" \
         "$nexus" job logs "$job"
-    [ $first = 1 ] || [ "$("$nexus" job logs "$job" --rank 0 | grep -c "^step")" = 1 ] || fail "the warning came late"
+    last_step=$("$nexus" job logs "$job" --rank 0 | grep "before step" | tail -1)
+    [[ $first = 1 || $last_step = "0 exchanges "* ]] || fail "the warning came late: $last_step"
     for way in up down; do set_link home $way; done
-    "$nexus" job watch "$job" >/dev/null || fail "$("$nexus" job logs "$job" | grep -v step)"
+    "$nexus" job watch "$job" >/dev/null || fail "$("$nexus" job logs "$job" | grep -v "before step")"
     [ "$("$nexus" job logs "$job" | grep -c "too slow")" = 1 ] || fail "the job has warned twice"
     first=1
 done
