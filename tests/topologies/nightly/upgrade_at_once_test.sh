@@ -55,9 +55,10 @@ reached=$(version)
 ended=$("$nexus" job list --json --phase succeeded | grep -oE '"id": ?"[a-z]+-[0-9]+"' | cut -d'"' -f4)
 for id in $ended; do "$nexus" job logs "$id" --rank 0 >"$id.log"; done
 
-stop "${workers[@]}"
+# This is the order of the manual. Masters that see their workers stop give all ranks to the first worker that returns.
 stop "${masters[@]}"
 stop_writer
+stop "${workers[@]}"
 nexus=$build/nexus
 # The first release has saved no aggregators, and its programs must be compiled again.
 saved=$reached
