@@ -20,7 +20,7 @@ import nexus.torch
 from nexus.torch.core.exchange import Fragments, final_weights, fragments, momentum, outliers
 from nexus.torch.core.model import ModelTensors
 from nexus.torch.core.model.last_step import LastStepWeights
-from nexus.torch.core.rank import log
+from nexus.torch.core.rank import log, own_folder
 from nexus.torch.elastic import rates
 
 nightly = pytest.mark.nightly
@@ -107,10 +107,14 @@ def count(kind, ending):
             if ending == "tests in a batch" and epoch and number == len(loader):
                 print("weight", net.weight.item())
                 time.sleep(600)
+            if ending == "checkpoints and fails" and epoch and number == len(loader) - 1:
+                time.sleep(1)  # no exchange is on its way in the last batch
+            if ending == "checkpoints and fails" and epoch and number == len(loader):
+                (own_folder() / "model-wanted").touch()
     if ending == "loads":
         net.load_state_dict({"weight": torch.tensor([5.0])})
     print("weight", net.weight.item())
-    if ending == "fails":
+    if ending.endswith("fails"):
         raise NameError("a typo in the test")
     while ending in ("tests", "ignores the signal"):
         time.sleep(0.1)
@@ -150,6 +154,12 @@ def test_an_error_after_the_loop_leaves_the_trained_model(cluster, tmp_path, kin
     job = cluster.submit(count, kind, "fails", gang=GANGS[kind])
     assert cluster.wait(job) == "failed"
     assert take(cluster, job, tmp_path / "model").item() == read_weight(cluster, job) > 70
+
+
+def test_a_checkpoint_in_the_last_batch_does_not_hide_the_last_exchange(cluster, tmp_path):
+    job = cluster.submit(count, "lone elastic", "checkpoints and fails", gang=GANGS["lone elastic"])
+    assert cluster.wait(job) == "failed"
+    assert take(cluster, job, tmp_path / "model").item() == read_weight(cluster, job) == 148
 
 
 @nightly

@@ -78,11 +78,20 @@ class _ExchangeId(NamedTuple):
         return _ExchangeId(status.timeline, status.cycle, status.merged)
 
 
+def _choose_file_progress(status: Status, is_last: bool) -> int:
+    """Returns the number in the name of a checkpoint. Of all checkpoints, the one with the highest number counts.
+
+    The progress of the group includes batches that are not merged yet, so the weights can change without new progress.
+    The last checkpoint of a rank must still replace an earlier checkpoint with the same progress.
+    """
+    return status.progress if is_last else status.progress - 1
+
+
 class CheckpointWriter:
     """Decides when this rank writes a checkpoint of the group, and writes it.
 
     Attributes:
-        saved_progress: The progress of the group at the last checkpoint.
+        saved_progress: The number in the name of the newest checkpoint.
     """
 
     def __init__(
@@ -118,9 +127,9 @@ class CheckpointWriter:
         self._recorded_exchange: _ExchangeId | None = None  # the last exchange of which the worker was told
         self.checkpoint = GroupCheckpoint(group, self._make_model_index)
 
-    def _has_progress_to_save(self, status: Status) -> bool:
-        """Returns whether this rank writes the checkpoints, and the group has trained since the last checkpoint."""
-        return status.is_leader and status.progress > self.saved_progress
+    def _has_progress_to_save(self, status: Status, is_last: bool) -> bool:
+        """Returns whether this rank writes the checkpoints, and a new checkpoint would replace the newest one."""
+        return status.is_leader and _choose_file_progress(status, is_last) > self.saved_progress
 
     def _locate_on_aggregators(self, timeline: int) -> AggregatorParts:
         """Returns, for each flat array of merged weights, the names and sizes of its slices on the aggregators."""
@@ -160,22 +169,22 @@ class CheckpointWriter:
             is_last: The rank is about to stop, so the interval between checkpoints does not matter.
         """
         self._update_recorded_exchange(status)
-        if not self._has_progress_to_save(status):
+        if not self._has_progress_to_save(status, is_last):
             return False
         return (self.checkpoint.is_due() or is_last) and bool(self._coordinator.state())
 
-    def save(self, status: Status, waits: bool = False) -> None:
+    def save(self, status: Status, is_last: bool = False) -> None:
         """Begins to write a checkpoint, if this is the lowest training rank (the leader) and there are new batches.
 
         No merge may be in flight, and later merges start when the merged weights are copied. The coordinator hands out
         a position in the data that is so old that these weights include all batches before it.
 
         Args:
-            waits: Return only when the checkpoint is written. That is always so when the job ends.
+            is_last: The rank is about to stop. Then, and when the job ends, the call waits until the file is written.
         """
-        if self._has_progress_to_save(status) and (position := self._coordinator.state()):
+        if self._has_progress_to_save(status, is_last) and (position := self._coordinator.state()):
             fragments = self._fragments
-            self.saved_progress = status.progress
+            self.saved_progress = _choose_file_progress(status, is_last)
             # These tensors do not change until the background thread has copied them.
             steady_tensors = [fragments.base, fragments.buffers.base, *(lot.base for lot in self._late.unfrozen_lots)]
             outer_momentum = None
@@ -184,13 +193,13 @@ class CheckpointWriter:
             if outer_momentum is not None:
                 steady_tensors.append(outer_momentum)
             self.checkpoint.start_write(
-                status.progress,
+                self.saved_progress,
                 self._make_checkpoint(position, outer_momentum).to_dict(),
                 steady_tensors,
                 fragments.background,
             )
             self._record_exchange(self._coordinator.status())
-        if waits or is_job_ending():
+        if is_last or is_job_ending():
             self.checkpoint.wait()
 
     def finish(self, status: Status) -> None:

@@ -581,7 +581,7 @@ class ElasticLearner:
         self._saves_optimizers = job_ends
         is_stopping = job_ends or replica.has_to_stop()
         if self._timeline.is_checkpoint_due(self.refresh_status(), is_last=is_stopping):
-            self._timeline.save_checkpoint(self.status, waits=is_stopping)
+            self._timeline.save_checkpoint(self.status, is_last=is_stopping)
         if not self._is_drained:
             self._stop_signal.exit_if_fatal()
 
@@ -619,11 +619,11 @@ class ElasticLearner:
         if self.has_unmerged_batches and not self._weight_loads:
             self.merge_all(request_cycle=True)
             log.info("rank %d stops, and has sent all that it has learned", self._group.rank)
-            self._timeline.save_checkpoint(self.status, waits=True)
+            self._timeline.save_checkpoint(self.status, is_last=True)
         elif self.timeline and not self.is_finished:
             self._wait_for_merges()
             self._saves_optimizers = replica.lead("the end of the job", is_job_ending)
-            self._timeline.save_checkpoint(self.status, waits=True)
+            self._timeline.save_checkpoint(self.status, is_last=True)
         if self._stop_signal.is_fatal:
             self.coordinator.close()
             self._stop_signal.exit_if_fatal()
@@ -638,7 +638,7 @@ class ElasticLearner:
         with suppress(*SAVE_ERRORS):
             # With unmerged batches, an optimizer may be in the middle of its step.
             self._saves_optimizers = is_job_ending() and not self.has_unmerged_batches
-            self._timeline.save_checkpoint(self.coordinator.status(), waits=True)
+            self._timeline.save_checkpoint(self.coordinator.status(), is_last=True)
 
     def drain_after_error(self) -> None:
         """Rescues this rank's work at the exit, if the script has failed or has been stopped.

@@ -372,9 +372,9 @@ class Timeline:
         """Returns whether this rank must write a checkpoint now. See :meth:`CheckpointWriter.is_due`."""
         return self._writer.is_due(status, is_last)
 
-    def save_checkpoint(self, status: Status, waits: bool = False) -> None:
+    def save_checkpoint(self, status: Status, is_last: bool = False) -> None:
         """Begins to write a checkpoint, if this rank leads the group. See :meth:`CheckpointWriter.save`."""
-        self._writer.save(status, waits)
+        self._writer.save(status, is_last)
 
     def finish(self, status: Status) -> None:
         """Stops merging, and writes the final checkpoint. See :meth:`CheckpointWriter.finish`."""
