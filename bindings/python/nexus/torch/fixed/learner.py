@@ -148,6 +148,8 @@ class FixedLearner:
         self._has_learned = False
         # The last exchange has left local updates in the model.
         self._has_unsent = False
+        # The batches of this rank when ``merge`` last ran.
+        self._batches_at_last_merge = 0
         self.is_unsaved = False
         self.is_over = False
         self._has_warned_of_same_data = False
@@ -271,7 +273,11 @@ class FixedLearner:
         if self.is_over or (self._phase is _Phase.LAGGING and may_lag):
             return
         self.end_lag()
-        if self.exchange.begin_lag(self.batches_since_exchange, may_lag and not self._needs_exchange):
+        # A single process may come here again by ``next(iter(loader))``, so a repeated merge calls no other process.
+        is_repeated = not self.batches_since_exchange and self.batches == self._batches_at_last_merge
+        self._batches_at_last_merge = self.batches + self.batches_since_exchange
+        accepts_lag = may_lag and not self._needs_exchange
+        if not is_repeated and self.exchange.begin_lag(self.batches_since_exchange, accepts_lag):
             self._phase = _Phase.LAGGING
             self._weight_watch.begin(common=True)
             return
