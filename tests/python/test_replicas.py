@@ -144,10 +144,8 @@ def test_the_model_of_the_job_fits_the_plain_model(cluster, tmp_path, inside):
     job, (plain, _, loader) = cluster.submit(train, inside, "lines", processes=2), make(None)
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
     cluster.nexus("job", "model", job, str(tmp_path / "model"))
-    assert plain.load_state_dict(load_file(tmp_path / "model"), strict=False) == (
-        ["0.weight", "0.bias"],
-        [],
-    )  # frozen ones
+    sharded_frozen = ["0.weight", "0.bias"] if inside == "fsdp" else []
+    assert plain.load_state_dict(load_file(tmp_path / "model"), strict=False) == (sharded_frozen, [])
     assert plain(loader.dataset.tensors[0]).flatten().tolist() == pytest.approx(
         read_model(cluster.logs(job, 0))["outputs"], abs=1e-5
     )
