@@ -79,7 +79,7 @@ class _ExchangeId(NamedTuple):
 
 
 def _choose_file_progress(status: Status, is_last: bool) -> int:
-    """Returns the number in the name of a checkpoint. Of all checkpoints, the one with the highest number counts.
+    """Returns the number in the name of a checkpoint. The checkpoint with the highest number is the newest.
 
     The progress of the group includes batches that are not merged yet, so the weights can change without new progress.
     The last checkpoint of a rank must still replace an earlier checkpoint with the same progress.

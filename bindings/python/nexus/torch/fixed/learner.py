@@ -273,7 +273,8 @@ class FixedLearner:
         if self.is_over or (self._phase is _Phase.LAGGING and may_lag):
             return
         self.end_lag()
-        # A single process may come here again by ``next(iter(loader))``, so a repeated merge calls no other process.
+        # Each ``iter(loader)`` merges, and a script may call it in only one process of a rank.
+        # So a merge without a new batch must not involve the other processes.
         is_repeated = not self.batches_since_exchange and self.batches == self._batches_at_last_merge
         self._batches_at_last_merge = self.batches + self.batches_since_exchange
         accepts_lag = may_lag and not self._needs_exchange
