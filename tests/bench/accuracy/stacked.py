@@ -84,7 +84,9 @@ def compute_text_loss(weights: dict[str, Tensor], samples: Tensor) -> Tensor:
 
 @functools.cache
 def make_swap() -> Tensor:
-    return workloads.Layer(workloads.HEAD_WIDTH, 0).swap
+    # Only the first training of a process comes here, so the layer's weights must not use up its random numbers.
+    with torch.random.fork_rng():
+        return workloads.Layer(workloads.HEAD_WIDTH, 0).swap
 
 
 def compute_image_loss(weights: dict[str, Tensor], samples: Tensor) -> Tensor:
