@@ -84,7 +84,7 @@ def compute_text_loss(weights: dict[str, Tensor], samples: Tensor) -> Tensor:
 
 @functools.cache
 def make_swap() -> Tensor:
-    # Only the first training of a process comes here, so the layer's weights must not use up its random numbers.
+    # Layer draws random weights. That must not change the random numbers of the training that calls this first.
     with torch.random.fork_rng():
         return workloads.Layer(workloads.HEAD_WIDTH, 0).swap
 

@@ -78,5 +78,5 @@ for place in glibc-2.31.user-1000.plain "$own.plain"; do
 done
 touch "$shared/end"
 on server timeout 120 nexus job watch train-1
-# If the allocation had rank 0, that rank has run once more at the end.
+# If rank 0 ran in the allocation, it has started again on another worker. So read the first attempt.
 expect 0 "trains on $own.slurm" on server nexus job logs train-1 --attempt 0
