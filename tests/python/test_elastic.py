@@ -4,6 +4,7 @@ import copy
 import json
 import gc
 import os
+import random
 import re
 import signal
 import sys
@@ -190,6 +191,42 @@ def test_a_repeated_batch_does_not_advance_the_scheduler():
         counter.begin_batch(None)
         scheduler.step()
         assert scheduler.last_epoch == progress
+
+
+@pytest.mark.parametrize("accumulation", [2, 4])
+@pytest.mark.parametrize("seed", range(5))
+def test_steps_with_repeated_and_new_batches_do_not_lead_the_scheduler_past_the_epoch(accumulation, seed):
+    """One rank trains the whole epoch, and also batches of a stalled rank, which have counted already."""
+    optimizer, progress = make()[1], 0
+    scheduler, rates = linear(optimizer, 40), make_rates(optimizer, lambda: progress, counter := StepCounter())
+    optimizer.step()
+    rates.find_schedulers()
+    rates.begin_epoch(0)
+    gains = [1] * BATCHES + [0] * 8
+    random.Random(seed).shuffle(gains)
+    for number, gain in enumerate(gains, 1):
+        counter.begin_batch(None)
+        progress += gain
+        if number % accumulation == 0:
+            scheduler.step()
+    rates.end_epoch(progress)
+    assert scheduler.last_epoch == BATCHES // accumulation
+
+
+@pytest.mark.parametrize(("batches", "accumulation", "calls"), [(9, 4, 1), (10, 4, 1), (6, 1, 3), (7, 2, 2)])
+def test_a_rank_that_repeats_nothing_makes_each_step_of_its_script(batches, accumulation, calls):
+    optimizer, progress, expected = make()[1], 0, 0
+    scheduler, rates = linear(optimizer, 40), make_rates(optimizer, lambda: progress, counter := StepCounter())
+    optimizer.step()
+    rates.find_schedulers()
+    rates.begin_epoch(0)
+    for progress in range(1, batches + 1):
+        counter.begin_batch(None)
+        if progress % accumulation == 0 or progress == batches:
+            for _ in range(calls):
+                scheduler.step()
+            expected += calls
+        assert scheduler.last_epoch == expected
 
 
 @pytest.mark.parametrize(("total", "length"), [(0, 30), (1000, 30), (50, 5)])

@@ -35,7 +35,7 @@ class _SchedulerCalls:
         gaps: How often each number of batches lay between two calls of one epoch.
         batches_at_last_call: This rank's count of batches at the last call, or None before the first call of the epoch.
         progress_at_last_call: The progress of the group at that call.
-        counted_calls: The calls of this epoch that belong to a batch that is trained for the first time.
+        counted_calls: The calls of this epoch whose batches were all trained for the first time.
         steps_done: The steps that the scheduler has really made in this epoch.
     """
 
@@ -160,11 +160,14 @@ class GroupLearningRates:
         """Replaces the script's call of ``scheduler.step()``: advances the scheduler to the progress of the group."""
         calls = self._calls[scheduler]
         batches = self._counter.batches
-        if calls.batches_at_last_call is not None and calls.batches_at_last_call < batches:
-            calls.gaps[batches - calls.batches_at_last_call] += 1
+        new_batches = 1  # at least, before the first call of an epoch
+        if calls.batches_at_last_call is not None:
+            new_batches = batches - calls.batches_at_last_call
+            if new_batches:
+                calls.gaps[new_batches] += 1
         progress = self._get_progress()
-        # New batches that add no progress were already counted, when another rank trained them.
-        is_repeat = calls.batches_at_last_call != batches and progress == calls.progress_at_last_call
+        # If the progress has grown by less, some of the new batches were already counted for another rank.
+        is_repeat = progress - calls.progress_at_last_call < new_batches
         calls.batches_at_last_call = batches
         calls.progress_at_last_call = progress
         if not self._counter.is_void and not is_repeat:
