@@ -160,13 +160,13 @@ class GroupLearningRates:
         """Replaces the script's call of ``scheduler.step()``: advances the scheduler to the progress of the group."""
         calls = self._calls[scheduler]
         batches = self._counter.batches
-        new_batches = 1  # at least, before the first call of an epoch
+        new_batches = 1  # The first call of an epoch follows at least one batch.
         if calls.batches_at_last_call is not None:
             new_batches = batches - calls.batches_at_last_call
             if new_batches:
                 calls.gaps[new_batches] += 1
         progress = self._get_progress()
-        # If the progress has grown by less, some of the new batches were already counted for another rank.
+        # Each batch adds to the progress only once. So if the progress grows by less, some batches were repeated.
         is_repeat = progress - calls.progress_at_last_call < new_batches
         calls.batches_at_last_call = batches
         calls.progress_at_last_call = progress
