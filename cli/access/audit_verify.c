@@ -165,6 +165,7 @@ static int add_noted (verification_t *self, const char *text, nexus_error_t *err
     char *end;
     audit_checkpoint_t *noted = &self->checkpoints[self->count];
     *noted = (audit_checkpoint_t){.node = "checkpoint", .name = "", .answers = true, .fault = ""};
+    noted->restored = self->checkpoints[0].restored; /* it is compared also after a restore */
     noted->size = strtoull (text, &end, 10);
     if (!noted->size || *end != ':' || key_from_hex (&noted->root, end + 1))
         return nexus_error_set (
@@ -198,14 +199,19 @@ static size_t count_agreeing (const verification_t *self, const copy_t *copy)
     return count;
 }
 
+/*  Returns whether a node has said what it knows of today's audit. For some seconds after the
+    masters were restored from a backup, a worker still knows the audit from before. */
+static bool is_current (const verification_t *self, const audit_checkpoint_t *checkpoint)
+{
+    return checkpoint->answers && checkpoint->restored >= self->checkpoints[0].restored;
+}
+
 /*  Returns what is wrong with a checkpoint; NULL: nothing. */
 static const char *judge_checkpoint (verification_t *self, size_t i, const copy_t *copy)
 {
     const audit_checkpoint_t *checkpoint = &self->checkpoints[i];
     bool master = strcmp (checkpoint->node, "master") == 0;
-    /*  A worker learns within seconds that the masters were restored from a backup. */
-    if (!checkpoint->answers || !checkpoint->size || checkpoint->size < copy->first - 1 ||
-        checkpoint->restored < self->checkpoints[0].restored)
+    if (!is_current (self, checkpoint) || !checkpoint->size || checkpoint->size < copy->first - 1)
         return NULL;
     if (*checkpoint->fault)
         return checkpoint->fault;
@@ -320,7 +326,7 @@ static int verify_file (verification_t *self, const char *path, nexus_error_t *e
     uint64_t checked = copy.tree.size;
     for (size_t i = 0; i < self->count && !rc; i++) {
         const audit_checkpoint_t *checkpoint = &self->checkpoints[i];
-        if (!checkpoint->answers || checkpoint->size < copy.first)
+        if (!is_current (self, checkpoint) || checkpoint->size < copy.first)
             continue;
         bool agrees = checkpoint->size > copy.tree.size
                           ? continues (self, &copy, checkpoint, &checked)

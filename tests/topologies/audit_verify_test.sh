@@ -35,6 +35,7 @@ PYTHON
 size=$("$nexus" audit list --tail 1 --json | field number)
 until_true 60 "the worker remembers the last entry" knows "$size"
 verdict 0 "worker w1 +[0-9]+ +agrees"
+after_backup=$("$nexus" audit verify | sed -n 's/.*Checkpoint: //p')
 
 # An attacker changes a row on one master.
 "$nexus" down --dir "$dir" >/dev/null
@@ -55,6 +56,10 @@ expect 65 "checkpoint .*knows other entries" "$nexus" audit verify --checkpoint 
 rm -rf "$dir"/m?/log "$dir"/m?/ledger
 "$nexus" restore "$work/backup" --dir "$dir" >/dev/null
 restart
+# The worker still knows the entries that the backup lacks.
+expect 0 "entries 1 to ${checkpoint%%:*} agree" "$nexus" audit verify --file "$work/audit.jsonl"
+expect 0 "checkpoint .*agrees" "$nexus" audit verify --checkpoint "$checkpoint"
+expect 65 "checkpoint .*knows other entries" "$nexus" audit verify --checkpoint "$after_backup"
 expect 0 "restore .*the cluster continues from the backup" "$nexus" audit list --wide
 until_true 60 "the worker begins again" sh -c "'$nexus' audit verify | grep -qE 'worker w1 .*agrees'"
 until_true 60 "the worker has told the masters" sh -c "'$nexus' audit list --user w1 --wide | grep -qE 'restored from a backup; before that, this worker knew [0-9]+ entries'"
