@@ -185,6 +185,8 @@ def test_workers_of_a_large_job_follow_the_changes_of_its_view(tmp_path: Path) -
             cluster.kill(job, rank)
             cluster.wait_for(job, rank, "trains in attempt 1")
         (tmp_path / "go").touch()
+        # Among 36 busy ranks, the master waits seconds for a core. `job show` may then fail, and `job watch` waits.
+        cluster.nexus("job", "watch", job, "--timeout", "110", check=False)
         assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
         for rank in (0, *killed):
             assert f"merged {PASSES * BATCHES}\n" in cluster.logs(job, rank)
