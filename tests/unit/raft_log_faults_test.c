@@ -512,6 +512,42 @@ static void test_a_start_after_a_boot_that_is_cut_short (void **state)
     temp_dir_remove (dir);
 }
 
+/*  Whichever call fails during a start, the next start has all acknowledged entries. */
+static void test_a_failed_start_keeps_the_tail (void **state)
+{
+    (void)state;
+    static const char *const calls[] = {"flush", "write"};
+    for (size_t i = 0; i < sizeof calls / sizeof calls[0]; i++) {
+        bool has_opened = false;
+        for (int after = 0; !has_opened; after++) {
+            char dir[64], rule[200];
+            size_t ends[10];
+            nexus_error_t error = {0};
+            die_with_a_tail (dir, ends);
+            snprintf (rule, sizeof rule, BOTH " %s eio after=%d times=1", calls[i], after);
+            faults_set (rule);
+            raft_log_t *log = raft_log_open (dir, MAP_SIZE, &error);
+            faults_set (NULL);
+            has_opened = log != NULL;
+            assert_true (after > 0 || !has_opened);
+            raft_log_close (&log);
+            assert_int_equal (verify (dir, 21).last, 21);
+            temp_dir_remove (dir);
+        }
+    }
+}
+
+/*  The first start must not change the log so that the second one finds no fault. */
+static void assert_refused_twice (const char *dir, const char *text)
+{
+    for (int start = 0; start < 2; start++) {
+        nexus_error_t error = {0};
+        assert_null (raft_log_open (dir, MAP_SIZE, &error));
+        assert_int_equal (error.code, NEXUS_CORRUPT);
+        assert_non_null (strstr (error.text, text));
+    }
+}
+
 /*  Writes during a write-back go to the other half of the tail. A start that finds both halves
     joins them. If the end of the first half is missing, the start fails with an error. */
 static void test_two_generations (void **state)
@@ -544,10 +580,8 @@ static void test_two_generations (void **state)
         assert_int_equal (waitpid (child, &status, 0), child);
         assert_int_equal (promise->acknowledged, 41);
         if (altered) {
-            nexus_error_t error = {0};
             alter (dir, (off_t)promise->term - 5, "?????", 5);
-            assert_null (raft_log_open (dir, MAP_SIZE, &error));
-            assert_non_null (strstr (error.text, "acknowledged entries are lost"));
+            assert_refused_twice (dir, "acknowledged entries are lost");
         } else
             assert_int_equal (verify (dir, 41).last, 41);
         temp_dir_remove (dir);
@@ -560,13 +594,10 @@ static void test_a_tail_that_is_missing (void **state)
     (void)state;
     char dir[64], path[100];
     size_t ends[10];
-    nexus_error_t error = {0};
     die_with_a_tail (dir, ends);
     snprintf (path, sizeof path, "%s/tail", dir);
     assert_int_equal (unlink (path), 0);
-    assert_null (raft_log_open (dir, MAP_SIZE, &error));
-    assert_int_equal (error.code, NEXUS_CORRUPT);
-    assert_non_null (strstr (error.text, "it is missing"));
+    assert_refused_twice (dir, "it is missing");
     temp_dir_remove (dir);
 }
 
@@ -772,6 +803,7 @@ int main (void)
         cmocka_unit_test (test_tails_that_are_damaged),
         cmocka_unit_test (test_rot_of_the_last_record),
         cmocka_unit_test (test_a_start_after_a_boot_that_is_cut_short),
+        cmocka_unit_test (test_a_failed_start_keeps_the_tail),
         cmocka_unit_test (test_two_generations),
         cmocka_unit_test (test_a_tail_that_is_missing),
         cmocka_unit_test (test_short_meta_page),
