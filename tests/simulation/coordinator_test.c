@@ -202,6 +202,60 @@ static void a_late_push_in_a_repeated_closing_cycle_does_not_stay_behind (void *
     assert_true (complete (world, 0).is_complete);
 }
 
+/*  Returns whether each rank has ended with the model of the shards. */
+static bool has_one_model (const world_t *world)
+{
+    bool is_same = true;
+    for (size_t i = 0; i < world->count; i++)
+        for (size_t fragment = 0; fragment < world->plan.fragments; fragment++)
+            is_same &= world->processes[i]->bases[fragment].version ==
+                       world->shards[fragment].base.version;
+    return is_same;
+}
+
+/*  A rank that has tested its model before the closing cycle requests a cycle at its end. */
+static void a_request_during_the_closing_cycle_adds_no_cycle (void **state)
+{
+    (void)state;
+    const plan_t plan = {
+        1, 100, 4, 500, 1, .step_ms = {100, 100}, .link_ms = {1000, 1000}, .delay_ms = 20};
+    world_t *world = new_world (1, &plan);
+    while (!world->current[1]->seen.passes)
+        run_for (world, MS_TO_NS (50));
+    participant_request_cycle (participant_of (world->current[1]), simulator_now (world->sim));
+    const outcome_t outcome = complete (world, 100);
+    assert_true (outcome.is_complete);
+    assert_int_equal (outcome.cycles, 1);
+}
+
+/*  With quick steps, a rank trains on and opens rounds before it hears of the end of the last pass. */
+static void all_ranks_end_with_the_same_model (void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= 200; seed++) {
+        world_t dice = {.random = seed * 104729};
+        plan_t plan = {.passes = 1,
+                       .batches = 100 + draw (&dice, 100),
+                       .fragments = 1 + draw (&dice, 3),
+                       .every = 1 + draw (&dice, 8),
+                       .min_ranks = 1,
+                       .waits = seed % 4 == 0,
+                       .prefetch = draw (&dice, 20),
+                       .delay_ms = (double)(1 + draw (&dice, 10))};
+        for (size_t rank = 0; rank < 2 + seed % 3; rank++) {
+            plan.step_ms[rank] = (double)(2 + draw (&dice, 20));
+            plan.link_ms[rank] = (double)draw (&dice, 10);
+        }
+        world_t *world = new_world (seed, &plan);
+        world->outlives_rank_0 = true;
+        simulator_set (world->sim, SIMULATOR_JITTER_MS, (double)draw (world, 30));
+        run_for (world, SECONDS (60));
+        if (!has_one_model (world))
+            fail_msg ("seed %d: the ranks end with different models", (int)seed);
+        assert_true (complete (world, 0).is_complete);
+    }
+}
+
 static void ranks_that_wait_for_each_round_do_not_wait_for_slow_ranks (void **state)
 {
     (void)state;
@@ -585,6 +639,8 @@ static const struct CMUnitTest tests[] = {
     cmocka_unit_test (a_late_push_after_the_last_pass_reaches_the_model),
     cmocka_unit_test (a_repeated_closing_cycle_waits_for_the_ranks_that_were_in_time),
     cmocka_unit_test (a_late_push_in_a_repeated_closing_cycle_does_not_stay_behind),
+    cmocka_unit_test (a_request_during_the_closing_cycle_adds_no_cycle),
+    cmocka_unit_test (all_ranks_end_with_the_same_model),
     cmocka_unit_test (steps_of_minutes_are_no_stall),
     cmocka_unit_test (passes_of_three_batches_have_no_repeats),
     cmocka_unit_test (a_first_step_of_a_minute_loses_nothing),

@@ -128,6 +128,7 @@ struct world {
     uint64_t saved_cycle;
     bool saves_no_more;
     base_t results[FRAGMENTS_MAX]; /* the model that rank 0 ends with */
+    bool outlives_rank_0;          /* the other ranks run on to their end */
 
     uint64_t trained, rejected, timelines, checkpoints, passes, cycles;
     double capacity; /* batches that the live ranks could have trained */
@@ -783,11 +784,19 @@ static void count_open_calls (process_t *self)
     self->counters.open_calls = calls;
 }
 
-/*  Runs for this time, or until rank 0 has finished or an invariant is broken. */
+static bool has_ended (const world_t *world)
+{
+    bool is_over = world->is_done[0];
+    for (size_t rank = 0; world->outlives_rank_0 && rank < RANKS; rank++)
+        is_over &= !world->current[rank];
+    return is_over;
+}
+
+/*  Runs for this time, or until the job has ended or an invariant is broken. */
 static void run_for (world_t *world, int64_t duration_ns)
 {
     const int64_t slice_ns = world->plan.step_ms[0] < 1000 ? MS_TO_NS (50) : SECONDS (1);
-    for (; duration_ns > 0 && !world->is_done[0] && !world->fault[0]; duration_ns -= slice_ns) {
+    for (; duration_ns > 0 && !has_ended (world) && !world->fault[0]; duration_ns -= slice_ns) {
         send_views (world);
         if (simulator_run (world->sim, slice_ns, 0, NULL, NULL) == SIMULATOR_FAILED)
             snprintf (world->fault, sizeof (world->fault), "%s", simulator_error (world->sim));

@@ -472,11 +472,18 @@ static void want_cycle (participant_t *self)
     self->is_due = true;
 }
 
+static bool owes_closing (const participant_t *self)
+{
+    const uint64_t completed = sends_lowest_ended (&self->stint.sends).round;
+    return position_follows_leases (&self->position) &&
+           completed + self->fragments <= self->position.counters.closing;
+}
+
 void participant_request_cycle (participant_t *self, int64_t now_ns)
 {
     participant_touch (self, now_ns);
     self->stint.is_working = false;
-    if (self->stint.trains)
+    if (self->stint.trains && !owes_closing (self)) /* otherwise the closing cycle is that cycle */
         want_cycle (self);
 }
 

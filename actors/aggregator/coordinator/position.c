@@ -36,6 +36,11 @@ bool position_has_leases (const position_t *self)
     return position_is_open (self) && self->opening.batches;
 }
 
+bool position_follows_leases (const position_t *self)
+{
+    return !position_is_open (self) && self->opening.batches;
+}
+
 uint64_t position_progress (const position_t *self)
 {
     return self->counters.before + self->counters.pass_progress;

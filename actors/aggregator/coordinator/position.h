@@ -31,6 +31,8 @@ uint64_t position_timeline (const position_t *self);
 bool position_is_open (const position_t *self);
 /*  Returns whether that pass has leases. */
 bool position_has_leases (const position_t *self);
+/*  Returns whether a pass with leases has ended, and the next pass has not begun. */
+bool position_follows_leases (const position_t *self);
 uint64_t position_progress (const position_t *self);
 
 /*  Adds places that a rank has trained. */

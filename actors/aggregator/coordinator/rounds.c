@@ -165,12 +165,20 @@ void rounds_plan (rounds_t *self, const peers_t *peers, const position_t *positi
     set_limits (self, peers, counters, &times);
 }
 
+/*  Returns whether a rank has sent its closing rounds before it has heard of the end of the pass. It then wants
+    another cycle for what it has trained since. If it merged alone, the others would end with another model. */
+static bool has_overrun (const peer_t *peer, const position_t *position)
+{
+    return position_follows_leases (position) && peer->state.batches &&
+           peer->state.wants_round > position->counters.closing;
+}
+
 void rounds_open_requested (const rounds_t *self, const peers_t *peers, position_t *position)
 {
     group_counters_t *counters = &position->counters;
     const uint64_t most = counters->opened + counters->fragments;
     for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++)
-        if (self->may_open_cycle && peer->trains)
+        if (self->may_open_cycle && peer->trains && !has_overrun (peer, position))
             counters->opened = most_of (counters->opened, least_of (peer->state.wants_round, most));
 }
 
@@ -182,8 +190,9 @@ bool rounds_close (const rounds_t *self, const peers_t *peers, position_t *posit
         return true;
     for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++) {
         const bool has_sent = peer->state.completed + counters->fragments > counters->closing;
-        is_sent &= has_sent || !contributes (peer);
-        is_late |= has_sent && peer->trains && peer->state.is_late;
+        const bool knows_end = peer->passes >= counters->passes;
+        is_sent &= (has_sent && knows_end) || !contributes (peer);
+        is_late |= has_sent && peer->trains && (peer->state.is_late || has_overrun (peer, position));
     }
     if (is_sent && is_late && self->may_open_cycle)
         counters->closing = counters->opened += counters->fragments;

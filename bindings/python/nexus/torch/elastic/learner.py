@@ -490,7 +490,8 @@ class ElasticLearner:
             self._timeline.save_checkpoint(status)
         self._proposer.propose(self.status)
         # Faster ranks may open rounds without end, so the wait below starts no more of them after one cycle.
-        sends_after_one_cycle = sum(merger.send_counts) + len(merger.send_counts)
+        sends_before = sum(merger.send_counts)
+        sends_after_one_cycle = sends_before + len(merger.send_counts)
         self._proposer.start_rounds(self.status)
         wait = LoggedWait(self.coordinator, self._group.rank, "its exchange is on its way")
         while merger.must_wait:
@@ -498,6 +499,8 @@ class ElasticLearner:
             merger.collect()
             if sum(merger.send_counts) < sends_after_one_cycle:
                 self._proposer.start_rounds(self.status)
+        if sum(merger.send_counts) > sends_before:
+            self.refresh_status()  # if these rounds have closed the epoch, the rank must not train another batch of it
 
     def _wait_briefly(self, wait: LoggedWait) -> None:
         """Waits a moment for a merge in flight, or else for news from the coordinator."""
