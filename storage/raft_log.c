@@ -241,7 +241,7 @@ raft_log_t *raft_log_open (const char *dir, size_t map_size, nexus_error_t *erro
         raft_log_check_committed (self, &self->now, &check, error) != 0 ||
         raft_log_check_commit (self, &self->now.state, error) != 0 ||
         raft_log_take_tail (self, dir, error) != 0) {
-        /*  Closing must not write: it would give up the records of the tail that were not read. */
+        /*  A normal close would discard the unread records of the tail. A poisoned log is not written. */
         lmdb_env_poison (&self->env, EIO);
         raft_log_close (&self);
     }

@@ -165,7 +165,7 @@ static int add_noted (verification_t *self, const char *text, nexus_error_t *err
     char *end;
     audit_checkpoint_t *noted = &self->checkpoints[self->count];
     *noted = (audit_checkpoint_t){.node = "checkpoint", .name = "", .answers = true, .fault = ""};
-    noted->restored = self->checkpoints[0].restored; /* it is compared also after a restore */
+    noted->restored = self->checkpoints[0].restored; /* a restore does not exempt this checkpoint */
     noted->size = strtoull (text, &end, 10);
     if (!noted->size || *end != ':' || key_from_hex (&noted->root, end + 1))
         return nexus_error_set (

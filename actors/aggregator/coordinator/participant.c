@@ -483,7 +483,7 @@ void participant_request_cycle (participant_t *self, int64_t now_ns)
 {
     participant_touch (self, now_ns);
     self->stint.is_working = false;
-    if (self->stint.trains && !owes_closing (self)) /* otherwise the closing cycle is that cycle */
+    if (self->stint.trains && !owes_closing (self)) /* an open closing cycle serves the request */
         want_cycle (self);
 }
 
