@@ -67,7 +67,8 @@ class Loop:
             )
             self.flying.append((due, sent, call))
 
-    def run_pass(self, number: int) -> None:
+    def run_pass(self, number: int, poll_s: float = 0.005) -> None:
+        """The end of a merge does not end a wait for the coordinator, so an idle rank polls every `poll_s`."""
         self.coordinator.begin_pass(number, BATCHES, b"from %d" % self.group.rank)
         while (status := self.coordinator.status()).passes <= number or not status.merged:
             if lease := self.coordinator.next_lease():
@@ -79,7 +80,7 @@ class Loop:
                 self.model[:, lease.origin * BATCHES :][:, lease.start : lease.stop] += 1
                 self.coordinator.trained(lease, lease.stop - lease.start)
             else:
-                self.coordinator.wait(0.005)
+                self.coordinator.wait(poll_s)
             self.merge()
 
 
@@ -146,7 +147,8 @@ def train_among_many(folder: str) -> None:
     while not Path(folder, "go").exists():
         time.sleep(0.2)
     for number in range(PASSES):
-        loop.run_pass(number)
+        # 36 ranks that poll every 5 ms fill two cores, and starve the aggregators for which they wait.
+        loop.run_pass(number, poll_s=0.1)
     print("merged", (loop.base > 0).sum() // FRAGMENTS + loop.coordinator.status().dropped)
     loop.coordinator.close()
 
@@ -185,8 +187,6 @@ def test_workers_of_a_large_job_follow_the_changes_of_its_view(tmp_path: Path) -
             cluster.kill(job, rank)
             cluster.wait_for(job, rank, "trains in attempt 1")
         (tmp_path / "go").touch()
-        # Among 36 busy ranks, the master waits seconds for a core. `job show` may then fail, and `job watch` waits.
-        cluster.nexus("job", "watch", job, "--timeout", "110", check=False)
         assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
         for rank in (0, *killed):
             assert f"merged {PASSES * BATCHES}\n" in cluster.logs(job, rank)
