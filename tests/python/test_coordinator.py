@@ -68,7 +68,7 @@ class Loop:
             self.flying.append((due, sent, call))
 
     def run_pass(self, number: int, poll_s: float = 0.005) -> None:
-        """The end of a merge does not end a wait for the coordinator, so an idle rank polls every `poll_s`."""
+        """Trains one pass. An idle rank checks its merges every `poll_s` seconds."""
         self.coordinator.begin_pass(number, BATCHES, b"from %d" % self.group.rank)
         while (status := self.coordinator.status()).passes <= number or not status.merged:
             if lease := self.coordinator.next_lease():
@@ -147,7 +147,7 @@ def train_among_many(folder: str) -> None:
     while not Path(folder, "go").exists():
         time.sleep(0.2)
     for number in range(PASSES):
-        # 36 ranks that poll every 5 ms fill two cores, and starve the aggregators for which they wait.
+        # With the default of 5 ms, 36 idle ranks leave the master and the aggregators too little CPU time.
         loop.run_pass(number, poll_s=0.1)
     print("merged", (loop.base > 0).sum() // FRAGMENTS + loop.coordinator.status().dropped)
     loop.coordinator.close()
