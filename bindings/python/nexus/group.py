@@ -35,6 +35,7 @@ IN_STEPS, IN_EXCHANGE, BETWEEN_STEPS = range(3)  # for Group.set_activity
 CODECS = ("auto", "none", "bfloat16", "float16", "int8", "int4", "top_k", "int2")
 MERGE_CODECS = CODECS
 BASE_BLOCK = 65536  # NEXUS_BASE_BLOCK of nexus.h
+FLOAT32_BYTES = 4
 OPTIMIZERS = ("sgd", "nesterov", "adam", "adamw")
 
 _INT32 = list(TYPES).index("int32")

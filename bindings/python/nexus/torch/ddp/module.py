@@ -18,7 +18,7 @@ import torch.nn.parallel
 from torch.utils.data import DataLoader
 
 from nexus.errors import Deadline, Invalid
-from nexus.group import CODECS, Group, choose, in_job, join
+from nexus.group import FLOAT32_BYTES, CODECS, Group, choose, in_job, join
 from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.epochs import SynchronousScript
 from nexus.torch.core import start
@@ -42,7 +42,6 @@ _restartable_models: list[torch.nn.Module] = []
 _models_to_compare: list[DistributedDataParallel] = []
 
 _SUPPORTED_DTYPES = (torch.float32, torch.float16, torch.bfloat16, torch.complex64)
-_FLOAT32_BYTES = 4
 _BUCKET_MIB_MIN = 4
 
 
@@ -239,7 +238,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
 
         local_group = _SingleRankGroup()
         trained = [parameter for parameter in module.parameters() if parameter.requires_grad]
-        part_mib = (_FLOAT32_BYTES * choose_part_size(trained)) >> 20
+        part_mib = (FLOAT32_BYTES * choose_part_size(trained)) >> 20
         # torch.compile splits backward at this size, so that gradients travel while backward runs.
         options = {"bucket_cap_mb": max(_BUCKET_MIB_MIN, part_mib), **options}
         options.update(
@@ -271,7 +270,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         activity.start(group, 1)
         trained_elements = sum(parameter.numel() for parameter in trained)
         group.announce_model(trained_elements, merges=False)
-        has_large_gradients = _FLOAT32_BYTES * trained_elements >= zero_copy.BYTES_MIN
+        has_large_gradients = FLOAT32_BYTES * trained_elements >= zero_copy.BYTES_MIN
         self._zero_copy = zero_copy.ZeroCopyResults(group, enabled=has_large_gradients)
         rounds = _make_rounds(group, module, optimizer, loader, also, state, self._zero_copy)
 

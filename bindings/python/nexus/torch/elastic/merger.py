@@ -13,7 +13,7 @@ import torch
 
 from nexus.elastic import Coordinator, Round
 from nexus.errors import Error
-from nexus.group import Group
+from nexus.group import FLOAT32_BYTES, Group
 from nexus.torch.core.exchange import (
     Choice,
     CommonValues,
@@ -44,7 +44,6 @@ _OUTLIER_EXCESS_MAX = 4.0
 #: In so many first cycles, a model may still be far from its scale.
 _FIRST_CYCLES = 8
 _TIMED_ROUNDS = 5
-_FLOAT32_BYTES = 4
 
 #: The attributes of a merger that all processes of a rank know. Only the leader has the merger itself.
 MIRRORED_ATTRIBUTES = ("timeline", "send_counts", "is_idle", "must_wait", "merged_frozen_names", "finished_rounds")
@@ -136,7 +135,7 @@ class Merger:
             timeline: The number of the weights' history. It changes when the group returns to a checkpoint.
         """
         self.timeline = timeline
-        self._link_rate = self._group.measure_link(_FLOAT32_BYTES * len(self._fragments.base))
+        self._link_rate = self._group.measure_link(FLOAT32_BYTES * len(self._fragments.base))
 
     @property
     def is_idle(self) -> bool:

@@ -10,13 +10,12 @@ import torch
 
 from nexus._call import Call
 from nexus.errors import Corrupt, NotFound
-from nexus.group import Group
+from nexus.group import FLOAT32_BYTES, Group
 from nexus.torch.core.exchange import BufferLayout, Fragment, MergeRule, Push, advice, first_model, momentum
 from nexus.torch.core.state import loading
 from nexus.torch.fixed.journal import CycleResult
 from nexus.torch.fixed.sync_header import SyncHeaders
 
-FLOAT32_BYTES = 4
 _CHECKSUM_PIECE_ELEMENTS = 1 << 18
 #: Stands for the version of a fragment that the aggregators have lost.
 _LOST_VERSION = -1

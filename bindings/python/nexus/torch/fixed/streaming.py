@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 import torch
 
 from nexus.errors import Corrupt, Deadline
-from nexus.group import BASE_BLOCK, Group
+from nexus.group import BASE_BLOCK, FLOAT32_BYTES, Group
 from nexus.torch.core.exchange import (
     BufferLayout,
     CommonValues,
@@ -34,7 +34,7 @@ from nexus.torch.core.rank import Refusal, is_job_ending, log, negotiate
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import AggregatorParts, Snapshot, State, loading, write_state
 from nexus.torch.fixed import checkpoints, handover
-from nexus.torch.fixed.base import FLOAT32_BYTES, BaseParameters, checksum
+from nexus.torch.fixed.base import BaseParameters, checksum
 from nexus.torch.fixed.exchange import Clock, Cycle, Digest, DigestCheck, Exchange
 from nexus.torch.fixed.interval import SyncInterval
 from nexus.torch.fixed.joining import Joining

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 import torch
 
 from nexus.errors import NotFound
-from nexus.group import Group
+from nexus.group import FLOAT32_BYTES, Group
 from nexus.torch.core.state import State, unpack
 
 #: The outer optimizer of that release, unless the script has chosen other values.
@@ -23,7 +23,6 @@ _HEADER = struct.Struct("<QQQ")
 _ARRAY_COUNT = 3
 #: Each array begins with the number of its float32 elements, in so many bytes.
 _ARRAY_LENGTH_BYTES = 8
-_FLOAT_BYTES = 4
 #: The array of the buffers begins with the sync headers: some numbers for the group, and some for each rank.
 _GROUP_HEADER_FLOATS = 6
 _RANK_HEADER_FLOATS = 3
@@ -54,7 +53,7 @@ class FirstReleaseSnapshot:
 def _decode_floats(data: bytes | bytearray) -> torch.Tensor:
     """Returns a float32 tensor with a copy of the data, which may be empty."""
     # torch.frombuffer refuses an empty buffer, so the buffer gets an extra first element.
-    return torch.frombuffer(bytearray(_FLOAT_BYTES) + data, dtype=torch.float32)[1:]
+    return torch.frombuffer(bytearray(FLOAT32_BYTES) + data, dtype=torch.float32)[1:]
 
 
 def decode(data: bytes | bytearray, world: int) -> FirstReleaseSnapshot | None:
@@ -72,7 +71,7 @@ def decode(data: bytes | bytearray, world: int) -> FirstReleaseSnapshot | None:
     for _ in range(_ARRAY_COUNT):
         start = offset + _ARRAY_LENGTH_BYTES
         element_count = int.from_bytes(data[offset:start], "little")
-        offset = start + _FLOAT_BYTES * element_count
+        offset = start + FLOAT32_BYTES * element_count
         array_slices.append(slice(start, offset))
     if array_count != _ARRAY_COUNT or offset != len(data):
         return None

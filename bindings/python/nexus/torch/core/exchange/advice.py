@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import cache
 
-from nexus.group import Group
+from nexus.group import FLOAT32_BYTES, Group
 from nexus.torch.core.exchange.policy import (
     CODEC_SHARES,
     Choice,
@@ -28,7 +28,6 @@ from nexus.torch.core.rank import log
 _FRAGMENTS_IN_FLIGHT = 2  # So many fragments share the link at a time.
 _RECENT_FRAGMENTS = 6  # An estimate uses the times of so many fragments.
 _MODEL_COPIES = 2  # A worker sends the model twice in an exchange: as a rank, and as an aggregator.
-_FLOAT32_BYTES = 4
 _NOTICE_S = 20.0  # The user gets an estimate if the first model travels for longer than this.
 _EXCHANGES_MIN = 3  # A training that is shorter than so many exchanges gains nothing.
 _SLOW_SECONDS = 5  # A shorter exchange may be due to a busy machine, and gets no warning.
@@ -154,7 +153,7 @@ def warn_if_first_model_is_slow(group: Group, elements: int) -> Iterator[None]:
         bytes_per_second = group.link_rate
         if not bytes_per_second:
             return
-        seconds = _MODEL_COPIES * _FLOAT32_BYTES * elements / bytes_per_second
+        seconds = _MODEL_COPIES * FLOAT32_BYTES * elements / bytes_per_second
         megabytes = elements * 4e-6
         megabits_per_second = bytes_per_second * 8e-6
         log.warning(

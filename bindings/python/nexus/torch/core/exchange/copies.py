@@ -15,13 +15,13 @@ from typing import NamedTuple
 import torch
 
 from nexus._system import find_c_function
+from nexus.group import FLOAT32_BYTES
 from nexus.torch.core.model import ModelTensors, as_real, record_events, rows_differ, sample_weights, shards
 from nexus.torch.core.rank import Place, Refusal, replica
 from nexus.torch.core.state import BackgroundThread
 
 _PIECE = 1 << 17  # So many elements fit into the cache of a CPU.
 _GPU_PIECE = 1 << 22  # So many elements are worth the launch of a kernel.
-_FLOAT32_BYTES = 4
 _CUDA_HOST_REGISTER_PORTABLE = 1
 #: The pinned arrays, by address. The CUDA driver knows them, so they must never be freed.
 _pinned: dict[int, torch.Tensor] = {}
@@ -79,7 +79,7 @@ def _apply_piece(
         piece.copy_(base)
         return None
     was_equal = (piece == sent).all() if compares else None
-    if piece.element_size() < _FLOAT32_BYTES:  # Calculate in float32, and round only once.
+    if piece.element_size() < FLOAT32_BYTES:  # Calculate in float32, and round only once.
         piece.copy_(piece.float().sub_(sent).add_(base))
     else:
         piece.sub_(sent).add_(base)
@@ -133,7 +133,7 @@ def _pin(array: torch.Tensor, device: torch.device) -> None:
         if whole.is_pinned():
             return
         runtime = torch.cuda.cudart()  # type: ignore[no-untyped-call]
-        size_bytes = _FLOAT32_BYTES * whole.numel()
+        size_bytes = FLOAT32_BYTES * whole.numel()
         error_code = int(runtime.cudaHostRegister(whole.data_ptr(), size_bytes, _CUDA_HOST_REGISTER_PORTABLE))
         if error_code:
             # This kernel consumes the error. Otherwise the script's next kernel would raise it.

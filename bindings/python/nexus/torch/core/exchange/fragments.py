@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 import torch
 
+from nexus.group import FLOAT32_BYTES
 from nexus.torch.core.exchange import copies
 from nexus.torch.core.exchange.copies import Span
 from nexus.torch.core.model import TensorsByName, as_real, count_floats
@@ -34,7 +35,6 @@ FRAGMENTS_MAX = 16
 _FINE_FRAGMENTS = 8
 _PIECE = 1 << 18  # So many elements are converted at once.
 _STAGING_BUFFERS_MAX = 3  # Two buffers travel, while a GPU or a follower still reads the third.
-_FLOAT32_BYTES = 4
 
 
 def count_elements(tensors: TensorsByName) -> int:
@@ -173,7 +173,7 @@ class Fragments:
             beside: Other fragments of the same model, whose background thread these fragments share.
             grain: A small model is cut at multiples of so many elements. 0 gives the division of release 0.4.0.
         """
-        is_small = _FLOAT32_BYTES * count_elements(parameters) < SMALL_BYTES
+        is_small = FLOAT32_BYTES * count_elements(parameters) < SMALL_BYTES
         is_small_cpu_model = is_small and all(tensor.device.type == "cpu" for tensor in parameters.values())
         # The work for such a model is not worth a change of the thread.
         is_inline = is_small_cpu_model and replica.size == 1

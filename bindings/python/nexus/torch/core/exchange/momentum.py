@@ -12,7 +12,7 @@ from typing import Any
 import torch
 
 from nexus.errors import Error
-from nexus.group import Group
+from nexus.group import FLOAT32_BYTES, Group
 from nexus.torch.core.exchange.fragments import Fragment, Fragments
 from nexus.torch.core.exchange.push import MergeRule, Push
 from nexus.torch.core.rank import log, own_folder
@@ -20,7 +20,6 @@ from nexus.torch.core.rank import log, own_folder
 _SUFFIX = " (outer momentum)"  # As in actors/aggregator/shard/momentum.h.
 _GRACE_SHARE = 0.25  # The momentum may take this share of the grace period of a stop. The model needs the rest.
 _DEFAULT_GRACE_S = 10
-_FLOAT32_BYTES = 4
 
 
 def allocate_in_file(count: int) -> torch.Tensor:
@@ -28,7 +27,7 @@ def allocate_in_file(count: int) -> torch.Tensor:
 
     With an array in main memory, the rank could run out of memory, and lose the newest model.
     """
-    size_bytes = _FLOAT32_BYTES * count
+    size_bytes = FLOAT32_BYTES * count
     with tempfile.TemporaryFile(dir=own_folder()) as file:
         os.posix_fallocate(file.fileno(), 0, size_bytes)
         return torch.frombuffer(mmap.mmap(file.fileno(), size_bytes), dtype=torch.float32)

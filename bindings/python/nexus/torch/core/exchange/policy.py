@@ -11,6 +11,8 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from nexus.group import FLOAT32_BYTES
+
 #: The bytes of each codec, as a share of those of float32.
 CODEC_SHARES = {
     "none": 1,
@@ -53,7 +55,6 @@ OUTER_MOMENTUM = 0.5
 #: ``fit_to_cycle`` compares a cycle with so many cycles before it.
 RECENT_CYCLES = 3
 
-_FLOAT32_BYTES = 4
 #: The most that the estimate of a step may be during the warm-up.
 _WARM_UP_ESTIMATE_MAX_S = 0.5
 #: A rest of the epoch gets one more cycle if it lacks at most this share of a cycle.
@@ -131,7 +132,7 @@ class Measurements:
         """The time in which the link carries the model in float32. It is 0 for a model too small to need bandwidth."""
         if self.elements < ELEMENTS_MIN:
             return 0
-        return _FLOAT32_BYTES * self.elements / (self.link_rate or FAST_LINK)
+        return FLOAT32_BYTES * self.elements / (self.link_rate or FAST_LINK)
 
     @property
     def work_seconds(self) -> float:

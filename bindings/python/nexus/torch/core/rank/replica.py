@@ -27,6 +27,7 @@ from typing import Any, TypeVar, cast
 import torch
 
 from nexus.errors import Error, Invalid, Unavailable
+from nexus.group import FLOAT32_BYTES
 
 T = TypeVar("T")
 #: A place in shared memory: the number of an array, the first element, and the length. It is sent between processes.
@@ -40,7 +41,6 @@ _CONNECT_RETRY_S = 0.01
 _TRAINING_CHANNEL = 0
 _REPORT_CHANNEL = 1
 _CHANNEL_COUNT = 2
-_FLOAT32_BYTES = 4
 _MFD_CLOEXEC = 1
 _REMEDY = "All processes must train the same batches, and all must call run.merge, run.finish and, with FSDP2, run.save"
 
@@ -294,7 +294,7 @@ class Replica:
         """
         if not count:
             return torch.empty(0, dtype=torch.float32, device="cpu")
-        size_bytes = _FLOAT32_BYTES * count
+        size_bytes = FLOAT32_BYTES * count
         if self.size == 1:
             return torch.frombuffer(mmap.mmap(-1, size_bytes), dtype=torch.float32)
         # The Python of conda lacks os.memfd_create.
@@ -324,7 +324,7 @@ class Replica:
         Returns None if the values are in no shared array, so that the followers cannot see them.
         """
         for array_number, array in enumerate(self._shared_arrays):
-            first_element = (values.data_ptr() - array.data_ptr()) // _FLOAT32_BYTES
+            first_element = (values.data_ptr() - array.data_ptr()) // FLOAT32_BYTES
             if 0 <= first_element < len(array):
                 return array_number, first_element, len(values)
         return None

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 import torch
 
+from nexus.group import FLOAT32_BYTES
 from nexus.torch.core.model import ModelTensors, TensorsByName, abbreviate_names, count_floats
 from nexus.torch.core.rank import Refusal, replica
 from nexus.torch.core.state.export import ExportAdditions, Exporter
@@ -29,7 +30,6 @@ from nexus.torch.core.state.state_file import map_tensors
 _TRAILER = struct.Struct("<Q8s")
 _MAGIC = b"NXMODEL\n"
 _TEXT_BYTES_MAX = 1000
-_FLOAT32_BYTES = 4
 #: The name that safetensors has for each dtype of torch.
 _SAFETENSORS_DTYPES = {
     "bool": "BOOL",
@@ -235,7 +235,7 @@ class ModelIndex:
                     "dtype": dtype,
                     "stored": dtype if template.dtype.is_complex else _find_safetensors_dtype(location.source.dtype),
                     "shape": list(template.shape),
-                    "offset": offsets[id(location.source)] + _FLOAT32_BYTES * location.first_float,
+                    "offset": offsets[id(location.source)] + FLOAT32_BYTES * location.first_float,
                     **self._encode_variants(public_name, name, template, offsets),
                 }
             )

@@ -25,6 +25,7 @@ from nexus import _durable_file
 from nexus._classes import is_class
 from nexus._system import find_c_function
 from nexus.errors import Corrupt, Invalid
+from nexus.group import FLOAT32_BYTES
 from nexus.torch.core.model import shards, split_into_pieces
 from nexus.torch.core.rank import log, replica
 from nexus.torch.core.state.regions import CHUNK_BYTES, Regions, round_up_to_chunk
@@ -49,7 +50,6 @@ _HEADER = struct.Struct("<8sIIQQ")
 _OPTIONAL_BYTES_MIN = 1 << 20
 _ALIGNMENT = 64
 _PIECE_BYTES = 1 << 20
-_FLOAT32_BYTES = 4
 
 #: A longer sequence of an unknown class may be a dataset.
 _ITEMS_MAX = 4096
@@ -286,10 +286,10 @@ class _DescriptionPickler(pickle.Pickler):
         first = 0
         for count in counts:
             part = base[first : first + count]
-            part_bytes = _FLOAT32_BYTES * count
+            part_bytes = FLOAT32_BYTES * count
             vars(part)["is_mapped"] = is_mapped(base)
             self.tensors.append((part, self.size))
-            self.parts.append((base_offset + _FLOAT32_BYTES * first, part_bytes))
+            self.parts.append((base_offset + FLOAT32_BYTES * first, part_bytes))
             self.size += round_up_to_chunk(part_bytes)
             first += count
 
