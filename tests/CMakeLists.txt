@@ -45,11 +45,11 @@ target_link_libraries (nccl_double PRIVATE cuda_double Threads::Threads)
 set_target_properties (nccl_double PROPERTIES OUTPUT_NAME nccl SOVERSION 2 BUILD_RPATH $ORIGIN
                        LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests/doubles)
 
-# What tests use, besides the examples.
+# What tests use, besides their own programs.
 add_custom_target (test_support)
 get_directory_property (libraries BUILDSYSTEM_TARGETS) # all those above
 list (REMOVE_ITEM libraries test_support)
-add_dependencies (test_support nexus nexus_shared ${libraries})
+add_dependencies (test_support nexus nexus_shared nexus-fashion-mnist nexus-embed ${libraries})
 
 # Tests that stop a master can run at the same time only in networks of their own: otherwise one may get the
 # port of the other's master. That needs root, because a user namespace would change what they test.
@@ -60,10 +60,10 @@ if (NOT status EQUAL 0)
 endif ()
 
 # nexus_cluster_test (NAME CONFIGURATIONS COMMAND...) adds a test that starts nodes. With CONFIGURATIONS, it runs only
-# if ctest -C names one of them.
+# if ctest -C names one of them, or "changed".
 function (nexus_cluster_test name configurations)
     if (configurations)
-        list (PREPEND configurations CONFIGURATIONS)
+        list (PREPEND configurations CONFIGURATIONS changed)
     endif ()
     if (name MATCHES "\\.net_") # it makes a network of its own
         add_test (NAME ${name} ${configurations} COMMAND ${ARGN})
@@ -113,6 +113,7 @@ nexus_test_programs (simulation)
 # The same test with tensors on a GPU, which is a test double.
 add_test (NAME unit.contributor_gpu_test COMMAND contributor_test gpu WORKING_DIRECTORY ${CMAKE_BINARY_DIR})
 set_tests_properties (unit.contributor_gpu_test PROPERTIES LABELS unit TIMEOUT 300)
+add_custom_target (contributor_gpu_test DEPENDS contributor_test) # tests/run builds the target with a test's name
 
 # The same test with the module that nvcc has built. Skipped without a GPU.
 add_test (NAME gpu.cuda_codec_test COMMAND cuda_codec_test gpu WORKING_DIRECTORY ${CMAKE_BINARY_DIR})
@@ -121,6 +122,7 @@ set_tests_properties (gpu.cuda_codec_test PROPERTIES LABELS gpu TIMEOUT 300 SKIP
 # That module with NVIDIA's NCCL: what works without a GPU. Skipped without the library.
 add_test (NAME unit.nccl_test COMMAND cuda_comm_test real WORKING_DIRECTORY ${CMAKE_BINARY_DIR})
 set_tests_properties (unit.nccl_test PROPERTIES LABELS unit TIMEOUT 60 SKIP_RETURN_CODE 77)
+add_custom_target (nccl_test DEPENDS cuda_comm_test)
 
 file (GLOB_RECURSE scripts CONFIGURE_DEPENDS unit/*_test.sh)
 foreach (script ${scripts})
@@ -307,13 +309,25 @@ if (NOT NEXUS_SANITIZE AND NOT NEXUS_FUZZ)
     nexus_pytest (nightly.python.test_torch_gpus nightly ${python} -m nightly ${CMAKE_CURRENT_SOURCE_DIR}/python/test_torch_gpus.py)
     nexus_cluster_test (torch2.torchrun_test nightly ${torchrun_test} torch2)
     nexus_pytest (python.killed_rank "" /usr/bin/python3 ${CMAKE_CURRENT_SOURCE_DIR}/python/${killed_rank})
+    nexus_pytest (python.elastic_ranks quick ${python} ${CMAKE_CURRENT_SOURCE_DIR}/python/${elastic_ranks})
 
     add_test (NAME lint COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/lint --recent)
     add_test (NAME nightly.lint CONFIGURATIONS nightly COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/lint)
-    add_test (NAME quick.lint CONFIGURATIONS quick COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/lint --changed)
+    add_test (NAME quick.lint CONFIGURATIONS quick changed COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/lint --changed)
     set_tests_properties (lint nightly.lint quick.lint PROPERTIES LABELS lint TIMEOUT 3600 SKIP_RETURN_CODE 77
                           ENVIRONMENT NEXUS_BUILD=${CMAKE_BINARY_DIR})
     nexus_label_nightly (nightly.lint)
 endif ()
 
 nexus_assign_tiers ()
+
+# In `tests/run full asan`, the stage full builds this target, and the programs of its own tests.
+get_directory_property (targets BUILDSYSTEM_TARGETS)
+nexus_find_tests (under_asan "(unit|simulation|fuzz)\\..*")
+foreach (entry ${long_under_sanitizers})
+    list (FILTER under_asan EXCLUDE REGEX "^${entry}$")
+endforeach ()
+list (TRANSFORM under_asan REPLACE ".*\\." "")
+list (REMOVE_ITEM targets ${under_asan})
+add_custom_target (not_built_by_asan)
+add_dependencies (not_built_by_asan ${targets})
