@@ -264,29 +264,6 @@ def test_each_step_counts_once_if_ranks_fail_while_the_first_model_travels(tmp_p
         assert [model for model, _ in results] == [FINAL] * 3, job.folder
 
 
-@pytest.mark.parametrize("name", ["moved", "all nodes"])
-def test_ranks_also_recover_with_the_notes_of_release_0_4(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
-) -> None:
-    monkeypatch.setattr(Rank, "oldest_release", 4)
-    for job, results in disturb(tmp_path, MEAN, 3, 97, *FAULTS[name], thaws=(4, 10)):
-        assert [model for model, _ in results] == [[*FINAL, STEPS - 4, *[STEPS - 10] * 3]] * 3, job.folder
-        assert "notes" in job.parameters and not {"hello of 3 ranks", "named notes"} & job.parameters.keys()
-
-
-def test_each_step_counts_once_if_a_rank_of_release_0_4_comes_later(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def go_back(job: Job) -> None:
-        if not any(rank.has_ended for rank in job.ranks.values()):
-            kill(0, 1)(job)
-            job.has_gone_back = True
-
-    monkeypatch.setattr(Rank, "oldest_release", property(lambda rank: 4 if hasattr(rank.job, "has_gone_back") else 5))
-    for job, results in disturb(tmp_path, MEAN, 2, 37, go_back):
-        assert [model for model, _ in results] == [FINAL] * 2, job.folder
-
-
 @pytest.mark.parametrize("donor", [0, 1])
 def test_the_aggregators_get_the_momentum_of_release_0_1(tmp_path: Path, donor: int) -> None:
     """The other rank is one exchange behind. The donor fails at each moment of the start."""

@@ -11,7 +11,7 @@ from nexus.torch.fixed.transfer import Timing
 
 @pytest.mark.parametrize("timing, every", [(Timing(), 1), (Timing(9, is_eager=True), 10)])
 def test_no_exchange_begins_while_another_rank_may_be_in_the_former_one(timing, every):
-    pace = SyncInterval(Overrides(), lambda: Measurements(2, 1000), RELEASE_0_5)
+    pace = SyncInterval(Overrides(), lambda: Measurements(2, 1000))
     note = SyncHeader(
         RankStatus.TRAINING, batches=10, step_seconds=1, exchange_seconds=0.001, release=RELEASE_0_5, cores=8
     )

@@ -32,17 +32,30 @@ class GpuArray:
         allocate = self.cuda.cudaMallocManaged if managed else self.cuda.cudaMallocAsync
         assert not values.size or allocate(ctypes.byref(self._address), ctypes.c_size_t(values.nbytes), None) == 0
         self._copy(self._address, values.ctypes.data, values.nbytes)
-        self.__cuda_array_interface__ = {"shape": values.shape, "typestr": values.dtype.str, "version": 3,
-                                         "data": (self._address.value or 0, False), "strides": None, "stream": None,
-                                         **interface}
+        self.__cuda_array_interface__ = {
+            "shape": values.shape,
+            "typestr": values.dtype.str,
+            "version": 3,
+            "data": (self._address.value or 0, False),
+            "strides": None,
+            "stream": None,
+            **interface,
+        }
 
     def _copy(self, to: Any, source: Any, size: int) -> None:
         """Copies in the order of the default stream, and waits."""
         if not size:
             return
-        assert self.cuda.cudaMemcpyAsync(ctypes.c_void_p(getattr(to, "value", to)),
-                                         ctypes.c_void_p(getattr(source, "value", source)),
-                                         ctypes.c_size_t(size), 4, None) == 0
+        assert (
+            self.cuda.cudaMemcpyAsync(
+                ctypes.c_void_p(getattr(to, "value", to)),
+                ctypes.c_void_p(getattr(source, "value", source)),
+                ctypes.c_size_t(size),
+                4,
+                None,
+            )
+            == 0
+        )
         while self.cuda.cudaStreamQuery(None):
             pass
 
@@ -90,16 +103,21 @@ def exchange() -> None:
         for step in (1, 2):
             host = random.standard_normal(300_001).astype("float32")
             gpu = GpuArray(host)
-            calls = [group.all_reduce(array, name=f"{name} {codec}", step=step, codec=codec, weight=group.rank + 1,
-                                      async_op=True) for name, array in (("host", host), ("gpu", gpu))]
+            calls = [
+                group.all_reduce(
+                    array, name=f"{name} {codec}", step=step, codec=codec, weight=group.rank + 1, async_op=True
+                )
+                for name, array in (("host", host), ("gpu", gpu))
+            ]
             assert calls[0].wait() is host and calls[1].wait() is gpu
             assert gpu.get().tobytes() == host.tobytes(), (codec, step)
     for kind in ("float16", "float64", "int32", "int64"):
         host = (random.standard_normal(70_000) * 100).astype(kind)
         gpu = GpuArray(host)
         for op in ("sum", "max"):
-            assert group.all_reduce(gpu, op, name=f"{kind} {op}").get().tobytes() == \
-                group.all_reduce(host, op).tobytes(), (kind, op)
+            assert (
+                group.all_reduce(gpu, op, name=f"{kind} {op}").get().tobytes() == group.all_reduce(host, op).tobytes()
+            ), (kind, op)
     host = random.standard_normal(100_000).astype("float32")
     gpu = GpuArray(host)
     group.broadcast(gpu, 1)
@@ -216,7 +234,6 @@ def through_main_memory() -> None:
     """Without the module, torch tensors on a GPU still work."""
     import torch
 
-    from nexus.torch.core.rank import negotiate
     from nexus.torch.ddp.gradients import GradientAverager
     from nexus.torch.ddp.zero_copy import ZeroCopyResults
 
@@ -229,7 +246,9 @@ def through_main_memory() -> None:
         parameters = GpuTensor(torch.full((5,), 3.0 + group.rank))
         group.parameters(parameters)
         assert group.push_pull(tensor, parameters, learning_rate=1).values.tolist() == [2] * 5
-        gradients = GradientAverager(group, [parameters], list, False, None, "auto", ZeroCopyResults(group, False), True, negotiate(group))
+        gradients = GradientAverager(
+            group, [parameters], list, False, None, "auto", ZeroCopyResults(group, False), True
+        )
         assert gradients._device.type == "cpu"
     print("done")
 
@@ -243,20 +262,33 @@ def old_gpu() -> None:
 @pytest.mark.parametrize("function", [exchange, add_first, train, kinds_of_arrays, mistakes])
 def test_gpu(cluster: Cluster, function: Any) -> None:
     path = os.pathsep.join([DOUBLE, os.environ.get("LD_LIBRARY_PATH", "")]).strip(os.pathsep)
-    printed = cluster.run(function, ranks=WORLD, env={"LD_LIBRARY_PATH": path},
-                          aggregation={"shards": 2, "exact": function is exchange, "verify": 2 * (function is train)})
+    printed = cluster.run(
+        function,
+        ranks=WORLD,
+        env={"LD_LIBRARY_PATH": path},
+        aggregation={"shards": 2, "exact": function is exchange, "verify": 2 * (function is train)},
+    )
     assert printed == ["done\n"] * WORLD
 
 
 def test_aborted_sum(cluster: Cluster, tmp_path: Path) -> None:
-    printed = cluster.run(abort_sum, str(tmp_path), ranks=4, resources={"cpu": 1.25}, placement="pack",
-                          restart={"attempts": 1}, env={"LD_LIBRARY_PATH": DOUBLE, "NEXUS_TEST_NCCL": f"{tmp_path}/sums"})
+    printed = cluster.run(
+        abort_sum,
+        str(tmp_path),
+        ranks=4,
+        resources={"cpu": 1.25},
+        placement="pack",
+        restart={"attempts": 1},
+        env={"LD_LIBRARY_PATH": DOUBLE, "NEXUS_TEST_NCCL": f"{tmp_path}/sums"},
+    )
     assert printed == ["[1111.]\n"] * 4
 
 
 def test_old_gpu(cluster: Cluster, tmp_path: Path) -> None:
     (tmp_path / "gpus").write_text("old")
-    assert cluster.run(old_gpu, ranks=1, env={"LD_LIBRARY_PATH": DOUBLE, "NEXUS_TEST_GPUS": f"{tmp_path}/gpus"}) == ["done\n"]
+    assert cluster.run(old_gpu, ranks=1, env={"LD_LIBRARY_PATH": DOUBLE, "NEXUS_TEST_GPUS": f"{tmp_path}/gpus"}) == [
+        "done\n"
+    ]
 
 
 def test_tensors_without_module(cluster: Cluster) -> None:

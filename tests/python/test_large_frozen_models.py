@@ -120,7 +120,6 @@ def test_the_own_entries_in_a_snapshot_of_release_0_2_0_are_restored():
 
 def test_equal_models_need_no_copy_at_the_start_of_ddp():
     from nexus.torch.core.model import same_model
-    from nexus.torch.core.rank import hello
 
     def resident(kind):
         return 1024 * int(Path("/proc/self/status").read_text().split(f"{kind}:")[1].split()[0])
@@ -131,7 +130,7 @@ def test_equal_models_need_no_copy_at_the_start_of_ddp():
     )
     Path("/proc/self/clear_refs").write_text("5")  # resets the peak
     before = resident("VmRSS")
-    assert same_model.equalize(group, model, lambda _: None, hello.OWN_HELLO)
+    assert same_model.equalize(group, model, lambda _: None)
     assert resident("VmHWM") - before < 16 << 20
 
 

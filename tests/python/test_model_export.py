@@ -23,12 +23,12 @@ class Training:
         self.holders.set_models_and_optimizers([model], [])
         self.tensors = ModelTensors.find([model], 1, False)
 
-    def save(self, is_permitted=True, **more):
+    def save(self, **more):
         """Returns the index, with its tensors by name."""
         state = {**more, "own": {name: one.detach() for name, one in self.tensors.local.items()}}
         index = ModelIndex(self.tensors, "fixed", 1, 1, None, state)
         index.add_unexchanged(state["own"], {})
-        split = RegionSplit(state, (), False, *index.add_export(self.export, is_permitted))
+        split = RegionSplit(state, (), False, *index.add_export(self.export))
         Draft(self.path, state, (), lambda *places: index.encode(*places, False), split).finish(flush=False)
         assert read_state(self.path).keys() == state.keys()
         self.data = self.path.read_bytes()
@@ -62,7 +62,6 @@ def test_frozen_parameters_without_a_base_fill_the_same_chunks_in_each_checkpoin
         model[1].weight.data += 1
     assert len(chunks[0] & chunks[1] - {bytes(CHUNK_BYTES)}) == 2
     assert read_model(training.path, training.tensors).keys() == {"1.weight", "1.bias"}
-    assert "lacks the frozen 0.weight, 0.bias, because a node" in training.save(is_permitted=False).left_out
 
 
 def test_only_what_the_files_of_a_named_base_have_is_left_out(tmp_path):

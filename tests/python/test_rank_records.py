@@ -8,8 +8,7 @@ import fake_job
 import pytest
 import torch
 
-from nexus.errors import Unavailable
-from nexus.torch import release_0_4
+from nexus.errors import Deadline
 from nexus.torch.core.rank import hello, table
 from nexus.torch.core.rank.hello import Hello
 from nexus.torch.core.state import pack
@@ -76,18 +75,14 @@ def test_ranks_use_what_all_know(tmp_path):
     assert hello.find_common([hello.OWN_HELLO, Hello(6, frozenset({"new"}))]) == Hello(5, frozenset())
 
 
-@pytest.mark.parametrize("is_met_later", [False, True])
-def test_only_an_older_rank_ends_the_wait_for_the_first_record(is_met_later):
+@pytest.mark.parametrize("oldest_release", [4, 5])
+def test_a_timeout_names_ranks_without_a_hello_only_if_the_job_can_have_them(oldest_release):
     def base(*_, **__):
-        raise Unavailable("no answer")
+        raise Deadline("rank 0 is missing")
 
-    answers = iter([True, is_met_later, True])
-    group = SimpleNamespace(rank=1, world_size=2, base=base, require_release=lambda _: next(answers))
-    if is_met_later:
-        with pytest.raises(Unavailable):
-            hello.negotiate(group)
-    else:
-        assert hello.negotiate(group) == Hello(4, frozenset())
+    with pytest.raises(Deadline, match="rank 0 is missing") as raised:
+        hello.negotiate(SimpleNamespace(rank=1, world_size=2, base=base, oldest_release=oldest_release))
+    assert ("upgrade all workers" in str(raised.value)) == (oldest_release == 4)
 
 
 def test_notes_have_room_for_later_fields():
@@ -98,10 +93,9 @@ def test_notes_have_room_for_later_fields():
 
 
 def test_notes_of_release_0_4():
-    assert release_0_4.encode_sync_headers(NOTES.ranks) == ROWS_OF_0_4
     assert CycleResult.from_dict({"notes": ROWS_OF_0_4}).headers == NOTES
     stored = CycleResult(headers=NOTES).to_dict()
-    assert stored.pop("notes") == ROWS_OF_0_4 and CycleResult.from_dict(stored).headers == NOTES
+    assert CycleResult.from_dict(stored).headers == NOTES
 
 
 def test_stored_notes_with_a_rank_of_release_0_3_have_no_slow_link():
@@ -110,15 +104,14 @@ def test_stored_notes_with_a_rank_of_release_0_3_have_no_slow_link():
     assert NOTES.is_slow and not SyncHeaders.decode_legacy(bytes(rows)).is_slow
 
 
-@pytest.mark.parametrize("codec", [HeaderCodec, release_0_4.PackedHeaderCodec])
-def test_the_mean_of_headers_gives_their_sum(codec):
+def test_the_mean_of_headers_gives_their_sum():
     chance = random.Random(1)
     for world in (1, 2, 3, 33, 512):
         for confirms, writes, idle in ((1, 0, 0), (0, 1, 0), (0, 1, world // 2)):
             checksums = [chance.randint(1, 64) for _ in range(world - idle)]
             headers = [Header(1, writes * (not rank), confirms, one, one**2) for rank, one in enumerate(checksums)]
-            mean = torch.tensor([codec(world).encode(one) for one in headers], dtype=torch.float32).sum(0) / world
-            assert Header(**codec(world).decode(mean.tolist())) == Header(*map(sum, zip(*headers)))
+            mean = torch.tensor([HeaderCodec(world).encode(one) for one in headers], dtype=torch.float32).sum(0) / world
+            assert Header(**HeaderCodec(world).decode(mean.tolist())) == Header(*map(sum, zip(*headers)))
 
 
 def test_a_snapshot_of_release_0_1():

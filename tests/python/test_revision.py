@@ -48,7 +48,7 @@ CURVES = {
 class Script:
     """One start of a script in a job."""
 
-    def __init__(self, job, curve=None, rate=0.1, total=100, kind=AdamW, applies=True, is_named=True, **settings):
+    def __init__(self, job, curve=None, rate=0.1, total=100, kind=AdamW, is_named=True, **settings):
         self.weight = nn.Parameter(torch.ones(2))
         self.optimizer = kind([self.weight], lr=rate, **settings)
         self.scheduler = curve and curve(self.optimizer, rate, total)
@@ -56,7 +56,7 @@ class Script:
         self.holders = (TrainState if is_named else DiscoveredState)([self.optimizer], state=state)
         with pytest.MonkeyPatch.context() as patch:
             patch.setenv("NEXUS_JOB_ID", job)
-            self.revision = Revision(self.holders, applies, is_resumed=job != "first")
+            self.revision = Revision(self.holders, is_resumed=job != "first")
         self.revision.begin_loop()
 
     @property
@@ -263,12 +263,6 @@ def test_the_schedulers_of_release_0_4_tell_their_start(curve, change, told):
 def test_without_a_scheduler_the_log_names_the_rate_of_release_0_4_that_stays(told):
     assert Script("second", rate=0.01).resume(replace(stop(), settings=None)).group["lr"] == 0.1
     assert "continues with the saved 0.1" in told[0] and "release 0.4.0" in told[0]
-
-
-def test_beside_ranks_of_release_0_4_a_change_waits_for_the_next_resume(told):
-    script = Script("second", rate=0.01, applies=False).resume(stop())
-    assert script.group["lr"] == 0.1 and "upgrade all workers" in told[0]
-    assert Script("third", rate=0.01).resume(script.save()).group["lr"] == 0.01
 
 
 @pytest.mark.parametrize("curve", list(CURVES)[1:])

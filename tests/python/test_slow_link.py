@@ -13,7 +13,7 @@ import pytest
 import torch
 
 import nexus.torch
-from nexus.torch import release_0_4
+from nexus.torch.legacy import cycles as legacy_cycles
 from nexus.torch.core.exchange import (
     Fragments,
     Measurements,
@@ -116,7 +116,7 @@ def test_a_link_is_too_slow_if_the_ranks_would_wait_as_long_as_they_train(cost, 
 )
 def test_the_cycles_of_release_0_4_stay(cost, steps, is_slow, cycle):
     situation = Measurements(4, 0, 16, steps=steps, step_seconds=1, exchange_seconds=cost)
-    assert release_0_4.choose_cycle(None, situation, is_slow) == cycle
+    assert legacy_cycles.choose_cycle(None, situation, is_slow) == cycle
 
 
 def test_a_rank_says_how_long_its_first_model_travels(monkeypatch):

@@ -10,8 +10,6 @@ PACKAGE = Path(__file__).parents[2] / "bindings/python/nexus/torch"
 SOURCES = {str(file.relative_to(PACKAGE)): file.read_text() for file in sorted(PACKAGE.rglob("*.py"))}
 #: What the files with each beginning may import, beside each other.
 USES = {
-    "legacy/sync_header.py": "",
-    "release_0_4.py": "legacy.sync_header",
     "core/rank/": "",
     "core/model/": "core.rank",
     "core/state/": "core.rank core.model",
@@ -103,7 +101,7 @@ def test_imports_point_down():
         part = next(part for part in USES if name.startswith(part))
         allowed = tuple(
             f"nexus.torch.{one}."
-            for one in (part.removesuffix(".py").strip("/").replace("/", "."), *USES[part].split(), "release_0_4")
+            for one in (part.removesuffix(".py").strip("/").replace("/", "."), *USES[part].split())
         )
         faults += [
             (name, path)

@@ -23,7 +23,6 @@ from nexus.torch.core.data import Share, Stream, find_length
 from nexus.torch.core.length import LengthEstimator
 from nexus.torch.core.outcome import SavedModelCheck, ScheduleWatch
 from nexus.torch.core.rank import RESUMED, activity, ending, log, own_folder, replica
-from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.state import State, TrainState
 from nexus.torch.core.state.revision import Revision
@@ -266,9 +265,7 @@ class JobDriver(Driver):
         self._length_estimator = LengthEstimator(train_state)
         self._postponed_error: BaseException | None = None  # The script has not received this error yet.
         self._has_script_read_stopping = False
-        # A resumed job applies the changed settings of its script only if no rank is older than release 0.5.0.
-        applies_changes = not RESUMED or replica.lead("the release", lambda: group.oldest_release >= RELEASE_0_5)
-        self.revision = Revision(train_state, applies_changes)
+        self.revision = Revision(train_state)
         if RESUMED:
             ending.call_at_any_exit(self._warn_if_resumed_model_unused)
         super().__init__(train_state, make_loop)

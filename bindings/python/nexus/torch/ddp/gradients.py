@@ -25,10 +25,10 @@ from nexus._call import Call
 from nexus.errors import Cancelled, Invalid
 from nexus.group import Group
 from nexus.torch.core.model import count_floats
-from nexus.torch.core.rank import Hello, activity, record_disagreement, task_path
+from nexus.torch.core.rank import activity, record_disagreement, task_path
 from nexus.torch.core.state import REMEDY
 from nexus.torch.ddp import buckets
-from nexus.torch.ddp.header import Header, choose_codec
+from nexus.torch.ddp.header import Header, HeaderCodec
 from nexus.torch.ddp.rounds import Rounds
 from nexus.torch.ddp.spikes import SpikeDetector
 from nexus.torch.ddp.zero_copy import ZeroCopyResults
@@ -86,7 +86,6 @@ class GradientAverager:
         codec: str,
         zero_copy: ZeroCopyResults,
         in_place: bool,
-        common: Hello,
     ):
         """Divides the gradients into a few flat arrays (parts), each of which is averaged by one all-reduce.
 
@@ -99,7 +98,6 @@ class GradientAverager:
             codec: How the gradients are compressed on their way.
             zero_copy: Spares libnexus a backup copy of the averaged gradients.
             in_place: Whether torch's buckets may be overwritten while the averaging may still have to be repeated.
-            common: The protocol features that the Nexus releases of all ranks support.
         """
         self._group = group
         self._list_buffers = list_buffers
@@ -125,7 +123,7 @@ class GradientAverager:
         # The arrays of the parts that are not buckets.
         self._staging_arrays: dict[int, torch.Tensor] = {}
 
-        self._header_codec = choose_codec(common, group.world_size)
+        self._header_codec = HeaderCodec(group.world_size)
         usage_size = len(parameters) if may_have_unused else 0
         usage_end = self._header_codec.size + usage_size
         buffers_size = sum(buffer.numel() for buffer in self._common_buffers)

@@ -5,9 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from nexus.torch import release_0_4
-from nexus.torch.core.rank import Feature, Hello
-
 
 class Header(NamedTuple):
     """The numbers that one rank sends beside its gradients, or their sums over all ranks.
@@ -52,14 +49,3 @@ class HeaderCodec:
     def decode(self, means: Sequence[float]) -> dict[str, int]:
         """Returns the sum of each field over all ranks, by name, given the means of the encoded headers."""
         return {name: round(mean * self._world_size) for name, mean in zip(Header._fields, means)}
-
-
-def choose_codec(common: Hello, world_size: int) -> HeaderCodec | release_0_4.PackedHeaderCodec:
-    """Returns the encoding of the flags beside the gradients that the Nexus releases of all ranks understand.
-
-    Args:
-        common: The protocol features that all ranks support.
-    """
-    if Feature.NAMED_FIELDS in common.features:
-        return HeaderCodec(world_size)
-    return release_0_4.PackedHeaderCodec(world_size)

@@ -23,7 +23,7 @@ from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.epochs import SynchronousScript
 from nexus.torch.core import start
 from nexus.torch.core.model import LoadDetector, optimized_tensors, same_model
-from nexus.torch.core.rank import Hello, activity, ending, negotiate, replica, uncompiled
+from nexus.torch.core.rank import activity, ending, negotiate, replica, uncompiled
 from nexus.torch.core.state import NamedState, SynchronousSnapshot
 from nexus.torch.core.state.revision import warn_of_early_end
 from nexus.torch.ddp import zero_copy
@@ -275,8 +275,8 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         rounds = _make_rounds(group, module, optimizer, loader, also, state, self._zero_copy)
 
         # Give all ranks the model of rank 0, unless the training has already begun.
-        common = negotiate(group)
-        equalize_models = partial(same_model.equalize, group, module, self._zero_copy.register_model, common)
+        negotiate(group)
+        equalize_models = partial(same_model.equalize, group, module, self._zero_copy.register_model)
         if rounds:
             rounds.open(equalize_models)
         else:
@@ -292,13 +292,13 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         _keep_backward_on_this_thread(trained)
         self._group = group
         self.nexus_state = state
-        self._gradients = self._make_averager(group, broadcast_buffers, rounds, codec, common)
+        self._gradients = self._make_averager(group, broadcast_buffers, rounds, codec)
         local_group.gradients = self._gradients
         self._register_averaging_hook(trained)
 
         if rounds:
             # A restarted rank gets its state here, from another rank or from a checkpoint.
-            stored = rounds.find_state(self._gradients.send_zeros, common)
+            stored = rounds.find_state(self._gradients.send_zeros)
             snapshot = SynchronousSnapshot.from_dict(stored) if stored else None
             rounds.progress.begin(snapshot, on_model_restored=self._gradients.reset_common_buffers)
         self._rounds = rounds
@@ -329,14 +329,13 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         ]
 
     def _make_averager(
-        self, group: Group, broadcast_buffers: bool, rounds: Rounds | None, codec: str, common: Hello
+        self, group: Group, broadcast_buffers: bool, rounds: Rounds | None, codec: str
     ) -> GradientAverager:
         """Creates the object that averages the gradients and buffers, to suit the options of torch's class.
 
         Args:
             rounds: Sends a restarted rank the state of the others. None if ranks cannot restart.
             codec: How the gradients are compressed on their way.
-            common: The protocol features that the Nexus releases of all ranks support.
         """
         module: torch.nn.Module = self.module
         ignored: Any = self.parameters_to_ignore
@@ -353,7 +352,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         in_place = not (rounds and self.gradient_as_bucket_view)
         parameters = self._list_averaged_parameters()
         gradients = GradientAverager(
-            group, parameters, list_buffers, may_have_unused, rounds, codec, self._zero_copy, in_place, common
+            group, parameters, list_buffers, may_have_unused, rounds, codec, self._zero_copy, in_place
         )
         gradients.waits_for_usage = may_have_unused and not self.static_graph
         return gradients

@@ -14,15 +14,13 @@ import torch
 from torch.utils.data import DataLoader
 
 from nexus.group import Group
-from nexus.torch import release_0_4
 from nexus.torch.core import start
 from nexus.torch.core.data import DividedData, EpochIterator, EpochListener, Position, Share, Stream, resize_data
 from nexus.torch.core.exchange import outliers
 from nexus.torch.core.length import LengthEstimator
 from nexus.torch.core.model import ModelTensors, TensorsByName, read_gradients, tensors_of
 from nexus.torch.core.model.last_step import LastStepWeights
-from nexus.torch.core.rank import RESUMED, Feature, Hello, Refusal, activity, log, may_have_trained_before
-from nexus.torch.core.rank.hello import RELEASE_0_5
+from nexus.torch.core.rank import RESUMED, Refusal, activity, log, may_have_trained_before
 from nexus.torch.core.state import (
     ModelIndex,
     SavedScript,
@@ -168,7 +166,7 @@ class Progress:
         self._resized_scheduler_steps: list[int] | None = None
 
         # Records the script's settings, because the script of a resumed job may have changed them.
-        self._revision = Revision(train_state, not RESUMED or group.oldest_release >= RELEASE_0_5)
+        self._revision = Revision(train_state)
         self._revision.record_batch_size(loader)
         self._revision.record_buffers()
         # In a resumed job, until the first epoch: the model as the script has created it.
@@ -194,25 +192,17 @@ class Progress:
         """
         self._finite_check.require(self._trained_parameters, Refusal)
 
-    def agree_on_data(self, common: Hello) -> bool:
+    def agree_on_data(self) -> bool:
         """Agrees with all ranks on the seed of the data order, and on how the data is divided.
-
-        Args:
-            common: The protocol features that the Nexus releases of all ranks support.
 
         Returns:
             Whether rank 0 was restarted before this agreement. Then all ranks were restarted, or no rank has trained.
         """
         group = self._group
-        if Feature.NAMED_FIELDS in common.features:
-            proposal = torch.tensor([self._data.seed, may_have_trained_before(group)], device="cpu")
-            seed, is_restarted = group.broadcast(proposal, name="start").tolist()
-            compares_streams = True
-        else:
-            seed, is_restarted = release_0_4.broadcast_start(group, self._data.seed, may_have_trained_before(group))
-            compares_streams = group.world_size <= release_0_4.RANKS_WITH_CHECKSUMS_MAX
+        proposal = torch.tensor([self._data.seed, may_have_trained_before(group)], device="cpu")
+        seed, is_restarted = group.broadcast(proposal, name="start").tolist()
         self._data = DividedData(group, seed)
-        stream = self._data.deal(self._loader) if compares_streams else None
+        stream = self._data.deal(self._loader)
         if stream:
             self._stream = stream
             stream.decide_dealing()

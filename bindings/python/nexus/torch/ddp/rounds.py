@@ -30,7 +30,7 @@ import torch
 
 from nexus.errors import Deadline, NotFound
 from nexus.group import Group
-from nexus.torch.core.rank import Hello, Refusal, is_job_ending, log
+from nexus.torch.core.rank import Refusal, is_job_ending, log
 from nexus.torch.core.rank.last_model import LastModel
 from nexus.torch.core.state import GroupCheckpoint, State, SynchronousSnapshot, loading, pack, unpack
 from nexus.torch.ddp.progress import Progress
@@ -97,18 +97,17 @@ class Rounds:
                 raise
             self.started_after_end = True
 
-    def find_state(self, send_zeros: Callable[[], bool], common: Hello) -> State:
+    def find_state(self, send_zeros: Callable[[], bool]) -> State:
         """Returns the weights and other state from which this rank continues. Empty if the training begins.
 
         The state comes from another rank or from a checkpoint.
 
         Args:
             send_zeros: Takes part in a step of the other ranks without gradients. Returns whether the training goes on.
-            common: The protocol features that the Nexus releases of all ranks support.
         """
         if not self.started_after_end:
             if not self.ended_rounds:
-                rank_0_has_restarted = self.progress.agree_on_data(common)
+                rank_0_has_restarted = self.progress.agree_on_data()
                 if not rank_0_has_restarted and self._has_initial_model:
                     return {}
             # NotFound means that the rank that should send its state has ended.

@@ -161,7 +161,7 @@ class Timeline:
     def _should_compare_checksums(self) -> bool:
         """Returns whether the ranks compare their initial weights, so that blocks which they have need not travel.
 
-        A creator of release 0.4.0 gives no checksums.
+        In a job that has begun under 0.4.0, a creator of release 0.5.0 gives no checksums.
         """
         return self._group.oldest_release >= RELEASE_0_5 and first_model.is_worth_comparing(self._fragments.trained)
 

@@ -7,13 +7,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
-from nexus.torch import release_0_4
 from nexus.torch.core.exchange import Choice, ChoiceLog, Measurements, Overrides, policy
-from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import Record
 from nexus.torch.fixed.exchange import InnerOptimizer
 from nexus.torch.fixed.sync_header import SyncHeaders
 from nexus.torch.fixed.transfer import Timing
+from nexus.torch.legacy import cycles as legacy_cycles
 
 #: The policy gets the median of the times in this many cycles.
 _SMOOTHED_CYCLES = 5
@@ -36,7 +35,7 @@ class _SavedInterval(Record):
 def _encode_choice(choice: Choice) -> tuple[Any, ...]:
     """Returns the part of the policy's settings that a snapshot stores: interval, overlap and outer optimizer.
 
-    Release 0.4.0 reads only these fields. The other fields follow from the next sync headers.
+    The other fields follow from the next sync headers.
     """
     return choice.every, choice.overlap, choice.outer_lr, choice.outer_momentum
 
@@ -73,18 +72,16 @@ class SyncInterval:
     the choice of the leading rank counts.
     """
 
-    def __init__(self, overrides: Overrides, measure_model: Callable[[], Measurements], oldest_release: int):
+    def __init__(self, overrides: Overrides, measure_model: Callable[[], Measurements]):
         """Makes a first choice, before any time is measured.
 
         Args:
             overrides: The settings that the script has given.
             measure_model: Returns the measurements that need no other rank, such as the size of the model.
-            oldest_release: The oldest release of Nexus among the ranks.
         """
         self._overrides = overrides
         self._measure_model = measure_model
         self._choice_log = ChoiceLog(overrides)
-        self._has_older_rank = oldest_release < RELEASE_0_5
         self.choice = self._ask_policy(measure_model(), headers=None)
         self.is_fixed = overrides.every is not None
         # The batches before the last exchange.
@@ -180,23 +177,9 @@ class SyncInterval:
         return self._overrides.is_cycle_automatic and (self._is_slow or not self._times)
 
     @property
-    def may_delay(self) -> bool:
-        """Whether a rank may train on while it waits for the other ranks' measurements (sync headers)."""
-        return self.awaits_headers and not self._has_older_rank
-
-    @property
     def timing(self) -> Timing:
         """When the weights leave and return in an exchange that does not wait for the other ranks' measurements."""
-        return Timing(self.choice.overlap, is_eager=self._overrides.is_cycle_automatic and not self._has_older_rank)
-
-    def exchange_seconds_for_header(self, measurements: Measurements) -> float:
-        """Returns the duration of an exchange that this rank reports in its sync header.
-
-        That is the measured duration, except that ranks of release 0.4.0 expect an estimate for a slow link.
-        """
-        if self._has_older_rank and measurements.is_link_slow and self._overrides.is_cycle_automatic:
-            return policy.estimate_cost(self._overrides, measurements) * measurements.step_seconds
-        return measurements.exchange_seconds
+        return Timing(self.choice.overlap, is_eager=self._overrides.is_cycle_automatic)
 
     # ---- with the sync headers ----
 
@@ -241,18 +224,15 @@ class SyncInterval:
     def _ask_policy(self, measurements: Measurements, headers: SyncHeaders | None) -> Choice:
         """Returns the sync interval, the overlap, the outer optimizer and the codec that suit these measurements.
 
-        If the ranks' status messages (``headers``) have the form of release 0.4.0, the rule of that release chooses
-        the interval, also in a replay after a restart.
+        In the replay of a journal that has the sync headers of release 0.4.0, the rule of that release chooses.
         """
         overrides = self._overrides
-        uses_policy_of_0_4 = headers.uses_policy_of_0_4 if headers else self._has_older_rank
-        if not uses_policy_of_0_4:
+        if not headers or not headers.uses_policy_of_0_4:
             return policy.choose(overrides, measurements)
-        is_slow = headers is not None and headers.is_slow
         if overrides.every is None:
-            every, overlap = release_0_4.choose_cycle(overrides.overlap, measurements, is_slow)
+            every, overlap = legacy_cycles.choose_cycle(overrides.overlap, measurements, headers.is_slow)
             overrides = replace(overrides, every=every, overlap=overlap)
-        codec = "int2" if is_slow and overrides.codec == "auto" else overrides.codec
+        codec = "int2" if headers.is_slow and overrides.codec == "auto" else overrides.codec
         return replace(policy.choose(overrides, measurements), codec=codec)
 
     def find_codec(self, headers: SyncHeaders) -> str:

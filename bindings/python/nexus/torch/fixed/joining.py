@@ -25,10 +25,9 @@ import torch
 from nexus.errors import Corrupt
 from nexus.group import Group
 from nexus.torch.core import start
-from nexus.torch.core.exchange import Fragment, MergeRule, Push, first_model
+from nexus.torch.core.exchange import Fragment, first_model
 from nexus.torch.core.model import ModelTensors
 from nexus.torch.core.rank import Refusal, log, patience_s
-from nexus.torch.core.rank.hello import Feature
 from nexus.torch.core.state import GroupCheckpoint, loading
 from nexus.torch.fixed import checkpoints, handover
 from nexus.torch.fixed.base import BaseParameters
@@ -84,8 +83,6 @@ class Joining:
         self._checkpoint = checkpoint
         self._find_codec = find_codec
         self._tensors = tensors
-        # Any rank can give the aggregators the blocks of new parameters. Otherwise only rank 0 can.
-        self._any_rank_can_upload = Feature.KNOWN_BLOCKS in header_table.common.features
         self._replay_range = journal.find_replay_range()
         # The base has the group's current parameters, from the aggregators.
         self._has_base = False
@@ -305,9 +302,9 @@ class Joining:
         """Adds a checksum of the initial weights, and whether the link is slow for them, to this rank's start message.
 
         The ranks need both to decide whether they train while these weights are uploaded. The message (``offer``) stays
-        as it is if a rank lacks that feature, if the model is small, or if the rate of the link is unknown.
+        as it is if the model is small, or if the rate of the link is unknown.
         """
-        if not self._any_rank_can_upload or not first_model.is_worth_comparing(self._base.nonempty_fragments):
+        if not first_model.is_worth_comparing(self._base.nonempty_fragments):
             return offer
         model_bytes = self._base.size_bytes
         link_rate = self._group.measure_link(model_bytes)
@@ -352,13 +349,9 @@ class Joining:
         self._base.set_level(best_offer.level)
         result = self._journal.read_result(best_offer.cycle) if has_same_state and donor == self._rank else None
         generation = offers.ranks[0].generation
-        if self._any_rank_can_upload:
-            versions = self._base.create(
-                generation, first_model.mark_all_blocks(self._base.nonempty_fragments, has_same_state)
-            )
-            self._base.version = 0
-        else:
-            versions = self._upload_by_adding_to_zeros(generation, donor, result)
+        known = first_model.mark_all_blocks(self._base.nonempty_fragments, has_same_state)
+        versions = self._base.create(generation, known)
+        self._base.version = 0
         if offers.has_momentum:
             self._upload_momentum(versions, donor, result)
         # The checksums differ if the donor has lost its files since its offer.
@@ -398,7 +391,7 @@ class Joining:
         if self._may_defer_upload(offers):
             self._base.defer_upload(generation)
         else:
-            known = self._base.compare_with_rank_0(generation) if self._any_rank_can_upload else None
+            known = self._base.compare_with_rank_0(generation)
             self._base.create(generation, known)
         self._base.version = 0
         self._replay_range = None
@@ -421,45 +414,6 @@ class Joining:
                 "model: call torch.manual_seed with a constant before the model is made"
             )
         return True
-
-    def _upload_by_adding_to_zeros(
-        self, generation: int, donor: int, result: CycleResult | None
-    ) -> dict[Fragment, int]:
-        """Gives the aggregators the parameters of the rank ``donor``, in a job that has ranks of release 0.4.0.
-
-        In such a job, new parameters always come from rank 0. So for any other donor the ranks create zeros, and the
-        donor adds its weights in a merge, which changes no bit.
-
-        Args:
-            generation: The number that names this upload on the aggregators.
-            result: On the donor, its saved weights. None on the other ranks.
-
-        Returns:
-            How often each fragment had been merged before that merge (its version).
-        """
-        base = self._base
-        fragments = base.fragments
-        base.release()
-        if donor == 0:
-            versions = base.create(generation, known=None)
-            base.version = 0
-            return versions
-        for fragment in base.nonempty_fragments:
-            fragment.base.zero_()
-        versions = base.create(generation, known=None)
-        weight = 1.0 if donor == self._rank else 0.0
-        for fragment, version in versions.items():
-            if version != 0:
-                continue  # An earlier attempt has done this merge.
-            sent = fragments.acquire_buffer(fragment).copy_(
-                base.slice_result(result, fragment) if result else fragment.base
-            )
-            push = Push(fragments, fragment, lambda _: None, sent)
-            base.send(push, MergeRule(), weight)
-            push.wait()
-            fragments.release_buffer(fragment, sent)
-        base.version = 1
-        return versions
 
     def _upload_momentum(self, versions: dict[Fragment, int], donor: int, result: CycleResult | None) -> None:
         """Gives the aggregators the outer momentum that the rank ``donor`` has saved. The other ranks have weight 0.

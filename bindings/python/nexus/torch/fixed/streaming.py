@@ -95,15 +95,14 @@ class StreamingExchange(Exchange):
         if overrides.every is not None and overrides.codec not in ("auto", "none"):
             # A push to the rank's own worker is not encoded, so moving an aggregator would change bits.
             group.pin_aggregators()
-        self._header_table = HeaderTable(group, negotiate(group))
-        oldest_release = self._header_table.common.release
+        negotiate(group)
+        self._header_table = HeaderTable(group)
         # With this grain, a fragment has equally many chunks for each aggregator, if each rank has one beside it.
-        uses_grain = overrides.is_cycle_automatic and oldest_release >= RELEASE_0_5
-        grain = BASE_BLOCK * group.world_size if uses_grain else 0
+        grain = BASE_BLOCK * group.world_size if overrides.is_cycle_automatic else 0
         self._base = BaseParameters(group, BufferLayout(tensors, grain))
         self._fragments = self._base.fragments
         self._checkpoint = checkpoints.open_checkpoint(group, tensors, self._find_parts)
-        self._interval = SyncInterval(overrides, self._measure_model, oldest_release)
+        self._interval = SyncInterval(overrides, self._measure_model)
         self._clock = Clock()
         self.seed = 0
 
@@ -318,7 +317,7 @@ class StreamingExchange(Exchange):
             cycle: What the rank has done since the previous exchange.
             step_seconds: The measured time of one batch.
         """
-        if cycle.is_closing or not self._interval.may_delay:
+        if cycle.is_closing or not self._interval.awaits_headers:
             return False
         measurements = replace(
             self._measure_model(),
@@ -349,7 +348,7 @@ class StreamingExchange(Exchange):
         )
         if self._group.rank == 0:
             self._measurements = replace(measurements, step_seconds=step_seconds)
-        if self._interval.may_delay and not cycle.is_closing:
+        if self._interval.awaits_headers and not cycle.is_closing:
             delay += self._count_delay(measurements)
         if self._has_momentum:
             outer_lr, outer_momentum = self._interval.fit_outer_step(cycle.batches)
@@ -369,7 +368,7 @@ class StreamingExchange(Exchange):
             delay=delay,
             epoch_end=batches + cycle.until_epoch_end if cycle.until_epoch_end else 0,
             step_seconds=measurements.step_seconds,
-            exchange_seconds=self._interval.exchange_seconds_for_header(measurements),
+            exchange_seconds=measurements.exchange_seconds,
             is_slow=measurements.is_link_slow and self._overrides.is_cycle_automatic,
             link_rate=self._link_rate,
             cores=self._cores,

@@ -14,8 +14,7 @@ from typing import Annotated, Any, ClassVar, NamedTuple, TypeVar, get_type_hints
 from nexus._call import Call
 from nexus.errors import Deadline
 from nexus.group import Group
-from nexus.torch import release_0_4
-from nexus.torch.core.rank import Feature, Hello, SharedTable, log
+from nexus.torch.core.rank import SharedTable, log
 from nexus.torch.core.state import Record, State
 from nexus.torch.fixed.exchange import Digest
 from nexus.torch.legacy import sync_header as legacy_header
@@ -206,7 +205,7 @@ class SyncHeaders:
 
     @property
     def uses_policy_of_0_4(self) -> bool:
-        """Whether the headers have the form of release 0.4.0, so that its rule chooses the sync interval."""
+        """Whether the headers were stored in the form of release 0.4.0, so that its rule chooses the sync interval."""
         return self.leader_header.release == 0
 
     @property
@@ -245,7 +244,7 @@ def repeat_header(header: SyncHeader, world: int) -> SyncHeaders:
 
 
 class RecordWithHeaders(Record):
-    """A record with one field of the type ``SyncHeaders | None``, which it stores in two formats.
+    """A record with one field of the type ``SyncHeaders | None``.
 
     Releases up to 0.4.0 use the key ``HEADERS_KEY``. The current format has the same key with the prefix "named".
     """
@@ -253,11 +252,10 @@ class RecordWithHeaders(Record):
     HEADERS_KEY: ClassVar[str] = "notes"
 
     def to_dict(self) -> State:
-        """Returns the stored form, with the headers both in the current format and in that of release 0.4.0."""
+        """Returns the stored form."""
         stored = super().to_dict()
         if headers := stored.pop(self.HEADERS_KEY, None):
             stored[f"named {self.HEADERS_KEY}"] = headers.encode()
-            stored[self.HEADERS_KEY] = release_0_4.encode_sync_headers(headers.ranks)
         return stored
 
     @classmethod
@@ -277,22 +275,9 @@ class HeaderTable:
         last: The last complete headers that this rank has read.
     """
 
-    def __init__(self, group: Group, common: Hello):
-        """Opens the table in a format that all ranks can read.
-
-        Args:
-            common: The oldest release of Nexus among the ranks, and the protocol features that all ranks support.
-        """
+    def __init__(self, group: Group):
         self._group = group
-        self.common = common
-        if Feature.NAMED_FIELDS in common.features:
-            self._table = SharedTable(group, "named notes", ROW_BYTES)
-            self._encode = _encode_header
-            self._decode = SyncHeaders.decode
-        else:
-            self._table = SharedTable(group, release_0_4.HEADER_TABLE_NAME, legacy_header.ROW.size)
-            self._encode = release_0_4.encode_sync_header
-            self._decode = SyncHeaders.decode_legacy
+        self._table = SharedTable(group, "named notes", ROW_BYTES)
         self._version = 0
         self._sent_header = SyncHeader(_ABSENT)
         self._call: Call[Any] | None = None
@@ -301,13 +286,13 @@ class HeaderTable:
     def read(self) -> SyncHeaders:
         """Reads the last headers from the aggregators. At the beginning of a job they are empty."""
         self._version = self._table.read()
-        self.last = self._decode(self._table.rows)
+        self.last = SyncHeaders.decode(self._table.rows)
         return self.last
 
     def start(self, header: SyncHeader) -> None:
         """Starts to send this rank's header. ``wait`` then returns the headers of all ranks."""
         self._sent_header = header
-        self._call = self._table.start_writing(self._encode(header))
+        self._call = self._table.start_writing(_encode_header(header))
 
     def done(self) -> bool:
         """Returns whether the call that ``start`` has begun is over, or no call is open."""
@@ -324,7 +309,7 @@ class HeaderTable:
         while self._call:
             try:
                 self._call.wait()
-                self.last = self._decode(self._table.rows)
+                self.last = SyncHeaders.decode(self._table.rows)
                 self._version += 1
                 self._call = None
             except Deadline as error:

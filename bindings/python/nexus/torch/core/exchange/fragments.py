@@ -171,7 +171,7 @@ class Fragments:
         Args:
             name: The beginning of the fragments' names on the aggregators.
             beside: Other fragments of the same model, whose background thread these fragments share.
-            grain: A small model is cut at multiples of so many elements. 0 gives the division of release 0.4.0.
+            grain: A small model is cut at multiples of so many elements. With 0, it is cut like a large model.
         """
         is_small = FLOAT32_BYTES * count_elements(parameters) < SMALL_BYTES
         is_small_cpu_model = is_small and all(tensor.device.type == "cpu" for tensor in parameters.values())

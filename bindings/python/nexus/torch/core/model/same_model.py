@@ -13,8 +13,6 @@ from nexus.errors import Invalid, NotFound
 from nexus.group import Group
 from nexus.torch.core.model.tensors import split_into_pieces
 from nexus.torch.core.model.weights import rows_differ, sample_weights
-from nexus.torch.core.rank import Feature, Hello
-from nexus.torch.release_0_4 import CHECKSUM_MARK, CHECKSUMS_NAME, RANKS_WITH_CHECKSUMS_MAX, gather_digests
 
 #: Wrappers of a model put these prefixes in front of the names of its tensors.
 PREFIXES = ("module.", "_orig_mod.")
@@ -170,30 +168,19 @@ def _checksum_values(tensor: torch.Tensor) -> int:
     return crc
 
 
-def equalize(group: Group, model: torch.nn.Module, on_buffer: Callable[[torch.Tensor], None], common: Hello) -> bool:
+def equalize(group: Group, model: torch.nn.Module, on_buffer: Callable[[torch.Tensor], None]) -> bool:
     """Checks that all ranks have the same model, and gives them the values of rank 0. Only tensors that differ travel.
 
     Args:
         on_buffer: Is called with the buffer of the broadcast, before that is sent.
-        common: The protocol features that all ranks support. They tell whether to talk as release 0.4.0 does.
 
     Returns:
         False if this rank still has other values, because the ranks have compared those from before its restart.
     """
     tensors = list(tensors_of(model).values())
-    follows_release_0_4 = Feature.NAMED_FIELDS not in common.features
-    if follows_release_0_4:
-        compare_layouts(group, model, gather_digests)
-    else:
-        compare_layouts(group, model, partial(_gather_bytes, name="digests"))
-    if follows_release_0_4 and group.world_size > RANKS_WITH_CHECKSUMS_MAX:
-        broadcast_tensors(group, tensors, on_buffer=on_buffer)
-        return True
-
+    compare_layouts(group, model, partial(_gather_bytes, name="digests"))
     checksums = torch.tensor([_checksum_values(tensor) for tensor in tensors], dtype=torch.int64, device="cpu")
-    if follows_release_0_4:
-        checksums[:1] |= CHECKSUM_MARK
-    checksums_by_rank = group.all_gather(checksums, name=CHECKSUMS_NAME if follows_release_0_4 else "checksums")
+    checksums_by_rank = group.all_gather(checksums, name="checksums")
     differs = (checksums_by_rank != checksums_by_rank[0]).any(0)
     differing_tensors = [tensor for tensor, is_different in zip(tensors, differs.tolist()) if is_different]
     broadcast_tensors(group, differing_tensors, on_buffer=on_buffer)

@@ -3,7 +3,7 @@
 from nexus.torch.core.rank.activity import activity
 from nexus.torch.core.rank.agreement import gather_durable
 from nexus.torch.core.rank.ending import DifferentWeights, Refusal, record_disagreement, refusing
-from nexus.torch.core.rank.hello import RELEASE_0_4, Feature, Hello, negotiate
+from nexus.torch.core.rank.hello import RELEASE_0_4, negotiate
 from nexus.torch.core.rank.messages import log, show_log
 from nexus.torch.core.rank.replica import HAS_PROCESSES, Place, replica
 from nexus.torch.core.rank.table import SharedTable
@@ -25,8 +25,6 @@ __all__ = [
     "RESUMED",
     "TORCH_VERSION",
     "DifferentWeights",
-    "Feature",
-    "Hello",
     "Place",
     "Refusal",
     "SharedTable",

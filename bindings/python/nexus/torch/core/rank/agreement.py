@@ -7,7 +7,6 @@ from collections.abc import Sequence
 import torch
 
 from nexus.group import Group
-from nexus.torch.release_0_4 import GATHER_MARK
 
 _BYTES_PER_NUMBER = 4
 
@@ -25,7 +24,7 @@ def gather_durable(group: Group, name: str, numbers: Sequence[int]) -> list[list
         gradient = torch.zeros_like(table)
         own_bytes = [list((number % 2**32).to_bytes(_BYTES_PER_NUMBER, "little")) for number in numbers]
         # The aggregators subtract the mean of the gradients, so the factor -world leaves the bytes in the table.
-        gradient[group.rank] = -world * (table.new_tensor(own_bytes) + GATHER_MARK)
+        gradient[group.rank] = -world * table.new_tensor(own_bytes)
         group.push_pull(gradient, table, name=name, learning_rate=1.0, codec="none")
     numbers_by_rank = []
     for row in table.round().int().tolist():

@@ -1,6 +1,6 @@
 """The first record between the ranks of a fixed or a synchronous job: their releases and their features.
 
-A change of what ranks exchange gets a name in ``Feature``. A training uses that change only if all ranks name it.
+A change of what ranks exchange gets a name in ``OWN_HELLO``. A training uses that change only if all ranks name it.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from nexus.errors import NotFound, Unavailable
+from nexus.errors import Deadline, NotFound
 from nexus.group import Group
 from nexus.torch.core.rank.messages import log
 from nexus.torch.core.rank.table import SharedTable
@@ -21,14 +21,11 @@ RELEASE_0_5 = 5
 #: The size of a record must never change, because the ranks have not agreed on anything yet.
 _ROW_BYTES = 256
 
-
-class Feature:
-    """The names of the protocol features that a rank can announce in its ``Hello``."""
-
-    #: The sync header of DiLoCo and the header of DistributedDataParallel have a field for each fact.
-    NAMED_FIELDS = "named fields"
-    #: The ranks offer the blocks of the first model that they have, instead of getting the blocks of rank 0.
-    KNOWN_BLOCKS = "known blocks"
+_OLD_JOB_ADVICE = (
+    "the job has begun under Nexus 0.4.0 or earlier, or has had a rank of such a release. In such a job, ranks of "
+    "0.5.0 cannot train with newer ranks. If the job still has one, upgrade all workers: the ranks then meet after "
+    "their timeout and a restart, or at once after nexus job stop and nexus job resume"
+)
 
 
 @dataclass(frozen=True)
@@ -51,8 +48,8 @@ class Hello:
         return Hello(fields["release"], frozenset(fields["features"]))
 
 
-#: What this rank supports.
-OWN_HELLO = Hello(RELEASE_0_5, frozenset({Feature.NAMED_FIELDS, Feature.KNOWN_BLOCKS}))
+#: What this rank supports. Ranks of 0.5.0 look for the first two features.
+OWN_HELLO = Hello(RELEASE_0_5, frozenset({"named fields", "known blocks"}))
 
 
 def find_common(hellos: Sequence[Hello]) -> Hello:
@@ -83,23 +80,15 @@ def _exchange_hellos(group: Group) -> Hello:
 def negotiate(group: Group) -> Hello:
     """Negotiates the release and the protocol features that all ranks support, and returns them.
 
-    At the first start this waits for all ranks; a restarted rank reads the same result again. If a rank of an older
-    release joins later, the calls of this rank fail. Its next attempt then finds that release.
+    At the first start this waits for all ranks; a restarted rank reads the same result again.
     """
     if group.world_size == 1:
         return OWN_HELLO
-    if group.require_release(RELEASE_0_5):
-        try:
-            return _exchange_hellos(group)
-        except Unavailable:
-            # The error is expected only if an older rank has joined meanwhile.
-            if group.require_release(RELEASE_0_5):
-                raise
-    # The job may have a rank of release 0.4.0, which sends no Hello. So accept any release.
-    group.require_release(0)
-    if group.rank == 0:
-        log.info(
-            "the job has begun before an upgrade, or may get a rank of release 0.4.0. So its ranks use only "
-            "what that release knows"
-        )
-    return Hello(RELEASE_0_4, frozenset())
+    if group.oldest_release >= RELEASE_0_5:
+        return _exchange_hellos(group)
+    # In this job a rank of 0.5.0 sends no Hello, so it cannot be told from a rank that starts late.
+    log.warning("rank %d waits for the other ranks: %s", group.rank, _OLD_JOB_ADVICE)
+    try:
+        return _exchange_hellos(group)
+    except Deadline as error:
+        raise Deadline(f"{error}; {_OLD_JOB_ADVICE}") from None

@@ -23,7 +23,6 @@ import torch
 from nexus.errors import Cancelled, Corrupt
 from nexus.group import Group
 from nexus.torch.core.rank import OWN_FOLDER, log, may_have_trained_before, own_folder, patience_s
-from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state.background import SMALL_BYTES, BackgroundThread
 from nexus.torch.core.state.export import Exporter
 from nexus.torch.core.state.model_index import AggregatorParts, DescribeModel
@@ -267,7 +266,7 @@ class GroupCheckpoint:
         """Begins the file of a checkpoint, with an index of its model at the end if there is a ``describe`` function.
 
         The file is divided into regions, so that the weights can be uploaded apart from the optimizers' moments. That
-        happens only if the worker uploads the file, and no rank may be older than release 0.5.0.
+        happens only if the worker uploads the file.
 
         Args:
             steady: Tensors of the state that will not change for now, so they can be copied in the background.
@@ -275,10 +274,9 @@ class GroupCheckpoint:
         if not self._describe:
             return Draft(path, state, steady)
         index = self._describe(state)
-        has_regions = not self._is_shared and self._group.oldest_release >= RELEASE_0_5
-        constants, other_additions = index.add_export(self._export, has_regions)
         split = None
-        if has_regions:
+        if not self._is_shared:
+            constants, other_additions = index.add_export(self._export)
             bases = [(array, list(counts.values())) for array, counts in index.parts.arrays]
             lean_suffices = self._is_final or index.kind == "elastic"
             split = RegionSplit(index.lean, bases, lean_suffices, constants, other_additions)

@@ -161,18 +161,14 @@ class ModelIndex:
         }
         self._locations = {**locations, **self._locations}
 
-    def add_export(self, export: Exporter, is_permitted: bool = True) -> tuple[list[torch.Tensor], list[torch.Tensor]]:
+    def add_export(self, export: Exporter) -> tuple[list[torch.Tensor], list[torch.Tensor]]:
         """Adds what only ``nexus job model`` needs to the index. Call this after all other tensors were added.
-
-        Args:
-            export: Collects these additions.
-            is_permitted: Whether the releases of all nodes of the job understand the additions.
 
         Returns:
             Two lists of tensors that the file needs beside its state: the constants, which are the files of the model's
             folder and frozen parameters, and the tensors of the moving average.
         """
-        additions = export.collect(self.tensors, set(self._locations), is_permitted)
+        additions = export.collect(self.tensors, set(self._locations))
         self._additions = additions
         for name, tensor in additions.frozen.items():
             self._locations[name] = _TensorLocation(tensor, 0, tensor)

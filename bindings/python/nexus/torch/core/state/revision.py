@@ -103,17 +103,14 @@ class Revision:
     step, and begins at another step in a resumed job. So the settings that count are those at the start of the loop.
     """
 
-    def __init__(self, train_state: TrainState, applies: bool = True, is_resumed: bool = bool(RESUMED)):
+    def __init__(self, train_state: TrainState, is_resumed: bool = bool(RESUMED)):
         """Prepares to record the optimizer and scheduler settings with which this script begins.
 
         Args:
             train_state: The script's optimizers, schedulers and other stateful objects.
-            applies: Whether changes of the script are applied. False if a rank of release 0.4.0 can take part, because
-                that rank would keep the saved settings.
             is_resumed: This job resumes another job.
         """
         self._train_state = train_state
-        self._applies_changes = applies
         self._is_resumed = is_resumed
         self._script_settings = Settings(os.environ.get("NEXUS_JOB_ID", ""))
         train_state.settings = self._script_settings
@@ -283,7 +280,7 @@ class Revision:
         """
         train_state = self._train_state
         former = saved.settings
-        applies_changes = self.is_of_former_job(former) and self._applies_changes
+        applies_changes = self.is_of_former_job(former)
         if applies_changes and differences.has_other_optimizers(former, self._script_settings):
             return False
         present_rates = SavedRates(read_groups(train_state))
@@ -338,9 +335,7 @@ class Revision:
             if saved and saved.rates:
                 self._train_state.settings = replace(saved, job=script.job, epochs=script.epochs or saved.epochs)
             return False
-        if not self._applies_changes:
-            self._train_state.settings = replace(saved or Settings(), job=script.job)
-        elif saved and saved.optimizers and len(saved.optimizers) != len(script.optimizers):
+        if saved and saved.optimizers and len(saved.optimizers) != len(script.optimizers):
             raise Refusal(
                 f"the checkpoint has {len(saved.optimizers)} optimizers, and the script has "
                 f"{len(script.optimizers)}: give it as many, or take the model with nexus job model and "
@@ -386,10 +381,7 @@ class Revision:
         for class_name, scheduler, state in zip(saved.scheduler_classes, self._train_state.schedulers, saved.states):
             if not counts and class_name == type(scheduler).__name__ and _has_other_function(scheduler, state):
                 changed_functions.append(f"the function of {class_name}")
-        if self._applies_changes:
-            revised = self._apply_changes(former, saved, counts, present, has_other_function=bool(changed_functions))
-        else:
-            revised = self._replay_schedulers(saved, present, counts)
+        revised = self._apply_changes(former, saved, counts, present, has_other_function=bool(changed_functions))
 
         if not self._logged_former:
             self._logged_former = former
@@ -475,14 +467,6 @@ class Revision:
         changes = [*differences.describe_changes(former, self._script_settings), *changed_functions]
         if len(changes) > _LOGGED_CHANGES_MAX:
             changes[_LOGGED_CHANGES_MAX:] = [f"{len(changes) - _LOGGED_CHANGES_MAX} more settings"]
-        if not self._applies_changes:
-            if changes:
-                log.warning(
-                    "the script has changed %s. But workers of release 0.4.0 may run its ranks, so the "
-                    "optimizers and schedulers keep their settings: upgrade all workers",
-                    "; ".join(changes),
-                )
-            return
         for change in changes:
             log.info("the script has changed %s", change)
         for text in differences.list_warnings(former, self._script_settings, revised):

@@ -287,8 +287,7 @@ class Snapshot(SavedTrainState, SavedData):
         since: The batches since that exchange began.
         total: The batches of the training, as a scheduler tells them.
         interval: The state of the sync interval.
-        release: The release with which the training has begun. Releases after 0.4.0 also write 4, because 0.4.0 tests
-            for equality.
+        release: The release with which the training has begun. Releases after 0.4.0 also write 4.
         sums: A checksum of each frozen parameter, as the script has made it.
         given: The frozen parameters that have got the values of rank 0.
         position: The fields of a ``Position``.
@@ -366,10 +365,9 @@ class SynchronousSnapshot(SavedTrainState, SavedData):
         position: The epoch, and its batches so far.
         details: The other fields of a ``Position``.
         epochs: Some variables of the script, as they were when the first epoch began.
-        has_old_rank: Only release 0.4.0 reads this field, and takes its absence for True.
     """
 
-    KEYS = {**SavedTrainState.KEYS, "has_old_rank": "old", "is_checkpoint": "checkpoint"}
+    KEYS = {**SavedTrainState.KEYS, "is_checkpoint": "checkpoint"}
 
     model: TensorsByName = field(default_factory=dict)
     frozen: dict[str, int] = field(default_factory=dict)
@@ -381,7 +379,6 @@ class SynchronousSnapshot(SavedTrainState, SavedData):
     details: State = field(default_factory=dict)
     script: SavedScript = field(default_factory=SavedScript)
     epochs: dict[str, int] = field(default_factory=dict)
-    has_old_rank: bool = False
     is_checkpoint: bool | None = None
     schedule: SavedSchedule | None = None
 

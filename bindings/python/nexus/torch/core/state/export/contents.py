@@ -252,17 +252,14 @@ class Exporter:
         self._add_average(source, saved, additions)
         return additions
 
-    def collect(self, tensors: ModelTensors, saved: Collection[str], is_permitted: bool = True) -> ExportAdditions:
+    def collect(self, tensors: ModelTensors, saved: Collection[str]) -> ExportAdditions:
         """Returns what a checkpoint needs in addition for ``nexus job model``.
 
         An error does not fail the checkpoint, which matters more. The result then only tells the user what is missing.
 
         Args:
             saved: The names of the tensors that the checkpoint has anyway.
-            is_permitted: Whether the releases of all nodes of the job understand the additions.
         """
-        if not is_permitted:
-            return _explain_no_additions(tensors, saved, "a node of the job has release 0.4.0")
         if _current_source is None:
             return ExportAdditions()
         try:
