@@ -1,7 +1,6 @@
 /*  agent - the actor that represents a worker to the masters */
 #include "actors/agent/agent.h"
 
-#include "actors/agent/leader_release.h"
 #include "actors/agent/leaving.h"
 #include "actors/agent/rank_progress.h"
 #include "actors/agent/standstills.h"
@@ -14,7 +13,7 @@
 #include "actors/protocol/known_masters.h"
 #include "actors/protocol/rules/metric_name.h"
 #include "actors/protocol/messages/profile.h"
-#include "actors/protocol/messages/release.h"
+#include "actors/protocol/rules/release_gap.h"
 #include "actors/protocol/messages/restart.h"
 #include "actors/protocol/messages/usage_sample.h"
 #include "actors/protocol/messages/worker_terms.h"
@@ -118,7 +117,7 @@ typedef struct {
     bool is_paused;           /* by its owner */
     int64_t halt_ns;          /* ... and from then on, it stops its ranks itself */
     bool halts;               /* ... which it does now */
-    leader_release_t leader;
+    release_text_t refusal;   /* why the release of the leader does not fit; or empty */
 } agent_t;
 
 static void retain (const message_t **slot, const message_t *message)
@@ -235,7 +234,7 @@ static void refuse_work (const agent_t *self, worker_report_t *out)
 {
     const assignment_t *assignment = get_assignment (self);
     out->resources = (resources_t){.cpu = 0};
-    out->protection.gaps = self->leader.refusal.text;
+    out->protection.gaps = self->refusal.text;
     if (!assignment || !assignment->groups.count)
         out->lane = "";
 }
@@ -273,7 +272,7 @@ static bool send_report (agent_t *self, context_t *ctx)
     arena_init (&arena, 0, NULL, 0);
     list_addresses (self, &arena, &out);
     bool has_news = waits_update (&self->waits, get_assignment (self), &out, context_now (ctx));
-    if (*self->leader.refusal.text)
+    if (*self->refusal.text)
         refuse_work (self, &out);
     if (leaving.is_closing)
         out.resources = (resources_t){.cpu = 0}; /* so that masters place no new tasks here */
@@ -812,6 +811,20 @@ static void end_announcement (agent_t *self, context_t *ctx)
     message_release (&self->pause);
 }
 
+static void judge_leader (agent_t *self, context_t *ctx, const char *name, uint64_t release)
+{
+    const release_text_t refusal =
+        release_explain ("master", name ? name : "", release_or_early (release));
+    if (strcmp (refusal.text, self->refusal.text) == 0)
+        return;
+    self->refusal = refusal;
+    if (*refusal.text)
+        log_error (context_log (ctx), "this worker takes no new work from its masters",
+                   LOG_TEXT ("reason", refusal.text));
+    else
+        log_info (context_log (ctx), "the masters fit now: this worker takes work again");
+}
+
 static void take_ack (agent_t *self, context_t *ctx, const message_t *message)
 {
     const record_key_t *master = &message->from.node;
@@ -832,8 +845,7 @@ static void take_ack (agent_t *self, context_t *ctx, const message_t *message)
     snprintf (answer->seen, sizeof (answer->seen), "%s", seen);
     if (answer->ack.leading) {
         waits_take_leader (&self->waits, context_now (ctx));
-        leader_release_take_ack (&self->leader, ctx, known_masters_find (&self->masters, master),
-                                 ack);
+        judge_leader (self, ctx, known_masters_find (&self->masters, master)->name, ack->release);
     }
     if (answer->ack.leading && answer->ack.ephemeral)
         self->led_ns = context_now (ctx);
@@ -951,7 +963,6 @@ static void agent_receive (void *state, context_t *ctx, const message_t *message
     if (message->flags & MESSAGE_REPLY) {
         if (message->correlation == self->metrics_request)
             take_metrics_reply (self, ctx, message);
-        leader_release_take_reply (&self->leader, message);
     } else if (message->role == ROLE_MASTER) {
         if (message_body (message, assignment))
             take_assignment (self, ctx, message);

@@ -211,7 +211,6 @@ bool waits_update (waits_t *self, const assignment_t *assignment, worker_report_
     bool changed = self->changed || has_no_leader != self->has_no_leader;
     self->has_no_leader = has_no_leader;
     self->changed = false;
-    report->tracks_waits = true;
     report->missing_paths.items = self->missing;
     report->missing_paths.count = self->missing_count;
     if (assignment)

@@ -219,7 +219,7 @@ static void on_consensus (election_t *self, context_t *ctx, const message_t *mes
        here yet: a leader can be a member by an entry that isn't applied here. */
     if (!self->raft || message->role != ROLE_MASTER || is_stranger (self, ctx, message) ||
         !election_add_peer (self, &message->from.node) ||
-        !election_release_admits (ctx, election_peer (self, from), message->body) ||
+        !election_release_admits (election_peer (self, from), message->body) ||
         !election_admit (self, ctx, from, message->body))
         return;
     raft_message_t decoded;

@@ -146,7 +146,7 @@ void election_members_end (election_t *self, context_t *ctx);
 
 /*  releases.c */
 /*  Returns whether the release of the sender lets this master process the message. */
-bool election_release_admits (context_t *ctx, election_peer_t *peer, const consensus_t *record);
+bool election_release_admits (election_peer_t *peer, const consensus_t *record);
 /*  Returns whether the release of the peer lets it have a message of this type. */
 bool election_release_may_send (context_t *ctx, election_peer_t *peer, uint64_t type);
 /*  Takes a gateway_state. */

@@ -2,8 +2,6 @@
 
     The older one would apply entries differently, or lead without what the ledger needs. So it gets no
     vote and no entry, and its messages are ignored: it counts as down. "gateway" logs the reason.
-
-    A master before 0.5.0 does not name its release, so its "gateway" is asked.
 */
 #include "actors/election/election_private.h"
 #include "actors/protocol/rules/release_gap.h"
@@ -19,14 +17,9 @@ static void ask_release (context_t *ctx, election_peer_t *peer)
     (void)context_request (ctx, &gateway, &gateway_probe_record, &(gateway_probe_t){0}, ANSWER_MS);
 }
 
-bool election_release_admits (context_t *ctx, election_peer_t *peer, const consensus_t *record)
+bool election_release_admits (election_peer_t *peer, const consensus_t *record)
 {
-    if (record->release != RELEASE_UNSAID)
-        peer->release = record->release;
-    else if (peer->release != RELEASE_UNSAID) {
-        ask_release (ctx, peer);
-        return false;
-    }
+    peer->release = record->release;
     return release_fits (peer->release);
 }
 

@@ -329,7 +329,6 @@ static void acknowledge_report (const registry_t *self, context_t *ctx, const me
                         .restarting = report->restart_ms > 0,
                         .interval_ms = self->interval_ms,
                         .ephemeral = worker && worker->ephemeral,
-                        .knows_pause = true,
                         .release = RELEASE};
     context_send (ctx, &message->from, &report_ack_record, &ack);
 }

@@ -66,18 +66,6 @@ cluster_job_t *cluster_find_job (const cluster_state_t *self, const char *id)
                : NULL;
 }
 
-static int compare_site (const void *name, const void *site)
-{
-    return strcmp (name, ((const cluster_site_t *)site)->name);
-}
-
-size_t cluster_find_site (const cluster_state_t *self, const char *name)
-{
-    const cluster_site_t *site =
-        bsearch (name, self->sites, self->site_count, sizeof (*self->sites), compare_site);
-    return site ? (size_t)(site - self->sites) : CLUSTER_NO_SITE;
-}
-
 double cluster_round_trip (const cluster_state_t *self, const char *from, const char *to)
 {
     const uint64_t round_trip_us = site_map_path (&self->map, from, to).round_trip_us;
@@ -212,9 +200,6 @@ bool cluster_job_spans_sites (const cluster_state_t *self, const cluster_job_t *
 
 bool cluster_job_can_prefer_copies (const cluster_job_t *job)
 {
-    for (size_t i = 0; i < job->host_count; i++)
-        if (job->hosts[i]->worker.release < RELEASE_0_5)
-            return false;
     return job->job.oldest_release >= RELEASE_0_5;
 }
 

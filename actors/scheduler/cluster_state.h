@@ -181,8 +181,6 @@ void cluster_expand_entry (const cluster_state_t *self, const queue_entry_t *ent
 /*  Sets what follows from the job's record, ranks and aggregators. */
 void cluster_describe_job (cluster_job_t *job);
 
-/*  Returns the index of a site, or CLUSTER_NO_SITE if it has no workers. */
-size_t cluster_find_site (const cluster_state_t *self, const char *name);
 /*  Returns the round trip between two sites in microseconds; INFINITY: unknown. */
 double cluster_round_trip (const cluster_state_t *self, const char *from, const char *to);
 
@@ -212,7 +210,7 @@ size_t cluster_ranks_needed (const cluster_job_t *job, bool lost);
 
 /*  Returns true if the job has ranks at two sites or more. */
 bool cluster_job_spans_sites (const cluster_state_t *self, const cluster_job_t *job);
-/*  Returns true if all its ranks and workers know shard.preferred. Else that field has no effect. */
+/*  Returns true if all its ranks know shard.preferred. Else that field has no effect. */
 bool cluster_job_can_prefer_copies (const cluster_job_t *job);
 
 /*  Returns true if the job asks for ranks at many sites, and can run so. */

@@ -2,7 +2,6 @@
 #include "actors/survey/site_links.h"
 
 #include "actors/protocol/messages/cluster_version.h"
-#include "actors/protocol/messages/release.h"
 
 #include <assert.h>
 #include <stdio.h>
@@ -49,13 +48,10 @@ static master_t find_leader (const context_t *ctx, const survey_nodes_t *nodes)
     return (master_t){.name = "", .site = ""};
 }
 
-/*  Returns a worker that answers tests, or NULL. */
+/*  Returns another worker of the site in each turn, or NULL if it has none. */
 static const worker_t *find_worker (const survey_site_t *site, unsigned turn)
 {
-    for (size_t i = 0; i < site->count; i++)
-        if (site->workers[(turn + i) % site->count]->release >= RELEASE_0_5)
-            return site->workers[(turn + i) % site->count];
-    return NULL;
+    return site->count ? site->workers[turn % site->count] : NULL;
 }
 
 static bool is_busy (tables_txn_t *txn, const survey_site_t *site)

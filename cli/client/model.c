@@ -251,23 +251,18 @@ static int download (client_t *client, const model_order_t *order, const saved_m
     model_contents_t contents;
     if (model_fetch_contents (client, &query, target->arena, &contents, error))
         return -1;
-    const bool is_known = contents.files.count > 0;
     if (order->average && !*contents.average)
         return nexus_error_set (error, NEXUS_INVALID,
                                 "the model of job %s at progress %" PRIu64 " has no moving "
-                                "average: %s",
-                                order->job_id, model->progress,
-                                is_known ? "its script had none, or must name it, as in "
-                                           "state={\"ema\": ema}"
-                                         : "the master has release 0.4.0");
-    const char *single = target->is_folder ? MODEL_WEIGHTS : "";
-    if (!target->is_folder || !is_known)
+                                "average: its script had none, or must name it, as in "
+                                "state={\"ema\": ema}",
+                                order->job_id, model->progress);
+    const char *single = "";
+    if (!target->is_folder)
         contents.files = (record_strings_t){&single, 1};
-    if (!is_known)
-        contents.folder_note = "the master has release 0.4.0, so the folder gets only the tensors";
     for (size_t i = 0; i < contents.files.count; i++) {
         model_part_file_t *part = find_part (target, contents.files.items[i], error);
-        query.file = is_known ? contents.files.items[i] : "";
+        query.file = contents.files.items[i];
         if (!part || model_fetch_file (client, &query, part, error))
             return -1;
     }

@@ -21,8 +21,7 @@ typedef struct {
     nexus_error_t *error;
 } fetching_t;
 
-/*  Names the range of a download; with length 0, of a checksum. Release 0.4.0 refuses the parameters
-    that it does not know. */
+/*  Names the range of a download; with length 0, of a checksum. */
 static const char *make_path (client_t *client, const model_file_query_t *query, uint64_t offset,
                               uint64_t length)
 {
@@ -47,18 +46,9 @@ static int get_range (client_t *client, const model_file_query_t *query, uint64_
 int model_fetch_contents (client_t *client, const model_file_query_t *query, arena_t *arena,
                           model_contents_t *ret_contents, nexus_error_t *error)
 {
-    const model_file_query_t plain = {.job_id = query->job_id, .model = query->model, .file = ""};
     const char *path =
-        client_path (client, "/api/v1/jobs/{}/model/contents?model={}", plain.job_id, plain.model);
-    if (!client_fetch (client, path, NULL, &model_contents_record, arena, ret_contents, error))
-        return 0;
-    /*  Either the master lacks the route, or the model is gone. */
-    client_response_t response;
-    if (error->code != NEXUS_NOT_FOUND || get_range (client, &plain, 0, 1, &response, error))
-        return -1;
-    client_response_free (&response);
-    *ret_contents = (model_contents_t){.left_out = "", .folder_note = "", .average = ""};
-    return 0;
+        client_path (client, "/api/v1/jobs/{}/model/contents?model={}", query->job_id, query->model);
+    return client_fetch (client, path, NULL, &model_contents_record, arena, ret_contents, error);
 }
 
 /*  Empties the part unless it begins as this file does. Two jobs can have the same model, and their files
@@ -153,7 +143,7 @@ int model_fetch_file (client_t *client, const model_file_query_t *query, model_p
         progress_hide (self.progress, true); /* the check would look like a transfer that stalls */
     while (!rc && checked < self.size)
         rc = check_range (&self, &checked, &repaired);
-    /*  A master of release 0.4.0 has no checksums. TLS has protected what this call has fetched. */
+    /*  The model may be deleted by now. TLS has protected what this call has fetched. */
     const bool is_unchecked =
         rc && error->code == NEXUS_NOT_FOUND && part->size == self.size && !repaired;
     rc = is_unchecked ? 0 : rc;

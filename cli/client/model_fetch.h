@@ -4,8 +4,7 @@
 #include "cli/client/client.h"
 #include "cli/client/model_part.h"
 
-/*  Reads what the model of a query consists of. The memory is in the arena. A master of release 0.4.0
-    cannot tell: then the result has no files. */
+/*  Reads what the model of a query consists of. The memory is in the arena. */
 int model_fetch_contents (client_t *client, const model_file_query_t *query, arena_t *arena,
                           model_contents_t *ret_contents, nexus_error_t *error);
 

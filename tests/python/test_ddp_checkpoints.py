@@ -225,7 +225,7 @@ def train_plainly(faults):
 
 @pytest.mark.nightly
 def test_ranks_of_two_releases_give_each_other_their_state(cluster):
-    old, faults = build_release("ffc1543a"), {(0, 0): (1, 5), (1, 0): (2, 0)}
+    old, faults = build_release("18138b5e"), {(0, 0): (1, 5), (1, 0): (2, 0)}
     choose = f'[ "$NEXUS_RANK" != 0 ] || export PYTHONPATH="{old}/python:$PYTHONPATH" NEXUS_BUILD="{old}"; exec "$@"'
     program = f"{QUICK_START}; import {__name__}, nexus; print(nexus.__file__); {__name__}.train_plainly({faults})"
     job = cluster.submit(

@@ -62,7 +62,7 @@ def test_rows_survive_the_mean_of_many_ranks():
 
 
 def test_ranks_use_what_all_know(tmp_path):
-    later = b'{"features": ["known blocks", "named fields", "new"], "more": 1, "release": 6}'.ljust(256, b"\0")
+    later = b'{"features": ["known blocks", "named fields", "new"], "more": 1, "release": 99}'.ljust(256, b"\0")
 
     def meet(rank):
         if rank.rank:
@@ -72,7 +72,7 @@ def test_ranks_use_what_all_know(tmp_path):
         return hello.negotiate(rank), hello.negotiate(rank)  # the second call is that of a restarted rank
 
     assert fake_job.Job(tmp_path, 2, meet).run()[0] == (hello.OWN_HELLO, hello.OWN_HELLO)
-    assert hello.find_common([hello.OWN_HELLO, Hello(6, frozenset({"new"}))]) == Hello(5, frozenset())
+    assert hello.find_common([hello.OWN_HELLO, Hello(5, frozenset({"new"}))]) == Hello(5, frozenset())
 
 
 @pytest.mark.parametrize("oldest_release", [4, 5])

@@ -50,11 +50,12 @@ prepare() {
     fetch stack_test tests/conda py-spy
     fetch 'test_interpreters|portable_image' tests/conda python3.14
     fetch nightly.python.test_interpreters tests/conda python3.10 python3.13
-    fetch 'too_old_nodes|stored_restart' tests/releases/build 6c9be5b2
-    fetch 'topology.upgrade_test|test_ddp_checkpoints' tests/releases/build ffc1543a
-    fetch test_mixed_releases tests/releases/build 7317fe0 6c9be5b2 ffc1543a
+    fetch stored_restart tests/releases/build 6c9be5b2
+    fetch too_old_nodes tests/releases/build ffc1543a
+    fetch 'topology.upgrade_test|test_ddp_checkpoints' tests/releases/build 18138b5e
+    fetch test_mixed_releases tests/releases/build 7317fe0 ffc1543a 18138b5e
     fetch 'stored_restart|nightly.torch2.test_(large_frozen|trainer_upgrade)' tests/releases/build ff1c2ee2
-    fetch 'nightly.(upgrade_at_once|old_programs)' tests/releases/build 7317fe0 ff1c2ee2 6c9be5b2 ffc1543a
+    fetch 'nightly.(upgrade_at_once|old_programs)' tests/releases/build 7317fe0 ff1c2ee2 6c9be5b2 ffc1543a 18138b5e
     fetch nightly.upgrade_at_once cmake/packages releases
     fetch nightly.upgrade_at_once tests/releases/build de08fde
     if [[ $tests =~ nightly.(net_)?(portable|aarch64|source|old_libraries|install_debian)_ && $(id -u) = 0 ]]; then

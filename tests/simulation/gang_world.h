@@ -368,7 +368,6 @@ static inline void world_report (world_t *self, const machine_t *machine)
     worker_report_t report = {.session = machine->session,
                               .interval_ms = WORLD_STEP_MS,
                               .assignment = machine->assignment,
-                              .tracks_waits = true,
                               .unsent_logs = machine->unsent_logs,
                               .leaving = (int)machine->leaving,
                               .tasks = {memory_new (count * sizeof (task_state_t)), 0},

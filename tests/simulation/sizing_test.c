@@ -4,7 +4,7 @@
     and under random faults. SEED=n runs only that seed, and SEEDS=n runs that many. */
 #include "actors/aggregator/level.h"
 #include "actors/protocol/messages/link_test.h"
-#include "actors/protocol/messages/release.h"
+#include "actors/protocol/rules/release_gap.h"
 #include "actors/protocol/rules/sizing.h"
 #include "actors/scheduler/spread.h"
 #include "find_planted.h"
@@ -18,7 +18,7 @@ static world_t world;
 static uint64_t seed;
 static unsigned moves, restarts;
 static unsigned transfers; /* the moves for which state travels */
-static uint64_t release;   /* of new workers */
+static uint64_t release;   /* of new workers, and so the oldest_release of their jobs */
 
 #define EXPECT(condition, of, text)                                                        \
     do {                                                                                   \
@@ -113,7 +113,7 @@ static void begin (void)
     world_init (&world);
     world.check = check_command;
     moves = restarts = transfers = 0;
-    release = RELEASE_OLDEST;
+    release = RELEASE_UNSAID;
 }
 
 static machine_t *add_worker (double cpu, uint64_t memory_per_mille, const char *site)
@@ -442,12 +442,6 @@ static void a_standby_at_the_fast_worker_only_takes_over (void **state)
     run (20);
     assert_int_equal (count_served (job, hub), 8);
     assert_int_equal (transfers, 0);
-
-    /*  An older worker would use the first copies, so all do. */
-    world.workers[0].release = RELEASE_OLDEST;
-    world_hear (&world, &world.workers[0], WORKER_ACTIVE);
-    run (2);
-    assert_int_equal (count_served (job, hub), 0);
     world_clear (&world);
 }
 
@@ -463,8 +457,8 @@ static void a_fast_worker_gets_only_what_it_may (void **state)
                  {0, RELEASE, 1200, 4000, CODEC_AUTO, 0, .is_pinned = true},
                  {0, RELEASE, 1200, 4000, CODEC_INT8, 0}, /* its bits would change */
                  {4, RELEASE, 1200, 4000, CODEC_INT8, 8},
-                 {0, RELEASE_OLDEST, 1200, 4000, CODEC_AUTO, 0},
-                 {4, RELEASE_OLDEST, 1200, 4000, CODEC_AUTO, 8},
+                 {0, RELEASE_UNSAID, 1200, 4000, CODEC_AUTO, 0},
+                 {4, RELEASE_UNSAID, 1200, 4000, CODEC_AUTO, 8},
                  {0, RELEASE, 600, 4000, CODEC_AUTO, 4},
                  {0, RELEASE, 1200, 250, CODEC_AUTO, 0}};
     for (size_t i = 0; i < sizeof (cases) / sizeof (cases[0]); i++) {
@@ -562,7 +556,7 @@ static void jobs_end_and_moves_cease (void **state)
     for (seed = first; seed < first + count; seed++) {
         begin ();
         random_seed (&dice, seed);
-        release = seed % 2 ? RELEASE : RELEASE_OLDEST;
+        release = seed % 2 ? RELEASE : RELEASE_UNSAID;
         add_any_worker ();
         add_any_worker ();
         world_job_t *lasting = submit (describe (1, 6, draw (1, 6), true), FOR_EVER_S);

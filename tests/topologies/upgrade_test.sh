@@ -31,7 +31,7 @@ expect_release() {
     until_true 120 "rank $2 of $1 has $number" expect 0 "package $number library $number\$" "$nexus" job logs "$1" --rank "$2"
 }
 
-start_release ffc1543a
+start_release 18138b5e
 echo swordfish | "$old/nexus" secret set PASSWORD >/dev/null
 trainings=()
 if python_loads_library; then

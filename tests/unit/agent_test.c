@@ -612,19 +612,10 @@ static void test_masters_of_another_release_get_no_offer (void **state)
     assert_non_null (strstr (report->protection.gaps, "too new"));
     assert_true (report_to (RELEASE + 1)->resources.cpu > 0);
 
-    for (int i = 0; i < 5; i++) /* the first questions may only be late */
-        assert_true (report_to (RELEASE_UNSAID)->resources.cpu > 0);
-    for (int i = 0; i < 4; i++)
-        report = report_to (RELEASE_UNSAID);
+    report = report_to (RELEASE_UNSAID);
     assert_true (report->resources.cpu < 1);
-    assert_non_null (strstr (report->protection.gaps, "master m1 has Nexus 0.3 or earlier"));
-
-    harness_advance (harness, 10000); /* the master is upgraded to 0.4.0 */
-    seen (0, &(report_ack_t){.leading = true, .release = RELEASE_UNSAID});
-    assert_non_null (harness_find (harness, users_check));
-    harness_reply (harness, harness_message (harness), &unknown_users_record,
-                   &(unknown_users_t){{0}});
-    assert_true (report_to (RELEASE_UNSAID)->resources.cpu > 0);
+    assert_non_null (strstr (report->protection.gaps, "master m1 has Nexus 0.4 or earlier"));
+    assert_true (report_to (RELEASE_OLDEST)->resources.cpu > 0);
 }
 
 int main (void)

@@ -716,7 +716,7 @@ static void test_large_bundle (void **state)
         const file_chunks_find_t *find = harness_expect (harness, file_chunks_find);
         assert_true (find && (find->names.size == FIND_NAMES_MAX * sizeof (name)) == (i < 2));
         harness_reply (harness, harness_message (harness), &file_chunks_record,
-                       &(file_chunks_t){.ahead = 1});
+                       &(file_chunks_t){.room = 0});
         harness_advance (harness, 1);
     }
     assert_non_null (harness_expect_reply (harness, id, done));

@@ -2,7 +2,6 @@
 #include "tests/unit/election_alone.h"
 #include "actors/election/election_private.h"
 #include "actors/election/raft/core.h"
-#include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/rules/release_gap.h"
 #include "actors/protocol/tables/ledger.h"
 #include "transport/link.h"
@@ -401,13 +400,6 @@ static bool answers_heartbeat (fixture_t *self, uint64_t release)
            harness_find (self->harness, consensus);
 }
 
-static void answer_probe (fixture_t *self, uint64_t version)
-{
-    assert_non_null (harness_find (self->harness, gateway_probe));
-    harness_reply (self->harness, harness_message (self->harness), &gateway_state_record,
-                   &(gateway_state_t){.version = version, .release = RELEASE_UNSAID});
-}
-
 static void test_a_master_is_heard_only_if_its_release_fits (void **state)
 {
     (void)state;
@@ -417,17 +409,7 @@ static void test_a_master_is_heard_only_if_its_release_fits (void **state)
     assert_true (answers_heartbeat (&self, RELEASE + 1));
     assert_false (answers_heartbeat (&self, RELEASE + 2));
     assert_false (answers_heartbeat (&self, RELEASE_UNSAID));
-    answer_probe (&self, CLUSTER_VERSION_0_3);
-    assert_false (answers_heartbeat (&self, RELEASE_UNSAID));
-
-    harness_advance (self.harness, 1100); /* it is upgraded */
-    harness_clear (self.harness);
-    tell (&self, (consensus_t){.type = RAFT_MSG_HEARTBEAT, .release = RELEASE_UNSAID});
-    harness_advance (self.harness, 1100);
-    tell (&self, (consensus_t){.type = RAFT_MSG_HEARTBEAT, .release = RELEASE_UNSAID});
-    answer_probe (&self, CLUSTER_VERSION_0_4);
-    harness_clear (self.harness);
-    assert_true (answers_heartbeat (&self, RELEASE_UNSAID));
+    assert_true (answers_heartbeat (&self, RELEASE_OLDEST)); /* it is upgraded */
     teardown (&self);
 }
 

@@ -77,7 +77,7 @@ static void copy (uint8_t worker, uint64_t offset, const char *data, int64_t tim
     record_key_t key = KEY (worker);
     address_t from = address_remote (&key, "logs", 0);
     harness_set_role (harness, ROLE_WORKER);
-    log_copies_t copies = {.copies = {&item, 1}, .followable = true};
+    log_copies_t copies = {.copies = {&item, 1}};
     uint64_t asked = harness_ask (harness, &from, &log_copies_record, &copies);
     assert_non_null (harness_expect_reply (harness, asked, done));
 }

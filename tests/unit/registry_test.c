@@ -1084,7 +1084,7 @@ static void test_a_node_takes_only_the_name_of_a_silent_worker (void **state)
 static void test_a_worker_that_is_too_old_is_lost_until_its_upgrade (void **state)
 {
     (void)state;
-    const char *reason = "worker w1 has Nexus 0.3, which is too old for 0.5: " RELEASE_ADVICE;
+    const char *reason = "worker w1 has Nexus 0.3, which is too old for 0.6: " RELEASE_ADVICE;
     const worker_report_t old = {.session = 7,
                                  .interval_ms = 500,
                                  .features = WORKER_FEATURE_MERGE | WORKER_FEATURE_SIZING,
@@ -1129,7 +1129,7 @@ static void test_a_node_that_is_too_old_cannot_join (void **state)
                                         &(join_request_t){key_of (1), "w1", ""});
     const failure_t *failure = harness_expect_reply (harness, asked, failure);
     assert_true (failure && failure->code == NEXUS_DENIED);
-    assert_non_null (strstr (failure->text, "worker w1 has Nexus 0.3 or earlier"));
+    assert_non_null (strstr (failure->text, "worker w1 has Nexus 0.4 or earlier"));
 }
 
 int main (void)

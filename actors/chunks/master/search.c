@@ -101,8 +101,7 @@ static void reply (chunks_t *self, context_t *ctx, search_t *search)
             budget_find_left (self, request->role == ROLE_WORKER ? &request->from.node : NULL);
         file_chunks_t chunks = {{search->names->bytes, missing * sizeof (record_key_t)},
                                 room_for_job (self),
-                                (int64_t)(left < room ? left : room),
-                                WORKER_REQUESTS_MAX};
+                                (int64_t)(left < room ? left : room)};
         context_reply (ctx, search->request, &file_chunks_record, &chunks);
     } else if (missing && message_body (search->request, run_files))
         context_reply_failure (ctx, search->request, NEXUS_UNAVAILABLE,
@@ -248,7 +247,7 @@ static void answer_local (chunks_t *self, context_t *ctx, const message_t *messa
         if (missing) /* the others were a majority without this master */
             collect_soon (self, ctx, CATCH_UP_MS);
     }
-    file_chunks_t chunks = {{list->bytes, missing * sizeof (*list)}, 0, -1, WORKER_REQUESTS_MAX};
+    file_chunks_t chunks = {{list->bytes, missing * sizeof (*list)}, 0, -1};
     context_reply (ctx, message, &file_chunks_record, &chunks);
     free (list);
 }

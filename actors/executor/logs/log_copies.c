@@ -313,7 +313,7 @@ static void request (context_t *ctx, const group_t *group, log_copies_t *copies)
 /*  Sends nothing while a master of the group has not answered. */
 static void send_to (log_sender_t *self, context_t *ctx, const group_t *group)
 {
-    log_copies_t copies = {.followable = true};
+    log_copies_t copies = {.copies = {NULL, 0}};
     size_t left = log_sender_fit (self, MESSAGE_BYTES), count = self->runs.count;
     bool due = false, refuses = false;
     for (size_t m = 0; m < group->count; m++) {

@@ -35,12 +35,11 @@ static void settle (log_relay_t *self, context_t *ctx, size_t index)
 void log_relay_pass (log_relay_t *self, context_t *ctx, const message_t *message)
 {
     const log_copies_t *copies = message->body;
-    log_copies_t passed = {
-        .copies = copies->copies, .followable = copies->followable, .worker = message->from.node};
+    log_copies_t passed = {.copies = copies->copies, .worker = message->from.node};
     bool passes = message->role == ROLE_WORKER && self->open.count < OPEN_MAX;
     size_t count = passes ? copies->masters.size / sizeof (record_key_t) : 0;
     log_relayed_t *relayed = array_add (&self->open);
-    *relayed = (log_relayed_t){.request = message_retain ((message_t *)message), .stored = 1};
+    *relayed = (log_relayed_t){.request = message_retain ((message_t *)message)};
     for (size_t i = 0; i < count && i < LOG_COPIES_MASTERS; i++) {
         record_key_t key;
         memcpy (&key, copies->masters.data + i * sizeof key, sizeof key);

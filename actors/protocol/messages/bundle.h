@@ -171,7 +171,7 @@ RECORD_DECLARE (file_chunks_find, FILE_CHUNKS_FIND)
     F (BYTES, names, _, .max = 1048576, .doc = "Names of the chunks that are missing, 32 bytes each, in the order of the question.") \
     F (UINT, job_bytes, _, .unit = "bytes", .doc = "Limit for the files that travel with one job.") \
     F (INT, room, _, .since = 2, .def = "-1", .unit = "bytes", .doc = "What this master can hold of the files of one run at most, including chunks that it has already. A put may still be refused. -1: it does not tell.") \
-    F (UINT, ahead, _, .since = 2, .doc = "Requests that a worker may have open here. Only masters of 0.4.0 read it.")
+    F (UINT, ahead, _, .since = 2, .doc = "Unused.")
 RECORD_DECLARE (file_chunks, FILE_CHUNKS)
 
 /*  Checks that the masters have all files of a bundle, and that a job may have as many. A request

@@ -402,7 +402,7 @@ RECORD_ENUM (leaving, LEAVINGS)
     F (RECORDS, gpus, gpu, .since = 1, .max = 1024, .doc = "Its GPUs, also broken ones, which resources does not count.") \
     F (STRINGS, addresses, _, .since = 2, .max = 8, .doc = "Each tcp://HOST:PORT at which its data lane may answer.") \
     F (UINT, door, _, .since = 2, .max = 65535, .doc = "Port at which it hosts tunnels, on the same hosts; 0: none.") \
-    F (BOOL, tracks_waits, _, .since = 2, .doc = "Always true, for masters of 0.4.0.") \
+    F (BOOL, tracks_waits, _, .since = 2, .doc = "Unused.") \
     F (RECORDS, missing_paths, missing_path, .since = 2, .max = 16, .doc = "Workers that it or its ranks cannot reach, the longest failures first.") \
     F (UINT, features, _, .since = 2, .doc = "As of a worker.") \
     F (UINT, restart_ms, _, .since = 2, .unit = "ms", .doc = "It restarts and keeps its ranks, so the next report may take so long; 0: it does not restart.") \
@@ -422,7 +422,7 @@ RECORD_DECLARE (worker_report, WORKER_REPORT)
     F (BOOL, restarting, _, .since = 2, .doc = "The report has announced a restart, and this master waits for the worker.") \
     F (UINT, interval_ms, _, .since = 2, .max = 60000, .unit = "ms", .doc = "The cluster is large: send heartbeats no more often than this. 0: as configured.") \
     F (BOOL, ephemeral, _, .since = 3, .doc = "The ledger has the worker as ephemeral.") \
-    F (BOOL, knows_pause, _, .since = 3, .doc = "Always true, for workers of 0.4.0.") \
+    F (BOOL, knows_pause, _, .since = 3, .doc = "Unused.") \
     F (UINT, release, _, .since = 5, .def = "4", .doc = "The master's release: 5 for 0.5.0. 4 also stands for earlier ones.")
 RECORD_DECLARE (report_ack, REPORT_ACK)
 
@@ -590,7 +590,7 @@ RECORD_DECLARE (log_lines, LOG_LINES)
 
 /*  Copies new output of ranks to a master, so that it can be read when the worker is gone. A
     request of "logs" on the worker to "logs" on a master. The reply is a done when the output is
-    stored. In its value, bit 0 is set for workers of 0.4.0, and the next bits say which of the
+    stored. In its value, bit 0 is unused, and the next bits say which of the
     named masters have stored them. Output that was sent before is ignored. If output between two
     copies is missing, readers see that. */
 #define LOG_TIME(F) \
@@ -608,7 +608,7 @@ RECORD_DECLARE (log_time, LOG_TIME)
 RECORD_DECLARE (log_copy, LOG_COPY)
 #define LOG_COPIES(F) \
     F (RECORDS, copies, log_copy, .max = 4096, .doc = "New output, by rank.") \
-    F (BOOL, followable, _, .since = 2, .doc = "Always true, for masters of 0.4.0.") \
+    F (BOOL, followable, _, .since = 2, .doc = "Unused.") \
     F (BYTES, masters, _, .since = 2, .max = 512, .doc = "Keys of the masters to pass them on to, 32 bytes each.") \
     F (KEY, worker, _, .since = 2, .doc = "From a master: whose copies it passes on.")
 RECORD_DECLARE (log_copies, LOG_COPIES)

@@ -7,7 +7,8 @@
 
 enum {
     RELEASE_0_5 = 5,
-    RELEASE = RELEASE_0_5,
+    RELEASE_0_6 = 6,
+    RELEASE = RELEASE_0_6,
     RELEASE_OLDEST = RELEASE - 1 /* with which this one works */
 };
 

@@ -28,9 +28,9 @@ uint64_t release_of_master (const gateway_state_t *state)
     return state->version ? 2 : 1;
 }
 
-uint64_t release_of_joiner (const join_request_t *request)
+uint64_t release_or_early (uint64_t release)
 {
-    return request->release == 3 ? RELEASE_UNSAID : request->release;
+    return release > RELEASE_UNSAID ? release : RELEASE_EARLY;
 }
 
 release_text_t release_explain (const char *kind, const char *name, uint64_t release)
@@ -40,7 +40,7 @@ release_text_t release_explain (const char *kind, const char *name, uint64_t rel
     if (!release_fits (release))
         (void)snprintf (out.text, sizeof (out.text),
                         "%.6s %.63s has Nexus 0.%u%s, which is too %s for 0.%d: " RELEASE_ADVICE,
-                        kind, name, is_early ? 3U : (unsigned)(uint16_t)release,
+                        kind, name, (unsigned)(uint16_t)(is_early ? RELEASE_UNSAID : release),
                         is_early ? " or earlier" : "", release < RELEASE ? "old" : "new", RELEASE);
     return out;
 }

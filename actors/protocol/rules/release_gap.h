@@ -10,7 +10,7 @@
 
 enum {
     RELEASE_UNSAID = 4, /* in a record of a node that does not name its release */
-    RELEASE_EARLY = 0   /* 0.3.0 or an earlier one */
+    RELEASE_EARLY = 0   /* 0.4.0 or an earlier one */
 };
 
 /*  Fits into the reason of a worker. */
@@ -23,8 +23,8 @@ bool release_fits (uint64_t release);
 
 uint64_t release_of_worker (const worker_report_t *report);
 uint64_t release_of_master (const gateway_state_t *state);
-/*  The requests of 0.3.0 and 0.4.0 are equal, so this returns 4 for both. */
-uint64_t release_of_joiner (const join_request_t *request);
+/*  Returns RELEASE_EARLY unless this field of a record has a release that the sender has named. */
+uint64_t release_or_early (uint64_t release);
 
 /*  Returns "worker w1 has Nexus 0.3, which is too old for 0.5: " and the remedies. kind is "worker" or
     "master". The text is empty if the release fits. */

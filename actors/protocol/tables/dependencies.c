@@ -9,11 +9,6 @@
 
 enum { SHOWN = 4 };
 
-bool dependencies_are_set (const job_spec_t *spec)
-{
-    return conditions_count (spec) > 0;
-}
-
 /*  How far a job or an array is. */
 typedef struct {
     job_phase_t phase;

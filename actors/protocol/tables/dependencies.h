@@ -18,8 +18,6 @@ typedef struct {
     record_strings_t open; /* the IDs that it waits for */
 } dependencies_t;
 
-/*  Returns true if the job names another job or an array. */
-bool dependencies_are_set (const job_spec_t *spec);
 /*  Reads the state of all that the job names. The result is in the arena, and points into spec.
     Returns -1 with NEXUS_INVALID if an ID is unknown, or with another code if a row is damaged. */
 int dependencies_read (tables_txn_t *txn, const job_spec_t *spec, arena_t *arena,

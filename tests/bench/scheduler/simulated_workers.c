@@ -99,7 +99,6 @@ static void send_report (simulated_worker_t *self)
         .assignment = self->assignment,
         .resources = {.cpu = fleet.cores, .memory = (uint64_t)64 << 30},
         .tasks = {tasks, self->ranks.count},
-        .tracks_waits = true,
         .features = WORKER_FEATURES,
         .release = RELEASE};
     master_connection_send (&self->connection,

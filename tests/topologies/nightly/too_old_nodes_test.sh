@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# A running cluster of 0.3.0 gets this release node by node, which skips a release. Each node that does not fit is
+# A running cluster of 0.4.0 gets this release node by node, which skips a release. Each node that does not fit is
 # refused with the reason, and the cluster is whole again after the last one.
 # shellcheck source=tests/topologies/lib.sh
 . "$(dirname "$0")/../lib.sh"
-old=$("$root/tests/releases/build" 6c9be5b2) || exit $(($? == 69 ? 77 : 1))
+old=$("$root/tests/releases/build" ffc1543a) || exit $(($? == 69 ? 77 : 1))
 cd "$work"
 
 declare -A pids
@@ -16,7 +16,7 @@ start() { # BUILD KIND NODE
 stop() { kill "${pids[$1]}"; wait "${pids[$1]}" || fail "$1 has not stopped cleanly"; unset "pids[$1]"; }
 upgrade() { stop "$2"; start "$build" "$1" "$2"; } # KIND NODE
 at() { "${@:2}" --endpoint "$(grep -oE 'https://127.0.0.1:[0-9]+' "$dir/client.yaml" | sed -n "${1#m}p")"; }
-too_old() { echo "$1 has Nexus 0\.3.*, which is too old for 0\.[0-9]+: upgrade release by release, or stop all and upgrade in one step"; }
+too_old() { echo "$1 has Nexus 0\.4.*, which is too old for 0\.[0-9]+: upgrade release by release, or stop all and upgrade in one step"; }
 run_job() { "$1" job watch "$(echo '{name: short, command: ["true"], resources: {cpu: 0.1}}' | "$1" job submit -)" --timeout 120; }
 
 "$old/nexus" up --dir "$dir" --port 0 --masters 3 --workers 2 --sites 1 --detach >/dev/null
@@ -54,7 +54,7 @@ expect 66 "" at m1 "$old/nexus" kv get new --stale
 stop m1
 until_true 60 "w1 is lost" expect 0 "lost.*$(too_old 'worker w1')" "$nexus" worker list
 expect 0 "$(too_old 'worker w1')" "$nexus" worker show w1
-expect 0 "^Release +0\.3$" "$nexus" worker show w1
+expect 0 "^Release +0\.4$" "$nexus" worker show w1
 expect 75 "too old.*nexus worker reload" "$nexus" worker restart w1
 until_true 60 "the status names w1" expect 0 "$(too_old 'worker w1')" "$nexus" status
 until_true 60 "m2 says why" grep -E "$(too_old 'worker w1')" "$dir/m2/node.log"

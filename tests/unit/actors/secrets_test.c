@@ -233,11 +233,11 @@ static harness_t *start_gateway (const cluster_root_t *with)
     return harness_new (&gateway_behaviour, &args, &masters[0].key, NULL);
 }
 
-static void answer_probe (harness_t *gateway, uint64_t version)
+static void answer_probe (harness_t *gateway, uint64_t version, uint64_t release)
 {
     assert_non_null (harness_find (gateway, gateway_probe));
     harness_reply (gateway, harness_message (gateway), &gateway_state_record,
-                   &(gateway_state_t){.version = version, .release = RELEASE_UNSAID});
+                   &(gateway_state_t){.version = version, .release = release});
 }
 
 /*  Returns the refusal, or NULL if the call waits. */
@@ -288,14 +288,14 @@ static void test_changes_wait_only_until_the_leader_records_a_version (void **st
     (void)state;
     harness_t *gateway = start_gateway (&root);
     expect_text (call_set (gateway)->text, "master m2 has not told its own");
-    answer_probe (gateway, CLUSTER_VERSION_0_3);
-    expect_text (call_set (gateway)->text, "master m2 has Nexus 0.3, which is too old for 0.5");
+    answer_probe (gateway, CLUSTER_VERSION_0_4, RELEASE_UNSAID);
+    expect_text (call_set (gateway)->text, "master m2 has Nexus 0.4, which is too old for 0.");
     harness_destroy (&gateway);
 
     gateway = start_gateway (&root);
     harness_deliver (gateway, NULL, &leadership_record, &(leadership_t){.leading = true});
     assert_int_equal (record_version (gateway), CLUSTER_VERSION_OLDEST);
-    answer_probe (gateway, CLUSTER_VERSION);
+    answer_probe (gateway, CLUSTER_VERSION, RELEASE);
     assert_int_equal (record_version (gateway), CLUSTER_VERSION);
     harness_destroy (&gateway);
 
@@ -312,11 +312,11 @@ static void test_no_version_is_recorded_among_three_releases (void **state)
         {{{1}}, "m1", "", ""}, {{{2}}, "m2", "", ""}, {{{3}}, "m3", "", ""}};
     const gateway_args_t args = {ledger.tables, "m1", three, 3, hold (&root)};
     harness_t *gateway = harness_new (&gateway_behaviour, &args, &three[0].key, NULL);
-    answer_probe (gateway, CLUSTER_VERSION_0_4);
-    answer_probe (gateway, CLUSTER_VERSION_0_3);
+    answer_probe (gateway, CLUSTER_VERSION_OLDEST, RELEASE_OLDEST);
+    answer_probe (gateway, CLUSTER_VERSION_0_4, RELEASE_UNSAID);
     harness_deliver (gateway, NULL, &leadership_record, &(leadership_t){.leading = true});
     assert_int_equal (harness_count (gateway, &propose_record), 0);
-    expect_text (call_set (gateway)->text, "master m3 has Nexus 0.3");
+    expect_text (call_set (gateway)->text, "master m3 has Nexus 0.4");
     harness_destroy (&gateway);
 }
 
@@ -328,7 +328,7 @@ static void test_command_tells_nothing (void **state)
     uint64_t clients[3];
     for (size_t i = 0; i < 3; i++) {
         harness_t *gateway = start_gateway (roots[i]);
-        answer_probe (gateway, CLUSTER_VERSION);
+        answer_probe (gateway, CLUSTER_VERSION, RELEASE);
         assert_null (call_set (gateway));
         const propose_t *propose = harness_find (gateway, propose);
         assert_non_null (propose);

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from nexus._client.model_fetch import Fetch, fetch_contents
+from nexus._client.model_fetch import Fetch
 from nexus._client.model_part import START, Part
 from nexus.errors import Corrupt, Deadline, Exists, Invalid, NotFound, Unavailable
 
@@ -120,21 +120,16 @@ def _tell(target: _Target, contents: ModelContents, average: bool) -> None:
 
 async def _download(connection: Connection, job_id: str, model: SavedModel, target: _Target, average: bool) -> None:
     """No file gets its name before all are whole."""
-    contents, call = await fetch_contents(connection, job_id, model.bundle), connection.transport.call
-    is_known = bool(contents.files)
+    contents, call = await connection.read_model_contents(job_id, model=model.bundle), connection.transport.call
     if average and not contents.average:
-        why = 'its script had none, or must name it, as in state={"ema": ema}'
         raise Invalid(
             f"the model of job {job_id} at progress {model.progress} has no moving average: "
-            f"{why if is_known else 'the master has release 0.4.0'}"
+            'its script had none, or must name it, as in state={"ema": ema}'
         )
-    if not is_known:
-        contents.files = [WEIGHTS]
-        contents.folder_note = "the master has release 0.4.0, so the folder gets only the tensors"
     names = contents.files if target.is_folder else [""]
     for name in names:
         part = await call(partial(target.find_part, name))
-        file = name if name and is_known else None  # release 0.4.0 refuses the parameters that it does not know
+        file = name or None
         await Fetch(connection, part, job_id=job_id, model=model.bundle, file=file, average=average or None).run()
     for name in dict.fromkeys(names):
         await call(target.parts[name].finish)

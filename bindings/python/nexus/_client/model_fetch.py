@@ -11,22 +11,12 @@ from nexus._client.bundle import CHUNK
 from nexus._client.model_part import START, Part
 from nexus._client.progress import Progress
 from nexus._client.transfer import adapt
-from nexus.api import ModelContents
 from nexus.errors import Corrupt, NotFound
 
 if TYPE_CHECKING:
     from nexus._client.client import Connection
 
 logger = logging.getLogger("nexus")
-
-
-async def fetch_contents(connection: Connection, job_id: str, model: str) -> ModelContents:
-    """A master of release 0.4.0 cannot tell: then the result has no files."""
-    try:
-        return await connection.read_model_contents(job_id, model=model)
-    except NotFound:  # either the master lacks the route, or the model is gone
-        await connection.read_model_file(job_id, model=model, length=1)
-        return ModelContents()
 
 
 class Fetch:
@@ -85,7 +75,7 @@ class Fetch:
                 while self._checked < start.size:
                     await self._check_range(progress)
                     kept = kept if self._checked < kept else 0
-            except NotFound:  # a master of release 0.4.0. TLS has protected what this call has fetched
+            except NotFound:  # the model is deleted by now. TLS has protected what this call has fetched
                 if self._has_repaired:
                     raise
         if kept:

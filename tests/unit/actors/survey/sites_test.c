@@ -5,7 +5,6 @@
 #include "actors/protocol/messages/cluster_version.h"
 #include "actors/protocol/messages/consensus.h"
 #include "actors/protocol/messages/link_test.h"
-#include "actors/protocol/messages/release.h"
 #include "actors/protocol/messages/traffic.h"
 #include "actors/survey/round_trips.h"
 #include "actors/survey/site_links.h"
@@ -32,7 +31,6 @@ static struct {
     bool behind_nat[NODES_MAX], needs_proxy[NODES_MAX];
     path_list_t paths_of_first;
     uint64_t noise_us;
-    uint64_t release; /* of new workers */
     size_t probes, commands;
     bool loses_answer; /* of the next command, after it was applied */
 } world;
@@ -46,7 +44,8 @@ static int setup (void **state)
                        "https://198.51.100.1:7443", .site = "hq"};
     assert_int_equal (COMMAND (&ledger, set_master, master), NEXUS_OK);
     assert_int_equal (COMMAND (&ledger, add_join_token, {.key = key_of (TOKEN), .uses = 1000}), 0);
-    assert_int_equal (COMMAND (&ledger, set_cluster_version, CLUSTER_VERSION), NEXUS_OK);
+    /*  Links are tested only from the next version on. */
+    assert_int_equal (COMMAND (&ledger, set_cluster_version, CLUSTER_VERSION_0_4), NEXUS_OK);
     return 0;
 }
 
@@ -72,7 +71,6 @@ static void add_worker (unsigned n, const char *site, uint64_t to_master_us)
     worker_t worker = {.key = key_of (n),
                        .name = arena_printf (&ledger.arena, "w%u", n),
                        .site = site,
-                       .release = world.release,
                        .resources = {4, 16000000000, 0},
                        .addresses = {&address, 1}};
     world.sites[n] = site;
@@ -417,7 +415,7 @@ static void begin_links (double up_mbit, double down_mbit)
     memset (&links, 0, sizeof (links));
     links.rates[0][0] = up_mbit;
     links.rates[0][1] = down_mbit;
-    world.release = RELEASE;
+    assert_int_equal (COMMAND (&ledger, set_cluster_version, CLUSTER_VERSION), NEXUS_OK);
 }
 
 static void expect_uplink (const char *site, uint64_t mbit)

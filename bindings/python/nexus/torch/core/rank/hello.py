@@ -17,6 +17,7 @@ from nexus.torch.core.rank.table import SharedTable
 #: A release has the number of its minor version, as in actors/protocol/messages/release.h.
 RELEASE_0_4 = 4
 RELEASE_0_5 = 5
+RELEASE_0_6 = 6
 
 #: The size of a record must never change, because the ranks have not agreed on anything yet.
 _ROW_BYTES = 256
@@ -49,7 +50,7 @@ class Hello:
 
 
 #: What this rank supports. Ranks of 0.5.0 look for the first two features.
-OWN_HELLO = Hello(RELEASE_0_5, frozenset({"named fields", "known blocks"}))
+OWN_HELLO = Hello(RELEASE_0_6, frozenset({"named fields", "known blocks"}))
 
 
 def find_common(hellos: Sequence[Hello]) -> Hello:
