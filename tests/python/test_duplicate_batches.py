@@ -8,8 +8,8 @@ import pytest
 import torch
 
 import nexus.torch
+from nexus.torch.core.data import duplicates
 from nexus.torch.core.state.train_state import TrainState
-from nexus.torch.elastic import duplicate_batches
 
 
 class Aggregators:
@@ -33,7 +33,7 @@ def make_step(group, rank, seed, kind=torch.optim.AdamW, rate=0.1, scale=1.0, cl
     state = {"unused": torch.Generator().manual_seed(0), "data": [source if named else None]}
     group.rank, holders = rank, TrainState(state=state)
     holders.set_models_and_optimizers([model], [optimizer])
-    first = duplicate_batches.DuplicateBatchCheck(group, holders, lambda: 1)
+    first = duplicates.DuplicateBatchCheck(group, holders, lambda: 1)
     for _ in range(2):
         first.before_batch()
         (model(torch.randint(1, 70, (2,), generator=source)).square().sum() * scale).backward()
@@ -58,7 +58,7 @@ def make_step(group, rank, seed, kind=torch.optim.AdamW, rate=0.1, scale=1.0, cl
 )
 def test_only_equal_batches_cause_a_warning(monkeypatch, options, is_noticed):
     warned, group = [], Aggregators()
-    monkeypatch.setattr(duplicate_batches.log, "warning", lambda text, *ranks: warned.append(ranks))
+    monkeypatch.setattr(duplicates.log, "warning", lambda text, *ranks: warned.append(ranks))
     for rank, seed in ((70_000, 7), (1, 8), (2, 7), (70_000, 7)):  # the last one is a restart
         make_step(group, rank, seed, **options)
     assert warned == [(70_000, 2)] * is_noticed

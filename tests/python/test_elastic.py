@@ -538,8 +538,8 @@ def loss_of_all(folder, moment):
     learner = next(thing for thing in gc.get_objects() if type(thing) is nexus.torch.elastic.learner.ElasticLearner)
     if moment == (1, 20):
         learner.merge()
-        learner._timeline.save_checkpoint(learner.refresh_status())
-        learner._timeline._checkpoint.is_due = lambda: False
+        learner.connection.checkpoints.save(learner.participant.refresh_status())
+        learner.connection.checkpoints.checkpoint.is_due = lambda: False
     learner.coordinator.report_lost()
 
 

@@ -26,34 +26,7 @@ from nexus.torch.core.exchange import (
 )
 from nexus.torch.core.exchange.unsent import CommonValues, UnsentUpdate
 from nexus.torch.elastic.first_upload import FirstModelUpload
-from nexus.torch.elastic.merger import Merger
 from nexus.torch.fixed.exchange import Clock
-
-
-def judge(rates, round_seconds=()):
-    """Returns the codec and the steps of an exchange that an elastic rank finds for each rate."""
-    group, parts, found = Mock(), Fragments({"weights": torch.ones(40_000)}, {}), []
-    merger = Merger(group, Mock(), parts, Mock(unfrozen_lots=[]), Overrides(), Mock(), FirstModelUpload(parts))
-    merger._round_seconds.extend(round_seconds)
-    for _ in range(9):
-        merger.count_step()
-    for rate in rates:
-        group.link_rate = rate
-        situation = merger.add_costs(Measurements(4, 0, is_elastic=True, step_seconds=1))
-        found.append((merger.choose(situation).codec, round(policy.estimate_cost(Overrides(), situation), 1)))
-    return found
-
-
-def test_an_elastic_job_keeps_its_cycles_while_the_rate_dips():
-    assert judge([0, 10_000, 1000, 100_000], [2.5, 9]) == [("none", 0), ("int2", 2.2), ("int2", 2.5), ("int2", 0.4)]
-
-
-def test_a_leader_on_a_better_link_follows_the_usual_one():
-    assert judge([10_000, 1000], round_seconds=[12, 13]) == [("int2", 2.2), ("int2", 12)]
-
-
-def test_a_link_stays_slow_while_it_is_not_full():
-    assert judge([10_000, 0]) == [("int2", 2.2)] * 2
 
 
 def describe_training(cost, steps):

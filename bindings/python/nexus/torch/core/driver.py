@@ -8,8 +8,6 @@ A *driver* gets the calls of the class ``DiLoCo``, and is the only object that c
 from __future__ import annotations
 
 import os
-import signal
-import threading
 from collections.abc import Callable, Generator, Sequence
 from itertools import repeat
 from typing import Any
@@ -23,7 +21,7 @@ from nexus.torch.core.data import Share, Stream, find_length
 from nexus.torch.core.length import LengthEstimator
 from nexus.torch.core.outcome import SavedModelCheck, ScheduleWatch
 from nexus.torch.core.rank import RESUMED, activity, ending, log, own_folder, replica
-from nexus.torch.core.rank.last_model import LastModel
+from nexus.torch.core.rank.stop_signal import ignore_stop_signal
 from nexus.torch.core.state import State, TrainState
 from nexus.torch.core.state.revision import Revision
 
@@ -345,11 +343,7 @@ class JobDriver(Driver):
 
         A script that asks whether it must stop ends by itself, so the signal must not end it first.
         """
-        handler = signal.getsignal(signal.SIGTERM)
-        handler_ends_process = handler == signal.SIG_DFL or isinstance(handler, LastModel)
-        # Python lets only the main thread set a handler.
-        if handler_ends_process and threading.current_thread() is threading.main_thread():
-            signal.signal(signal.SIGTERM, lambda *_: None)
+        ignore_stop_signal()
 
     def leave_epoch(self, end: Callable[[], None]) -> None:
         """Ends an epoch whose iterator the script has dropped, as with ``break``, unless the rank must stop.

@@ -41,17 +41,11 @@ _REREAD_MAX_S = 20.0
 
 
 class Unit(NamedTuple):
-    """The smallest piece of data that the coordinator leases: one batch, or all batches of one step of a trainer.
-
-    Attributes:
-        lease: The lease that contains the unit, or None if the unit is loaded without a lease.
-        epoch: The epoch whose order of the data the unit belongs to.
-        position: The index of the unit in that order.
-    """
+    """The smallest piece of data that the coordinator leases: one batch, or all batches of one step of a trainer."""
 
     lease: Lease | None
-    epoch: int
-    position: int
+    epoch: int  # whose order of the data the unit belongs to
+    position: int  # in that order
 
 
 class _ReplaceableSampler:
@@ -78,14 +72,7 @@ class LeasedBatches:
     """
 
     def __init__(self, loader: Any, world: int, size: int = 1, limit: int | None = None):
-        """Copies the loader, and takes a fingerprint by which the ranks check that they have the same data.
-
-        Args:
-            loader: The script's loader.
-            world: The number of ranks.
-            size: The batches that the coordinator assigns together (a unit), such as those of one step of a trainer.
-            limit: The most batches that an epoch may have.
-        """
+        """Copies the loader. A unit has ``size`` batches, and an epoch has at most ``limit`` batches."""
         self._unit_size = size
         self._limit = limit
         self._world = world
@@ -101,7 +88,7 @@ class LeasedBatches:
         self.fingerprint = [len(self), *take_fingerprint(base_loader, world, description).encode()]
 
     def __len__(self) -> int:
-        """Returns the number of units in an epoch. A unit is a batch, or all batches of one step of a trainer."""
+        """Returns the number of units in an epoch."""
         batch_count = len(self._share)
         if self._limit:
             batch_count = min(batch_count, self._limit)
@@ -109,7 +96,7 @@ class LeasedBatches:
 
     @property
     def prefetched_units(self) -> int:
-        """How many units (batches, or steps of a trainer) the loader requests ahead for its workers."""
+        """How many units the loader requests ahead for its workers."""
         base_loader = loaders.base_loader(self._loader)
         if not base_loader.num_workers:
             return 0
@@ -128,12 +115,7 @@ class LeasedBatches:
         return take_fingerprint(base_loader, other_world, describe_loader(base_loader, other_world))
 
     def compare(self, identity: int, fingerprint: list[int]) -> Difference | None:
-        """Returns how this rank's data differs from the data of another rank, or None if both are equal.
-
-        Args:
-            identity: The ``identity`` of the other rank. It counts only if that rank has no fingerprint.
-            fingerprint: The ``fingerprint`` of the other rank.
-        """
+        """Returns how another rank's data differs, if at all. Its ``identity`` counts only without a fingerprint."""
         has_same_length = fingerprint[:1] == self.fingerprint[:1]
         if has_same_length:
             other = Fingerprint.decode(fingerprint[1:])
@@ -179,11 +161,7 @@ class LeasedBatches:
         return loader, sampler
 
     def load(self, units: Iterable[Unit]) -> Generator[tuple[Unit, list[Any]], None, None]:
-        """Loads the requested batches through a copy of the script's loader, and yields each unit with its batches.
-
-        Args:
-            units: What to load. A unit names one batch, or the batches of one step, by epoch and position.
-        """
+        """Loads the requested batches through a copy of the script's loader, and yields each unit with its batches."""
         # The units that the loader has requested and not delivered yet, each with its number of batches.
         requested: deque[tuple[Unit, int]] = deque()
 
@@ -242,13 +220,7 @@ class StreamBatches:
     prefetched_units = 0
 
     def __init__(self, loader: Any, size: int, batches: int):
-        """Keeps the stream, without reading it yet.
-
-        Args:
-            loader: The stream.
-            size: The batches that the coordinator assigns together (a unit), such as those of one step of a trainer.
-            batches: The batches in an epoch. The stream begins again if it has fewer.
-        """
+        """A unit has ``size`` batches, and an epoch has ``batches``. The stream begins again if it has fewer."""
         self._loader = loader
         self._unit_size = size
         self._batches_per_epoch = batches
@@ -262,7 +234,6 @@ class StreamBatches:
         self.fingerprint: list[int] = []
 
     def __len__(self) -> int:
-        """Returns the number of units in an epoch. A unit is a batch, or all batches of one step of a trainer."""
         return math.ceil(self._batches_per_epoch / self._unit_size)
 
     def compare(self, identity: int, fingerprint: list[int]) -> Difference | None:
@@ -307,11 +278,7 @@ class StreamBatches:
                 )
 
     def load(self, units: Iterable[Unit]) -> Generator[tuple[Unit, list[Any]], None, None]:
-        """Reads the requested batches from the stream, skips those between, and yields each unit with its batches.
-
-        Args:
-            units: What to read. A unit names one batch, or the batches of one step, by epoch and position.
-        """
+        """Reads the requested batches from the stream, skips those between, and yields each unit with its batches."""
         for unit in units:
             _, epoch, position = unit
             stream = self._stream
@@ -332,7 +299,7 @@ class StreamBatches:
 
 
 def divide_units(epoch: int, unit_count: int) -> Iterator[Unit]:
-    """Yields the positions (units) of this process's batches in a whole epoch, without asking the coordinator.
+    """Yields this process's units of a whole epoch, without leases.
 
     The processes of the rank take turns. The last step wraps around, so that all of them get equally many units.
     """
@@ -349,13 +316,7 @@ class LeaseQueue:
     """
 
     def __init__(self, coordinator: Coordinator, epoch: int, skip: Callable[[Unit], bool]):
-        """Begins with an empty queue of assigned batches.
-
-        Args:
-            coordinator: Assigns ranges of batches (leases) to this rank.
-            epoch: Leases of other epochs are dropped.
-            skip: Gets each unit, a batch or the batches of a step, and returns whether the loop has trained it already.
-        """
+        """Leases of other epochs are dropped. ``skip`` returns whether the loop has trained a unit already."""
         self._coordinator = coordinator
         self._epoch = epoch
         self._skip = skip
@@ -370,7 +331,7 @@ class LeaseQueue:
         return bool(self.units)
 
     def __iter__(self) -> Iterator[Unit]:
-        """Yields, for each step, which batches (unit) this process must load. Ends when no more are assigned.
+        """Yields the unit that this process must load for each step. Ends when no more are leased.
 
         If there are fewer units than processes, they wait for the next iterator, because more may come meanwhile. Only
         the first step of an iterator accepts too few units: then some processes repeat the units of others.

@@ -3,15 +3,26 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from nexus.elastic import Coordinator, Status
 from nexus.group import Group
 from nexus.torch.core.exchange import Fragments, final_weights, momentum
 from nexus.torch.core.model import ModelTensors, TensorsByName
 from nexus.torch.core.rank import is_job_ending
-from nexus.torch.core.state import AggregatorParts, GroupCheckpoint, ModelIndex, Record, SavedTrainState, State
+from nexus.torch.core.state import (
+    AggregatorParts,
+    GroupCheckpoint,
+    JointState,
+    ModelIndex,
+    Record,
+    SavedTrainState,
+    State,
+    TrainState,
+    has_only_schedulers,
+)
 from nexus.torch.elastic.late_parameters import LateParameters, SavedLots
 
 #: So many ranks write the final checkpoint, beside the leader: the script of any single rank may still test the model.
@@ -28,8 +39,8 @@ class ElasticCheckpoint(Record):
         model_hash: The hash of the model that the coordinator has got.
         shapes_hash: The same hash without the values of the frozen parameters.
         position: The coordinator's encoded position of the group.
-        base: The common values of the trained parameters, in one flat tensor.
-        buffers: The common values of the exchanged buffers, in one flat tensor.
+        base: The base of the trained parameters, in one flat tensor.
+        buffers: The base of the exchanged buffers, in one flat tensor.
         late: The frozen parameters that are on the aggregators.
         time: When the checkpoint was made, as a Unix time.
         state: What the train state has beside the model.
@@ -53,17 +64,30 @@ class ElasticCheckpoint(Record):
     is_changed: bool | None = None
 
 
-class StateSource(Protocol):
-    """The parts of a checkpoint that only the learner knows."""
+class StateReader:
+    """Reads what checkpoints and epoch records have beside the model. Each process of a rank has one."""
 
-    def read_joint_state(self) -> dict[str, Any]:
-        """Returns what the checkpoints contain beside the model and the position."""
+    def __init__(self, train_state: TrainState, before_read: Callable[[], None]):
+        self.train_state = train_state
+        self._before_read = before_read
+        self._lean = JointState("state", lambda: self.read().to_dict(), has_followers=False)
+        self._full = JointState("full state", lambda: self.read(with_optimizers=True).to_dict(), has_followers=False)
 
-    def read_loss(self) -> float | None: ...
+    def read(self, with_optimizers: bool = False) -> SavedTrainState:
+        """Returns the state of this process without the schedulers, which each rank takes from each epoch record."""
+        self._before_read()
+        named = self.train_state.named
+        return SavedTrainState(
+            named={name: saved for name, saved in named.read().items() if not has_only_schedulers(named.values[name])},
+            untrained=self.train_state.untrained.read(),
+            settings=self.train_state.settings,
+            optimizers=self.train_state.read_common_optimizers() if with_optimizers else None,
+        )
 
-    @property
-    def has_final_weights(self) -> bool:
-        """Whether the model differs from the merged weights only by what the script has set."""
+    def read_joint(self, with_optimizers: bool) -> SavedTrainState:
+        """Returns the state with the shards of all processes. Only process 0 calls it."""
+        joint_state = self._full if with_optimizers else self._lean
+        return SavedTrainState.from_dict(joint_state.read())
 
 
 class _ExchangeId(NamedTuple):
@@ -88,11 +112,7 @@ def _choose_file_progress(status: Status, is_last: bool) -> int:
 
 
 class CheckpointWriter:
-    """Decides when this rank writes a checkpoint of the group, and writes it.
-
-    Attributes:
-        saved_progress: The number in the name of the newest checkpoint.
-    """
+    """Decides when this rank writes a checkpoint of the group, and writes it."""
 
     def __init__(
         self,
@@ -103,18 +123,8 @@ class CheckpointWriter:
         model_hash: int,
         shapes_hash: int,
         tensors: ModelTensors,
-        source: StateSource,
+        state: StateReader,
     ):
-        """Prepares the writing of checkpoints. Nothing is written yet.
-
-        Args:
-            fragments: The model's weights in slices, with the merged weights (the base) that checkpoints contain.
-            late: The frozen parameters that are on the aggregators, which checkpoints contain too.
-            model_hash: Identifies the model, so that no other model is continued from the checkpoint.
-            shapes_hash: The same hash without the values of the frozen parameters.
-            tensors: The model's tensors by name.
-            source: Gives the loss, and the training state beside the model.
-        """
         self._group = group
         self._coordinator = coordinator
         self._fragments = fragments
@@ -122,17 +132,20 @@ class CheckpointWriter:
         self._model_hash = model_hash
         self._shapes_hash = shapes_hash
         self._tensors = tensors
-        self._source = source
-        self.saved_progress = 0
+        self._state = state
+        self.saved_progress = 0  # the number in the name of the newest checkpoint
         self._recorded_exchange: _ExchangeId | None = None  # the last exchange of which the worker was told
         self.checkpoint = GroupCheckpoint(group, self._make_model_index)
+
+    def is_of_same_model(self, checkpoint: ElasticCheckpoint) -> bool:
+        return checkpoint.model_hash == self._model_hash or checkpoint.shapes_hash == self._shapes_hash
 
     def _has_progress_to_save(self, status: Status, is_last: bool) -> bool:
         """Returns whether this rank writes the checkpoints, and a new checkpoint would replace the newest one."""
         return status.is_leader and _choose_file_progress(status, is_last) > self.saved_progress
 
     def _locate_on_aggregators(self, timeline: int) -> AggregatorParts:
-        """Returns, for each flat array of merged weights, the names and sizes of its slices on the aggregators."""
+        """Returns, for each flat array of the base, the names and sizes of its fragments on the aggregators."""
         arrays = [(lot.base, lot.trained) for lot in (self._fragments, *self._late.unfrozen_lots)]
         arrays.append((self._fragments.buffers.base, [self._fragments.buffers]))
         located = []
@@ -146,13 +159,10 @@ class CheckpointWriter:
         """Tells the worker which model the aggregators have, so that it can save that model if this rank is killed."""
         self._recorded_exchange = _ExchangeId.from_status(status)
         parts = self._locate_on_aggregators(status.timeline)
-        self.checkpoint.record_exchange(parts, status.progress, self._source.read_loss())
+        self.checkpoint.record_exchange(parts, status.progress, self._state.train_state.read_loss())
 
     def _update_recorded_exchange(self, status: Status) -> None:
-        """Tells the worker of each new exchange, so that it can save the merged weights if this rank is killed.
-
-        Only the rank that writes the checkpoints (the leader) does so. A former leader withdraws its record.
-        """
+        """Records each new exchange if this rank is the leader. A former leader withdraws its record."""
         if status.is_leader:
             if self._recorded_exchange != (status.timeline, status.cycle, status.merged):
                 self._record_exchange(status)
@@ -173,14 +183,15 @@ class CheckpointWriter:
             return False
         return (self.checkpoint.is_due() or is_last) and bool(self._coordinator.state())
 
-    def save(self, status: Status, is_last: bool = False) -> None:
-        """Begins to write a checkpoint, if this is the lowest training rank (the leader) and there are new batches.
+    def save(self, status: Status, is_last: bool = False, may_be_in_step: bool = False) -> None:
+        """Begins to write a checkpoint, if this rank is the leader and there are new batches.
 
-        No merge may be in flight, and later merges start when the merged weights are copied. The coordinator hands out
-        a position in the data that is so old that these weights include all batches before it.
+        No merge may be in flight, and later merges start when the base is copied. The coordinator hands out
+        a position in the data that is so old that the base includes all batches before it.
 
         Args:
             is_last: The rank is about to stop. Then, and when the job ends, the call waits until the file is written.
+            may_be_in_step: An optimizer may be in the middle of its step, so its state is not saved.
         """
         if self._has_progress_to_save(status, is_last) and (position := self._coordinator.state()):
             fragments = self._fragments
@@ -192,9 +203,10 @@ class CheckpointWriter:
                 outer_momentum = momentum.read(self._group, fragments, lambda fragment: fragment.name, status.timeline)
             if outer_momentum is not None:
                 steady_tensors.append(outer_momentum)
+            with_optimizers = is_job_ending() and not may_be_in_step  # for a job that resumes this job
             self.checkpoint.start_write(
                 self.saved_progress,
-                self._make_checkpoint(position, outer_momentum).to_dict(),
+                self._make_checkpoint(position, with_optimizers, outer_momentum).to_dict(),
                 steady_tensors,
                 fragments.background,
             )
@@ -202,10 +214,13 @@ class CheckpointWriter:
         if is_last or is_job_ending():
             self.checkpoint.wait()
 
-    def finish(self, status: Status) -> None:
+    def finish(self, status: Status, has_final_weights: bool) -> None:
         """Stops merging, and saves the final model for the case that rank 0 and the aggregators are lost.
 
         No merge may be in flight. Rank 0 does not wait for the copy: if rank 0 succeeds, no rank needs the copy.
+
+        Args:
+            has_final_weights: The model differs from the base only by what the script has set.
         """
         rank = self._group.rank
         self._coordinator.train(on=False)
@@ -215,10 +230,10 @@ class CheckpointWriter:
         position = self._coordinator.state()
         if not position:
             return
-        final = self._make_checkpoint(position)
+        final = self._make_checkpoint(position, with_optimizers=True)  # a later job may train on
         # A checkpoint from the last cycle has the same progress, but an older position.
         progress = status.progress + 1
-        if rank == 0 and self._source.has_final_weights and self._add_script_weights(final):
+        if rank == 0 and has_final_weights and self._add_script_weights(final):
             progress += 1  # so this file takes precedence over the files of other ranks
         wait_seconds = 0 if rank == 0 else _FINAL_COPY_WAIT_S
         self.checkpoint.write_final(progress, final.to_dict(), wait_seconds)
@@ -235,7 +250,7 @@ class CheckpointWriter:
         final.is_changed = True
         return True
 
-    def _make_checkpoint(self, position: bytes, outer_momentum: Any = None) -> ElasticCheckpoint:
+    def _make_checkpoint(self, position: bytes, with_optimizers: bool, outer_momentum: Any = None) -> ElasticCheckpoint:
         """Collects a checkpoint's content, without copying weights. ``position`` is the group's place in the data."""
         return ElasticCheckpoint(
             model_hash=self._model_hash,
@@ -245,7 +260,7 @@ class CheckpointWriter:
             buffers=self._fragments.buffers.base,
             late=self._late.to_saved(),
             time=time.time(),
-            state=SavedTrainState.from_dict(self._source.read_joint_state()),
+            state=self._state.read_joint(with_optimizers),
             local_buffers=dict(self._tensors.local),
             momentum=outer_momentum,
         )
@@ -262,7 +277,7 @@ class CheckpointWriter:
             "elastic",
             max(status.ranks, 1),
             status.progress,
-            self._source.read_loss(),
+            self._state.train_state.read_loss(),
             lean.to_dict(),
             AggregatorParts() if saved.is_changed else self._locate_on_aggregators(status.timeline),
         )

@@ -25,17 +25,17 @@ _END_WAIT_CLAIMS = 5
 
 
 class StreamClaims:
-    """The claims by which this rank reserves batches of a shared stream during one epoch."""
+    """The claims by which this rank takes batches of a shared stream during one epoch."""
 
     def __init__(self, member: GroupMember, epoch: int, write_record: Callable[[int, dict[int, int]], None]):
-        """Begins an epoch in which this rank has reserved no batch yet.
+        """Begins an epoch in which this rank has claimed no batch yet.
 
         Args:
-            member: This rank's connection to the group, and its step counter.
             write_record: Offers an epoch record, and waits for the next record, which may be that of another rank. Its
                 arguments are the number of batches that are taken, and the first batch of each rank's open claim.
         """
         self._learner = member.learner
+        self._participant = member.learner.participant
         self._counter = member.counter
         self._rank = member.rank
         self._epoch = epoch
@@ -44,8 +44,8 @@ class StreamClaims:
 
     @property
     def _record(self) -> EpochRecord:
-        """The newest record of the batches that each rank has reserved. It is empty at the start of an epoch."""
-        record = self._learner.record or EpochRecord()
+        """The newest record of the batches that each rank has claimed. It is empty at the start of an epoch."""
+        record = self._participant.record or EpochRecord()
         return record if record.number >= self._epoch else EpochRecord(self._epoch, claims={})
 
     @property
@@ -53,20 +53,16 @@ class StreamClaims:
         return self._record.is_past(self._epoch)
 
     def _find_first_free_batch(self, trained_unclaimed: int) -> int:
-        """Returns the index of the first batch of the stream that no rank has taken.
-
-        Args:
-            trained_unclaimed: The batches that this rank has trained without a claim.
-        """
+        """Returns the index of the first batch of the stream that no rank has taken."""
         record = self._record
         if record.claims is not None:
             return record.batches_given
         # The writer of a record without claims trains on until it sees a claim. The group's progress shows how far.
-        trained_since = (self._learner.status.progress - record.progress) // replica.size
+        trained_since = (self._participant.status.progress - record.progress) // replica.size
         return record.batches_given + max(trained_since - trained_unclaimed, 0)
 
     def _claims_of_other_ranks(self) -> dict[int, int]:
-        """Returns, by rank, the first of the stream's batches that each other rank has currently reserved (claimed)."""
+        """Returns the first batch of each other rank's open claim, by rank."""
         claims = self._record.claims or {}
         return {rank: first_batch for rank, first_batch in claims.items() if rank != self._rank}
 
@@ -75,18 +71,17 @@ class StreamClaims:
         return replica.lead("a step", lambda: statistics.median(self._counter.batch_seconds or [_CLAIM_S]))
 
     def _choose_claim_size(self, min_batches: int) -> int:
-        """Returns how many batches to reserve next: about a second of work, rounded down to whole optimizer steps."""
+        """Returns how many batches to claim next: about a second of work, rounded down to whole optimizer steps."""
         batches_per_update = self._counter.batches_per_update
         size = min(int(_CLAIM_S / self._median_batch_seconds()), _CLAIM_BATCHES_MAX)
         rounded_size = size // batches_per_update * batches_per_update
         return max(rounded_size, batches_per_update, min_batches)
 
     def claim(self, batch_index: int, min_batches: int = 1, trained_unclaimed: int = 0) -> bool:
-        """Returns whether this rank may train a batch of the stream. If no rank has the batch, tries to reserve it.
+        """Returns whether this rank may train a batch of the stream. If no rank has the batch, tries to claim it.
 
         Args:
-            batch_index: The index of the batch in the stream.
-            min_batches: A new reservation (claim) has at least so many batches.
+            min_batches: A new claim has at least so many batches.
             trained_unclaimed: The batches that this rank has trained before it knew that the stream is shared.
         """
         while batch_index >= self._claim_end:
@@ -101,7 +96,7 @@ class StreamClaims:
         return True
 
     def finish(self) -> None:
-        """Withdraws this rank's reservation at the stream's end, and waits a while for other ranks' last batches."""
+        """Withdraws this rank's claim at the stream's end, and waits a while for other ranks' last batches."""
         while self._rank in (self._record.claims or {}) and not self._is_epoch_over:
             self._write_record(self._record.batches_given, self._claims_of_other_ranks())
         began = time.monotonic()

@@ -1,6 +1,6 @@
 """Lets an elastic job continue a fixed job.
 
-The creator of the timeline turns the fixed job's snapshot into the epoch record that an elastic job would have had.
+The founder of the timeline turns the fixed job's snapshot into the epoch record that an elastic job would have had.
 """
 
 from __future__ import annotations
@@ -33,17 +33,11 @@ class _SavedTrainerPosition(Record):
 
 
 class Conversion(NamedTuple):
-    """The point at which an elastic job continues a fixed job.
+    """The point at which an elastic job continues a fixed job."""
 
-    Attributes:
-        record: The record of the open epoch.
-        units: The units of that epoch, or 0 if the loop has no leases.
-        done_units: How many of these units the fixed job has trained.
-    """
-
-    record: EpochRecord
-    units: int
-    done_units: int
+    record: EpochRecord  # of the open epoch
+    units: int  # of that epoch, or 0 if the loop has no leases
+    done_units: int  # that the fixed job has trained
 
 
 def _find_position(saved: Snapshot) -> Position:
@@ -62,11 +56,7 @@ def _find_position(saved: Snapshot) -> Position:
 
 
 def find_first_epoch(saved: Snapshot, total_steps: float) -> int:
-    """Returns an epoch with which the loop may begin when it continues the snapshot of a fixed job.
-
-    Args:
-        total_steps: The steps of the whole training, if a trainer tells them.
-    """
+    """Returns an epoch with which the loop may begin when it continues the snapshot of a fixed job."""
     if saved.position:
         return _find_position(saved).epoch
     if saved.schedule and saved.schedule.total != total_steps:
@@ -101,10 +91,8 @@ def convert(
     A fixed job counts the batches of one process, and an elastic job counts those of all processes together.
 
     Args:
-        train_state: The optimizers and schedulers of the script that continues the training.
-        batches: The data of the epoch, or None if the coordinator does not assign the batches.
+        batches: The data of the epoch, or None if the loop has no leases.
         total_steps: The steps of the whole training, if a trainer tells them.
-        revision: Applies the settings that the script has changed since the fixed job, such as learning rates.
     """
     assert saved.schedule
     former_processes = saved.schedule.width

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Generator
 from contextlib import ExitStack
 from itertools import repeat
@@ -13,21 +14,24 @@ from nexus.errors import Invalid
 from nexus.group import Group
 from nexus.torch.core import driver, start
 from nexus.torch.core.data import division, loaders, undo_process_division
+from nexus.torch.core.data.duplicates import DuplicateBatchCheck
+from nexus.torch.core.exchange import count_elements
 from nexus.torch.core.rank import RESUMED, Refusal, activity, ending, is_job_ending, log, replica
+from nexus.torch.core.rank.stop_signal import StopSignal, exit_by_stop_signal
 from nexus.torch.core.state import SavedVariables, Snapshot, TrainState
 from nexus.torch.core.state.revision import warn_of_early_end
 from nexus.torch.elastic import conversion
 from nexus.torch.elastic.batches import LeasedBatches, StreamBatches, Unit, divide_units
-from nexus.torch.elastic.duplicate_batches import DuplicateBatchCheck
 from nexus.torch.elastic.epoch_record import NO_RANK, EpochRecord
 from nexus.torch.elastic.epochs import Epoch, GroupEpoch
 from nexus.torch.elastic.learner import ElasticLearner
 from nexus.torch.elastic.member import GroupMember
+from nexus.torch.elastic.participant import Participant
 from nexus.torch.elastic.rates import GroupLearningRates
 from nexus.torch.elastic.step_counter import StepCounter
-from nexus.torch.elastic.stop import StopSignal
 from nexus.torch.elastic.unleased import UnleasedEpochs
 
+_STDERR_DESCRIPTOR = 2
 _UNSEEN_STEPS = (
     "the weights have changed, but Nexus has seen no step with a batch, so each rank has trained alone "
     "and the job has no model. Give diloco the optimizer and the loader that the loop uses, and call "
@@ -36,7 +40,7 @@ _UNSEEN_STEPS = (
 
 
 class GroupEntry(NamedTuple):
-    """What a rank finds when it takes the parameters of the group."""
+    """What a rank finds when it enters the timeline."""
 
     has_model_changed: bool
     newest_record: EpochRecord | None
@@ -76,23 +80,20 @@ class ElasticLoop(driver.Loop):
         """Is called after an optimizer has made a step."""
 
     def on_merge_requested(self) -> None:
-        """Is called when the script asks for the common model, after which it may not train on."""
+        """Is called when the script asks for the base, after which it may not train on."""
 
     def on_caught_up(self, record: EpochRecord | None) -> None:
         """Is called when a late rank has reached the group's epoch. ``record`` has the state that it gets, if any."""
 
 
 class ElasticDriver(driver.JobDriver):
-    """Turns the calls of ``DiLoCo`` into the epochs, steps and merges of a rank in an elastic job.
-
-    Attributes:
-        seed: The seed of the order of the data. It counts only if this rank creates the timeline.
-    """
+    """Turns the calls of ``DiLoCo`` into the epochs, steps and merges of a rank in an elastic job."""
 
     is_elastic = True
     loop: ElasticLoop
-    # These two exist from ``attach`` on.
+    # These exist from ``attach`` on.
     _learner: ElasticLearner
+    _participant: Participant
     _member: GroupMember
 
     def __init__(
@@ -102,13 +103,6 @@ class ElasticDriver(driver.JobDriver):
         train_state: TrainState,
         make_loop: Callable[[ElasticDriver], ElasticLoop],
     ):
-        """Sets up the step counting, the learning rates and the handler of SIGTERM. The rank joins the group later.
-
-        Args:
-            options: The options that the script has passed to DiLoCo.
-            train_state: The script's models, optimizers, schedulers and other state.
-            make_loop: Makes the object that adapts this driver to the script's kind of training loop.
-        """
         if options.buffers != "mean":
             raise Refusal(
                 'with gang.elastic a rank can be replaced at any time, so it cannot keep buffers="local": '
@@ -123,34 +117,45 @@ class ElasticDriver(driver.JobDriver):
         self._step_context = ExitStack()  # closing it ends the current step of a framework
         super().__init__(group, options, train_state, make_loop)
         self.rates = GroupLearningRates(
-            train_state, self.counter, lambda: self._learner.status.progress, self.loop.on_scheduler_found
+            train_state, self.counter, lambda: self._participant.status.progress, self.loop.on_scheduler_found
         )
-        self.stop_signal = StopSignal(self._prepare_stop)
+        # The rank notices the signal in any case: a ``break`` of the script after it must not end the epoch for all.
+        self.stop_signal = StopSignal(self._on_stop_signal, wraps_script=True)
+        self.stop_signal.install()
         replica.is_stopping = lambda: self.stop_signal.has_arrived or group.stopping
 
     def _join(self) -> None:
         """Connects this rank to the coordinator, and registers what must run when the script exits."""
         self._learner = ElasticLearner(self.group, self._options, self.train_state, self)
+        self._participant = self._learner.participant
         self._member = GroupMember(
             self._learner,
             self.counter,
             self.rates,
             self.train_state,
             self.rank,
-            is_restarted=self.attempt > 0,
+            self.group.attempt,
             on_caught_up=self._on_caught_up,
             revision=self.revision,
         )
-        if RESUMED:
-            self._learner.load_checkpoint_weights()
+        # A resumed script sees the saved weights before it trains. It gets the base only when it has its data.
+        if RESUMED and (path := self._learner.connection.timeline.find_newest_checkpoint()):
+            self._learner.model.load_checkpoint(path)
         start.seed_attempt(self._script_seed, self.rank, self.attempt)
         ending.call_at_exit(
             self.group,
             lambda: self._end_script(self._finish_at_exit),
-            lambda: self._learner.has_unmerged_batches or self.counter.has_batch,
+            lambda: self._learner.model.unmerged_batches > 0 or self.counter.has_batch,
         )
         if replica.size == 1:
             ending.call_at_any_exit(self._learner.drain_after_error)
+
+    def _on_stop_signal(self) -> None:
+        if replica.process != 0:
+            # A follower only serves its leader from here on, and the end of the leader must not look like a fault.
+            os.dup2(os.open(os.devnull, os.O_WRONLY), _STDERR_DESCRIPTOR)
+        elif self._prepare_stop():
+            exit_by_stop_signal()
 
     def _prepare_stop(self) -> bool:
         """Returns whether the rank may end at once after the stop signal. False: its next step has work to do first.
@@ -159,9 +164,9 @@ class ElasticDriver(driver.JobDriver):
         """
         if not self.is_attached:
             return True
-        if self._learner.has_unmerged_batches:
+        if self._learner.model.unmerged_batches:
             return False
-        if not self._learner.status.is_leader or self.is_finished:
+        if not self._participant.status.is_leader or self.is_finished:
             return True
         if activity.is_exchanging or replica.size > 1:
             # Saving is not possible here. If the whole job ends, the checkpoint is worth waiting for the next step.
@@ -170,10 +175,10 @@ class ElasticDriver(driver.JobDriver):
         return True
 
     def on_timeline_entered(self) -> None:
-        """Prepares the training after the model has got the group's parameters. A late rank warms up its optimizer."""
+        """Prepares the training in a new timeline. A late rank warms up its optimizer."""
         if torch.initial_seed() == self._script_seed:  # the script has seeded the generators again
             start.seed_attempt(self._script_seed, self.rank, self.attempt)
-        progress = self._learner.status.progress
+        progress = self._participant.status.progress
         if not progress:
             return
         self.rates.warm_up(int(self._total_steps))
@@ -182,15 +187,14 @@ class ElasticDriver(driver.JobDriver):
         log.info("rank %d joins after %d batches of the group%s", self.rank, progress, remark)
 
     def _on_caught_up(self, record: EpochRecord | None) -> None:
-        """Tells the loop that a late rank has reached the group's epoch. ``record`` has the state that it gets."""
         self.loop.on_caught_up(record)
         if self.is_catching_up:  # a file that the script has saved on its way does not have the current model
             self._saved_model_check.record_model_change()
 
     @property
     def has_entered(self) -> bool:
-        """Whether the model has got the parameters of the group."""
-        return self.is_attached and self._learner.timeline > 0
+        """Whether the model has got a base."""
+        return self.is_attached and self._participant.timeline > 0
 
     @property
     def is_finished(self) -> bool:
@@ -206,7 +210,7 @@ class ElasticDriver(driver.JobDriver):
     @property
     def progress(self) -> int:
         """The batches that all ranks together have trained."""
-        return self._learner.status.progress if self.has_entered else 0
+        return self._participant.status.progress if self.has_entered else 0
 
     @property
     def script_progress(self) -> int:
@@ -215,8 +219,8 @@ class ElasticDriver(driver.JobDriver):
 
     @property
     def version(self) -> int:
-        """The version of the merged weights: the number of exchanges (cycles) that the group has begun."""
-        return self._learner.status.cycle if self.has_entered else 0
+        """The number of cycles that the group has begun."""
+        return self._participant.status.cycle if self.has_entered else 0
 
     @property
     def is_catching_up(self) -> bool:
@@ -241,7 +245,7 @@ class ElasticDriver(driver.JobDriver):
             self.group.report(self.progress, **values)
 
     def find_common_values(self, tensor: torch.Tensor) -> torch.Tensor | None:
-        return self._learner.find_common(tensor)
+        return self._learner.find_base(tensor)
 
     def _ignore_stop_signal(self) -> None:
         """Keeps SIGTERM from ending the process, because the script watches ``run.stopping`` and ends by itself."""
@@ -250,20 +254,18 @@ class ElasticDriver(driver.JobDriver):
     # ---- epochs ----
 
     def divide(self, loader: Any, is_first: bool, together: int) -> None:
-        """Lets the loader give all the data: in an elastic job, the coordinator assigns batches as ranks ask."""
+        """Lets the loader give all the data: in an elastic job, the coordinator leases batches as ranks ask."""
         self.revision.record_batch_size(loader)
         undo_process_division(loader)
 
     def prepare_batches(
         self, loader: Any, size: int = 1, limit: int | None = None
     ) -> LeasedBatches | StreamBatches | None:
-        """Wraps a loader so that this rank can load whichever batches the coordinator assigns (leases) to it.
-
-        Returns None for a stream without a known end.
+        """Wraps a loader so that this rank can load any unit. Returns None for a stream without a known end.
 
         Args:
             loader: A loader, or the number of batches of a loop that draws its batches itself.
-            size: The batches that are always assigned together (a unit), such as those of one optimizer step.
+            size: The batches of a unit, such as those of one optimizer step.
             limit: The most batches that an epoch may have.
         """
         if isinstance(loader, int):
@@ -281,12 +283,11 @@ class ElasticDriver(driver.JobDriver):
         return self._epoch_batches
 
     def convert_snapshot(self, saved: Snapshot) -> conversion.Conversion:
-        """Translates the saved state of a job with fixed ranks into the position at which this job continues it."""
         return conversion.convert(saved, self.train_state, self._epoch_batches, self._total_steps, self.revision)
 
     @activity.exchanging
     def lease(self, loader: Any, epoch: int, size: int, limit: int | None) -> Epoch:
-        """Closes a trainer's former epoch, and opens an epoch whose batches the coordinator assigns to the ranks.
+        """Closes a trainer's former epoch, and opens an epoch whose batches the coordinator leases to the ranks.
 
         ``size`` and ``limit`` are as for :meth:`prepare_batches`, which runs again only if they, the loader or its
         length have changed.
@@ -317,47 +318,36 @@ class ElasticDriver(driver.JobDriver):
         variables: SavedVariables | None = None,
         on_replayed: Callable[[EpochRecord], None] = lambda _: None,
     ) -> GroupEpoch:
-        """Returns an unopened epoch whose batches the coordinator assigns to the ranks.
-
-        The constructor of :class:`GroupEpoch` describes the arguments.
-        """
         return GroupEpoch(self._member, batches, epoch, variables, on_replayed)
 
     def make_duplicate_check(self) -> DuplicateBatchCheck:
-        """Returns a check that warns if two ranks draw the same batches."""
-        return DuplicateBatchCheck(self.group, self.train_state, lambda: self._learner.timeline)
+        return DuplicateBatchCheck(self.group, self.train_state, lambda: self._participant.timeline)
 
     def make_unleased_epochs(
         self, read_variables: Callable[[], SavedVariables], on_replayed: Callable[[EpochRecord], None]
     ) -> UnleasedEpochs:
-        """Returns the tracker of epochs for a loop whose batches the coordinator cannot assign, as in a stream.
-
-        The constructor of :class:`UnleasedEpochs` describes the arguments.
-        """
         return UnleasedEpochs(self._member, self.make_duplicate_check(), read_variables, on_replayed)
 
     def preview(
         self, batches: LeasedBatches | StreamBatches, epoch: int
     ) -> Generator[tuple[Unit, list[Any]], None, None]:
-        """Yields all batches of an epoch, for an iteration that may only test the model or look at the data.
-
-        The coordinator is not asked for them, so they do not count as trained. Each comes with its position (unit).
-        """
-        status = self._learner.status
+        """Yields all units of an epoch without leases, for an iteration that may only test the model."""
+        status = self._participant.status
         batches.seed = status.seed if status.timeline else self.seed
         return batches.load(divide_units(epoch, len(batches)))
 
     def enter_timeline(self) -> GroupEntry:
-        """Gives the model the parameters of the group, and returns where the group is."""
-        has_model_changed = self._learner.enter_timeline()
-        status = self._learner.refresh_status()
+        """Gives the model the base, and returns where the group is."""
+        has_model_changed = self._participant.enter_timeline()
+        status = self._participant.refresh_status()
         newest_epoch = max(status.passes, status.note_pass, 0)
-        return GroupEntry(has_model_changed, self._learner.record, newest_epoch)
+        return GroupEntry(has_model_changed, self._participant.record, newest_epoch)
 
     def skip_to_newest(self) -> None:
         """Sets ``epoch`` to the newest epoch of the group, or to that of the fixed job which this job continues."""
-        fixed_snapshot = self._learner.peek_fixed_position()
-        if fixed_snapshot:
+        # The loop needs the position first: a fixed job can be converted only when the loop has given the data.
+        may_convert = RESUMED and not self._participant.timeline
+        if may_convert and (fixed_snapshot := self._learner.connection.timeline.peek_fixed_position()):
             self.epoch = conversion.find_first_epoch(fixed_snapshot, self._total_steps)
         else:
             self.epoch = self._member.skip_to_newest_epoch()
@@ -367,7 +357,7 @@ class ElasticDriver(driver.JobDriver):
         if self._leased_epoch is not None:
             self._leased_epoch.close()
         if self.is_catching_up:
-            self._member.finish_catching_up(self._learner.record)
+            self._member.finish_catching_up(self._participant.record)
             self._learner.merge_all(request_cycle=True)
 
     # ---- steps ----
@@ -385,11 +375,7 @@ class ElasticDriver(driver.JobDriver):
 
     @activity.exchanging
     def step(self, is_last: bool = True) -> None:
-        """Counts and reports the step that an optimizer has just made.
-
-        Args:
-            is_last: The optimizer is the last of the script's optimizers.
-        """
+        """Counts and reports the step that an optimizer has just made."""
         has_trained = self._learner.after_step(is_last, is_known_update=self.loop.is_inferred)
         if has_trained:
             self._saved_model_check.record_model_change()
@@ -400,15 +386,9 @@ class ElasticDriver(driver.JobDriver):
         self._step_context.close()
 
     def end_batch(self) -> None:
-        """Ends a batch of the loop. If it has changed the model, also receives and sends the weights that are due."""
         self._learner.end_batch()
 
     def merge(self, may_lag: bool = False) -> None:
-        """Gives the model the weights that are merged over all ranks, for example before it is tested or saved.
-
-        Args:
-            may_lag: The parameters of the last rounds may suffice, although they lack the newest steps.
-        """
         self.raise_postponed_error()
         if self.loop.is_framework:  # a framework merges before it tests or saves the model
             activity.end_steps()
@@ -428,7 +408,7 @@ class ElasticDriver(driver.JobDriver):
 
     @property
     def _has_script_loaded_weights(self) -> bool:
-        return self._learner.has_loaded_weights
+        return self._learner.model.has_loaded_weights
 
     def _finish_at_exit(self) -> int:
         """Merges and leaves the group when the script exits. Returns the number of trained parameters."""
@@ -440,14 +420,14 @@ class ElasticDriver(driver.JobDriver):
         self._learner.merge_at_exit()
         self._leave_group()
         self._learner.coordinator.close()
-        return self._learner.count_parameters()
+        return count_elements(self._learner.model.tensors.trained)
 
     def _ends_before_resumed_position(self) -> bool:
         """Returns whether the script has fewer epochs than the job that it resumes has already trained."""
         if not RESUMED or not self.is_catching_up:
             return False
-        self._learner.refresh_status()
-        record = self._learner.record
+        self._participant.refresh_status()
+        record = self._participant.record
         return not record or record.rank == NO_RANK or self.revision.is_of_former_job(record.settings)
 
     def _leave_group(self) -> None:
@@ -459,13 +439,13 @@ class ElasticDriver(driver.JobDriver):
             return
         ends_early = self._ends_before_resumed_position()
         if ends_early:
-            if self.has_entered and self._learner.record:
-                self._member.load_state(self._learner.record)  # for the final checkpoint
+            if self.has_entered and self._participant.record:
+                self._member.load_state(self._participant.record)  # for the final checkpoint
                 self._learner.merge_all(request_cycle=True)
             warn_of_early_end(self.rank)
         status = self._learner.stop_training()
         activity.report_end()
-        if not status.progress and self._learner.has_trained_unseen():
+        if not status.progress and self._learner.model.has_trained_unseen():
             raise Refusal(_UNSEEN_STEPS)
         if self.is_catching_up and status.progress and not ends_early:
             raise ending.explain_unfinished_catch_up(self.rank)

@@ -26,12 +26,7 @@ _ORDER_WARNING_EPOCHS = 2
 
 
 class GroupEpoch:
-    """One epoch that all ranks train together. It gives this rank the batches that the coordinator leases to it.
-
-    Attributes:
-        origin: The progress of the group at the beginning of the epoch.
-        is_closed: Whether this rank has ended the epoch.
-    """
+    """One epoch that all ranks train together. It gives this rank the batches that the coordinator leases to it."""
 
     def __init__(
         self,
@@ -44,14 +39,12 @@ class GroupEpoch:
         """Prepares the epoch. :meth:`open` enters it.
 
         Args:
-            member: This rank's connection to the group, with its step counter and learning rates.
-            batches: The data, from which this rank can load any batch that the coordinator assigns to it.
-            number: The number of the epoch, from 0.
             variables: The variables of the script at the beginning of the epoch.
             on_replayed: Is called with the newest epoch record if the script ends this epoch while it is catching up.
         """
         self._member = member
         self._learner = member.learner
+        self._participant = member.learner.participant
         self._counter = member.counter
         self._rates = member.rates
         self._batches = batches
@@ -62,42 +55,37 @@ class GroupEpoch:
         self._timeline = 0  # the timeline in which the epoch was opened
         self._trained_before_lease: set[int] = set()  # the positions of units that the loop has trained in advance
         self._steps_made = 0  # by this rank in this epoch, void steps included
-        self.origin = 0
+        self.origin = 0  # the progress of the group at the beginning of the epoch
         self._proposed_record: EpochRecord | None = None  # it counts only if this rank is the first in the epoch
         self._has_merged_at_end = False
-        self.is_closed = False
+        self.is_closed = False  # this rank has ended the epoch
 
     @property
     def is_over(self) -> bool:
         """Whether the group has ended this epoch, or has begun a later epoch."""
-        status = self._learner.status
+        status = self._participant.status
         return max(status.passes, status.note_pass) > self.number
 
     @property
     def progress(self) -> int:
         """The batches that all ranks together have trained, up to the end of this epoch at most."""
-        learner = self._learner
-        if learner.record and learner.record.number == self.number + 1:
-            return learner.record.progress
-        return min(learner.status.progress, self.origin + len(self._batches))
+        if self._participant.record and self._participant.record.number == self.number + 1:
+            return self._participant.record.progress
+        return min(self._participant.status.progress, self.origin + len(self._batches))
 
     @activity.exchanging
     def open(self) -> bool:
-        """Enters the epoch with the group's weights and data order; again if the group has returned to a checkpoint.
-
-        Returns:
-            Whether that has changed the model or the order of the data.
-        """
+        """Enters the epoch; again in a new timeline. Returns whether that has changed the model or the data's order."""
         learner = self._learner
         batches = self._batches
-        if learner.timeline and not self._member.is_catching_up:
+        if self._participant.timeline and not self._member.is_catching_up:
             learner.check_weights_unchanged()
-        has_changed = learner.enter_timeline()
-        while self._timeline != learner.timeline:
-            status = learner.refresh_status()
+        has_changed = self._participant.enter_timeline()
+        while self._timeline != self._participant.timeline:
+            status = self._participant.refresh_status()
             if max(status.passes, status.note_pass) < self.number:
                 learner.require_timeline(0)  # raises: the group has returned to an epoch that the script has left
-            self._timeline = learner.timeline
+            self._timeline = self._participant.timeline
             if batches.seed != status.seed:
                 has_changed = True
             batches.seed = status.seed
@@ -107,10 +95,10 @@ class GroupEpoch:
             if status.note_pass <= self.number:
                 self._begin_at_coordinator()
         self.origin = self.number * len(batches)
-        if learner.record and learner.record.number == self.number:
-            self._adopt_record(learner.record)
+        if self._participant.record and self._participant.record.number == self.number:
+            self._adopt_record(self._participant.record)
         elif self._member.is_catching_up:
-            recorded_progress = learner.record.progress if learner.record else 0
+            recorded_progress = self._participant.record.progress if self._participant.record else 0
             self._member.replay_epoch(min(self.origin, recorded_progress))
         return has_changed
 
@@ -129,7 +117,7 @@ class GroupEpoch:
                 )
         return self._member.make_record(
             self.number,
-            self._learner.status.progress,
+            self._participant.status.progress,
             variables=self._variables,
             data_checksum=batches.identity,
             fingerprint=batches.fingerprint,
@@ -137,7 +125,7 @@ class GroupEpoch:
         )
 
     def _begin_at_coordinator(self) -> None:
-        """Asks the coordinator to begin the epoch, and waits for that. The first rank's state (record) counts."""
+        """Asks the coordinator to begin the epoch, and waits for that. The first rank's record counts."""
         learner = self._learner
         if not self._proposed_record:
             self._proposed_record = self._make_record()
@@ -154,11 +142,11 @@ class GroupEpoch:
             return
         text = difference.explain(f"rank {self._member.rank}", "the ranks before it")
         if difference.kind is DifferenceKind.OTHER:
-            self._learner.fail_all_ranks(
+            self._participant.fail_all_ranks(
                 f"{text}. With gang.elastic any rank must be able to train any batch: {GIVE_ALL_DATA_ADVICE}"
             )
         elif difference.kind is not DifferenceKind.ORDER:
-            self._learner.fail_all_ranks(text)
+            self._participant.fail_all_ranks(text)
         elif self.number < _ORDER_WARNING_EPOCHS or self._member.is_catching_up:
             log.warning("%s", text)
 
@@ -185,9 +173,9 @@ class GroupEpoch:
             )
 
     def count_unleased_step(self, batches_given: int, is_unchanged: bool) -> None:
-        """Accounts for a step that the loop makes with the epoch's first batches, before any were assigned to it.
+        """Accounts for a step that the loop makes with the epoch's first batches, before any were leased to it.
 
-        The step counts only if the coordinator then assigns (leases) the beginning of the epoch to this rank.
+        The step counts only if the coordinator then leases the beginning of the epoch to this rank.
 
         Args:
             batches_given: The batches that each process has given the loop for this step.
@@ -203,31 +191,26 @@ class GroupEpoch:
         self._steps_made += 1
 
     def _count_if_trained(self, unit: Unit) -> bool:
-        """Returns whether the loop has trained these batches before they were assigned to it. If so, they count."""
+        """Returns whether the loop has trained these batches before they were leased to it. If so, they count."""
         is_trained = unit.epoch == self.number and unit.position in self._trained_before_lease
         if is_trained:
             self._counter.make_valid([unit.lease])
         return is_trained
 
     def _wait_for_lease(self) -> bool:
-        """Waits until the coordinator has assigned batches to this rank. Returns False if the epoch is over instead."""
-        learner = self._learner
+        """Waits until the coordinator has leased batches to this rank. Returns False if the epoch is over instead."""
         while not self.is_over and not self._leases.fill():
             # The epoch cannot end without the batches whose gradients are only accumulated so far.
-            learner.report_trained()
-            learner.wait_until(
+            self._learner.report_trained()
+            self._learner.wait_until(
                 lambda _: self.is_over or self._leases.fill(), "other ranks have the last batches of the epoch"
             )
-            if self._timeline != learner.timeline:
+            if self._timeline != self._participant.timeline:
                 self.open()
         return not self.is_over
 
     def iterate_batches(self) -> Generator[list[Any], None, None]:
-        """Yields the batches that the coordinator assigns to this rank, as a list for each step, and ends the epoch.
-
-        If the loop needs more steps than it has got, batches follow that do not count (void batches).
-        """
-        learner = self._learner
+        """Yields the leased batches, as a list for each step, then void batches if needed, and ends the epoch."""
         batches = self._batches
         while self._wait_for_lease():
             activity.begin_steps()
@@ -236,11 +219,11 @@ class GroupEpoch:
                     self._counter.begin_batch(self._leases.steps.popleft())
                     yield unit_batches
                     self._end_batch()
-                    if self.is_over or self._timeline != learner.timeline:
+                    if self.is_over or self._timeline != self._participant.timeline:
                         break
                     # If the sampler has ended, the next sampler begins with enough units for the loader's workers.
                     self._leases.fill(batches.prefetched_units * replica.size)
-            if self._timeline != learner.timeline:
+            if self._timeline != self._participant.timeline:
                 self.open()
         if not self._member.is_catching_up:
             self._end_at_coordinator_and_merge()
@@ -264,7 +247,7 @@ class GroupEpoch:
         self._learner.end_batch()
 
     def _needs_void_batch(self) -> bool:
-        """Returns whether the loop must get another batch that does not count, although the epoch is over."""
+        """Returns whether the loop must get another void batch, although the epoch is over."""
         if self._steps_made == 0:  # scripts use the variables of their loop after the loop
             return True
         if self._member.is_catching_up:
@@ -274,7 +257,7 @@ class GroupEpoch:
         return self._steps_made < _VOID_STEPS_MAX and not self._rates.knows_periods
 
     def _end_at_coordinator_and_merge(self) -> None:
-        """Ends the epoch for all ranks, waits for that, and gives the model the common parameters. Does so once."""
+        """Ends the epoch for all ranks, waits for that, and gives the model the base. Does so once."""
         learner = self._learner
         activity.end_steps()
         if self._has_merged_at_end:
@@ -284,13 +267,12 @@ class GroupEpoch:
             learner.coordinator.end_pass(self.number)
         learner.wait_until(lambda _: self.is_over, "the coordinator has not ended the epoch")
         learner.require_timeline(self._timeline)
-        learner.use_common_model(request_cycle=False, may_lag=True)
+        learner.use_base(request_cycle=False, may_lag=True)
         self._has_merged_at_end = True
 
     @activity.exchanging
     def end(self) -> None:
-        """Ends the epoch for all ranks, unless it is over. The model gets the common parameters."""
-        learner = self._learner
+        """Ends the epoch for all ranks, unless it is over. The model gets the base."""
         if self.is_closed:
             return
         self.is_closed = True
@@ -300,10 +282,10 @@ class GroupEpoch:
             drop_gradients(self._member.train_state.optimizers)
         else:
             self._end_at_coordinator_and_merge()
-        learner.reset_model_to_base()
+        self._learner.reset_model_to_base()
         self._rates.end_epoch(self.progress)
-        if self._member.is_catching_up and learner.record:
-            self._on_replayed(learner.record)
+        if self._member.is_catching_up and self._participant.record:
+            self._on_replayed(self._participant.record)
 
 
 class Epoch(GroupEpoch):
@@ -326,14 +308,7 @@ class Epoch(GroupEpoch):
         batches_per_step: int,
         step_context: ExitStack,
     ):
-        """Enters an epoch of the group for a trainer. ``DiLoCo.lease`` leads here.
-
-        Args:
-            member: This rank's connection to the group, with its step counter and learning rates.
-            batches: The data, from which this rank can load any batch that the coordinator assigns to it.
-            number: The number of the epoch, from 0.
-            step_context: Closing it ends the trainer's current step, and advances the schedulers.
-        """
+        """Enters the epoch. Closing ``step_context`` ends the trainer's current step, and advances the schedulers."""
         super().__init__(member, batches, number)
         self._batches_per_step = batches_per_step
         self._length = len(batches)
@@ -342,7 +317,7 @@ class Epoch(GroupEpoch):
         is_new_rank = member.is_catching_up or not member.counter.batches
         self.open()
         joins_here = is_new_rank and not member.is_catching_up
-        self.joined = member.learner.status.progress if joins_here else None
+        self.joined = self._participant.status.progress if joins_here else None
         self._step_batches = self.iterate_batches()
 
     def __len__(self) -> int:
@@ -359,7 +334,7 @@ class Epoch(GroupEpoch):
         return repeated[: self._batches_per_step]
 
     def close(self, for_all: bool = True) -> None:
-        """Leaves the epoch, and gives the model the common parameters.
+        """Leaves the epoch, and gives the model the base.
 
         Args:
             for_all: The other ranks leave the epoch too. Otherwise they train on, also after later calls.

@@ -23,29 +23,17 @@ class FirstModelUpload:
     """
 
     def __init__(self, fragments: Fragments):
-        """Begins with no upload running.
-
-        Args:
-            fragments: The model's weights in slices, with the base: this rank's copy of the last merged weights.
-        """
         self._fragments = fragments
         self._calls: Sequence[Call[int]] = ()
         self._first_weights: torch.Tensor | None = None
 
     @property
     def is_open(self) -> bool:
-        """Whether the initial weights are still being uploaded, or the model has yet to take the answer to that."""
+        """Whether the first model is still being uploaded, or the model has yet to take the answer to that."""
         return self._first_weights is not None
 
     def begin(self, calls: Sequence[Call[int]], known: first_model.KnownBlocks | None) -> None:
-        """Waits for the transfer of the initial weights, or leaves it in the background if the rank can train already.
-
-        The rank can train if its model has all initial weights. It still waits if the transfer ends quickly.
-
-        Args:
-            calls: The running transfers to or from the aggregators.
-            known: For each slice of the weights, which blocks of the initial weights this rank has.
-        """
+        """Waits for the transfers. Slow ones go on in the background, if this rank knows all blocks of the model."""
         assert not self.is_open
         has_whole_model = known is not None and all(all(blocks) for blocks in known.values())
         if has_whole_model and not first_model.wait_for_all(calls, _PATIENCE_S) and self._copy_weights_to_file():
@@ -68,7 +56,7 @@ class FirstModelUpload:
         return first_model.wait_for_all(self._calls, seconds)
 
     def collect(self) -> None:
-        """Completes the upload of the initial weights, if it has ended: the model gets what was merged meanwhile."""
+        """Completes the upload, if it has ended: the model gets what was merged meanwhile."""
         if self._first_weights is None or not self.wait(seconds=0):
             return
         for fragment in self._fragments.trained:

@@ -21,11 +21,7 @@ _UNKNOWN_STEP_S = 0.2
 
 
 class IntervalProposer:
-    """Makes this rank's proposals for the sync interval and the outer optimizer. The leader's proposal counts.
-
-    Attributes:
-        measurements: What the last proposal was based on.
-    """
+    """Makes this rank's proposals for the sync interval and the outer optimizer. The leader's proposal counts."""
 
     def __init__(
         self,
@@ -36,15 +32,6 @@ class IntervalProposer:
         train_state: TrainState,
         get_total: Callable[[], int | None],
     ):
-        """Begins without a proposal.
-
-        Args:
-            overrides: The settings that the script has passed to ``diloco``. The other settings are chosen here.
-            merger: Exchanges the weights, and knows what an exchange costs.
-            counter: Knows how long a batch takes.
-            train_state: Has the script's optimizers, whose learning rate and momentum affect the choice.
-            get_total: Returns the batches of the whole training, if they are known.
-        """
         self._overrides = overrides
         self._coordinator = coordinator
         self._merger = merger
@@ -52,12 +39,12 @@ class IntervalProposer:
         self._train_state = train_state
         self._get_total = get_total
         self._choice_log = ChoiceLog(overrides)
-        self.measurements: Measurements | None = None
+        self.measurements: Measurements | None = None  # of the last proposal
         self._proposed_cycle = -1
         self._final_batches = 0  # within so many batches of the group from the end, rounds send no data
         self._has_logged_skip = False
         self._max_lag_batches = 0  # in batches of the group; see ``policy.may_lag``
-        # The progress and the merger's counts when the script last had a common model.
+        # The progress and the merger's counts when the script last had the base.
         self._progress_at_last_test = 0
         self._send_counts_at_last_test = list(merger.send_counts)
 
@@ -75,11 +62,7 @@ class IntervalProposer:
         return self._final_batches > 0 and abs(self._count_remaining_batches(status)) < self._final_batches
 
     def may_lag(self, status: Status) -> bool:
-        """Returns whether the script may evaluate the last merged weights, although they lack the newest steps.
-
-        That saves an exchange. All of the weights must have been merged since the last evaluation, and the policy must
-        accept the number of missing steps.
-        """
+        """Returns whether the policy accepts a lag, and each fragment was merged since the last test."""
         counts = zip(self._merger.send_counts, self._send_counts_at_last_test)
         is_new_model = all(current > at_last_test for current, at_last_test in counts)
         remaining_batches = self._count_remaining_batches(status)
@@ -87,7 +70,7 @@ class IntervalProposer:
         return is_new_model and policy.may_lag(self._max_lag_batches, batches_since_test, remaining_batches)
 
     def record_test(self, status: Status) -> None:
-        """Remembers for :meth:`may_lag` that the script has just got merged weights, for example to evaluate them."""
+        """Remembers for :meth:`may_lag` that the script has just got the base."""
         self._progress_at_last_test = status.progress
         self._send_counts_at_last_test = list(self._merger.send_counts)
 
@@ -115,7 +98,8 @@ class IntervalProposer:
         It does so once in a cycle, and at each call while the first measurements are still coming in.
         """
         chooses_interval = not self._overrides.every
-        is_measuring = chooses_interval and (not status.cycle or self._merger.finished_rounds <= _MEASURING_ROUNDS)
+        finished_rounds = sum(self._merger.send_counts) - self._merger.rounds_in_flight
+        is_measuring = chooses_interval and (not status.cycle or finished_rounds <= _MEASURING_ROUNDS)
         is_new_cycle = status.cycle != self._proposed_cycle
         if not is_new_cycle and not is_measuring:
             return

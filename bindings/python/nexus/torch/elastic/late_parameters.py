@@ -24,17 +24,20 @@ from nexus.errors import Conflict, Error, NotFound
 from nexus.group import Group
 from nexus.torch.core.exchange import Fragments, count_elements
 from nexus.torch.core.model import SEED_ADVICE, ModelTensors, abbreviate_names
+from nexus.torch.core.model.frozen import FrozenChanges
 from nexus.torch.core.rank import Refusal, log, patience_s
 from nexus.torch.core.state import Record
 
 _POLL_INTERVAL_S = 2.0
 #: A rank waits so long for a lot while no other rank trains.
 _WAIT_ALONE_S = 8.0
-#: The same before the first batch: the creator of the timeline may test the model before its first step.
-_WAIT_FOR_CREATOR_S = 60.0
+#: The same before the first batch: the founder of the timeline may test the model before its first step.
+_WAIT_FOR_FOUNDER_S = 60.0
 _CHECKSUM_BYTES = 16
 _TABLE_COLUMNS = 3
 _NO_LOT = 0
+#: float32 holds all integers below this number exactly.
+_FLOAT32_EXACT_RANGE = 2**24
 
 
 @dataclass(frozen=True)
@@ -68,6 +71,17 @@ def agree_on_checksum(group: Group, checksum: int) -> int:
     return int.from_bytes(bytes(shared_bytes.int().tolist()), "little")
 
 
+def compare_frozen_at_end(group: Group, timeline: int, changes: FrozenChanges) -> None:
+    """Compares changed frozen parameters with those of the first rank that ends. The aggregators keep its checksum."""
+    if not changes.checksum:
+        return
+    own_checksum = changes.checksum % _FLOAT32_EXACT_RANGE
+    first_checksum = torch.tensor([own_checksum], dtype=torch.float32, device="cpu")
+    with suppress(Error):
+        group.base(first_checksum, name="frozen at the end", timeline=timeline)
+    changes.warn_if_different([own_checksum, int(first_checksum)])
+
+
 class LateParameters:
     """Keeps this rank's frozen parameters equal to those of the group, and tracks which of them are unfrozen."""
 
@@ -79,20 +93,14 @@ class LateParameters:
         checksums: dict[str, int],
         main_fragments: Fragments,
     ):
-        """Begins with an empty table of frozen parameters. :meth:`enter_timeline` fills it.
-
-        Args:
-            tensors: The model's tensors by name, including the frozen parameters.
-            checksums: For each frozen parameter, the checksum of the values that the script has made.
-            main_fragments: The fragments of the trained parameters.
-        """
+        """``checksums`` are those of the values that the script has made. :meth:`enter_timeline` fills the table."""
         self._group = group
         self._coordinator = coordinator
         self._tensors = tensors
         self._local_checksums = dict(checksums)
         self._main_fragments = main_fragments
         self._rows: dict[str, _Row] = {}
-        self._lots: dict[int, Fragments] = {}
+        self.lots: dict[int, Fragments] = {}  # by number
         self._table = torch.zeros(len(checksums), _TABLE_COLUMNS, dtype=torch.float32, device="cpu")
         self._timeline = 0
         self._table_version = 0
@@ -101,9 +109,9 @@ class LateParameters:
 
     @property
     def unfrozen_lots(self) -> list[Fragments]:
-        """The sets of formerly frozen parameters (lots) in which any is trained now, so that the ranks merge them."""
+        """The lots with any unfrozen parameter. The ranks merge all parameters of these lots."""
         numbers = {row.lot for row in self._rows.values() if row.is_unfrozen}
-        return [lot for number, lot in self._lots.items() if number in numbers]
+        return [lot for number, lot in self.lots.items() if number in numbers]
 
     @property
     def merged_names(self) -> set[str]:
@@ -142,10 +150,7 @@ class LateParameters:
         return False
 
     def _read_newest_table(self) -> None:
-        """Fetches the group's newest table, which says which frozen parameters are uploaded or unfrozen.
-
-        It tries higher versions until the aggregators accept one.
-        """
+        """Tries higher versions of the table until the aggregators accept one."""
         self._finish_poll()
         while True:
             try:
@@ -156,10 +161,9 @@ class LateParameters:
         self._rows = {name: _Row(*row) for name, row in zip(self._local_checksums, self._table.int().tolist())}
 
     def _add_to_table(self, names: Iterable[str], is_unfrozen: bool) -> None:
-        """Announces in the group's table that these frozen parameters go to the aggregators, and if they are unfrozen.
+        """Enters parameters into the table. Those without a lot form a new one.
 
-        Those that are not there yet form a new lot, a set of parameters that travel together. If another rank changes
-        the table first, this rank tries again on top of that change.
+        If another rank changes the table first, this rank tries again on top of that change.
         """
 
         def needs_change(row: _Row) -> bool:
@@ -176,25 +180,19 @@ class LateParameters:
     # ---- the lots ----
 
     def _list_names_in_lot(self, lot_number: int) -> list[str]:
-        """Returns the names of the frozen parameters that were added to the aggregators together, as this lot."""
         return [name for name, row in self._rows.items() if row.lot == lot_number]
 
     def _transfer_lot(self, lot: Fragments, create: bool) -> None:
-        """Reads the group's values of a set of frozen parameters (a lot) from the aggregators.
-
-        Args:
-            create: Upload this rank's values if the aggregators have none.
-        """
+        """Reads a lot from the aggregators. With ``create``, uploads this rank's values if they have none."""
         for fragment in lot.trained:
             self._group.base(fragment.base, name=fragment.name, timeline=self._timeline, create=create)
 
     def _count_received_bytes(self) -> int:
-        """Returns the bytes that this rank has received from the aggregators so far."""
         _, received = self._group.traffic
         return received
 
     def _wait_for_lot(self, lot: Fragments, names: list[str]) -> bool:
-        """Downloads a set of frozen parameters (a lot) once another rank has uploaded it. Returns False on a timeout.
+        """Downloads a lot once another rank has uploaded it. Returns False on a timeout.
 
         The wait ends early if no other rank trains. Both time limits begin anew whenever the aggregators have more of
         the lot.
@@ -202,7 +200,7 @@ class LateParameters:
         began = time.monotonic()
         last_saw_ranks = began
         most_bytes = 0  # the most that one try has received
-        alone_limit_s = _WAIT_ALONE_S if self._coordinator.status().progress else _WAIT_FOR_CREATOR_S
+        alone_limit_s = _WAIT_ALONE_S if self._coordinator.status().progress else _WAIT_FOR_FOUNDER_S
         while time.monotonic() < min(last_saw_ranks + alone_limit_s, began + patience_s()):
             received_before = self._count_received_bytes()
             with suppress(NotFound):  # it is raised after 5 s
@@ -241,15 +239,13 @@ class LateParameters:
         return bool(row.is_unfrozen) or row.checksum != self._local_checksums[name]
 
     def _load_new_lots(self, is_entering: bool, saved_lots: dict[int, torch.Tensor] | None = None) -> None:
-        """Gives the model the group's values of each set of frozen parameters (lot) that is new to this rank.
-
-        It uploads the sets that the aggregators lack.
+        """Gives the model each lot that is new to this rank, and uploads the lots that the aggregators lack.
 
         Args:
-            is_entering: The rank is just taking the group's weights, so its model may lack the group's values.
-            saved_lots: The values in the checkpoint, if this rank starts the group's training from there.
+            is_entering: The rank is entering the timeline, so its model may lack the group's values.
+            saved_lots: The values in the checkpoint, if this rank is the founder.
         """
-        new_numbers = {row.lot for row in self._rows.values()} - {_NO_LOT, *self._lots}
+        new_numbers = {row.lot for row in self._rows.values()} - {_NO_LOT, *self.lots}
         for number in sorted(new_numbers):
             names = self._list_names_in_lot(number)
             lot = Fragments(self._tensors.select_frozen(names), {}, f"late {number}", self._main_fragments)
@@ -257,12 +253,12 @@ class LateParameters:
             if saved_lots and number in saved_lots:
                 lot.base.copy_(saved_lots[number])
             elif lacks_values:
-                is_creator = saved_lots is not None  # then there is no other rank to wait for
-                if is_creator or not self._wait_for_lot(lot, names):
+                is_founder = saved_lots is not None  # then there is no other rank to wait for
+                if is_founder or not self._wait_for_lot(lot, names):
                     self._report_lost_values(names)
                     lot.set_parameters(lot.trained[0].tensors)  # a failed read may have changed the base
             self._transfer_lot(lot, create=True)
-            self._lots[number] = lot
+            self.lots[number] = lot
             lot.write_model()
             for name in names:
                 self._local_checksums[name] = self._rows[name].checksum
@@ -272,10 +268,7 @@ class LateParameters:
     def enter_timeline(self, timeline: int, checkpoint: SavedLots | None = None) -> None:
         """Gives the model the frozen parameters of the group. Raises :class:`NotFound` if unfrozen values are lost.
 
-        Args:
-            timeline: The number of the weights' history. It changes when the group returns to a checkpoint.
-            checkpoint: Is given only if this rank creates the timeline: a result of :meth:`to_saved`, or an empty
-                :class:`SavedLots`.
+        Only the founder gives a ``checkpoint``, which may be empty.
         """
         if not self._local_checksums:
             return
@@ -297,11 +290,7 @@ class LateParameters:
         self._load_new_lots(is_entering=False)
 
     def refresh(self, waits: bool) -> None:
-        """Takes on the frozen parameters that other ranks have unfrozen, or have asked for because theirs differ.
-
-        Args:
-            waits: Read the table now. Otherwise the table is polled in the background, at intervals.
-        """
+        """Takes on the lots of other ranks. Without ``waits``, the table is polled in the background, at intervals."""
         if not self._local_checksums:
             return
         must_read = waits
@@ -314,23 +303,18 @@ class LateParameters:
             self._poll = self._start_table_read()
             self._next_poll_time = time.monotonic() + _POLL_INTERVAL_S
 
-    @property
-    def lots(self) -> dict[int, Fragments]:
-        """The sets of frozen parameters that were added to the aggregators together (lots), by their numbers."""
-        return self._lots
-
     def to_saved(self) -> SavedLots:
         """Returns the table of frozen parameters and the group's values, for a checkpoint. No tensor is copied."""
         return SavedLots(
             rows=[astuple(row) for row in self._rows.values()],
             table_version=self._table_version,
-            lots={number: lot.base for number, lot in self._lots.items()},
+            lots={number: lot.base for number, lot in self.lots.items()},
         )
 
     def abandon(self) -> None:
         """Forgets the frozen parameters on the aggregators, because the group has returned to a checkpoint."""
         self._finish_poll()
-        for lot in self._lots.values():
+        for lot in self.lots.values():
             for fragment in lot.trained:
                 self._group.release_base(fragment.name)
-        self._lots = {}
+        self.lots = {}

@@ -7,11 +7,11 @@ from contextlib import closing
 from typing import Any
 
 from nexus.torch.core.data import division, loaders
+from nexus.torch.core.data.duplicates import DuplicateBatchCheck
 from nexus.torch.core.driver import EpochLoop
 from nexus.torch.core.rank import Refusal
 from nexus.torch.elastic.batches import LeasedBatches, StreamBatches
 from nexus.torch.elastic.driver import ElasticLoop
-from nexus.torch.elastic.duplicate_batches import DuplicateBatchCheck
 from nexus.torch.elastic.epochs import GroupEpoch
 
 

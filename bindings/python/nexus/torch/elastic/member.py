@@ -7,13 +7,16 @@ from dataclasses import replace
 from typing import Any
 
 from nexus.torch.core.model import shards
-from nexus.torch.core.rank import log
-from nexus.torch.core.state import SavedTrainState, TrainState, count_bytes, flatten, log_restored
+from nexus.torch.core.rank import RESUMED, log
+from nexus.torch.core.state import SavedTrainState, TrainState, count_bytes, flatten, loading, log_restored
 from nexus.torch.core.state.revision import Revision
+from nexus.torch.elastic.checkpoints import ElasticCheckpoint
+from nexus.torch.elastic.conversion import CheckpointToConvert
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.learner import ElasticLearner
 from nexus.torch.elastic.rates import GroupLearningRates
 from nexus.torch.elastic.step_counter import StepCounter
+from nexus.torch.elastic.timeline import is_fixed_checkpoint
 
 #: A value of the named state goes into an epoch record only up to this size.
 _RECORDED_VALUE_BYTES_MAX = 16 << 10
@@ -41,24 +44,18 @@ class GroupMember:
         rates: GroupLearningRates,
         train_state: TrainState,
         rank: int,
-        is_restarted: bool,
+        attempt: int,
         on_caught_up: Callable[[EpochRecord | None], None],
         revision: Revision,
     ):
-        """Finds out whether this rank comes late, so that its script must catch up with the other ranks.
-
-        Args:
-            learner: Keeps this rank's weights in sync with the group.
-            train_state: The script's models, optimizers, schedulers and other state.
-            on_caught_up: Is called when the script reaches the group, with the record whose state it is about to get.
-            revision: Applies the script's changed settings, such as learning rates, to the state of a resumed job.
-        """
         self.learner = learner
+        self._participant = learner.participant
         self.counter = counter
         self.rates = rates
         self.train_state = train_state
         self.rank = rank
-        self.is_catching_up = is_restarted or learner.status.note_pass > 0
+        self._attempt = attempt  # in this job
+        self.is_catching_up = attempt > 0 or bool(RESUMED) or self._participant.status.note_pass > 0
         self.replayed_progress = 0
         self._on_caught_up = on_caught_up
         self._revision = revision
@@ -68,7 +65,7 @@ class GroupMember:
 
     def make_record(self, epoch: int, progress: int, **fields: Any) -> EpochRecord:
         """Returns what a joining rank needs to continue here: this rank's steps, learning rates and small state."""
-        state = self.learner.read_state()
+        state = self.learner.state.read()
         small_values = {name: saved for name, saved in state.named.items() if _fits_in_record(saved)}
         return EpochRecord(
             number=epoch,
@@ -90,6 +87,29 @@ class GroupMember:
         """
         self.rates.write(self._revision.revise(record.settings, record.rates))
 
+    def _may_lack_state(self, record: EpochRecord) -> bool:
+        """Returns whether a joining rank may need the checkpoint, because the small ``record`` lacks some state."""
+        if record.has_large_state:
+            return True
+        # The record of the first epoch cannot know yet whether the training changes frozen parameters.
+        if record.number == 0 and (self.learner.model.tensors.frozen or self.train_state.untrained.other_modules):
+            return True
+        # The last checkpoint of a former job also has the optimizers.
+        return bool(RESUMED) and self._attempt == 0
+
+    def _fetch_checkpoint_state(self, record: EpochRecord) -> SavedTrainState | None:
+        """Returns the train state in the newest checkpoint, or None if there is none or the record has everything."""
+        if not self._participant.status.progress or not self._may_lack_state(record):
+            return None
+        stored = loading.mark_mapped(self.learner.connection.timeline.read_newest_checkpoint())
+        if not is_fixed_checkpoint(stored):
+            return ElasticCheckpoint.from_dict(stored).state
+        snapshot = CheckpointToConvert.from_dict(stored).state
+        optimizer_states = snapshot.object_states[: len(self.train_state.optimizers)]
+        return SavedTrainState(
+            optimizer_states, named=snapshot.named, untrained=snapshot.untrained, settings=snapshot.settings
+        )
+
     def load_state(self, record: EpochRecord) -> SavedTrainState:
         """Gives a joining rank the group's step count, ``run.state``, and the model's state beside the trained weights.
 
@@ -97,7 +117,7 @@ class GroupMember:
         checkpoint. Returns the combined state.
         """
         if not self._has_fetched_state:
-            self._checkpoint_state = self.learner.fetch_checkpoint_state(record)
+            self._checkpoint_state = self._fetch_checkpoint_state(record)
             self._has_fetched_state = True
         checkpoint_state = self._checkpoint_state or SavedTrainState()
         state = replace(checkpoint_state, named={**checkpoint_state.named, **record.named_state})
@@ -108,9 +128,9 @@ class GroupMember:
 
     def skip_to_newest_epoch(self) -> int:
         """Gives a loop that can begin anywhere the model and the state of the newest epoch. Returns that epoch."""
-        self.learner.enter_timeline()
-        progress = self.learner.refresh_status().progress
-        record = self.learner.record
+        self._participant.enter_timeline()
+        progress = self._participant.refresh_status().progress
+        record = self._participant.record
         if not record or not progress:
             self.is_catching_up = False
             return 0
@@ -121,22 +141,13 @@ class GroupMember:
         return record.number
 
     def replay_epoch(self, progress: int) -> None:
-        """Records that a late rank's script runs, without training, through an epoch that the group has finished.
-
-        Args:
-            progress: The batches that all ranks had trained when that epoch began.
-        """
+        """Records that the script replays a finished epoch, which began at this progress of the group."""
         self.replayed_progress = progress
         # Counted from the group's current progress, the schedulers have nothing to make up for in this epoch.
-        self.rates.begin_epoch(self.learner.status.progress)
+        self.rates.begin_epoch(self._participant.status.progress)
 
     def finish_catching_up(self, record: EpochRecord | None) -> None:
-        """Marks the script as being where the group is, and restores its state.
-
-        Args:
-            record: The record whose state the script gets, or None if it keeps its state. The learning rates are not
-                loaded here: the epoch does that.
-        """
+        """Marks the script as being where the group is, and gives it the state of the record, without the rates."""
         self._on_caught_up(record)
         self.is_catching_up = False
         if not record:
@@ -146,7 +157,7 @@ class GroupMember:
         can_restore_optimizers = state.optimizers and self.train_state.read_common_optimizers()
         if can_restore_optimizers and self._revision.write_optimizers(state, bool(record.unfrozen)):
             self.rates.end_warm_up()
-        if self.learner.status.progress:
+        if self._participant.status.progress:
             self._log_restored_state(record, state)
         self._has_fetched_state = False
         self._checkpoint_state = None

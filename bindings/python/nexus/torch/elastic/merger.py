@@ -24,10 +24,10 @@ from nexus.torch.core.exchange import (
     MergeRule,
     Overrides,
     Push,
-    UnsentUpdate,
     outliers,
     policy,
 )
+from nexus.torch.elastic.costs import ExchangeCosts
 from nexus.torch.elastic.first_upload import FirstModelUpload
 from nexus.torch.elastic.late_parameters import LateParameters
 
@@ -35,7 +35,6 @@ from nexus.torch.elastic.late_parameters import LateParameters
 _IN_FLIGHT_MAX = 2
 #: A rank makes so many steps before it waits for a result. Each step of delay costs some quality.
 _STEPS_AHEAD = 2
-_FIRST_GRACE_MAX_S = 600.0
 #: While this rank waits for a result, it looks for new rounds at this interval.
 _POLL_S = 0.02
 #: A rank may be alone in a round, and then a low weight does not protect the model. So the rank refuses to send an
@@ -43,35 +42,25 @@ _POLL_S = 0.02
 _OUTLIER_EXCESS_MAX = 4.0
 #: In so many first cycles, a model may still be far from its scale.
 _FIRST_CYCLES = 8
-_TIMED_ROUNDS = 5
 
 #: The attributes of a merger that all processes of a rank know. Only the leader has the merger itself.
-MIRRORED_ATTRIBUTES = ("timeline", "send_counts", "is_idle", "must_wait", "merged_frozen_names", "finished_rounds")
+MIRRORED_ATTRIBUTES = ("timeline", "send_counts", "is_idle", "must_wait", "merged_frozen_names", "rounds_in_flight")
 
 
 @dataclass
 class _RoundInFlight:
-    """A round whose pushes are sent, and whose results the model has not got yet.
-
-    Attributes:
-        pushes: The push of the round's fragment, and perhaps pushes of buffers and of unfrozen parameters.
-        steps: The steps that this rank has made since the round began.
-    """
+    """A round whose pushes are sent, and whose results the model has not got yet."""
 
     round: Round
     rule: MergeRule
-    pushes: list[Push]
-    steps: int = 0
+    pushes: list[Push]  # of the fragment, and perhaps of buffers and unfrozen parameters
+    steps: int = 0  # since the round began
 
 
 class Merger:
     """Pushes the fragments of the model to the aggregators in the open rounds, and applies the results to the model.
 
     Its calls change the model, so they belong between two steps.
-
-    Attributes:
-        timeline: The timeline whose parameters the base has, or 0 if there is none.
-        send_counts: How often each fragment was sent.
     """
 
     def __init__(
@@ -84,15 +73,6 @@ class Merger:
         link_watch: LinkWatch,
         upload: FirstModelUpload,
     ):
-        """Prepares the merging of this rank's weights. Nothing is sent yet.
-
-        Args:
-            fragments: The model's weights in slices, with the base: this rank's copy of the last merged weights.
-            late: The parameters that were frozen at the start, and may have to be exchanged later.
-            overrides: The settings that the script has passed to ``diloco``.
-            link_watch: Gets the duration of each round, and warns of a slow network.
-            upload: The transfer of the initial weights, which must end before anything is merged.
-        """
         self._group = group
         self._coordinator = coordinator
         self._fragments = fragments
@@ -101,50 +81,36 @@ class Merger:
         self._link_watch = link_watch
         self._upload = upload
         self._in_flight: list[_RoundInFlight] = []
-        self._unsent: UnsentUpdate | None = None  # this rank's own values, while the model is the base
-        self._round_seconds: deque[float] = deque(maxlen=_TIMED_ROUNDS)  # the durations of the last rounds
+        self._costs = ExchangeCosts(overrides)
         self._steps = 0
         # For each fragment, the values of ``_steps`` at its last sends.
         self._steps_at_sends = [deque([0], maxlen=policy.RECENT_CYCLES + 1) for _ in fragments.trained]
-        self.timeline = 0
-        self._slow_exchange_seconds = 0.0  # the estimated time of an exchange, or 0 if the link is not slow
-        self._codec = overrides.codec
-        self._link_rate = 0  # the last known rate: a link that is not full has no rate
-        self.send_counts = [0] * len(fragments.trained)
+        self.timeline = 0  # of the base, or 0 if there is none
+        self.send_counts = [0] * len(fragments.trained)  # by fragment
 
     @property
     def merged_frozen_names(self) -> set[str]:
-        """The names of the formerly frozen parameters that are merged, because a script has unfrozen them.
-
-        Parameters that went to the aggregators together (a lot) are all merged if any of them is unfrozen.
-        """
         return self._late.merged_names
 
     def unfreeze(self, names: list[str]) -> None:
-        """Makes all ranks merge these formerly frozen parameters from now on, because the script trains them."""
         self._late.unfreeze(names)
 
     def refresh_late_parameters(self) -> None:
-        """Asks the aggregators now for frozen parameters that other ranks have unfrozen or need, and takes them on."""
         self._late.refresh(waits=True)
 
     def enter_timeline(self, timeline: int) -> None:
-        """Records that this rank has just got the group's weights, and measures the speed of its network link.
-
-        Args:
-            timeline: The number of the weights' history. It changes when the group returns to a checkpoint.
-        """
+        """Records that this rank has just got the base of a timeline, and measures its link."""
         self.timeline = timeline
-        self._link_rate = self._group.measure_link(FLOAT32_BYTES * len(self._fragments.base))
+        self._costs.reset_rate(self._group.measure_link(FLOAT32_BYTES * len(self._fragments.base)))
 
     @property
     def is_idle(self) -> bool:
-        """Whether no merge and no upload is in flight, so that nothing changes the merged weights (the base)."""
+        """Whether no merge and no upload is in flight, so that nothing changes the base."""
         return not self._in_flight and not self._upload.is_open
 
     @property
     def must_wait(self) -> bool:
-        """Whether the rank must wait for the merged weights of a round before it makes another optimizer step."""
+        """Whether the rank must wait for the result of a round before it makes another optimizer step."""
         # With more fragments than buffers, steps ahead would delay the fragments that wait for a buffer.
         steps_ahead = _STEPS_AHEAD if len(self.send_counts) <= _IN_FLIGHT_MAX else 0
         return any(flight.round.waits and flight.steps >= steps_ahead for flight in self._in_flight)
@@ -156,54 +122,32 @@ class Merger:
             flight.steps += 1
 
     @property
-    def finished_rounds(self) -> int:
-        """How many merges of one slice of the weights (rounds) this rank has completed."""
-        return sum(self.send_counts) - len(self._in_flight)
-
-    def _estimate_exchange_seconds(self) -> float:
-        """Returns the measured time for an exchange of all fragments, or 0 if that is not known yet."""
-        if len(self._round_seconds) <= 1:  # the first round also opens connections
-            return 0.0
-        # The quickest recent round has waited least for other ranks.
-        return min(self._round_seconds) * len(self.send_counts)
+    def rounds_in_flight(self) -> int:
+        return len(self._in_flight)
 
     def add_costs(self, measurements: Measurements) -> Measurements:
         """Adds the model's size and the measured speeds to the measurements from which the sync interval is chosen."""
-        self._link_rate = self._group.link_rate or self._link_rate
+        self._costs.record_rate(self._group.link_rate)
         return replace(
-            measurements,
+            self._costs.add_to(measurements),
             elements=sum(len(lot.base) for lot in (self._fragments, *self._late.unfrozen_lots)),
             step_seconds=policy.estimate_step(measurements.step_seconds, self._steps),
-            link_rate=self._link_rate,
             cores=len(os.sched_getaffinity(0)),
-            exchange_seconds=self._estimate_exchange_seconds(),
         )
 
     def choose(self, measurements: Measurements) -> Choice:
-        """Chooses the sync interval and the compression (codec), and uses that compression for the next merges."""
-        # Once chosen, 2 bits stay: at each change of the codec, the aggregators drop the changes that they keep for a
-        # rank that catches up.
-        codec = "int2" if self._codec == "int2" else self._overrides.codec
-        overrides = replace(self._overrides, overlap=None, codec=codec)
-        choice = policy.choose(overrides, measurements)
-        self._codec = choice.codec
-        exchange_seconds = policy.estimate_cost(overrides, measurements) * measurements.step_seconds
-        self._slow_exchange_seconds = exchange_seconds if measurements.is_link_slow else 0
-        return choice
+        """Chooses the sync interval, and the codec of the next rounds."""
+        return self._costs.choose(measurements)
 
     def start(self, is_empty: bool = False) -> None:
-        """Sends the slices of the weights that the coordinator asks for (its open rounds), as far as buffers are free.
-
-        Args:
-            is_empty: The rank takes part with the weight 0 in the average, so it sends no data.
-        """
+        """Starts the open rounds, as far as buffers are free. An empty push has the weight 0, and no data."""
         if self._upload.is_open:
             return
         while len(self._in_flight) < _IN_FLIGHT_MAX and (round := self._coordinator.next_round()):
             self._start_round(round, is_empty)
 
     def _make_pushes(self, fragment_index: int) -> list[Push]:
-        """Returns the uploads (pushes), not started yet, that merge one slice of the weights (a fragment).
+        """Returns the pushes of a fragment's round, not started yet.
 
         The buffers travel with the last fragment, and unfrozen parameters are spread over the rounds of all fragments.
         """
@@ -221,7 +165,7 @@ class Merger:
         ]
 
     def _start_round(self, round: Round, is_empty: bool) -> None:
-        """Starts to merge one slice of the weights. This rank counts by the batches trained since it last sent it."""
+        """Starts to merge a fragment. This rank counts by the batches trained since it last sent it."""
         pushes = self._make_pushes(round.fragment)
         weight = self._coordinator.send(round)
         rule = self._make_rule(round)
@@ -229,9 +173,6 @@ class Merger:
         send_counts = list(self.send_counts)  # the replica's mirror holds the former list
         send_counts[round.fragment] += 1
         self.send_counts = send_counts
-        grace = round.grace
-        if not self._round_seconds:  # the coordinator knows how long a push takes only after the first push
-            grace = max(grace, min(self._slow_exchange_seconds, _FIRST_GRACE_MAX_S))
         for push in pushes:
             push.start(
                 self._group,
@@ -240,7 +181,7 @@ class Merger:
                 0 if is_empty else weight,
                 timeline=self.timeline,
                 round=round.number,
-                grace=grace,
+                grace=max(round.grace, self._costs.grace_min_s),
                 expected=round.expected,
             )
 
@@ -255,10 +196,9 @@ class Merger:
         return outlier
 
     def _make_rule(self, round: Round) -> MergeRule:
-        """Returns the outer optimizer's rate and momentum, and the compression, for one merge. Records the send.
+        """Returns the rule for one merge, fitted to the steps since its fragment was last sent. Records the send.
 
-        Rate and momentum are fitted to the steps since this slice of the weights was last sent (its cycle). The first
-        rank that sends sets the rule for all ranks. A cycle that is short for one rank is short for all.
+        The first rank that sends sets the rule for all ranks. A cycle that is short for one rank is short for all.
         """
         steps_at_sends = self._steps_at_sends[round.fragment]
         cycle_lengths = [later - earlier for earlier, later in pairwise([*steps_at_sends, self._steps])]
@@ -267,10 +207,10 @@ class Merger:
         outer_lr, outer_momentum = policy.fit_to_cycle(
             self._overrides, round.learning_rate, round.momentum, current_length, recent_lengths
         )
-        return MergeRule(outer_lr, outer_momentum, self._codec)
+        return MergeRule(outer_lr, outer_momentum, self._costs.codec)
 
     def collect(self) -> None:
-        """Gives the model the merged weights that have arrived, without waiting for unfinished merges."""
+        """Gives the model the results that have arrived, without waiting for unfinished merges."""
         self._upload.collect()
         self._late.refresh(waits=False)
         arrived = [flight for flight in self._in_flight if all(push.done() for push in flight.pushes)]
@@ -278,14 +218,14 @@ class Merger:
             self._finish_round(flight)
 
     def _finish_round(self, flight: _RoundInFlight) -> None:
-        """Checks and times a completed merge, gives the model the merged weights, and tells the coordinator."""
+        """Checks and times a completed merge, applies it to the model, and tells the coordinator."""
         results = [push.wait() for push in flight.pushes]
         for push in flight.pushes:
             push.check_result(flight.rule)
-        self._link_rate = self._group.link_rate or self._link_rate
+        self._costs.record_rate(self._group.link_rate)
         if flight.pushes:
             began, ended = flight.pushes[0].merge_times
-            self._round_seconds.append(ended - began)
+            self._costs.record_round(ended - began)
             self._link_watch.record_round_trip(ended - began)
         self._in_flight.remove(flight)
         for push in flight.pushes:
@@ -305,10 +245,7 @@ class Merger:
                 push.wait(_POLL_S)
 
     def find_base(self, tensor: torch.Tensor) -> torch.Tensor | None:
-        """Returns the last merged values (the base) of a tensor of the model, or None if the tensor is not exchanged.
-
-        It first waits until no transfer writes into these values. The model stays as it is.
-        """
+        """Waits until no transfer writes the base, and returns that of a tensor, if any. The model stays as it is."""
         self._upload.wait()
         for flight in self._in_flight:
             for push in flight.pushes:
@@ -320,7 +257,7 @@ class Merger:
         return None
 
     def write_model(self) -> None:
-        """Overwrites the parameters and buffers of the model with the last merged weights (the base)."""
+        """Overwrites the parameters and buffers of the model with the base."""
         # While the first model is uploaded, the trained parameters have its values already.
         written = [self._fragments.buffers] if self._upload.is_open else list(self._fragments)
         for fragment in written:
@@ -328,33 +265,12 @@ class Merger:
         for lot in self._late.unfrozen_lots:
             lot.write_model()
 
-    def begin_lag(self) -> bool:
-        """Sets this rank's own weights aside on disk, and gives the model the last merged weights, for an evaluation.
-
-        :meth:`end_lag` undoes that. No merge may be in flight. Returns False if the disk has no room.
-        """
-        common_values: list[CommonValues] = []
-        with suppress(OSError):
-            for lot in (self._fragments, *self._late.unfrozen_lots):
-                common_values.extend(CommonValues(lot, fragment, fragment.base) for fragment in lot)
-            self._unsent = UnsentUpdate(common_values)
-        return self._unsent is not None
-
-    def end_lag(self, restore_local: bool) -> None:
-        """Drops this rank's own weights, which :meth:`begin_lag` has set aside for an evaluation.
-
-        Args:
-            restore_local: The model gets these weights back first, so that it can train on.
-        """
-        if self._unsent and restore_local:
-            self._unsent.restore()
-        self._unsent = None
+    def list_base(self) -> list[CommonValues]:
+        lots = (self._fragments, *self._late.unfrozen_lots)
+        return [CommonValues(lot, fragment, fragment.base) for lot in lots for fragment in lot]
 
     def abandon(self) -> None:
-        """Discards all unfinished merges, because the group has returned to a checkpoint (begun a new timeline).
-
-        It waits for their transfers, and releases the old merged weights.
-        """
+        """Leaves the timeline: waits for all unfinished merges, discards them, and releases the base."""
         self._upload.abandon()
         self._fragments.background.wait()
         for flight in self._in_flight:

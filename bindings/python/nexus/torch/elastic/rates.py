@@ -54,16 +54,11 @@ class _SchedulerCalls:
 
 
 class _WatchedScheduler(NamedTuple):
-    """A scheduler whose steps during a batch are counted, and then undone.
-
-    Attributes:
-        saved_state: Its ``state_dict`` before the batch.
-        start_step: The step from which it runs during the batch.
-    """
+    """A scheduler whose steps during a batch are counted, and then undone."""
 
     scheduler: Any
-    saved_state: dict[str, Any]
-    start_step: int
+    saved_state: dict[str, Any]  # before the batch
+    start_step: int  # from which it runs during the batch
 
     @property
     def is_rewound(self) -> bool:
@@ -102,14 +97,6 @@ class GroupLearningRates:
         get_progress: Callable[[], int],
         on_found: Callable[[Any], None] = lambda _: None,
     ):
-        """Begins without any scheduler. :meth:`find_schedulers` looks for them.
-
-        Args:
-            train_state: Has the script's optimizers and schedulers.
-            counter: Counts the batches and steps of this rank.
-            get_progress: Returns the batches that the group has trained.
-            on_found: Is called with each scheduler that is found.
-        """
         self._train_state = train_state
         self._counter = counter
         self._get_progress = get_progress
@@ -212,11 +199,7 @@ class GroupLearningRates:
             )
 
     def begin_epoch(self, origin: int) -> None:
-        """Begins an epoch, in which the schedulers step for the batches of all ranks.
-
-        Args:
-            origin: The number of batches of all ranks to which the current state of the schedulers belongs.
-        """
+        """Begins an epoch. ``origin`` is the progress to which the current state of the schedulers belongs."""
         self._epoch_origin = origin
         self.scheduler_progress = origin
         for calls in self._calls.values():
@@ -327,11 +310,7 @@ class GroupLearningRates:
     # ---- the warm-up ----
 
     def warm_up(self, total: int = 0) -> None:
-        """Begins a warm-up of the learning rates: new optimizers would damage a trained model in their first steps.
-
-        Args:
-            total: The batches of the whole training, if a framework tells them.
-        """
+        """Begins a warm-up of the learning rates: new optimizers would damage a trained model in their first steps."""
         self._framework_total = total
         self._warm_up_steps_done = {id(optimizer): 0 for optimizer in self._train_state.optimizers}
 
@@ -355,11 +334,7 @@ class GroupLearningRates:
                 self._lowered_rates.append(_LoweredRate(optimizer, group, script_rate, group["lr"]))
 
     def restore_after_step(self, has_stepped: bool) -> None:
-        """Restores the learning rates that the warm-up has lowered for a step, unless the script has set other rates.
-
-        Args:
-            has_stepped: The optimizers have made the step, so their warm-up advances.
-        """
+        """Restores the learning rates that the warm-up has lowered for a step, unless the script has set others."""
         for optimizer, group, script_rate, lowered_rate in self._lowered_rates:
             if group["lr"] is lowered_rate:
                 group["lr"] = script_rate

@@ -76,12 +76,7 @@ class StepCounter:
         return self._is_void
 
     def begin_batch(self, leases: Sequence[Lease | None] | None, void: bool = False) -> None:
-        """Records that the loop of each process of this rank gets a batch.
-
-        Args:
-            leases: The coordinator's assignment (lease) of each of these batches, or None if it assigns no data.
-            void: The batch does not count, and the model will not keep its step.
-        """
+        """Records that the loop of each process gets a batch. ``leases`` has the lease of each, if there are leases."""
         self.batches += 1
         self.steps_without_batch = 0
         self._is_void = void
@@ -90,19 +85,16 @@ class StepCounter:
             self._pending += leases or [None] * replica.size
 
     def make_valid(self, leases: Sequence[Lease | None]) -> None:
-        """Lets the current batch count as training after all. ``leases`` has the assignment of each of its batches."""
+        """Lets the current batch count as training after all."""
         self._is_void = False
         self._pending += leases
 
     def make_void(self) -> None:
-        """Marks the current batch as not counting (void): the model will not keep its step.
-
-        Outside a batch, it clears the mark of the former batch or step instead.
-        """
+        """Makes the current batch void. Outside a batch, it clears the mark of the former batch or step instead."""
         self._is_void = self.has_batch
 
     def take_pending(self) -> list[Lease | None]:
-        """Returns and forgets the batches not yet reported as trained, each as its assignment (lease) or None."""
+        """Returns the lease of each pending batch, and forgets these batches."""
         pending = self._pending
         self._pending = []
         return pending

@@ -1,6 +1,6 @@
-"""Gives a rank the common parameters: it reads them from the aggregators, or creates a timeline.
+"""Gives a rank its base: it reads it from the aggregators, or creates a timeline.
 
-The creator begins with the newest checkpoint of the group. If there is none, it begins with the model of its script.
+The founder begins with the newest checkpoint of the group. If there is none, it begins with the model of its script.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 from nexus._call import Call
 from nexus.elastic import Coordinator, Status
@@ -20,7 +20,7 @@ from nexus.torch.core.model import ModelTensors, TensorsByName
 from nexus.torch.core.rank import RESUMED, Refusal, log
 from nexus.torch.core.rank.hello import RELEASE_0_5
 from nexus.torch.core.state import SavedScript, Snapshot, State, read_model
-from nexus.torch.elastic.checkpoints import CheckpointWriter, ElasticCheckpoint, StateSource
+from nexus.torch.elastic.checkpoints import CheckpointWriter, ElasticCheckpoint
 from nexus.torch.elastic.conversion import CheckpointToConvert, Conversion
 from nexus.torch.elastic.first_upload import FirstModelUpload
 from nexus.torch.elastic.late_parameters import LateParameters, SavedLots
@@ -32,13 +32,6 @@ _CHECKSUMS_NAME = "checksums"
 #: After so many cycles, the aggregators no longer have the changes that lead from the first model to the newest model.
 _FIRST_CYCLES = 8
 _NO_MODEL_YET = "the lowest rank has not given the model to the aggregators yet"
-
-
-class TimelineSource(StateSource, Protocol):
-    """What a timeline needs to know, and only the learner knows."""
-
-    def convert_snapshot(self, saved: Snapshot) -> Conversion:
-        """Translates the saved state of a job with fixed ranks into the position at which this job continues it."""
 
 
 def is_fixed_checkpoint(stored: State) -> bool:
@@ -71,7 +64,7 @@ class LoggedWait:
 
 
 class Timeline:
-    """This rank's access to the group's timeline, the history of the common parameters, and to its checkpoints."""
+    """Enters or creates the group's timeline, and reads its checkpoints."""
 
     def __init__(
         self,
@@ -79,42 +72,26 @@ class Timeline:
         coordinator: Coordinator,
         layout: BufferLayout,
         late: LateParameters,
-        model_hash: int,
-        shapes_hash: int,
         tensors: ModelTensors,
-        source: TimelineSource,
+        writer: CheckpointWriter,
         upload: FirstModelUpload,
+        convert_snapshot: Callable[[Snapshot], Conversion],
     ):
-        """Prepares the access to the group's weights and checkpoints. :meth:`enter` fetches the weights.
-
-        Args:
-            layout: Has the model's weights in slices, with the base: this rank's copy of the merged weights.
-            late: Keeps the frozen parameters equal on all ranks.
-            model_hash: The hash of the model that the coordinator has got.
-            shapes_hash: The same hash without the values of the frozen parameters.
-            tensors: The model's tensors by name.
-            source: Gives the training state for checkpoints, and converts the saved state of a fixed job.
-            upload: Lets the transfer of the initial weights go on in the background.
-        """
         self._group = group
         self._coordinator = coordinator
         self._layout = layout
         self._fragments = layout.fragments
         self._late = late
-        self._model_hash = model_hash
-        self._shapes_hash = shapes_hash
         self._tensors = tensors
-        self._source = source
+        self._convert_snapshot = convert_snapshot
         self._upload = upload
-        self._writer = CheckpointWriter(
-            group, coordinator, layout.fragments, late, model_hash, shapes_hash, tensors, source
-        )
+        self._writer = writer
         self._checkpoint = self._writer.checkpoint
 
     def peek_fixed_position(self) -> Snapshot | None:
         """Returns the position in a fixed job's checkpoint, if this rank will start the group from that checkpoint.
 
-        It first waits until the group has weights (a timeline), or this rank is chosen to provide them.
+        It first waits until the group has a timeline, or this rank is chosen to create one.
         """
         wait = LoggedWait(self._coordinator, self._group.rank, _NO_MODEL_YET)
         status = self._coordinator.status()
@@ -132,11 +109,7 @@ class Timeline:
         )
 
     def enter(self) -> int:
-        """Fetches the group's weights into this rank's copy (the base). Returns the number of their history (timeline).
-
-        The rank reads them from the aggregators, or provides them from a checkpoint or its own model if the coordinator
-        chooses it for that. It tries again until one of the two succeeds.
-        """
+        """Reads the base, or creates it if this rank is the founder, until that succeeds. Returns its timeline."""
         coordinator = self._coordinator
         wait = LoggedWait(coordinator, self._group.rank, _NO_MODEL_YET)
         status = coordinator.status()
@@ -161,12 +134,11 @@ class Timeline:
     def _should_compare_checksums(self) -> bool:
         """Returns whether the ranks compare their initial weights, so that blocks which they have need not travel.
 
-        In a job that has begun under 0.4.0, a creator of release 0.5.0 gives no checksums.
+        In a job that has begun under 0.4.0, a founder of release 0.5.0 gives no checksums.
         """
         return self._group.oldest_release >= RELEASE_0_5 and first_model.is_worth_comparing(self._fragments.trained)
 
     def _copy_model_to_base(self) -> None:
-        """Copies the model's own weights into the base, this rank's copy of the weights that all ranks share."""
         for fragment in self._fragments:
             self._group.release_base(fragment.name)
             self._fragments.read(fragment, fragment.base)
@@ -174,15 +146,7 @@ class Timeline:
     def _start_parameter_transfers(
         self, timeline: int, create: bool, known: first_model.KnownBlocks | None
     ) -> list[Call[int]]:
-        """Starts to read the group's trained parameters from the aggregators, and returns the running calls.
-
-        All slices (fragments) travel at once, so that all aggregators send or receive.
-
-        Args:
-            timeline: The number of the weights' history. It changes when the group returns to a checkpoint.
-            create: Upload this rank's values where the aggregators have none.
-            known: For each fragment, which blocks of the initial weights this rank has.
-        """
+        """Starts to read all fragments at once, so that all aggregators work. ``create`` uploads what they lack."""
         return [
             self._group.base(
                 fragment.base,
@@ -203,9 +167,9 @@ class Timeline:
             self._group.base(buffers.base, name=buffers.name, timeline=timeline, create=create)
 
     def _download_base(self, status: Status) -> None:
-        """Downloads the group's current weights from the aggregators into this rank's copy (the base).
+        """Downloads the base from the aggregators.
 
-        Early in the training, the rank skips the blocks of the initial weights that its script has made too. Before the
+        Early in the training, the rank skips the blocks of the first model that its script has made too. Before the
         first exchange, it also helps to upload these blocks.
         """
         trained = self._fragments.trained
@@ -221,18 +185,16 @@ class Timeline:
         self._layout.read_in_matching_layout(lambda: self._transfer_buffers(status.timeline, create=False))
         # After the first cycle, aggregators that have lost the model must not get the first model again.
         helps_upload = bool(known) and status.cycle == 0
-        warns_if_slow = helps_upload and self._group.rank == 1  # the creator trains already
+        warns_if_slow = helps_upload and self._group.rank == 1  # the founder trains already
         elements = len(self._fragments.base)
         with advice.warn_if_first_model_is_slow(self._group, elements) if warns_if_slow else nullcontext():
             calls = self._start_parameter_transfers(status.timeline, create=helps_upload, known=known)
             self._upload.begin(calls, known if helps_upload else None)
 
     def _upload_base(self, timeline: int, outer_momentum: Any, publish: Callable[[], None] | None = None) -> None:
-        """Uploads the weights (the base) with which the group starts or restarts its training to the aggregators.
+        """Uploads the first base of a new timeline.
 
         Args:
-            timeline: The number of the new history of the weights.
-            outer_momentum: The saved momentum of the outer optimizer, or None.
             publish: Is given only if the weights are this rank's own model; then the upload may go on in the
                 background. It is called as soon as other ranks can begin to read.
         """
@@ -280,12 +242,7 @@ class Timeline:
         return self._create_from_script_model()
 
     def _publish(self, timeline: int, saved_lots: SavedLots) -> None:
-        """Sets up the frozen parameters, and lets the other ranks fetch the weights with which this rank starts.
-
-        Args:
-            timeline: The number of the new history of the weights.
-            saved_lots: The frozen parameters in the checkpoint. It is empty without a checkpoint.
-        """
+        """Sets up the frozen parameters, and lets the other ranks enter the timeline."""
         self._late.enter_timeline(timeline, saved_lots)
         self._coordinator.publish_timeline()
 
@@ -301,7 +258,7 @@ class Timeline:
 
     def _create_from_checkpoint(self, checkpoint: ElasticCheckpoint) -> int:
         """Restarts the group from a checkpoint's weights and position. Returns the new timeline's number."""
-        if checkpoint.model_hash != self._model_hash and checkpoint.shapes_hash != self._shapes_hash:
+        if not self._writer.is_of_same_model(checkpoint):
             raise Refusal("the checkpoint of this job is of another model: give the job another checkpoint.dir")
         self._fragments.base.copy_(checkpoint.base)
         self._layout.match_stored_buffers(checkpoint.buffers)
@@ -320,18 +277,14 @@ class Timeline:
         return timeline
 
     def _create_from_fixed_job(self, checkpoint: CheckpointToConvert, weights: TensorsByName | None) -> int:
-        """Starts the group from the checkpoint of a job with fixed ranks. Returns the new timeline's number.
-
-        Args:
-            weights: The tensors of the model in the checkpoint, or None if they could not be read by name.
-        """
+        """Starts the group from a fixed job's checkpoint. ``weights`` is None if they could not be read by name."""
         saved = checkpoint.state
         if weights is None or not saved.schedule:
             raise Refusal(
                 "the checkpoint is of a fixed job of release 0.3.0 or an earlier one: continue it with the ranks that "
                 "it had"
             )
-        record, units, done_units = self._source.convert_snapshot(saved)
+        record, units, done_units = self._convert_snapshot(saved)
         self._fragments.fill_base(weights)
         timeline = self._coordinator.begin_timeline_at(
             seed=saved.division[0] if saved.division else 0,
@@ -367,15 +320,3 @@ class Timeline:
         """Returns the content of the newest checkpoint, or an empty dict if there is no checkpoint."""
         _, stored = self._checkpoint.read_newest() or (0, {})
         return stored
-
-    def is_checkpoint_due(self, status: Status, is_last: bool = False) -> bool:
-        """Returns whether this rank must write a checkpoint now. See :meth:`CheckpointWriter.is_due`."""
-        return self._writer.is_due(status, is_last)
-
-    def save_checkpoint(self, status: Status, is_last: bool = False) -> None:
-        """Begins to write a checkpoint, if this rank leads the group. See :meth:`CheckpointWriter.save`."""
-        self._writer.save(status, is_last)
-
-    def finish(self, status: Status) -> None:
-        """Stops merging, and writes the final checkpoint. See :meth:`CheckpointWriter.finish`."""
-        self._writer.finish(status)

@@ -13,10 +13,10 @@ from functools import partial
 from typing import Any
 
 from nexus.torch.core.data import identify_batch
+from nexus.torch.core.data.duplicates import DuplicateBatchCheck
 from nexus.torch.core.rank import log, replica
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.elastic.claims import StreamClaims
-from nexus.torch.elastic.duplicate_batches import DuplicateBatchCheck
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.member import GroupMember
 
@@ -42,16 +42,10 @@ class UnleasedEpochs:
         read_variables: Callable[[], SavedVariables],
         on_replayed: Callable[[EpochRecord], None],
     ):
-        """Begins before the first epoch.
-
-        Args:
-            member: This rank's connection to the group, with its step counter and learning rates.
-            duplicate_check: Warns if two ranks draw the same batches.
-            read_variables: Returns the variables of the script, for an epoch record.
-            on_replayed: Is called with the newest epoch record if the script ends an epoch while it is catching up.
-        """
+        """``on_replayed`` gets the newest epoch record if the script ends an epoch while it is catching up."""
         self._member = member
         self._learner = member.learner
+        self._participant = member.learner.participant
         self._counter = member.counter
         self._rates = member.rates
         self._duplicate_check = duplicate_check
@@ -74,7 +68,7 @@ class UnleasedEpochs:
     @property
     def _is_epoch_over(self) -> bool:
         """Whether any rank has finished the current epoch."""
-        record = self._learner.record
+        record = self._participant.record
         return record is not None and record.is_past(self.number)
 
     def follow_progress(self) -> None:
@@ -84,11 +78,11 @@ class UnleasedEpochs:
 
     def enter(self) -> None:
         """Gives the script the group's model, step and state, when a loop without a loader asks where to begin."""
-        self._learner.enter_timeline()
-        if self._learner.refresh_status().progress:
+        self._participant.enter_timeline()
+        if self._participant.refresh_status().progress:
             # The loop may be over, and then the script saves this model.
             self._learner.merge_all(request_cycle=True)
-        self._start_record = self._learner.record
+        self._start_record = self._participant.record
         self._member.finish_catching_up(self._start_record)
 
     def _begin_epoch(self) -> None:
@@ -96,17 +90,16 @@ class UnleasedEpochs:
 
         That step is void if the model changes now, if the epoch is over, or if another rank has claimed its batches.
         """
-        learner = self._learner
         is_first_epoch = not self.has_begun
         pending = self._counter.take_pending()
-        if learner.timeline and not self._member.is_catching_up:
-            learner.check_weights_unchanged()
-        has_model_changed = learner.enter_timeline()
-        learner.refresh_status()
+        if self._participant.timeline and not self._member.is_catching_up:
+            self._learner.check_weights_unchanged()
+        has_model_changed = self._participant.enter_timeline()
+        self._participant.refresh_status()
         self.has_begun = True
         self.is_in_epoch = True
         if not self._timeline:
-            self._timeline = learner.timeline
+            self._timeline = self._participant.timeline
         if has_model_changed or self._is_epoch_over:
             self._counter.make_void()
         else:
@@ -114,8 +107,8 @@ class UnleasedEpochs:
         if self._is_epoch_over:
             return
 
-        learner.join_rounds_with_fresh_base()
-        record = self._start_record or learner.record
+        self._learner.join_rounds_with_fresh_base()
+        record = self._start_record or self._participant.record
         self._share_stream_if_equal()
         record_of_epoch = record if record and record.number == self.number else None
         self._adopt_position(record_of_epoch, is_first_epoch)
@@ -132,7 +125,7 @@ class UnleasedEpochs:
 
         Returns whether the sharing has begun with this call.
         """
-        record = self._learner.record
+        record = self._participant.record
         if self._claims or not record:
             return False
         is_shared_already = record.claims is not None
@@ -173,27 +166,18 @@ class UnleasedEpochs:
         if record:
             origin = record.progress
         elif is_first_epoch:
-            origin = self._learner.status.progress
+            origin = self._participant.status.progress
         else:
             origin = self._rates.scheduler_progress
         self._rates.begin_epoch(origin)
 
     def _write_record(self, batches_given: int, claims: dict[int, int] | None, has_ended: bool = False) -> None:
-        """Sends the coordinator this rank's position in the data and its state, so that a joining rank can begin there.
-
-        If several ranks send a record at the same time, the coordinator keeps only one of them.
-
-        Args:
-            batches_given: The batches of this epoch that this rank has got, or that are taken of a shared stream.
-            claims: If the ranks share the stream, the first batch that each rank has reserved.
-            has_ended: This rank has finished the epoch.
-        """
-        learner = self._learner
+        """Offers an epoch record with this rank's position. Of simultaneous offers, the coordinator keeps one."""
         self._next_record_time = time.monotonic() + _RECORD_INTERVAL_S
         if self._counts_group_steps and self._rates.schedulers:
             progress = self._rates.scheduler_progress
         else:
-            progress = learner.status.progress
+            progress = self._participant.status.progress
         record = self._member.make_record(
             self.number,
             progress,
@@ -205,14 +189,14 @@ class UnleasedEpochs:
             claims=claims,
         )
         # The coordinator accepts a record only at the beginning of an epoch, so each record opens an empty epoch.
-        learner.coordinator.begin_pass(learner.status.note_pass + 1, 0, record.encode())
+        self._learner.coordinator.begin_pass(self._participant.status.note_pass + 1, 0, record.encode())
 
     def _write_record_and_wait(
         self, batches_given: int, claims: dict[int, int] | None, has_ended: bool = False
     ) -> None:
         """Publishes this rank's position with :meth:`_write_record`, and waits until it or another rank's has won."""
         self._write_record(batches_given, claims, has_ended)
-        former_number = self._learner.status.note_pass
+        former_number = self._participant.status.note_pass
         self._learner.wait_until(
             lambda status: status.note_pass > former_number, "the coordinator has not taken a note"
         )
@@ -224,7 +208,6 @@ class UnleasedEpochs:
         Args:
             has_loader: The loop takes its batches from a stream. Otherwise each step counts as a batch.
         """
-        learner = self._learner
         if not self._counter.has_batch:
             if has_loader:
                 return
@@ -233,8 +216,8 @@ class UnleasedEpochs:
             self._begin_epoch()
         if not has_loader and self._member.train_state.batch_checksum:
             self._duplicate_check.compare(batch_checksum=self._member.train_state.batch_checksum)
-        learner.require_timeline(self._timeline)
-        record = learner.record
+        self._learner.require_timeline(self._timeline)
+        record = self._participant.record
         if self._share_stream_if_equal() and record:
             self._member.load_rates(record)
             self._rates.begin_epoch(record.progress)
@@ -244,7 +227,7 @@ class UnleasedEpochs:
     @property
     def _has_position_to_publish(self) -> bool:
         """Whether this rank is ahead of the last published position, in an open epoch whose stream is not shared."""
-        record = self._learner.record
+        record = self._participant.record
         is_further = not record or (record.number, record.steps) < (self.number, self._counter.steps)
         return is_further and not self._claims and not self._is_epoch_over
 
@@ -255,13 +238,13 @@ class UnleasedEpochs:
         """
         if (
             self.is_in_epoch
-            and self._learner.refresh_status().timeline == self._timeline
+            and self._participant.refresh_status().timeline == self._timeline
             and self._has_position_to_publish
         ):
             self._write_record_and_wait(self._batches_given, claims=None)
 
     def _claim_current_batch(self) -> bool:
-        """Returns whether this rank may train the batch just read. In a shared stream, it must reserve the batch."""
+        """Returns whether this rank may train the batch just read. In a shared stream, it must claim the batch."""
         if not self._claims or not self.is_in_epoch:
             return True
         return self._claims.claim(self._batches_read - 1, trained_unclaimed=self._trained_unclaimed)
@@ -286,7 +269,7 @@ class UnleasedEpochs:
                 if self._counter.has_stepped:
                     self._learner.serve_rounds()
                 else:
-                    self._learner.refresh_status()
+                    self._participant.refresh_status()
                 if self._is_epoch_over:
                     return
                 continue
@@ -312,19 +295,19 @@ class UnleasedEpochs:
             return
         self.is_in_epoch = False
         learner.report_trained()
-        while learner.refresh_status().timeline == self._timeline and not self._is_epoch_over:
+        while self._participant.refresh_status().timeline == self._timeline and not self._is_epoch_over:
             claims: dict[int, int] | None = {} if self._claims else None
             self._write_record_and_wait(self._batches_given, claims, has_ended=True)
         learner.require_timeline(self._timeline)
-        record = learner.record
+        record = self._participant.record
         if record and record.number == self.number:
             self._adopt_position(record, is_first_epoch=False)
         if self._member.is_catching_up and record:
             learner.reset_model_to_base()
             self._on_replayed(record)
         else:
-            learner.use_common_model(request_cycle=True, may_lag=True)
-        self._rates.end_epoch(learner.status.progress)
+            learner.use_base(request_cycle=True, may_lag=True)
+        self._rates.end_epoch(self._participant.status.progress)
         self.number += 1
         self._next_record_time = 0.0
         if self._claims:

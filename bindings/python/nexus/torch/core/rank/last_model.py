@@ -1,19 +1,19 @@
-"""Lets a rank write the newest common model before a stop signal or an error ends it."""
+"""Lets a rank write the newest model before a stop signal or an error ends it."""
 
 from __future__ import annotations
 
-import os
 import signal
 import sys
 import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from enum import Enum, auto
 
 from nexus.errors import Error
 from nexus.torch.core.rank import loader_workers
-from nexus.torch.core.rank.activity import activity
 from nexus.torch.core.rank.ending import call_at_any_exit, has_failed
+from nexus.torch.core.rank.stop_signal import StopSignal, can_set_handlers, exit_by_stop_signal
 from nexus.torch.core.rank.task_files import is_job_ending
 
 #: What a save may raise when the rank ends anyway. After a fault of a GPU, PyTorch raises RuntimeError.
@@ -23,25 +23,18 @@ _POLL_S = 1.0  # The time between two checks whether the job ends.
 _SAVE_SIGNAL_OFFSET = 7  # The real-time signal with this offset asks the main thread to save.
 
 
-def exit_by_stop_signal() -> None:
-    """Flushes the output and the reports, and ends the process as the stop signal (SIGTERM) would have done."""
-    try:
-        sys.stdout.flush()
-        activity.flush_reports()
-    finally:
-        signal.signal(signal.SIGTERM, signal.SIG_DFL)
-        os.kill(os.getpid(), signal.SIGTERM)
+class _Stop(Enum):
+    NOT_REQUESTED = auto()
+    WAITING = auto()  # The signal has arrived, and the model is not saved yet.
+    ENDING = auto()  # The last save runs, or is done.
 
 
 class LastModel:
-    """A handler for the stop signal (SIGTERM) that saves the newest common model, and then ends the process.
+    """Saves the newest model after the stop signal, and then ends the process.
 
     A preempted rank saves too, because it may never run again. If the script fails, or handles the signal itself, the
     model is saved when the script exits. Such a script may not exit within its grace period, so the model is also saved
     while the job ends.
-
-    Attributes:
-        is_waiting: The signal has arrived, and the model is not saved yet.
     """
 
     def __init__(self, save: Callable[[], bool], seconds: float = 0, is_alone: bool = False):
@@ -57,21 +50,23 @@ class LastModel:
         self._save = save
         self._train_on_s = seconds
         self._is_alone = is_alone
-        self._pid = os.getpid()
-        self._has_stop_signal = False
+        self._stop = _Stop.NOT_REQUESTED
         self._is_saving = False
-        self.is_waiting = False
+        self._signal = StopSignal(self._on_stop_signal, wraps_script=False)
         call_at_any_exit(self._save_at_exit)
-        if threading.current_thread() is not threading.main_thread():
+        if not can_set_handlers():
             return
-        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
-            signal.signal(signal.SIGTERM, self)
+        if self._signal.install():
             loader_workers.keep_alive_at_stop()
         # Only the main thread can save, because the script runs in it. So the watching thread sends it a signal.
         self._save_signal = signal.SIGRTMIN + _SAVE_SIGNAL_OFFSET
         if signal.getsignal(self._save_signal) == signal.SIG_DFL:
             signal.signal(self._save_signal, self._handle_save_signal)
             threading.Thread(target=self._request_save_when_job_ends, name="last model", daemon=True).start()
+
+    @property
+    def is_waiting(self) -> bool:
+        return self._stop is _Stop.WAITING
 
     def _request_save_when_job_ends(self) -> None:
         """Waits, in its own thread, until the job ends, and then signals the main thread to save the model.
@@ -82,12 +77,12 @@ class LastModel:
             time.sleep(_POLL_S)
         time.sleep(_RETRY_S)
         main_thread = threading.main_thread()
-        if main_thread.ident and main_thread.is_alive() and not self._has_stop_signal:
+        if main_thread.ident and main_thread.is_alive() and not self._signal.has_arrived:
             signal.pthread_kill(main_thread.ident, self._save_signal)
 
     def _handle_save_signal(self, *_: object) -> None:
         """Saves the model and lets the script go on, unless a save is running or the stop signal will cause one."""
-        if not self._has_stop_signal and not self._is_saving:
+        if not self._signal.has_arrived and not self._is_saving:
             self._save_ignoring_errors()
 
     def _save_ignoring_errors(self) -> bool:
@@ -101,8 +96,9 @@ class LastModel:
 
     def _try_pending_save(self) -> bool:
         """Tries to save the model, and returns whether that is done. Otherwise the save stays pending."""
-        self.is_waiting = False  # The timer's repeated signal must not start a second save during this one.
-        self.is_waiting = not self._save_ignoring_errors()
+        self._stop = _Stop.ENDING  # The timer's repeated signal must not start a second save during this one.
+        if not self._save_ignoring_errors():
+            self._stop = _Stop.WAITING
         return not self.is_waiting
 
     def _save_at_exit(self) -> None:
@@ -110,22 +106,19 @@ class LastModel:
 
         After a stop signal, the process then ends by that signal.
         """
-        if self._has_stop_signal or has_failed() or is_job_ending():
+        if self._signal.has_arrived:
             self._try_pending_save()
-        if self._has_stop_signal:
+        elif has_failed() or is_job_ending():
+            self._save_ignoring_errors()
+        if self._signal.has_arrived:
             exit_by_stop_signal()
 
-    def __call__(self, *_: object) -> None:
-        """Handles SIGTERM: saves the model and ends the process, either at once or after some more training."""
-        if not isinstance(signal.getsignal(signal.SIGTERM), LastModel):
-            return  # The script has installed its own handler, which only passes the signal on to this handler.
-        if os.getpid() != self._pid:  # A forked child has inherited the handler.
-            exit_by_stop_signal()
-        if self._has_stop_signal:
+    def _on_stop_signal(self) -> None:
+        """Saves the model and ends the process, either at once or after some more training."""
+        if self._stop is not _Stop.NOT_REQUESTED:
             self._handle_repeated_stop_signal()
             return
-        self._has_stop_signal = True
-        self.is_waiting = True
+        self._stop = _Stop.WAITING
         # The signal may have ended other processes, which ends the script with an exception. Hide its traceback.
         sys.excepthook = lambda *_: None
         may_train_on = is_job_ending() or self._is_alone

@@ -78,12 +78,6 @@ class DuplicateBatchCheck:
     """
 
     def __init__(self, group: Group, train_state: TrainState, get_timeline: Callable[[], int]):
-        """Prepares the check, which runs only once.
-
-        Args:
-            train_state: Has the script's models, optimizers and registered random generators.
-            get_timeline: Returns the number of the weights' history, under which the aggregators keep the checksums.
-        """
         self._group = group
         self._train_state = train_state
         self._get_timeline = get_timeline
