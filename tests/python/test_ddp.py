@@ -185,7 +185,8 @@ def reduce_in_place(store: str) -> None:
     for options in ({}, {"find_unused_parameters": True}, {"gradient_as_bucket_view": True}):
         model, found = gradients(nexus.torch.DistributedDataParallel, **options)
         assert not rank or all(map(torch.equal, found, expected)), options
-        assert list(model._gradients._staging_arrays) == [2] and model._zero_copy.enabled, options
+        staged = [part.staging_array is not None for part in model._gradients.parts._parts]
+        assert staged == [False, False, True] and model._zero_copy.enabled, options
     print("done")
 
 

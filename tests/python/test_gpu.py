@@ -234,7 +234,8 @@ def through_main_memory() -> None:
     """Without the module, torch tensors on a GPU still work."""
     import torch
 
-    from nexus.torch.ddp.gradients import GradientAverager
+    from nexus.torch.ddp.channel import Channel
+    from nexus.torch.ddp.parts import GradientParts
     from nexus.torch.ddp.zero_copy import ZeroCopyResults
 
     group = nexus.join()
@@ -246,10 +247,8 @@ def through_main_memory() -> None:
         parameters = GpuTensor(torch.full((5,), 3.0 + group.rank))
         group.parameters(parameters)
         assert group.push_pull(tensor, parameters, learning_rate=1).values.tolist() == [2] * 5
-        gradients = GradientAverager(
-            group, [parameters], list, False, None, "auto", ZeroCopyResults(group, False), True
-        )
-        assert gradients._device.type == "cpu"
+        parts = GradientParts(Channel(group, None), [parameters], "auto", ZeroCopyResults(group, False), True)
+        assert parts.device.type == "cpu"
     print("done")
 
 

@@ -28,7 +28,11 @@ from nexus.torch.core.state import NamedState, SynchronousSnapshot
 from nexus.torch.core.state.revision import warn_of_early_end
 from nexus.torch.ddp import zero_copy
 from nexus.torch.ddp.buckets import BucketAssigner, choose_part_size
-from nexus.torch.ddp.gradients import GradientAverager
+from nexus.torch.ddp.channel import Channel
+from nexus.torch.ddp.gradients import GradientAverager, JoinOptions
+from nexus.torch.ddp.hook import BackwardHook
+from nexus.torch.ddp.metadata import Metadata
+from nexus.torch.ddp.parts import GradientParts
 from nexus.torch.ddp.progress import Progress
 from nexus.torch.ddp.rounds import Rounds
 
@@ -50,14 +54,11 @@ class _SingleRankGroup(dist.ProcessGroup):  # type: ignore[misc]
 
     Those collectives compare and copy the model, which Nexus has done before. They also agree on the buckets, which
     here follow from the model. So a rank that restarts does not need the other ranks for them.
-
-    Attributes:
-        gradients: Averages the gradients. It is None while torch's constructor runs.
     """
 
     def __init__(self) -> None:
         super().__init__(0, 1)  # rank 0 of 1
-        self.gradients: GradientAverager | None = None
+        self.hook: BackwardHook | None = None  # None while torch's constructor runs.
         self.bucket_assigner = BucketAssigner()
         for name in ("allreduce", "broadcast", "allgather", "barrier"):
             setattr(self, name, uncompiled(getattr(self, name)))
@@ -78,13 +79,13 @@ class _SingleRankGroup(dist.ProcessGroup):  # type: ignore[misc]
 
     def allreduce(self, tensors: list[torch.Tensor], opts: Any = None) -> Any:
         """Hands torch's map of used parameters to the exchange of gradients. Leaves other tensors unchanged."""
-        if self.gradients and tensors[0].dtype == torch.int32:
-            return self._make_work(tensors, self.gradients.report_usage(tensors[0]))
+        if self.hook and tensors[0].dtype == torch.int32:
+            return self._make_work(tensors, self.hook.report_usage(tensors[0]))
         return self._make_work(tensors)
 
     def broadcast(self, tensors: list[torch.Tensor], opts: Any = None) -> Any:
         """Answers the broadcasts with which torch rebuilds its buckets. Does nothing during torch's constructor."""
-        if self.gradients:
+        if self.hook:
             self.bucket_assigner.answer_broadcast(tensors[0])
         return self._make_work(tensors)
 
@@ -293,18 +294,16 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         self._group = group
         self.nexus_state = state
         self._gradients = self._make_averager(group, broadcast_buffers, rounds, codec)
-        local_group.gradients = self._gradients
-        self._register_averaging_hook(trained)
+        # Notices ``load_state_dict`` after the last exchange. Such a model is exempt from the final comparison.
+        self._loads = LoadDetector([module])
+        local_group.hook = self._register_averaging_hook(trained)
 
         if rounds:
             # A restarted rank gets its state here, from another rank or from a checkpoint.
             stored = rounds.find_state(self._gradients.send_zeros)
             snapshot = SynchronousSnapshot.from_dict(stored) if stored else None
-            rounds.progress.begin(snapshot, on_model_restored=self._gradients.reset_common_buffers)
+            rounds.progress.begin(snapshot, on_model_restored=self._gradients.metadata.reset_common_buffers)
         self._rounds = rounds
-        # Notices ``load_state_dict`` after the last exchange. Such a model is exempt from the final comparison.
-        self._loads = LoadDetector([module])
-        self._gradients.on_exchanged = self._loads.clear
         if rounds or not _restartable_models:
             ending.call_at_exit(group, _finish_at_exit)
             _models_to_compare[:] = [self]
@@ -331,12 +330,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
     def _make_averager(
         self, group: Group, broadcast_buffers: bool, rounds: Rounds | None, codec: str
     ) -> GradientAverager:
-        """Creates the object that averages the gradients and buffers, to suit the options of torch's class.
-
-        Args:
-            rounds: Sends a restarted rank the state of the others. None if ranks cannot restart.
-            codec: How the gradients are compressed on their way.
-        """
+        """Creates the object that averages the gradients and buffers, to suit the options of torch's class."""
         module: torch.nn.Module = self.module
         ignored: Any = self.parameters_to_ignore
 
@@ -351,22 +345,24 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         # An exchange is repeated for a restarted rank. That needs a copy of the gradients beside the reduced arrays.
         in_place = not (rounds and self.gradient_as_bucket_view)
         parameters = self._list_averaged_parameters()
-        gradients = GradientAverager(
-            group, parameters, list_buffers, may_have_unused, rounds, codec, self._zero_copy, in_place
-        )
-        gradients.waits_for_usage = may_have_unused and not self.static_graph
-        return gradients
+        channel = Channel(group, rounds)
+        parts = GradientParts(channel, parameters, codec, self._zero_copy, in_place)
+        metadata = Metadata(channel, list_buffers, usage_size=len(parameters) if may_have_unused else 0)
+        return GradientAverager(channel, parts, metadata, self._zero_copy)
 
-    def _register_averaging_hook(self, trained: Sequence[torch.Tensor]) -> None:
+    def _register_averaging_hook(self, trained: Sequence[torch.Tensor]) -> BackwardHook:
         """Registers the communication hook that hands each bucket of gradients to Nexus."""
+        waits_for_usage = bool(self.find_unused_parameters and not self.static_graph)
+        hook = BackwardHook(self._gradients, waits_for_usage, on_exchanged=self._loads.clear)
         if any(parameter.is_cuda for parameter in trained):
             # On a GPU, the copy of a bucket waits for backward. That wait must not count as the time of the exchange.
-            add_bucket = uncompiled(self._gradients.add_bucket)
+            add_bucket = uncompiled(hook.add_bucket)
         else:
-            add_bucket = uncompiled(activity.exchanging(self._gradients.add_bucket))
+            add_bucket = uncompiled(activity.exchanging(hook.add_bucket))
         # The hook is a lambda, because torch refuses a hook with type hints that are strings.
         register_comm_hook: Any = self.register_comm_hook
         register_comm_hook(state=None, hook=lambda state, bucket: add_bucket(bucket))
+        return hook
 
     @property
     def replaying(self) -> bool:
@@ -440,8 +436,9 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             yield
             return
         gradients = self._gradients
-        gradients.divides_by_active = not divide_by_initial_world_size
-        gradients.needs_all_ranks = throw_on_early_termination
+        gradients.join_options = JoinOptions(
+            divides_by_active=not divide_by_initial_world_size, needs_all_ranks=throw_on_early_termination
+        )
         steps_before = gradients.steps
         yield
         if self.replaying or (self._rounds and self._rounds.started_after_end):
@@ -456,6 +453,5 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
         last_rank = int(steps_by_rank.argmax())
         tensors = list(same_model.tensors_of(self.module).values())
         same_model.broadcast_tensors(group, tensors, last_rank, self._zero_copy.register_model)
-        gradients.reset_common_buffers()
-        gradients.divides_by_active = False
-        gradients.needs_all_ranks = False
+        gradients.metadata.reset_common_buffers()
+        gradients.join_options = JoinOptions()
