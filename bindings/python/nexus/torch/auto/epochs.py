@@ -281,7 +281,7 @@ class ScriptEpochs(EpochIterator):
 
 
 class SynchronousScript(ScriptState):
-    """The state of a script that uses ``DistributedDataParallel``. It implements ``ddp.progress.ScriptObserver``."""
+    """The state of a script that uses ``DistributedDataParallel``. It implements ``ddp.script.ScriptObserver``."""
 
     def read_variables(self) -> Values:
         """Returns the script's variables that hold a number or a module."""

@@ -42,6 +42,7 @@ class RngHistory:
         self._recent_path = path
         self._checkpoints_path = path.with_name(f"{path.name}-kept")
         self._entries: Entries = []
+        self._step_written_once = -1
 
     def write(self, step: int, generators: dict[str, Any]) -> None:
         """Records the generators after a step, if they have changed. Keeps one earlier entry beside the new entry."""
@@ -53,6 +54,12 @@ class RngHistory:
         earlier = [(old_step, old_state) for old_step, old_state in self._entries if old_step < step]
         self._entries = [*earlier[-1:], (step, state)]
         _write_entries(self._recent_path, self._entries)
+
+    def write_once(self, step: int, generators: dict[str, Any]) -> None:
+        """Does what ``write`` does, but only in the first of several calls with the same step."""
+        if step != self._step_written_once:
+            self._step_written_once = step
+            self.write(step, generators)
 
     def keep(self, step: int) -> None:
         """Keeps the generators after a step for longer, because a checkpoint is written at that step.

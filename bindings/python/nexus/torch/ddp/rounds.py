@@ -65,11 +65,10 @@ class Rounds:
         self._group = group
         self.progress = progress
         self._zero_copy = zero_copy
-        self._checkpoint = GroupCheckpoint(group, progress.index_model)
+        self._checkpoint = GroupCheckpoint(group, progress.model.make_index)
         self._is_in_exchange = False
         # The result of the last vote: 1 for each rank that has lost its state.
         self._lost_ranks = torch.zeros(group.world_size, dtype=torch.float32, device="cpu")
-        self._is_requesting_state = False
         self._has_written_final = False
         self._has_tried_last_save = False
         # Whether this rank has got the values of rank 0 at the start.
@@ -129,21 +128,17 @@ class Rounds:
         Args:
             send_zeros: Takes part in a step of the other ranks without gradients. Returns whether the training goes on.
         """
-        self._is_requesting_state = True
-        try:
-            # If the last vote has found a lost rank, the other ranks are broadcasting a state, or have done so.
-            state = self._broadcast_state() if self._lost_ranks.any() else {}
-            while not state:
-                training_goes_on = send_zeros()
-                if not training_goes_on:
-                    state = self._read_final_checkpoint()
-                    if state:
-                        break
-                self._cast_vote(is_lost=True)
-                state = self._broadcast_state()
-            return state
-        finally:
-            self._is_requesting_state = False
+        # If the last vote has found a lost rank, the other ranks are broadcasting a state, or have done so.
+        state = self._broadcast_state(is_lost=True) if self._lost_ranks.any() else {}
+        while not state:
+            training_goes_on = send_zeros()
+            if not training_goes_on:
+                state = self._read_final_checkpoint()
+                if state:
+                    break
+            self._cast_vote(is_lost=True)
+            state = self._broadcast_state(is_lost=True)
+        return state
 
     def _read_final_checkpoint(self) -> State:
         """Returns the checkpoint of a training that has ended, and remembers that end. Empty if there is none."""
@@ -157,7 +152,7 @@ class Rounds:
         if not newest:
             return {}
         _, state = newest
-        self.progress.check_checkpoint_fits(self._checkpoint.path)
+        self.progress.model.check_checkpoint_fits(self._checkpoint.path)
         steps = SynchronousSnapshot.from_dict(state).steps
         log.info("rank %d has read the checkpoint of step %d", self._group.rank, steps)
         return state
@@ -199,11 +194,11 @@ class Rounds:
         is_consistent = self._is_in_exchange or (accepts_moment and progress.last_step.is_in_model)
         self._has_tried_last_save = True
         if is_consistent:
-            progress.require_finite()
+            progress.model.require_finite()
             with progress.tolerating_save_errors():
                 if progress.last_step.is_in_batch and not self._is_in_exchange:
                     # The variables of the script have counted that step.
-                    progress.keep_script_values()
+                    progress.point.keep_script_values()
                 self._checkpoint.write(progress.steps, progress.read_state(is_checkpoint=True))
         return is_consistent
 
@@ -238,7 +233,7 @@ class Rounds:
         if any_rank_writes:
             self.progress.keep_rng_for_checkpoint()
         if this_rank_writes:
-            self.progress.require_finite()
+            self.progress.model.require_finite()
             with self.progress.tolerating_save_errors():
                 self._checkpoint.start_write(self.progress.steps, self.progress.read_state(is_checkpoint=True))
         round_counts = self.vote(waits_for_checkpoint=any_rank_writes)
@@ -250,9 +245,9 @@ class Rounds:
         if self._has_written_final or not self.progress.steps:
             return
         self._has_written_final = True
-        self.progress.require_finite()
+        self.progress.model.require_finite()
         # The script may have loaded or computed other buffers since the last step.
-        self.progress.keep_buffers()
+        self.progress.model.keep_buffers()
         with self.progress.tolerating_save_errors():
             self._checkpoint.write_final(self.progress.steps + 1, self.progress.read_state(is_checkpoint=True))
 
@@ -267,7 +262,7 @@ class Rounds:
         """
         self._cast_vote(is_lost=False, waits_for_checkpoint=waits_for_checkpoint)
         if self._lost_ranks.any():
-            self._broadcast_state()
+            self._broadcast_state(is_lost=False)
             return False
         return True
 
@@ -297,30 +292,30 @@ class Rounds:
         # Each rank votes only after it has all results, so no rank needs them from this rank any more.
         self._zero_copy.release_all()
 
-    def _pack_state(self, all_are_lost: bool) -> bytes:
+    def _pack_state(self, is_lost: bool, all_are_lost: bool) -> bytes:
         """Returns the serialized state that this rank broadcasts to the restarted ranks.
 
         That is its own state, or the newest checkpoint if all ranks have lost their state. It is empty if this rank
         has restarted since the vote.
         """
         if not all_are_lost:
-            return b"" if self._is_requesting_state else pack(self.progress.read_state())
+            return b"" if is_lost else pack(self.progress.read_state())
         state = self._read_checkpoint()
         if not state:
             log.warning("all ranks were restarted, and find no checkpoint: the training begins anew")
         return pack(state or self.progress.read_state())
 
-    def _broadcast_state(self) -> State:
+    def _broadcast_state(self, is_lost: bool) -> State:
         """Sends restarted ranks the weights and state of the first rank that still has them. All ranks take part.
 
         Returns:
             The state, if this rank has requested it. The result is empty on the other ranks, and also if the sender
             has failed meanwhile.
         """
-        is_lost = self._lost_ranks.bool().tolist()
-        all_are_lost = all(is_lost)
-        root = 0 if all_are_lost else is_lost.index(False)
-        packed = self._pack_state(all_are_lost) if root == self._group.rank else b""
+        votes = self._lost_ranks.bool().tolist()
+        all_are_lost = all(votes)
+        root = 0 if all_are_lost else votes.index(False)
+        packed = self._pack_state(is_lost, all_are_lost) if root == self._group.rank else b""
 
         size_and_checksum = torch.tensor([len(packed), zlib.crc32(packed)], device="cpu")
         announce = partial(self._group.broadcast, size_and_checksum, root, name="state note", step=self.ended_rounds)
@@ -335,6 +330,6 @@ class Rounds:
         self._group.broadcast(data, root, name="state", step=self.ended_rounds)
 
         received = data.numpy()[:size]
-        if self._is_requesting_state and size and zlib.crc32(received) == checksum:
+        if is_lost and size and zlib.crc32(received) == checksum:
             return unpack(bytes(received.data))
         return {}
