@@ -17,7 +17,7 @@ from torch.nn import functional as F
 from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
-from nexus.torch.auto.discovered_state import guess_scheduler_length
+from nexus.torch.core.state.scheduler_length import guess_scheduler_length
 
 
 def digest(model: nn.Module) -> str:

@@ -22,6 +22,7 @@ from nexus.torch.core.rank import activity, log
 from nexus.torch.core.state import TrainState, to_plain
 from nexus.torch.core.state.differences import SCHEDULER_PROGRESS_KEYS
 from nexus.torch.core.state.export import is_processor
+from nexus.torch.core.state.scheduler_length import guess_scheduler_length
 
 #: Moving averages and scalers have a state, but no reference to the optimizer. Their class names identify them.
 _AVERAGE_NAME = re.compile(r"AveragedModel|ExponentialMovingAverage|EMA(Model)?$|Ema(V\d)?$")
@@ -102,15 +103,6 @@ def _search_heap(optimizers: Sequence[Any], with_scalers_and_averages: bool) -> 
 def find_schedulers(optimizers: Sequence[Any]) -> list[Any]:
     """Returns the learning rate schedulers of the optimizers, whatever their class."""
     return _search_heap(optimizers, with_scalers_and_averages=False)
-
-
-def guess_scheduler_length(scheduler: Any) -> int:
-    """Guesses for how many steps a scheduler was made: the largest integer in its attributes and its lambdas."""
-    values = list(vars(scheduler).values())
-    for function in getattr(scheduler, "lr_lambdas", ()):
-        values += getattr(function, "keywords", {}).values()  # The arguments of a functools.partial.
-        values += [cell.cell_contents for cell in getattr(function, "__closure__", None) or ()]
-    return max(value for value in [0, *values] if isinstance(value, int))
 
 
 def warn_of_schedulers(optimizers: Sequence[Any], whole_length: int, divided_length: int) -> None:

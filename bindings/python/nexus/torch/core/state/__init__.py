@@ -14,6 +14,7 @@ from nexus.torch.core.state.loading import write_gradients
 from nexus.torch.core.state.model_index import AggregatorParts, ModelIndex, read_model
 from nexus.torch.core.state.named_state import NamedState, count_bytes, flatten, is_stateful
 from nexus.torch.core.state.packing import pack, unpack
+from nexus.torch.core.state.scheduler_length import last_step
 from nexus.torch.core.state.snapshots import (
     Record,
     SavedData,
@@ -29,7 +30,7 @@ from nexus.torch.core.state.snapshots import (
     reseed,
 )
 from nexus.torch.core.state.state_file import Draft, flush_files, to_plain, write_state
-from nexus.torch.core.state.train_state import REMEDY, TrainState, has_only_schedulers, last_step, log_restored
+from nexus.torch.core.state.train_state import REMEDY, TrainState, has_only_schedulers, log_restored
 from nexus.torch.core.state.untrained import UntrainedState
 
 __all__ = [

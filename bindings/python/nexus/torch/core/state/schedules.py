@@ -16,9 +16,10 @@ from typing import Any, NamedTuple
 
 import torch
 
+from nexus.torch.core.state.scheduler_length import guess_last_step
 from nexus.torch.core.state.snapshots import SavedRates, SavedSchedule, SavedVariables
 from nexus.torch.core.state.state_file import to_plain
-from nexus.torch.core.state.train_state import TrainState, last_step
+from nexus.torch.core.state.train_state import TrainState
 
 #: The relative error that is tolerated in the ratio of two step counts that a framework has told.
 _FRAMEWORK_TOLERANCE = 0.1
@@ -133,20 +134,6 @@ def replay(train_state: TrainState, start: SavedRates, counts: Sequence[int]) ->
         write_rates(train_state, original_rates)
 
 
-def _guess_last_step(scheduler: Any) -> int:
-    """Returns the step at which the curve of a scheduler probably ends, or 0 if nothing tells it.
-
-    For a ``LambdaLR``, the guess is the largest integer that its functions use.
-    """
-    candidates = [last_step(scheduler), *map(_guess_last_step, getattr(scheduler, "_schedulers", ()))]
-    for function in getattr(scheduler, "lr_lambdas", ()):
-        if hasattr(function, "__code__"):
-            candidates += [cell.cell_contents for cell in function.__closure__ or ()]
-            candidates += [function.__globals__.get(name) for name in function.__code__.co_names]
-            candidates += function.__code__.co_consts
-    return max(value for value in [0, *candidates] if type(value) is int)
-
-
 def read_schedule(train_state: TrainState, width: int, total: float = 0) -> SavedSchedule:
     """Returns what a job of another size needs to continue the learning rate schedule of this job.
 
@@ -155,7 +142,7 @@ def read_schedule(train_state: TrainState, width: int, total: float = 0) -> Save
         total: The steps of the training, if a framework has told them.
     """
     rates = read_rates(train_state)
-    last_steps = list(map(_guess_last_step, train_state.schedulers))
+    last_steps = list(map(guess_last_step, train_state.schedulers))
     return SavedSchedule(width, total, rates, last_steps, train_state.read_loss())
 
 
@@ -205,7 +192,7 @@ class Resizing:
             if former_end >= count and self._counts_within_epochs(count):
                 # The batches of an epoch are rounded, so the ratio of two lengths is inexact.
                 tolerance = (self._finished_epochs + 1) / count * (1 + 1 / ratio)
-                lengths.append(_ScheduleLength(_guess_last_step(scheduler), former_end, tolerance))
+                lengths.append(_ScheduleLength(guess_last_step(scheduler), former_end, tolerance))
         known = next((length for length in lengths if length.new and length.former), None)
         length_ratio = known.new / known.former if known else default
         tolerance = known.tolerance if known else 0

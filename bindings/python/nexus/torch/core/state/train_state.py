@@ -22,8 +22,6 @@ from nexus.torch.core.state.snapshots import SavedTrainState, SavedUnfrozen, Set
 from nexus.torch.core.state.state_file import map_leaves, restore_left_out, to_plain
 from nexus.torch.core.state.untrained import UntrainedState
 
-#: The names that schedulers have for their length. LinearLR and ConstantLR have total_iters, but mostly only warm up.
-_LENGTH_NAMES = ("total_steps", "T_max", "num_training_steps")
 #: How messages tell the user to get a value saved.
 REMEDY = 'name it, as in state={"name": value}'
 
@@ -40,14 +38,6 @@ def has_only_schedulers(value: Any) -> bool:
     """Returns whether the value is a scheduler, or a container that is not empty and has only schedulers."""
     leaves = flatten(value)
     return bool(leaves) and all(map(is_scheduler, leaves))
-
-
-def last_step(scheduler: Any) -> int | None:
-    """Returns the step at which the curve of a scheduler ends, if its attributes or its functions tell it."""
-    values = dict(vars(scheduler))
-    for function in getattr(scheduler, "lr_lambdas", ()):
-        values.update(getattr(function, "keywords", {}))
-    return next((values[name] for name in _LENGTH_NAMES if isinstance(values.get(name), int)), None)
 
 
 def _find_zero_shard(optimizer: Any) -> Any:
