@@ -42,16 +42,7 @@ MakeLoop = Callable[["DiLoCo", Any], Any]
 
 @dataclass(frozen=True)
 class Frontend:
-    """The parts of a run that depend on how the script uses it: its train state, and its loop for each kind of job.
-
-    The loop is the object that the run's driver calls back. The default loops are those for a framework.
-
-    Attributes:
-        train_state: The objects whose state the run saves.
-        alone: Makes the loop for a script that runs outside a job.
-        fixed: Makes the loop for a fixed job.
-        elastic: Makes the loop for an elastic job.
-    """
+    """The parts of a run that depend on how the script uses it. The default loops are those for a framework."""
 
     train_state: TrainState
     alone: MakeLoop = lambda _, driver: Loop(driver)
@@ -78,13 +69,6 @@ class Batches:
     """
 
     def __init__(self, run: DiLoCo, data: Any, length: int | None):
-        """Stores what an epoch needs.
-
-        Args:
-            run: The training that iterates over the data.
-            data: The loader, as the run has prepared it for this rank.
-            length: The result of ``len``, or None if the data has no length.
-        """
         self._run = run
         self._data = data
         self._length = length
@@ -175,12 +159,6 @@ class DiLoCo(Run):
             self._driver.attach(models, optimizers)
 
     def _make_driver(self, options: Options, frontend: Frontend) -> Driver:
-        """Returns the object that runs the training: outside a job, or in a job with a varying or fixed set of ranks.
-
-        Args:
-            options: The script's settings for merging the weights.
-            frontend: The objects to save, and the loop class for each kind of job.
-        """
         if not in_job():
             return Driver(frontend.train_state, partial(frontend.alone, self))
         group = join_once()

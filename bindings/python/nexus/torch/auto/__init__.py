@@ -2,7 +2,4 @@
 
 This package looks into stack frames, searches the heap, and patches the objects of other libraries. The core does
 nothing of the kind. Only ``backend``, ``ddp`` and ``trainers`` also reach into the libraries that they serve.
-
-A recurring term is *catching up*: a rank that restarts or joins late runs its script from the beginning, with most
-batches skipped, until the script is at the position at which the training continues.
 """

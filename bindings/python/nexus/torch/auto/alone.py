@@ -22,12 +22,6 @@ class StandaloneLoop(Loop):
     is_inferred = True
 
     def __init__(self, loader: Any, run: DiLoCo, driver: Driver):
-        """Hooks into the loader, if there is one, to count its batches.
-
-        Args:
-            run: The object that ``diloco()`` returns to the script.
-            driver: Has the optimizers, and keeps the count of steps.
-        """
         super().__init__(driver)
         self._run = run
         self._has_loader = loader is not None
@@ -71,12 +65,6 @@ class StandaloneTrainerLoop(Loop):
     is_inferred = True
 
     def __init__(self, trainer: Any, run: DiLoCo, driver: Driver):
-        """Keeps the trainer, whose ``global_step`` is the progress.
-
-        Args:
-            run: Is unused. All loops get the object that ``diloco()`` returns.
-            driver: Runs the training outside a job, and calls this loop back.
-        """
         super().__init__(driver)
         self._trainer = trainer
 

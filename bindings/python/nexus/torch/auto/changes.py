@@ -137,12 +137,7 @@ class ValueProbe:
     """
 
     def __init__(self, value: Any, skipped_ids: set[int]):
-        """Summarizes the numbers, tensors and random generators in a value, to notice later whether they change.
-
-        Args:
-            value: Any object of the script.
-            skipped_ids: The contained objects to leave out, as results of ``_identify``.
-        """
+        """Summarizes a value, without the objects for which ``_identify`` gives one of ``skipped_ids``."""
         self.markers: list[Any] = []
         self.sizes: list[int] = []
         self.samples = sample_weights(())
@@ -253,11 +248,7 @@ class ChangeDetector:
         return False
 
     def _compare(self, is_second_step: bool) -> None:
-        """Compares the script's variables with their earlier summaries, and records those that a restart would lose.
-
-        Args:
-            is_second_step: True exactly one step after the summaries were taken. False for a later, last comparison.
-        """
+        """Compares the script's variables with their earlier summaries, and records those that a restart would lose."""
         checksum = 0
         for key, value, probe in self._probe_variables():
             first = self._first_probes.get(key)

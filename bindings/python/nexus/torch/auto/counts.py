@@ -52,7 +52,6 @@ class StepVariableCheck:
 
         Args:
             before: The variables as the restarted script had set them itself.
-            saved: The variables that the script has got back.
             totals: The numbers of steps and of batches so far.
             checks: So many calls of ``check`` read the variables. Later calls do nothing.
             advice: What the message tells the user to do. ``{name}`` stands for the variable.

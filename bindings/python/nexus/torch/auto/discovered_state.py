@@ -225,15 +225,7 @@ class DiscoveredState(TrainState):
         return self.change_detector.find_unsaved()
 
     def match_found(self, count: int, class_names: list[str] | None) -> list[Any]:
-        """Searches the heap again, and returns the object for each saved state of a found object.
-
-        Args:
-            count: The number of saved states.
-            class_names: The class name for each saved state. None if release 0.1.0 has saved the states.
-
-        Raises:
-            Invalid: If the restarted script has no object for a saved state.
-        """
+        """Searches the heap again, and returns the object for each saved state, or raises :class:`Invalid`."""
         self.invalidate_search()
         if class_names is None:
             schedulers = [stateful for stateful in self.found if _is_scheduler(stateful)]

@@ -64,9 +64,6 @@ def intercept_steps(rates: GroupLearningRates, scheduler_class: Any) -> None:
     """Patches ``step`` of a scheduler class, so that the learning rate follows the batches of all ranks together.
 
     The class is patched, because a method of the instance would become part of the scheduler's ``state_dict``.
-
-    Args:
-        rates: Decides which schedulers follow that count, and steps them.
     """
     original_step = scheduler_class.step
 
@@ -97,12 +94,7 @@ class ReplayLoop(ElasticLoop):
         return not is_blocked
 
     def on_caught_up(self, record: EpochRecord | None) -> None:
-        """Lets a late or restarted script train normally, once it has reached the epoch of the other ranks.
-
-        Args:
-            record: The counts and script variables that another rank has published, if any. The script gets these
-                variables, and its moving averages restart from the model.
-        """
+        """Lets a script that has caught up train. It gets the record's variables, and its moving averages restart."""
         self._replay.end()
         if not record:
             return
@@ -126,12 +118,6 @@ class _ElasticScriptLoop(ReplayLoop):
     is_inferred = True
 
     def __init__(self, run: DiLoCo, driver: ElasticDriver):
-        """Stores the run and its driver.
-
-        Args:
-            run: The object that ``diloco()`` returns to the script.
-            driver: Gets the batches of this rank, and merges its weights with those of the other ranks.
-        """
         super().__init__(driver)
         self._run = run
         self._train_state = cast(DiscoveredState, driver.train_state)
@@ -164,11 +150,7 @@ class _ElasticScriptLoop(ReplayLoop):
         self._after_step(is_last=True)
 
     def _end_replayed_epoch(self, record: EpochRecord) -> None:
-        """Keeps a late script from stopping early or losing its best model, after an epoch that others had finished.
-
-        Args:
-            record: The epoch number and the script variables that a rank has published last.
-        """
+        """Keeps a late script from stopping early or losing its best model, after an epoch that others had finished."""
         self._replay.end_replayed_epoch(record.variables, record.number)
 
     def _prepare_step(self) -> None:
@@ -178,7 +160,7 @@ class _ElasticScriptLoop(ReplayLoop):
     def _before_step(self, optimizer: Any) -> None:
         """Runs before each ``optimizer.step``, and announces the step to the run.
 
-        It drops the gradients of a batch that must not train (a void batch), such as one of an epoch that is already
+        It drops the gradients of a void batch, such as one of an epoch that is already
         finished. It lowers the learning rate if the optimizer is warming up.
 
         Raises:
@@ -204,11 +186,7 @@ class _ElasticScriptLoop(ReplayLoop):
         driver.rates.lower_for_warm_up(optimizer)
 
     def _after_step(self, is_last: bool) -> None:
-        """Runs after each ``optimizer.step``: undoes the lowering of the learning rate, and counts the step.
-
-        Args:
-            is_last: Whether the last of the script's optimizers has stepped.
-        """
+        """Runs after each ``optimizer.step``: undoes the lowering of the learning rate, and counts the step."""
         if self._driver.is_finished:
             return
         self._driver.rates.restore_after_step(has_stepped=True)
@@ -226,12 +204,7 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
     """
 
     def __init__(self, loader: Any, run: DiLoCo, driver: ElasticDriver):
-        """Takes over the loader's iteration, so that it gives the batches that are assigned (leased) to this rank.
-
-        Args:
-            run: The object that ``diloco()`` returns to the script.
-            driver: Gets the batches of this rank, and merges its weights with those of the other ranks.
-        """
+        """Takes over the loader's iteration, so that it gives the batches that are leased to this rank."""
         super().__init__(run, driver)
         whole_length = len(loader)
         batches = driver.prepare_batches(loader)
@@ -246,11 +219,7 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         replace_iteration(loader, lambda _: self._iterate())
 
     def on_caught_up(self, record: EpochRecord | None) -> None:
-        """Lets a late script train normally, and begins to check that its loop keeps the restored step counters.
-
-        Args:
-            record: The step count and script variables that another rank has published, if any.
-        """
+        """Lets a late script train normally, and begins to check that its loop keeps the restored step counters."""
         if record and record.variables:
             self._step_variable_check = StepVariableCheck(
                 self._replay.variables.read(),
@@ -284,9 +253,6 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
     def _begin_epoch(self, variables: SavedVariables) -> tuple[GroupEpoch, bool]:
         """Joins the next epoch that the ranks train together. A rank that is new first gets their weights.
 
-        Args:
-            variables: The script's variables at the beginning of the epoch, to publish for ranks that join later.
-
         Returns:
             The epoch, and whether entering it has changed the model or the order of the data.
         """
@@ -307,10 +273,6 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         """Returns the number of the script's first epoch, which is at most the newest epoch of the group.
 
         The number is 0, unless a restarted script has loaded a checkpoint of its own, and skips the epochs before it.
-
-        Args:
-            record: The epoch number and script variables that a rank has published, if any.
-            newest_epoch: The latest epoch that any rank has begun.
         """
         skipped = 0
         if record and record.variables:
@@ -326,11 +288,7 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         return min(skipped, newest_epoch)
 
     def _warn_of_step_variable(self, start: _EpochStartCounts) -> None:
-        """Warns once, after an epoch, if a variable of the script counts only this rank's part of the group's steps.
-
-        Args:
-            start: The script's integers and the counts of batches and steps when the epoch began.
-        """
+        """Warns once, after an epoch, if a variable of the script counts only this rank's part of the group's steps."""
         driver = self._driver
         present = self._replay.variables.read_step_counts()
         batches = driver.counter.batches - start.rank_batches
@@ -422,13 +380,7 @@ class UnleasedLoop(_ElasticScriptLoop):
     """
 
     def __init__(self, loader: Any, run: DiLoCo, driver: ElasticDriver):
-        """Hooks into the loader's iteration, if there is a loader.
-
-        Args:
-            loader: A loader whose batches cannot be assigned to ranks by index, such as a stream, or None.
-            run: The object that ``diloco()`` returns to the script.
-            driver: Merges the weights of this rank with those of the other ranks.
-        """
+        """Hooks into the iteration of a loader whose batches cannot be leased, such as a stream, if there is one."""
         super().__init__(run, driver)
         self._has_loader = loader is not None
         # A loop without a loader may wrongly begin at step 0, unless it has got its position from ``run.steps``.
@@ -462,11 +414,7 @@ class UnleasedLoop(_ElasticScriptLoop):
         return self._driver.steps
 
     def on_caught_up(self, record: EpochRecord | None) -> None:
-        """Lets a late script train normally. Unless it has read ``run.steps``, watches for a loop that starts at 0.
-
-        Args:
-            record: The step count and script variables that another rank has published, if any.
-        """
+        """Lets a late script train normally. Unless it has read ``run.steps``, watches for a loop that starts at 0."""
         before = self._replay.variables.read() if self._may_begin_anew else {}
         super().on_caught_up(record)
         if not record:

@@ -16,11 +16,7 @@ _EPOCH_LENGTH_KEY = "epoch_length"
 
 
 def _read_batch_count(saved: Any) -> int | None:
-    """Returns how many batches an engine has run, or None if ``saved`` is not the state of an engine.
-
-    Args:
-        saved: A value in the result of ``NamedState.read``.
-    """
+    """Returns how many batches an engine has run, or None if ``saved`` is not the state of an engine."""
     if not isinstance(saved, tuple):
         return None
     tag, state, *_ = saved
@@ -33,19 +29,9 @@ class RestoredEngines:
     """The engines, such as Ignite's, that run the training loop of a restarted script. The constructor restores them.
 
     A named object is such an engine if it has counted all batches of the training, and knows the length of an epoch.
-
-    Attributes:
-        names: The names of the engines in ``state=``.
     """
 
     def __init__(self, named: NamedState, saved: State, batches: int):
-        """Finds the objects in ``state=`` that run the loop, such as Ignite's ``Engine``, and loads their saved state.
-
-        Args:
-            named: The objects of ``state=``.
-            saved: Their saved states.
-            batches: The number of batches that the training has run.
-        """
         self._named = named
         self._batches = batches
         self.names = [
@@ -54,11 +40,7 @@ class RestoredEngines:
         named.write({name: saved[name] for name in self.names})
 
     def require_position(self) -> None:
-        """Checks, as the loop begins, that each engine is still at its restored position.
-
-        Raises:
-            Refusal: If an engine has started anew, as a finished engine does.
-        """
+        """Raises :class:`Refusal` if an engine has left its restored position. A finished engine starts anew."""
         present = self._named.read()
         for name in self.names:
             if _read_batch_count(present[name]) != self._batches:

@@ -47,15 +47,8 @@ class ScriptEpochs(EpochIterator):
         """Replaces the loader's ``__iter__``, to follow the script's epochs and to skip finished ones after a restart.
 
         Args:
-            loader: The script's loader.
-            share: The sampler of this rank's batches, if Nexus divides a loader with a sampler.
-            listener: Is told about the batches and the epochs.
-            target: The saved epoch and batch at which a restarted rank continues.
-            script: The script's variables, and its saved state after each epoch.
-            stream: This rank's part of the data, if Nexus divides an iterable dataset.
             on_self_resume: Is called if the script resumes from its own checkpoint, in an epoch after the target. With
                 None, the listener detects that case.
-            test_detector: Is told about the steps near the end of an epoch, to detect a test in the last batch.
         """
         # This object keeps no reference to the loader, so the loader ends its workers as soon as the script drops it.
         super().__init__(share, stream)
@@ -72,9 +65,6 @@ class ScriptEpochs(EpochIterator):
 
     def count_step(self, optimizers: int = 1) -> None:
         """Counts a step of an optimizer. Near the end of an epoch, also begins to watch for a test of the model.
-
-        Args:
-            optimizers: How many optimizers the script has.
 
         Raises:
             Invalid: If there are so many steps without a new batch that the loop evidently does not use the loader.
@@ -100,11 +90,7 @@ class ScriptEpochs(EpochIterator):
         return self.share is not None and self.position.batches_given == len(self.share)
 
     def skip_to_target(self, before: Callable[[], None]) -> None:
-        """Makes a restarted loop begin at the saved epoch, not repeat earlier ones, because it knows its own position.
-
-        Args:
-            before: Is called at the beginning of that epoch.
-        """
+        """Lets a loop that knows its own position begin at the saved epoch, and calls ``before`` there."""
         self._before_skip = before
 
     def _stop_test_detector(self) -> None:
@@ -227,10 +213,6 @@ class ScriptEpochs(EpochIterator):
 
         A restarted rank gets its saved state before the first new batch. The functions of ``frames`` count stack
         frames, so their calls must stay in this generator.
-
-        Args:
-            batches: The batches that remain in this epoch.
-            last_skipped: A list with the batch before these, if skipping has had to load that batch. Otherwise empty.
         """
         position = self.position
         self._loop_has_batch = True
@@ -300,11 +282,7 @@ class SynchronousScript(ScriptState):
         listener: EpochListener,
         target: Position | None,
     ) -> EpochIterator:
-        """Hooks into the loader and the optimizers, so that the listener is told about each batch and epoch.
-
-        Returns:
-            The object that knows the position of the loop in the data.
-        """
+        """Hooks into the loader and the optimizers, so that the listener is told about each batch and epoch."""
         epochs = ScriptEpochs(loader, share, listener, target, self, stream)
         for optimizer in optimizers:
             call_after_step(optimizer, lambda: epochs.count_step(len(optimizers)))

@@ -16,9 +16,6 @@ class FileGuard:
     """A guard that keeps a script from replacing the files of an earlier attempt while the script catches up.
 
     The earlier attempt had the right model and optimizer when it wrote these files.
-
-    Attributes:
-        has_blocked_save: Whether the script has tried to replace a file of an earlier attempt.
     """
 
     def __init__(self) -> None:

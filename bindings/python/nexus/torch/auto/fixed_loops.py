@@ -56,12 +56,6 @@ class FixedLoaderLoop(FixedLoop):
     is_inferred = True
 
     def __init__(self, loader: Any, run: DiLoCo, driver: FixedDriver):
-        """Stores the loader. ``start`` hooks into it.
-
-        Args:
-            run: The object that ``diloco()`` returns to the script.
-            driver: Merges the weights of the ranks, and saves and restores this rank's state.
-        """
         super().__init__(driver)
         self._loader = loader
         self._run = run
@@ -206,12 +200,7 @@ class FixedLoaderLoop(FixedLoop):
             self._driver.save_state()
 
     def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
-        """Adds the position in the data, the script's variables and any accumulated gradients to a snapshot.
-
-        Args:
-            snapshot: The snapshot that is being made.
-            for_others: Whether a rank on another worker may get the snapshot.
-        """
+        """Adds the position in the data, the script's variables and any accumulated gradients to a snapshot."""
         if epoch_end := self._last_epoch.rewind(snapshot):
             position, values = epoch_end
         else:
@@ -281,12 +270,6 @@ class FixedStepLoop(FixedLoop):
     is_inferred = True
 
     def __init__(self, run: DiLoCo, driver: FixedDriver):
-        """Stores the run and its driver. ``start`` hooks into the optimizers.
-
-        Args:
-            run: The object that ``diloco()`` returns to the script.
-            driver: Merges the weights of the ranks, and saves and restores this rank's state.
-        """
         super().__init__(driver)
         self._run = run
         self._train_state = cast(DiscoveredState, driver.train_state)
@@ -356,9 +339,6 @@ class FixedStepLoop(FixedLoop):
 
         The state is written just before the next step, when the schedulers have stepped. So this method copies what
         the next batch and forward pass will change. Without an optimizer, it saves the state at once.
-
-        Args:
-            local_tensors: The tensors of this rank that differ from the merged model.
         """
         if not self._train_state.optimizers:
             self._driver.save_state()

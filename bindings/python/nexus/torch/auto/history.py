@@ -50,12 +50,6 @@ class EpochHistory:
     """A folder with one file per epoch, which has the models, stateful objects and variables after that epoch."""
 
     def __init__(self, train_state: TrainState, variables: ScriptVariables, folder: Path):
-        """Opens the folder in which a restarted script finds the state that it had after each epoch.
-
-        Args:
-            train_state: The models and the other stateful objects to save.
-            variables: Reads and writes the variables of the user's script.
-        """
         self._train_state = train_state
         self._variables = variables
         self._folder = folder

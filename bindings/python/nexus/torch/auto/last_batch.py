@@ -23,12 +23,7 @@ class EvaluationDetector:
     """
 
     def __init__(self, models: Sequence[torch.nn.Module], before_test: Callable[[], None]):
-        """Installs no hook yet: ``watch`` does.
-
-        Args:
-            models: The models that the script trains.
-            before_test: Is called before the first forward pass of the test.
-        """
+        """``before_test`` is called before the first forward pass of the test. Only ``watch`` installs a hook."""
         self._models = models
         self._before_test = before_test
         # The modes of the forward passes after the steps of other batches. None until such a batch was watched.

@@ -34,12 +34,6 @@ class LastEpoch:
     """
 
     def __init__(self, train_state: TrainState, variables: ScriptVariables):
-        """Starts without a captured state.
-
-        Args:
-            train_state: The optimizers, the schedulers and the values of ``state=``.
-            variables: Reads the variables of the user's script.
-        """
         self._train_state = train_state
         self._variables = variables
         self._scheduler_refs: list[weakref.ref[Any]] | None = None

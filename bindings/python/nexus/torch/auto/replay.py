@@ -26,12 +26,7 @@ class ReplayGuard:
     """The guard of a script's variables and files while a late rank of an elastic job replays the finished epochs."""
 
     def __init__(self, models: Sequence[torch.nn.Module], marker: Path):
-        """Prepares to guard a script that joins late, and so repeats epochs that the other ranks have finished.
-
-        Args:
-            models: The models that the ranks train.
-            marker: A file that exists if this rank has trained on this worker before a restart.
-        """
+        """The file ``marker`` exists if this rank has trained on this worker before a restart."""
         self._models = models
         self._marker = marker
         self.variables = ScriptVariables(models)
@@ -69,10 +64,6 @@ class ReplayGuard:
 
         Integers that grow by less than 1 per epoch are reset: they count the epochs without improvement. A script that
         has its earlier files gets the group's best loss. Any other script forgets the best loss, and saves the model.
-
-        Args:
-            saved: The variables of the group, if it has recorded any.
-            epochs: How many epochs the group had trained by then.
         """
         self.files.track_writes()
         has_files = self._has_earlier_files()
@@ -100,12 +91,7 @@ class ReplayGuard:
         self._assign_numbers(saved, untouched_by_epoch)
 
     def restore_caught_up(self, saved: SavedVariables, stateful_objects: Sequence[Any]) -> None:
-        """Gives a late script the other ranks' variables when it reaches them, and resets its moving averages.
-
-        Args:
-            saved: The variables of the group.
-            stateful_objects: Objects of the script that may be moving averages of the model.
-        """
+        """Gives a late script the other ranks' variables when it reaches them, and resets its moving averages."""
         has_files = self._has_earlier_files()
         # A float may be the best loss, which is valid only together with the file of the best model.
         numbers = {key: value for key, value in saved.numbers.items() if isinstance(value, int) or has_files}

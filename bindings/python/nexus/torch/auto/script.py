@@ -29,12 +29,6 @@ class ScriptState:
     """
 
     def __init__(self, group: Group, train_state: DiscoveredState):
-        """Prepares to save and restore the variables of the user's script, and its state after each epoch.
-
-        Args:
-            group: The ranks of the job.
-            train_state: The models, optimizers and other stateful objects, given by the script or found on the heap.
-        """
         self.variables = ScriptVariables(train_state.models)
         self.change_detector = train_state.change_detector
         self._untrained = train_state.untrained
@@ -56,7 +50,6 @@ class ScriptState:
         """Returns what a restart needs of the script itself: its variables, and which epochs did not train.
 
         Args:
-            values: The variables to save. None stands for their present values.
             for_others: Whether a rank on another worker may get the result. It also needs the state after each epoch.
         """
         return SavedScript(
@@ -99,10 +92,6 @@ class ScriptState:
         """Returns the number of the epoch that a restarted script really begins.
 
         That is ``number``, unless the script has loaded a checkpoint of its own and skips the epochs before it.
-
-        Args:
-            number: The epoch that begins, as counted by the iterations over the loader.
-            target_epoch: The epoch of the saved state.
         """
         if self._has_begun_training or not self.has_trained(number):
             return number
@@ -144,11 +133,6 @@ class ScriptState:
 
         The script gets the state that it had after this epoch. If that state was not kept, the script gets the newest
         model instead.
-
-        Args:
-            number: The epoch that the script has finished again.
-            target_epoch: The epoch of the saved state.
-            restore_model: Loads the newest model.
         """
         self.files.protect()
         self._integers_before_restore = self._read_integers()
@@ -189,12 +173,7 @@ class ScriptState:
             self.variables.write(SavedVariables(resets, changed=list(resets)))
 
     def watch_step_variables(self, position: Position, *totals: int) -> None:
-        """Begins to check that the script's loop continues from its restored step variables. Call it after ``restore``.
-
-        Args:
-            position: Where the training continues.
-            totals: The numbers of steps and of batches so far. A variable near such a number counts steps.
-        """
+        """After ``restore``, begins to check that the loop keeps its step variables: those near one of ``totals``."""
         checks = 2 * position.batches_per_step + 1  # A loop over steps may take several batches in each step.
         self._step_variable_check = StepVariableCheck(
             self._integers_before_restore,

@@ -103,11 +103,7 @@ class ScriptVariables:
     """The numbers and modules in the variables of the script. It saves and restores them through stack frames."""
 
     def __init__(self, models: Sequence[torch.nn.Module]):
-        """Starts without recorded values.
-
-        Args:
-            models: The models that Nexus saves anyway. Only other modules in the script's variables are saved here.
-        """
+        """Nexus saves ``models`` anyway, so only other modules in the script's variables are saved here."""
         frames.check_interpreter()
         self._models = models
 
@@ -161,10 +157,6 @@ class ScriptVariables:
 
         Such a script begins with a higher epoch counter than the original script did. The counter then gets its
         original value as its recorded initial value. Call this method after the initial values are recorded.
-
-        Args:
-            saved: The saved variables of the original script.
-            epochs: How many epochs the original script had trained by then.
         """
         original_starts = {
             key: start
@@ -178,11 +170,7 @@ class ScriptVariables:
         return skipped
 
     def describe(self, values: Values | None = None) -> SavedVariables:
-        """Returns the script's variables in the form for a snapshot, from which ``write`` can restore them.
-
-        Args:
-            values: A result of ``read``. None stands for the present variables.
-        """
+        """Returns a result of ``read``, by default the present one, in the form that ``write`` restores."""
         if values is None:
             values = self.read()
         numbers = {}
@@ -276,7 +264,6 @@ class ScriptVariables:
         as file descriptors and readings of clocks.
 
         Args:
-            saved: The saved variables.
             integers: Whether integers and booleans are restored too.
         """
         self._restored_keys = set()
@@ -333,10 +320,6 @@ def find_epoch_counters(saved: SavedVariables, epochs: int) -> dict[str, int]:
     """Returns the initial values of the script's epoch counters: integers that have grown by 1 in each epoch.
 
     Variables with "epoch" in their names are preferred. With fewer than two epochs, only the name identifies a counter.
-
-    Args:
-        saved: The saved variables.
-        epochs: How many epochs the script had trained by then.
     """
     counters = {key: start for key, start in saved.first.items() if saved.numbers.get(key, start) == start + epochs}
     named_counters = find_epoch_variables(counters) if epochs else find_present_epoch_variables(counters)

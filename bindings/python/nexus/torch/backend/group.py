@@ -118,12 +118,7 @@ class ProcessGroup(BaseGroup):
     supports_splitting = True
 
     def __init__(self, store: Any, ranks: tuple[int, ...], timeout: timedelta):
-        """Connects the members, and prepares NCCL if they are all on one worker.
-
-        Args:
-            store: torch's key-value store for this group.
-            ranks: The members of the group, as ranks of the job.
-        """
+        """Connects the members, given as ranks of the job, and prepares NCCL if they are all on one worker."""
         members = frozenset(ranks)
         _group_counts[members] += 1
         self._main_communicator = Communicator(ranks, name=f"torch.distributed {_group_counts[members]}")

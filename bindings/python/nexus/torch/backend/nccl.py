@@ -52,11 +52,7 @@ def is_available() -> bool:
 
 
 def can_connect(gpus: Sequence[str]) -> bool:
-    """Returns whether each rank has a whole GPU of its own, as NCCL requires.
-
-    Args:
-        gpus: The UUID and the name of each rank's GPU, as one string.
-    """
+    """Returns whether each rank has a whole GPU of its own, as NCCL requires. Each string has a UUID and a name."""
     are_distinct = len(set(gpus)) == len(gpus)
     return are_distinct and not any("MIG" in gpu.split() for gpu in gpus)
 

@@ -57,11 +57,7 @@ class AllReduceRouter:
     """
 
     def __init__(self, communicator: Communicator):
-        """Agrees with all ranks on whether large all-reduces go through the job's aggregators (its reduction servers).
-
-        Args:
-            communicator: Runs the collectives directly between the members of the process group.
-        """
+        """Agrees with all ranks on whether large all-reduces go through the job's aggregators."""
         self._communicator = communicator
         self._group = communicator._group
         # Starts the second call of an all-reduce when its first call has ended.

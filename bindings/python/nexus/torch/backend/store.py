@@ -44,7 +44,6 @@ def _send_message(communicator: Communicator, peer: int, head_tag: int, ticket: 
     """Sends a pickled object without waiting: first a head with its size, then the body with the ticket as its tag.
 
     Args:
-        head_tag: The tag on which the peer waits for the head.
         ticket: A number that tells this message from the others between the two ranks.
     """
     body = pickle.dumps(content)

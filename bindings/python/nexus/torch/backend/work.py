@@ -61,13 +61,7 @@ class Work(dist.Work):  # type: ignore[misc]
     _kept_alive: set[Work] = set()
 
     def __init__(self, call: Call[Any], tensors: list[torch.Tensor], error_hint: str = ""):
-        """Wraps an operation that has started.
-
-        Args:
-            call: The handle of the running collective, send or receive in Nexus.
-            tensors: The tensors that have the result when the call has ended.
-            error_hint: Is appended to the text of an error.
-        """
+        """``tensors`` have the result when the call has ended. ``error_hint`` is appended to the text of an error."""
         super().__init__()
         self.call = call
         self._tensors = tensors
@@ -143,13 +137,7 @@ class Barrier(Work):
     """The work of a barrier. Unlike other works, it may have a timeout of its own, which may also be zero."""
 
     def __init__(self, call: Call[Any], opts: Any, error_hint: str = ""):
-        """Wraps a barrier that has started.
-
-        Args:
-            call: The handle of the running barrier in Nexus.
-            opts: torch's ``BarrierOptions``, a timeout, or None.
-            error_hint: Is appended to the text of an error.
-        """
+        """``opts`` is torch's ``BarrierOptions``, a timeout, or None."""
         super().__init__(call, [], error_hint)
         timeout = getattr(opts, "timeout", opts)
         # torch's options have a negative timeout if none is set.

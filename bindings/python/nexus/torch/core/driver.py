@@ -44,14 +44,7 @@ class Loop:
         """Is called when the driver has joined the other ranks. A subclass may load the saved model here."""
 
     def connect_position(self, read: Callable[[], State] | None) -> State:
-        """Registers how to read where a framework is in its training, and returns where it must continue.
-
-        Args:
-            read: The argument ``read_loop`` of ``DiLoCo.attach``.
-
-        Returns:
-            The result of ``DiLoCo.attach``. It is empty if no position was saved, as always in this base class.
-        """
+        """Registers the ``read_loop`` of ``DiLoCo.attach``, and returns the saved position, if there is one."""
         return {}
 
     def start(self) -> None:
@@ -126,12 +119,6 @@ class Driver:
     attempt = 0
 
     def __init__(self, train_state: TrainState, make_loop: Callable[[Any], Loop]):
-        """Creates the driver and its loop.
-
-        Args:
-            train_state: The models, optimizers and other objects whose state a restarted rank gets back.
-            make_loop: Gets this driver, and returns the object that follows the script's position in its data.
-        """
         self.train_state = train_state
         self.is_attached = False
         self._steps = 0
@@ -179,21 +166,11 @@ class Driver:
         self.is_attached = True
 
     def divide(self, loader: Any, is_first: bool, together: int) -> Share | None:
-        """Divides a loader among the ranks, and returns this rank's sampler. A single rank has nothing to divide.
-
-        Args:
-            is_first: False if a restarted rank may begin with a later loader than the ranks have first compared.
-            together: So many consecutive batches of a process go to the same rank.
-        """
+        """Divides a loader among the ranks, and returns this rank's sampler. A single rank has nothing to divide."""
         return None
 
     def deal(self, loader: Any, together: int, always: bool) -> Stream | None:
-        """Divides an ``IterableDataset`` among the ranks, and returns this rank's part. A single rank keeps it all.
-
-        Args:
-            together: So many consecutive batches of a process go to the same rank.
-            always: Whether to divide the batches even if the ranks read different data.
-        """
+        """Divides an ``IterableDataset`` among the ranks, and returns this rank's part. A single rank keeps it all."""
         return None
 
     def set_expected_batches(self, batches: int) -> None:
@@ -219,11 +196,7 @@ class Driver:
             self._steps += 1
 
     def merge(self, may_lag: bool = False) -> None:
-        """Merges the models of all ranks. Does nothing outside a job.
-
-        Args:
-            may_lag: On a slow link, the script may get the weights of the previous merge instead of waiting.
-        """
+        """Merges the models of all ranks. Does nothing outside a job."""
 
     def finish(self) -> None:
         """Ends the training with a last merge. Does nothing outside a job."""
@@ -232,7 +205,7 @@ class Driver:
         """Reports metrics of the current step to the job. Does nothing outside a job."""
 
     def find_common_values(self, tensor: torch.Tensor) -> torch.Tensor | None:
-        """Returns a model's tensor as of the last merge of the ranks' weights, or None if it is not merged."""
+        """Returns the values of a model's tensor in the base, or None if it is not merged."""
         return None
 
 
@@ -243,14 +216,6 @@ class JobDriver(Driver):
     """
 
     def __init__(self, group: Group, options: start.Options, train_state: TrainState, make_loop: Callable[[Any], Loop]):
-        """Sets up the checks and the state that both kinds of job need. The first ``attach`` joins the training.
-
-        Args:
-            group: This rank's connection to the job.
-            options: The script's settings for the merges of the weights, such as their interval.
-            train_state: The models, optimizers and other objects whose state a restarted rank gets back.
-            make_loop: Gets this driver, and returns the object that follows the script's position in its data.
-        """
         self.group = group
         self._options = options
         self.rank = group.rank
@@ -299,11 +264,7 @@ class JobDriver(Driver):
             self.revision.begin_loop()
 
     def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
-        """Registers and checks the models and optimizers to train. The first call also joins the other ranks.
-
-        Args:
-            total: The steps of the whole training, or 0 if they are not known.
-        """
+        """Registers and checks the models and optimizers to train. The first call also joins the other ranks."""
         self._total_steps = total or self._total_steps
         self.train_state.set_models_and_optimizers([start.unwrap(model) for model in models], optimizers)
         start.check_models(self.train_state.models)
@@ -318,11 +279,7 @@ class JobDriver(Driver):
         raise NotImplementedError
 
     def _report_step(self, done: int) -> None:
-        """Reports a finished step and the progress of the training to libnexus, for ``nexus job show``.
-
-        Args:
-            done: The batches so far, in the same unit as the length of the training.
-        """
+        """Reports a step for ``nexus job show``. ``done`` counts batches, in the unit of the training's length."""
         length = self._total_steps or self._expected_batches or self._length_estimator.estimate(done)
         activity.record_progress(done, length)
         # With a single rank, each step gives a new common model.
@@ -350,9 +307,6 @@ class JobDriver(Driver):
 
         Python ignores exceptions while it finalizes an iterator. So an exception of ``end`` is kept, and
         ``raise_postponed_error`` raises it later.
-
-        Args:
-            end: Does the work at the end of an epoch, such as a merge.
         """
         try:
             if not replica.has_to_stop():
@@ -373,11 +327,7 @@ class JobDriver(Driver):
         raise NotImplementedError
 
     def _end_script(self, finish: Callable[[], int]) -> None:
-        """Finishes the training when the script exits, and warns if the script has not saved the final model.
-
-        Args:
-            finish: Ends the training, and returns the number of trained parameters.
-        """
+        """Calls ``finish``, which returns the number of trained parameters, and warns of an unsaved final model."""
         if self._postponed_error:
             raise Invalid(f"the last exchange has failed: {self._postponed_error!r}")
         parameter_count = finish()

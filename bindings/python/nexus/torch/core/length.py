@@ -22,18 +22,10 @@ class _ScheduleEstimate:
     """An estimate of the progress at which one learning rate scheduler will reach its last step.
 
     A scheduler may step after each batch or after each epoch, and may begin late. Its steps so far show which it does.
-
-    Attributes:
-        total: The estimated progress at the scheduler's last step, or 0 if it is not known yet.
     """
 
     def __init__(self, scheduler: Any, final_step: int, progress_at_creation: int):
-        """Begins to follow a learning rate scheduler.
-
-        Args:
-            final_step: The scheduler's ``last_epoch`` at the end of its schedule.
-            progress_at_creation: About how many batches had been trained when the script made the scheduler.
-        """
+        """``final_step`` is the scheduler's ``last_epoch`` at the end of its schedule. Progress counts batches."""
         self._final_step = final_step
         self._current_step = scheduler.last_epoch
         # The speed of the scheduler is measured from this point.
@@ -41,11 +33,7 @@ class _ScheduleEstimate:
         self.total = 0.0
 
     def update(self, scheduler_step: int, progress: int) -> None:
-        """Estimates after how many batches the schedule will end (``total``), from the batches per scheduler step.
-
-        Args:
-            progress: The batches that have been trained so far.
-        """
+        """Estimates after how many batches the schedule will end. ``total`` is 0 while that is not known."""
         if scheduler_step == self._current_step:
             return
         reference = self._reference

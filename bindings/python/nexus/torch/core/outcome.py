@@ -72,7 +72,6 @@ def explain_unsaved_model(
     """Returns a warning if the files suggest that the script has not saved the final model, or else an empty string.
 
     Args:
-        files: The files of the working directory.
         began: The time at which the training has begun on this worker.
         changed: The time at which the training has last changed the model.
         parameters: The number of trained parameters. A saved model has at least one byte for each parameter.
@@ -96,11 +95,7 @@ class SavedModelCheck:
     """A check that the model file which the script has saved is not older than the last change of the model."""
 
     def __init__(self, marker: Path):
-        """Records when the training has begun, so that older files are not taken for a saved model.
-
-        Args:
-            marker: An empty file whose modification time tells later attempts when the training has begun.
-        """
+        """Records the start of the training as the time of ``marker``. No older file counts as a saved model."""
         now = time.time()
         self._training_start_time = now
         self._model_change_time = now
@@ -114,12 +109,7 @@ class SavedModelCheck:
         self._model_change_time = time.time()
 
     def warn_if_outdated(self, parameters: int, has_rejoined: bool = False) -> None:
-        """Logs a warning if the script, which has ended, seems not to have saved the final model.
-
-        Args:
-            parameters: The number of trained parameters.
-            has_rejoined: Rank 0 has joined again after a restart.
-        """
+        """Logs a warning if the script, which has ended, seems not to have saved the final model."""
         warning = explain_unsaved_model(
             list_files(), self._training_start_time, self._model_change_time, parameters, has_rejoined
         )
@@ -136,11 +126,7 @@ class ScheduleWatch:
     """A check that the learning rate schedule ends at about the same step as the training."""
 
     def __init__(self, train_state: TrainState, is_enabled: bool):
-        """Begins to watch the optimizers and the learning rate schedulers of ``train_state``.
-
-        Args:
-            is_enabled: Whether this rank logs the warnings. Only one rank of a job does.
-        """
+        """Only one rank of a job is enabled, and logs the warnings."""
         self._train_state = train_state
         self._is_enabled = is_enabled
         self._steps = 0  # The steps of this attempt.

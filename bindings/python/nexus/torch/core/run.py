@@ -37,7 +37,7 @@ class Run:
         self._driver.attach(models, ())
 
     def _use_driver(self, driver: Driver) -> None:
-        """Sets the object to which this run forwards its calls (the driver), and copies its rank, world and state."""
+        """Sets the driver, and copies its rank, world and state."""
         self._driver = driver
         self.state = driver.train_state.named.values
         self.rank = driver.rank
@@ -117,7 +117,7 @@ class Run:
     def _read_common_state_dict(self, model: torch.nn.Module) -> dict[str, Any]:
         """Returns the model's ``state_dict`` with the weights of the last merge, which are the same on all ranks.
 
-        Only process 0 of a rank (the leader) gets these weights, as whole tensors. The others get their local tensors.
+        Only the leader gets these weights, as whole tensors. The others get their local tensors.
         """
         is_leader = replica.process == 0
         state = model.state_dict(keep_vars=True)

@@ -60,13 +60,7 @@ class Options:
 
 
 def as_list(name: str, argument: Any, required_attribute: str) -> list[Any]:
-    """Converts an argument that may be None, one object, or a list or tuple of objects into a list.
-
-    Args:
-        name: The name of the argument, such as "model", for error messages.
-        argument: The value that the script has passed.
-        required_attribute: Each object must have this attribute. Otherwise :class:`Invalid` is raised.
-    """
+    """Converts None, one object, or a list or tuple into a list. Raises :class:`Invalid` if one lacks the attribute."""
     if argument is None:
         items = []
     elif isinstance(argument, (list, tuple)):
@@ -103,7 +97,7 @@ class _FollowerGroup:
     codec: str
 
     def report(self, step: int, **values: float) -> None:
-        """Discards the metrics, because only process 0 of a rank (the leader) reports to the job."""
+        """Discards the metrics, because only the leader reports to the job."""
 
 
 def _join_as_leader() -> _FollowerGroup:
@@ -197,9 +191,6 @@ def seed_attempt(seed: int, rank: int, attempt: int) -> None:
 
     A restarted rank of an elastic job repeats no steps, so it must not repeat its random numbers. The first attempt of
     rank 0 keeps the script's seed.
-
-    Args:
-        seed: The seed that the script has set.
     """
     if rank != 0 or attempt != 0:
         job_seed = seed + zlib.crc32(RESUMED.encode())

@@ -31,7 +31,7 @@ def split_by_parameter(bucket: torch.Tensor, parameters: Parameters) -> Sequence
 
 
 def choose_part_size(parameters: Parameters) -> int:
-    """Returns how many gradient elements fill one all-reduce (a part), so that a step has at most ``PARTS_MAX``."""
+    """Returns how many gradient elements fill a part, so that a step has at most ``PARTS_MAX``."""
     total = sum(parameter.numel() for parameter in parameters)
     return max(total // PARTS_MAX + 1, PART_FLOATS_MIN)
 
@@ -83,12 +83,7 @@ class BucketAssigner:
 
     @contextmanager
     def overriding_assignment(self, find_parameters: Callable[[], Parameters]) -> Iterator[None]:
-        """Replaces torch's function that assigns parameters to buckets, while torch's DDP is constructed.
-
-        Args:
-            find_parameters: Returns the parameters whose gradients are averaged. If torch passes other parameters,
-                its own function decides.
-        """
+        """Assigns the averaged parameters to buckets while torch's DDP is constructed. For others, torch decides."""
         dist: Any = torch.distributed
         original = dist._compute_bucket_assignment_by_size
 

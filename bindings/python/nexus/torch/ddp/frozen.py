@@ -55,10 +55,6 @@ class OmittedParameters:
 
         It computes the missing checksums of those parameters. A parameter that the training has unfrozen or changed is
         saved from then on.
-
-        Args:
-            tensors: The model's parameters and buffers.
-            untrained: Tells which frozen tensors have changed.
         """
         frozen = self._find_frozen()
         changed = find_changed_addresses(untrained) if self.checksums else set()

@@ -132,10 +132,6 @@ def _make_rounds(
 
     Returns None if the script has not passed an optimizer and a loader. A rank can then restart only together with all
     other ranks, under torchrun.
-
-    Args:
-        also, state: Further objects that a restarted rank needs, without names and by name.
-        zero_copy_results: The averaged tensors that must stay unchanged until all ranks have received them.
     """
     if optimizer is None or loader is None:
         has_restarted_alone = group.attempt and "TORCHELASTIC_RUN_ID" not in os.environ

@@ -47,21 +47,11 @@ _WORD_BYTES = 4
 class Rounds:
     """One rank's side of the protocol with which restarted ranks rejoin a synchronous training.
 
-    A round is an exchange of gradients, followed by a vote on whether any rank has lost its state.
-
     Attributes:
         ended_rounds: How many rounds have ended, including those that did not count.
-        started_after_end: Whether this rank has started after the end of the training.
     """
 
     def __init__(self, group: Group, progress: Progress, zero_copy: ZeroCopyResults):
-        """Prepares the vote after each step on whether a rank has restarted. Rank 0 also prepares to save at a stop.
-
-        Args:
-            group: The ranks of the job.
-            progress: This rank's weights, optimizer state and data position, for a restarted rank or a checkpoint.
-            zero_copy: The averaged tensors that must stay unchanged until the next vote.
-        """
         self._group = group
         self.progress = progress
         self._zero_copy = zero_copy
@@ -97,13 +87,7 @@ class Rounds:
             self.started_after_end = True
 
     def find_state(self, send_zeros: Callable[[], bool]) -> State:
-        """Returns the weights and other state from which this rank continues. Empty if the training begins.
-
-        The state comes from another rank or from a checkpoint.
-
-        Args:
-            send_zeros: Takes part in a step of the other ranks without gradients. Returns whether the training goes on.
-        """
+        """Returns the state of another rank or of a checkpoint, or an empty one if the training begins."""
         if not self.started_after_end:
             if not self.ended_rounds:
                 rank_0_has_restarted = self.progress.agree_on_data()
@@ -124,9 +108,6 @@ class Rounds:
         """Tells the other ranks after each step that this rank has restarted, until one sends its state. Returns that.
 
         If the training has ended meanwhile, it returns the final checkpoint.
-
-        Args:
-            send_zeros: Takes part in a step of the other ranks without gradients. Returns whether the training goes on.
         """
         # If the last vote has found a lost rank, the other ranks are broadcasting a state, or have done so.
         state = self._broadcast_state(is_lost=True) if self._lost_ranks.any() else {}
@@ -220,15 +201,7 @@ class Rounds:
         return is_due and self._group.rank == 0 and self.progress.steps > 0 and self.progress.can_save
 
     def end_round(self, any_rank_writes: bool, this_rank_writes: bool) -> bool:
-        """Saves what a restart needs after the gradients are averaged, and asks whether any rank has restarted.
-
-        Args:
-            any_rank_writes: Whether any rank has announced a checkpoint in this step.
-            this_rank_writes: Whether this rank has announced it.
-
-        Returns:
-            Whether the averaged gradients are valid. If not, they must be averaged again, with the restarted rank.
-        """
+        """Saves what a restart needs after the gradients are averaged, and votes. Returns whether the round counts."""
         self.progress.write_rng_history()
         if any_rank_writes:
             self.progress.keep_rng_for_checkpoint()
@@ -252,14 +225,7 @@ class Rounds:
             self._checkpoint.write_final(self.progress.steps + 1, self.progress.read_state(is_checkpoint=True))
 
     def vote(self, waits_for_checkpoint: bool = False) -> bool:
-        """Tells all ranks that this rank still has its weights and state. Helps to send them to a restarted rank.
-
-        Args:
-            waits_for_checkpoint: Whether rank 0 writes a checkpoint before it votes, which takes longer.
-
-        Returns:
-            True if all ranks had their state.
-        """
+        """Votes that this rank has its state, and helps to send it to lost ranks. Returns whether the round counts."""
         self._cast_vote(is_lost=False, waits_for_checkpoint=waits_for_checkpoint)
         if self._lost_ranks.any():
             self._broadcast_state(is_lost=False)
@@ -306,12 +272,7 @@ class Rounds:
         return pack(state or self.progress.read_state())
 
     def _broadcast_state(self, is_lost: bool) -> State:
-        """Sends restarted ranks the weights and state of the first rank that still has them. All ranks take part.
-
-        Returns:
-            The state, if this rank has requested it. The result is empty on the other ranks, and also if the sender
-            has failed meanwhile.
-        """
+        """Broadcasts the state of the first rank that has one. Returns it to a lost rank, unless the sender fails."""
         votes = self._lost_ranks.bool().tolist()
         all_are_lost = all(votes)
         root = 0 if all_are_lost else votes.index(False)

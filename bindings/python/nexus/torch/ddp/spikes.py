@@ -25,12 +25,7 @@ class SpikeDetector:
     """Detects huge values that only this rank contributes to the arrays that are averaged in each step."""
 
     def __init__(self, description: str, rank: int, world_size: int, path: Path):
-        """Reads whether this rank has failed because of a huge value (a spike) before its restart.
-
-        Args:
-            description: What the arrays are called in messages, such as "a gradient".
-            path: The file that tells a restarted rank about that spike.
-        """
+        """``description`` names the arrays in messages. The file ``path`` tells a restarted rank about its spike."""
         self._description = description
         self._rank = rank
         self._world_size = world_size

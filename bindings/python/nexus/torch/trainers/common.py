@@ -43,8 +43,6 @@ def find_next_step(current: int, reached: int, intervals: Iterable[float]) -> in
     would otherwise jump over. It never goes back.
 
     Args:
-        current: The trainer's global step.
-        reached: The step that the group has reached.
         intervals: The trainer's intervals, in steps. Values below 1 are ignored.
     """
     last_multiples = [reached - reached % int(interval) for interval in intervals if interval and interval >= 1]
@@ -90,11 +88,6 @@ class MetricReporter:
     """
 
     def __init__(self, run: Run):
-        """Begins with no loss recorded.
-
-        Args:
-            run: The DiLoCo training of this rank, which sends the metrics to the job.
-        """
         self._run = run
         self._loss_sum: Any = 0.0
         self._step_count = 0.0

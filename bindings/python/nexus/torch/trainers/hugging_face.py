@@ -46,12 +46,6 @@ class _HuggingFaceCallback:
     WRAPPED: tuple[str, ...] = ("train", "training_step", "get_train_dataloader")
 
     def __init__(self, run: DiLoCo, trainer: Any):
-        """Creates the callback. ``connect`` adds it to the trainer.
-
-        Args:
-            run: The DiLoCo training of this rank, which merges its weights with those of the other ranks.
-            trainer: The ``Trainer`` of Transformers.
-        """
         self._run = run
         self._trainer = trainer
         self._meter = MetricReporter(run)
@@ -76,12 +70,7 @@ class _HuggingFaceCallback:
         return self._train(train_from, resume_from_checkpoint)
 
     def _train(self, train_from: Any, checkpoint: Any) -> Any:
-        """Chooses the checkpoint from which the trainer starts, and returns the result of the training.
-
-        Args:
-            train_from: Runs the original ``Trainer.train`` with its argument as ``resume_from_checkpoint``.
-            checkpoint: What the script has passed as ``resume_from_checkpoint``.
-        """
+        """Calls ``train_from`` with the right ``resume_from_checkpoint``. The script has passed ``checkpoint``."""
         raise NotImplementedError
 
     def training_step(self, original: Any, /, *arguments: Any, **options: Any) -> Any:
@@ -133,11 +122,7 @@ class _HuggingFaceCallback:
         }
 
     def _start_run(self, state: Any, trainer_objects: dict[str, Any]) -> None:
-        """Gives the run the trainer's model, optimizer, scheduler and gradient scaler, and starts the run.
-
-        Args:
-            trainer_objects: The keyword arguments of the event ``on_train_begin``.
-        """
+        """Starts the run with the model, optimizer and scheduler that ``on_train_begin`` has got, and the scaler."""
         scheduler = trainer_objects["lr_scheduler"]
         self._run.attach(
             self._trainer.model,
@@ -209,12 +194,6 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
     """
 
     def __init__(self, run: DiLoCo, trainer: Any):
-        """Creates the callback for a job with a fixed number of ranks.
-
-        Args:
-            run: The DiLoCo training of this rank, which also divides the data and saves the position for a restart.
-            trainer: The ``Trainer`` of Transformers.
-        """
         super().__init__(run, trainer)
         # For each loader that is in use, the object that selects the batches of this rank.
         self._dividers: WeakValueDictionary[int, Share | Stream] = WeakValueDictionary()
@@ -359,10 +338,6 @@ class _FixedHuggingFaceCallback(_HuggingFaceCallback):
         """Warns if ``max_steps`` fits the epochs on a single rank, so that several ranks would train more epochs.
 
         A tool may derive ``max_steps`` from the epochs in that way, as axolotl does.
-
-        Args:
-            all_batches: The batches of all ranks in an epoch.
-            rank_batches: The batches of this rank in an epoch.
         """
         epochs = args.num_train_epochs
         single_rank_steps = epochs * all_batches / args.gradient_accumulation_steps
@@ -419,12 +394,6 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
     WRAPPED = (*_HuggingFaceCallback.WRAPPED, "get_batch_samples")
 
     def __init__(self, run: DiLoCo, trainer: Any):
-        """Creates the callback for a job whose ranks come and go.
-
-        Args:
-            run: The DiLoCo training of this rank, which also gets this rank's batches from the coordinator.
-            trainer: The ``Trainer`` of Transformers.
-        """
         super().__init__(run, trainer)
         # Up to this step, the trainer has logged, evaluated and saved, or the steps were made before this rank joined.
         self._handled_step = 0
@@ -541,7 +510,7 @@ class _ElasticHuggingFaceCallback(_HuggingFaceCallback):
                 vars(state).update({name: saved_state[name] for name in _BEST_CHECKPOINT_FIELDS if name in saved_state})
 
     def on_epoch_begin(self, args: Any, state: Any, control: Any, train_dataloader: Any, **_: Any) -> None:
-        """Enters the next epoch of the group, in which the coordinator assigns (leases) steps to this rank."""
+        """Enters the next epoch of the group, in which the coordinator leases steps to this rank."""
         batches_per_step = args.gradient_accumulation_steps
         batch_limit = find_length(train_dataloader) or state.max_steps * batches_per_step
         self._epoch = self._run.lease(train_dataloader, self._next_epoch, per_step=batches_per_step, limit=batch_limit)

@@ -41,11 +41,7 @@ class _LightningCallback:
     """
 
     def __init__(self, run: DiLoCo, trainer: Any):
-        """Hooks into the trainer's strategy, to divide the training data and to end the run.
-
-        Args:
-            run: The DiLoCo training of this rank, which merges its weights with those of the other ranks.
-        """
+        """Hooks into the trainer's strategy, to divide the training data and to end the run."""
         self._run = run
         self._trainer = trainer
         self._meter = MetricReporter(run)
@@ -220,11 +216,7 @@ class _FixedLightningCallback(_LightningCallback):
     """
 
     def __init__(self, run: DiLoCo, trainer: Any):
-        """Refuses limits by time, which would make the ranks act at different steps, and tells the trainer its rank.
-
-        Args:
-            run: The DiLoCo training of this rank, which also divides the data and saves the position for a restart.
-        """
+        """Refuses limits by time, which would make the ranks act at different steps, and tells the trainer its rank."""
         time_limits = [getattr(callback, "_duration", None) for callback in trainer.callbacks]
         if run.world > 1 and (getattr(trainer, "_val_check_time_interval", None) or any(time_limits)):
             raise Refusal(
@@ -285,11 +277,7 @@ class _FixedLightningCallback(_LightningCallback):
         }
 
     def _rescale_loop_counts(self, batch_ratio: float) -> None:
-        """Converts the loop's counts of batches and steps, which come from a former job with another number of ranks.
-
-        Args:
-            batch_ratio: The batches that a rank has in an epoch of this job, divided by those in the former job.
-        """
+        """Converts the loop's counts from a former job. A rank now has ``batch_ratio`` times the batches."""
         trainer = self._trainer
         loop = trainer.fit_loop.epoch_loop
         batches_per_step = trainer.accumulate_grad_batches
@@ -417,12 +405,7 @@ class _LeasedLoader:
     """
 
     def __init__(self, loader: Any, length: int, iterate: Callable[[Any], Iterator[Any]]):
-        """Wraps the real loader.
-
-        Args:
-            length: The batches of all ranks in an epoch.
-            iterate: Yields those batches of one epoch of the real loader that the coordinator assigns to this rank.
-        """
+        """``length`` counts the batches of all ranks in an epoch. ``iterate`` yields those that this rank leases."""
         self._loader = loader
         self._length = length
         self._iterate = iterate
@@ -474,11 +457,7 @@ class _ElasticLightningCallback(_LightningCallback):
     """
 
     def __init__(self, run: DiLoCo, trainer: Any):
-        """Hooks into ``fit``, and into the trainer's decision when to validate.
-
-        Args:
-            run: The DiLoCo training of this rank, which also gets this rank's batches from the coordinator.
-        """
+        """Hooks into ``fit``, and into the trainer's decision when to validate."""
         super().__init__(run, trainer)
         self._epoch: Epoch | None = None
         self._pending_batches: deque[Any] = deque()  # The batches that the current step still needs.
@@ -608,11 +587,7 @@ class _ElasticLightningCallback(_LightningCallback):
             self._run.merge(may_lag=True)
 
     def _fetch_next_step(self, trainer: Any, epoch: Epoch, is_last_batch: bool) -> None:
-        """Fetches the batches of this rank's next step, or ends the epoch if no step follows.
-
-        Args:
-            is_last_batch: Whether Lightning itself takes the current batch for the last batch of the epoch.
-        """
+        """Fetches the batches of this rank's next step, or ends the epoch if no step follows."""
         if is_last_batch or self._has_reached_max_steps(epoch):
             epoch.close()
         else:

@@ -95,9 +95,6 @@ def _checksum_part(loader: Any, dataset_size: int, world: int, limit: float) -> 
 
     The checksum shows whether the script gives the ranks different indices. A sampler that takes more than one rank's
     part gives a constant instead.
-
-    Args:
-        limit: Of a sampler with more indices, only the beginning counts.
     """
     sampler, yields_samples = loaders.find_item_sampler(loader)
     indices: list[Any] = []

@@ -132,7 +132,6 @@ class DividedData:
         """Begins with no agreement on the data, or with the agreement that a restarted rank has saved.
 
         Args:
-            seed: The seed of the order of the data.
             saved: A result of ``save``, or None if the ranks have not compared their data yet.
             by_batch: False for a stored training of release 0.3.0 or earlier, which deals out single samples.
         """
@@ -187,7 +186,6 @@ class DividedData:
 
         Args:
             is_first: False if a restarted rank may begin with a later loader than the loader that was compared.
-            together: So many consecutive batches of a process go to the same rank.
         """
         if self._division and not self._is_checked:
             share.check_again(loader, self._group.rank, self._group.world_size, self._division, is_first)
@@ -202,8 +200,6 @@ class DividedData:
         """Lets a loader give only this rank's batches. Returns its new sampler, or None if it cannot be divided.
 
         Args:
-            is_first: False if a restarted rank may begin with a later loader than the loader that was compared.
-            together: So many consecutive batches of a process go to the same rank.
             has_processes: Whether a rank may have several processes in this kind of training.
             is_seeded: Whether the order follows from a seed even if the job has one rank, and not from the script's
                 generators. A framework draws the order before these generators are restored.
@@ -225,7 +221,6 @@ class DividedData:
         Returns None if the job has one rank, the loader has no stream, or the script divides the stream itself.
 
         Args:
-            together: So many consecutive batches of a process go to the same rank.
             always: Whether to deal out the batches even if the ranks read different streams.
         """
 
@@ -301,11 +296,7 @@ class DividedData:
                 )
 
     def _loop_divides_batches(self, can_gather: bool) -> bool:
-        """Returns whether the script's loop divides a stream itself: no two ranks have trained on the same batch.
-
-        Args:
-            can_gather: If False, this rank judges only by the fraction of the batches on which it has trained.
-        """
+        """Returns whether the script's loop divides a stream itself: no two ranks have trained on the same batch."""
         if not can_gather:
             trained_batches = sum(1 for was_trained in self._was_trained if was_trained)
             return trained_batches * self._group.world_size == len(self._was_trained)
@@ -324,7 +315,6 @@ class DividedData:
 
         Args:
             checksum: A checksum of this rank's first samples, or 0 if they cannot identify the stream.
-            always: Whether to deal out the batches even if the ranks read different streams.
         """
         world = self._group.world_size
         checksums = {row[0] for row in gather_durable(self._group, "streams", [checksum])}

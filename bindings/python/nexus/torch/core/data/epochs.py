@@ -34,11 +34,7 @@ class Position:
     batches_per_step: int = 1
 
     def resize(self, ratio: float) -> Position:
-        """Returns the same place in the data for a job of another size, rounded down to the end of a step.
-
-        Args:
-            ratio: The batches of a rank in an epoch of the new job, divided by those in the old job.
-        """
+        """Returns the same place for a rank with ``ratio`` times the batches, rounded down to the end of a step."""
         stepped_batches = self.batches_given - self.pending_batches
         steps = int(stepped_batches * ratio) // self.batches_per_step
         return replace(self, batches_given=steps * self.batches_per_step, pending_batches=0)
@@ -78,17 +74,10 @@ class EpochIterator:
     """The source of a loop's batches, which counts epochs and batches, and can continue from a saved position.
 
     Attributes:
-        position: Where the loop is in its data.
         steps: The number of optimizer steps since the loop received its last batch.
     """
 
     def __init__(self, share: Share | None = None, stream: Stream | None = None):
-        """Begins before the first epoch.
-
-        Args:
-            share: The sampler that yields this rank's batches, if Nexus has replaced the loader's sampler.
-            stream: The loader's ``IterableDataset``, if Nexus divides its batches among the ranks.
-        """
         self.share = share
         self.stream = stream
         self.position = Position()
@@ -105,11 +94,7 @@ class EpochIterator:
         return remaining if remaining > 0 else length
 
     def begin(self, trains: bool) -> None:
-        """Moves the position to the beginning of the next epoch. The counts of gradient accumulation carry over.
-
-        Args:
-            trains: Whether the new epoch is already known to train.
-        """
+        """Moves the position to the beginning of the next epoch. The counts of gradient accumulation carry over."""
         previous = self.position
         untrained_epochs = previous.untrained_epochs if previous.trains else previous.untrained_epochs + 1
         self.position = Position(
@@ -122,10 +107,6 @@ class EpochIterator:
 
     def open(self, start: Callable[[], Iterator[Any]], target: Position | None) -> tuple[Iterator[Any], list[Any]]:
         """Opens the loader for the current epoch, or for the rest of the epoch in which a restarted rank was.
-
-        Args:
-            start: Returns a new iterator of the loader.
-            target: The saved position at which a restarted rank continues, or None.
 
         Returns:
             The remaining batches, and a list with the last skipped batch. That list is empty unless the skipped batches

@@ -86,11 +86,7 @@ def _choose_sample_indices(dataset_size: int) -> list[int]:
 
 
 def _find_differing(ours: Sequence[int], theirs: Sequence[int]) -> tuple[list[int], int]:
-    """Compares two lists of measured numbers, and skips each position that either side has not measured.
-
-    Returns:
-        The positions at which the numbers differ by more than rounding, and the number of compared positions.
-    """
+    """Returns the positions that differ by more than rounding, and how many positions both sides have measured."""
     differing = []
     compared = 0
     for position, (our_number, their_number) in enumerate(zip(ours, theirs)):
@@ -221,11 +217,7 @@ def _field_bit(field_index: int) -> int:
 
 
 def _resolve_indices(index_lists: list[Any]) -> list[int]:
-    """Returns the first indices that nested subsets take of the innermost dataset.
-
-    Args:
-        index_lists: The indices of each subset, from the outside in.
-    """
+    """Returns the first indices that nested subsets, listed from the outside in, take of the innermost dataset."""
     indices = index_lists[0][:_INDICES_MAX]
     for inner_indices in index_lists[1:]:
         indices = [inner_indices[index] for index in indices]
@@ -336,12 +328,7 @@ def _measure_blocks(arrays: list[Any]) -> list[int]:
 
 
 def _record_split(fingerprint: Fingerprint, index_lists: list[Any], sampler: Any, size: int, world: int) -> None:
-    """Records in a fingerprint which samples of the dataset a loader takes, and in which order.
-
-    Args:
-        index_lists: The indices of each subset, from the outside in.
-        size: The length of the dataset, before the split.
-    """
+    """Records in a fingerprint which samples of the dataset a loader takes, and in which order."""
     with suppress(LookupError, TypeError, ValueError):  # The keys of the dataset are no integers.
         indices = _resolve_indices(index_lists)
         count = len(index_lists[0])
@@ -353,11 +340,7 @@ def _record_split(fingerprint: Fingerprint, index_lists: list[Any], sampler: Any
 
 
 def _summarize_sample(fields: list[Measure], random_fields: int) -> int:
-    """Combines the checksums of a sample's fields into one number, which is 0 if the sample was unreadable.
-
-    Args:
-        random_fields: A bit for each field that changes with each read. These fields are left out.
-    """
+    """Combines the checksums of a sample's fields into one number, which is 0 if the sample was unreadable."""
     if not fields:
         return _NOT_MEASURED
     stable_fields = [measured for index, measured in enumerate(fields) if not random_fields & _field_bit(index)]
@@ -392,9 +375,6 @@ def take_fingerprint(loader: Any, world: int, description: LoaderDescription) ->
     """Reads some data of a ``DataLoader``, and returns a fingerprint that another rank can compare with its own.
 
     The random number generators of the script keep their state.
-
-    Args:
-        description: The loader's quick checksums from ``describe_loader``, which become part of the fingerprint.
     """
     # The attempts of a single rank can differ in their split too, and for one rank no subset would count as a split.
     world = max(world, 2)

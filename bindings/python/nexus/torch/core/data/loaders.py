@@ -119,9 +119,6 @@ def _wrappers_follow_sampler(layers: list[Any]) -> bool:
     """Returns whether the wrappers of a loader would still give one batch for each of its batches with a new sampler.
 
     They would not if a wrapper holds an open iterator, or has stored the length of the loader.
-
-    Args:
-        layers: The wrappers from the outside in, and then the ``DataLoader``.
     """
     *wrappers, loader = layers
     for wrapper in wrappers:

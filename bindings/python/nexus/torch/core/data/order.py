@@ -35,7 +35,6 @@ class Order:
         """Begins to draw the indices of one epoch from a sampler.
 
         Args:
-            sampler: The sampler to draw from.
             samplers: All samplers of the loader, whose generators take part in the order.
             seeded: Whether the order follows from ``seed``, so that the script's generators keep their state.
                 Otherwise the order begins with the script's generators, as without Nexus.

@@ -83,7 +83,6 @@ class Share:
         """Wraps the loader's sampler, and raises :class:`Invalid` if it has too little data for all ranks.
 
         Args:
-            division: What the ranks have agreed on: the seed, and whether the script has divided the data itself.
             processes: The number of processes in each rank, if they share the batches of the rank.
             together: So many consecutive batches of a process go to the same rank.
         """
@@ -188,7 +187,6 @@ class Share:
         """Returns the indices with which the loader loads one batch, out of the indices of a whole epoch (``order``).
 
         Args:
-            place: The index of the batch in the whole order.
             seed: The seed for the worker process that loads the batch, or None to leave its generators alone.
         """
         return self._pack_for_loader(self._take_items(order, place), seed)
@@ -262,11 +260,6 @@ def divide(
     """Replaces the sampler of a loader, so that the loader gives only this rank's batches.
 
     Returns the new sampler, or None if the data cannot be divided. A loader that is divided already keeps its sampler.
-
-    Args:
-        division: What the ranks have agreed on: the seed, and whether the script has divided the data itself.
-        processes: The number of processes in each rank, if they share the batches of the rank.
-        together: So many consecutive batches of a process go to the same rank.
     """
     base = base_loader(loader)
     current_sampler = next(samplers(base), None)
@@ -372,9 +365,6 @@ def _compare_ranks(fingerprints: list[Fingerprint], rank: int, has_distributed_s
 
     Raises :class:`Refusal` if the ranks should have the same data, but have different copies or splits of it. For a
     difference that may be harmless, rank 0 logs a warning.
-
-    Args:
-        fingerprints: The fingerprint of each rank.
     """
     differences: dict[int, Difference] = {}
     for other_rank, fingerprint in enumerate(fingerprints):
@@ -427,7 +417,6 @@ def check_again(loader: Any, rank: int, world: int, division: Division, is_first
     """Raises :class:`Refusal` if a restarted rank does not have the data on which the ranks have agreed.
 
     Args:
-        division: What the ranks have agreed on, with the checksums of their data at the start of the training.
         is_first: Whether the script is where it was when the ranks agreed. In a later epoch it may have other data on
             purpose, so only a different copy of the same data is refused then.
     """
@@ -443,12 +432,7 @@ def check_again(loader: Any, rank: int, world: int, division: Division, is_first
 
 
 def _log_division_by_script(distributed_sampler: str, lengths: list[int]) -> None:
-    """Tells the user that Nexus does not divide the data, because the ranks have different data already.
-
-    Args:
-        distributed_sampler: The class name of the sampler that divides the data, or "".
-        lengths: The number of batches in the loader of each rank.
-    """
+    """Tells the user that Nexus does not divide the data, because the ranks have different data already."""
     fewest = min(lengths)
     most = max(lengths)
     if distributed_sampler:
@@ -474,10 +458,6 @@ def agree(group: Group, loader: Any, seed: int, together: int = 1) -> Division:
 
     All ranks must call this, and rank 0 tells the user the result. Raises :class:`Refusal` if the ranks have different
     copies or splits of the same data.
-
-    Args:
-        seed: The seed of the order.
-        together: So many consecutive batches of a process go to the same rank.
     """
     world = group.world_size
     is_rank_0 = group.rank == 0

@@ -35,9 +35,6 @@ class Turns:
     """The rule by which the ranks take turns on a stream: in each round, each rank keeps a block of batches.
 
     Attributes:
-        rank: This rank, which is also its turn in a round.
-        world: The number of ranks.
-        batch_size: The number of samples in a batch.
         block_batches: The number of consecutive batches in a block.
         drop_last: Whether a short last batch is dropped, as in a ``DataLoader``.
         pads_last_round: Whether a last round that lacks batches is padded. Otherwise it is dropped.
@@ -69,10 +66,6 @@ class Turns:
         """Reads a whole ``IterableDataset``, whose batches go to the ranks in turn, and yields this rank's samples.
 
         Batches from the beginning pad the last round, so that all ranks get the same number of batches.
-
-        Args:
-            samples: The whole stream.
-            isolated: The random number generators with which the stream is read. They are equal on all ranks.
         """
         batches = iter(lambda: list(islice(samples, self.batch_size)), [])
         padding: list[list[Any]] = []
@@ -128,9 +121,6 @@ class Stream:
     The dataset that replaces the script's dataset in the loader reads through this object, also in worker processes.
 
     Attributes:
-        data: The script's dataset.
-        turns: Which batches this rank keeps.
-        seed: The seed of the random number generators with which the dataset is read.
         epoch: The current epoch, in memory that the loader's workers share. It is negative if the stream is no longer
             dealt out.
         decide: Returns whether Nexus should deal out the stream. Workers do not have this function.
@@ -288,13 +278,7 @@ def can_deal(loader: Any) -> bool:
 
 
 def _plan_turns(loader: Any, base: Any, rank: int, world: int, together: int | None) -> Turns:
-    """Returns the rule that says which batches of a loader's ``IterableDataset`` this rank keeps.
-
-    Args:
-        base: The ``DataLoader`` in ``loader``.
-        together: So many consecutive batches of a process go to the same rank. None selects the rule of the releases
-            up to 0.3.0.
-    """
+    """Returns the rule that says which batches of a loader's ``IterableDataset`` this rank keeps."""
     # Accelerate's dispatcher lets one process read the batches of all processes.
     is_dispatcher = derives_from(type(loader), "accelerate.DataLoaderDispatcher")
     processes = replica.size if is_dispatcher and not loader.split_batches else 1
@@ -316,12 +300,8 @@ def deal(
 ) -> Stream:
     """Replaces the dataset of a loader over a stream, so that the loader gives only the batches of this rank.
 
-    Args:
-        seed: The seed of the random number generators with which the stream is read.
-        together: So many consecutive batches of a process go to the same rank. None selects the rule of the releases
-            up to 0.3.0.
-        decide: Returns whether to deal out the stream at all. It is called when the stream is first needed. Its
-            argument is a function that returns a checksum of the first samples.
+    With ``together=None``, the rule of the releases up to 0.3.0 applies. ``decide`` is called when the stream is first
+    needed, with a function that returns a checksum of the first samples.
     """
     base = base_loader(loader)
     if issubclass(type(base.dataset), _DealtDataset):

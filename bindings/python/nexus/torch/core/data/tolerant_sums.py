@@ -93,11 +93,7 @@ def _project(values: torch.Tensor) -> torch.Tensor:
 
 
 def _measure_tensor(tensor: torch.Tensor, rows: int) -> Measure:
-    """Returns a checksum of a dense tensor: exact for integers, and tolerant of rounding for floats and images.
-
-    Args:
-        rows: The number of samples in the tensor.
-    """
+    """Returns a checksum of a dense tensor: exact for integers, and tolerant of rounding for floats and images."""
     values = torch.view_as_real(tensor) if tensor.is_complex() else tensor
     values = values.detach().reshape(-1)[:VALUES_MAX].cpu()
     count = len(values)
@@ -131,12 +127,7 @@ def _are_numbers(values: Sequence[Any]) -> bool:
 
 
 def _measure_numpy(array: Any, dtype_kind: str, rows: int) -> Measure:
-    """Returns a checksum of a numpy array or scalar: as of a tensor, or as of a list if it holds no real numbers.
-
-    Args:
-        dtype_kind: numpy's letter for the type of the elements.
-        rows: The number of samples in the array.
-    """
+    """Returns a checksum of a numpy array or scalar: as of a tensor, or as of a list if it holds no real numbers."""
     if dtype_kind not in "biuf":  # Booleans, signed and unsigned integers, and floats.
         return measure(array.tolist(), rows)
     if dtype_kind == "f":

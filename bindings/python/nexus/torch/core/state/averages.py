@@ -30,9 +30,7 @@ def _refers_to(value: Any, object_ids: set[int]) -> bool:
 def _read_attributes(average: Any, saved_elsewhere: set[int]) -> State:
     """Returns the attributes of a moving average that can be saved, in the form of :class:`NamedState`.
 
-    Args:
-        saved_elsewhere: The ``id`` of each object that is saved elsewhere. Attributes that refer to such an object are
-            left out: an average often keeps the model that it follows.
+    An average often keeps the model that it follows. So objects whose ``id`` is in ``saved_elsewhere`` are left out.
     """
     state: State = {}
     for name, value in vars(average).items():
@@ -56,11 +54,7 @@ def _read_in_stable_order(averages: Sequence[Any], saved_elsewhere: Sequence[Any
 
 
 def read_averages(averages: Sequence[Any], saved_elsewhere: Sequence[Any]) -> list[tuple[str, State]]:
-    """Returns the class name and the attributes of each moving average, for a snapshot.
-
-    Args:
-        saved_elsewhere: The objects and parameters that the snapshot has anyway. They are not saved again.
-    """
+    """Returns the class name and the attributes of each moving average, for a snapshot."""
     return [(type(average).__name__, state) for average, state in _read_in_stable_order(averages, saved_elsewhere)]
 
 

@@ -31,12 +31,7 @@ class BackgroundThread:
     """
 
     def __init__(self, name: str, is_inline: bool = False):
-        """Prepares the queue. The thread starts with the first submitted function.
-
-        Args:
-            name: The end of the thread's name.
-            is_inline: If true, there is no thread: ``submit`` runs the function itself, and raises its error.
-        """
+        """The thread starts with the first function. If ``is_inline``, ``submit`` runs it, and raises its error."""
         self._name = f"nexus-{name}"
         self._is_inline = is_inline
         self._queue: deque[tuple[Callable[[], Any], Future[Any]]] = deque()
@@ -99,12 +94,7 @@ class TimeBudget:
     """A limit on the time that optional work may take away from the training."""
 
     def __init__(self, share: float, free_seconds: float = 0.0):
-        """Begins a budget of which nothing is spent.
-
-        Args:
-            share: The fraction of the elapsed time that the work may take.
-            free_seconds: The seconds that it may take beyond that fraction.
-        """
+        """The work may take this share of the elapsed time, plus ``free_seconds``."""
         self._share = share
         self._free_seconds = free_seconds
         # The moment at which so much time has elapsed that the work so far has taken only its share.

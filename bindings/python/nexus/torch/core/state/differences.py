@@ -2,6 +2,7 @@
 
 Each setting has three versions: the *old* one with which the former script has begun, the *new* one with which this
 script begins, and the *saved* one. Only a difference between the first two is a change of the script.
+``former`` always has the old settings, and ``new`` the new ones.
 """
 
 from __future__ import annotations
@@ -102,12 +103,7 @@ def _find_base_rates(old_group: State, new_group: State) -> tuple[Any, Any]:
 
 
 def guess_former(saved: SavedRates, scheduler_classes: list[str]) -> Settings:
-    """Reconstructs the settings with which a script has begun, for a checkpoint of release 0.4.0, which lacks them.
-
-    Args:
-        saved: The parameter groups and the scheduler states in the checkpoint.
-        scheduler_classes: The class names of the schedulers with which that script has probably begun.
-    """
+    """Reconstructs the settings with which a script has begun, for a checkpoint of release 0.4.0, which lacks them."""
     known_keys = _KNOWN_SETTINGS
     if any("cycle_momentum" in state for state in saved.states):
         # Such a scheduler can change the momentum, so the saved value does not tell the first one.
@@ -134,10 +130,6 @@ def has_other_optimizers(former: Settings | None, new: Settings | None) -> bool:
     """Returns whether the script of a resumed job has changed its optimizers so that the saved moments do not fit.
 
     Only the parameter groups that both scripts have are compared: a script may add groups while it catches up.
-
-    Args:
-        former: The settings with which the script that has saved the checkpoint has begun.
-        new: The settings with which this script begins.
     """
     if not (former and new and former.optimizers and new.optimizers) or former.job == new.job:
         return False
@@ -157,12 +149,7 @@ def has_other_schedulers(former: Settings | None, new: Settings | None) -> bool:
 
 
 def has_initial_schedulers(former: Settings, saved: SavedRates) -> bool:
-    """Returns whether the training has only stepped the schedulers in a checkpoint, and not replaced or altered them.
-
-    Args:
-        former: The settings with which the script that has saved the checkpoint has begun.
-        saved: The parameter groups and scheduler states in the checkpoint.
-    """
+    """Returns whether the training has only stepped the saved schedulers, and not replaced or altered them."""
     initial = _rates_or_empty(former)
     if initial.scheduler_classes != saved.scheduler_classes or len(initial.groups) != len(saved.groups):
         return False
@@ -173,12 +160,7 @@ def has_initial_schedulers(former: Settings, saved: SavedRates) -> bool:
 
 
 def has_other_curve(former: Settings, new: Settings) -> bool:
-    """Returns whether the user has changed the learning rate schedule before resuming a checkpoint.
-
-    Args:
-        former: The settings with which the script that has saved the checkpoint has begun.
-        new: The settings with which this script begins.
-    """
+    """Returns whether the user has changed the learning rate schedule before resuming a checkpoint."""
     old_rates = _rates_or_empty(former)
     new_rates = _rates_or_empty(new)
     for old_group, new_group in zip(old_rates.groups, new_rates.groups):
@@ -194,8 +176,6 @@ def is_longer(former: Settings | None, new: Settings, scale: float = 1) -> bool:
     """Returns whether a script that resumes a checkpoint plans a longer training than before. True if unknown.
 
     Args:
-        former: The settings with which the script that has saved the checkpoint has begun.
-        new: The settings with which this script begins.
         scale: The steps of the new job for each step of the former job.
     """
     if former and former.epochs and new.epochs:
@@ -223,12 +203,7 @@ def _describe_changed_keys(old: State, new: State, owner: str) -> Iterable[str]:
 
 
 def describe_changes(former: Settings, new: Settings) -> list[str]:
-    """Returns a phrase for each setting that the script has changed, such as "the learning rate from 0.1 to 0.01".
-
-    Args:
-        former: The settings with which the script that has saved the checkpoint has begun.
-        new: The settings with which the script that resumes it begins.
-    """
+    """Returns a phrase for each setting that the script has changed, such as "the learning rate from 0.1 to 0.01"."""
     old_rates = _rates_or_empty(former)
     new_rates = _rates_or_empty(new)
     phrases = []
@@ -256,11 +231,6 @@ def _is_base_rate_uncertain(former: Settings, new: Settings, old_group: State) -
     """Returns whether the first learning rates of two scripts cannot show that the user has changed the rate.
 
     That is so if the former rate is unknown, or if a script has loaded a rate that a training may have lowered.
-
-    Args:
-        former: The settings with which the script that has saved the checkpoint has begun.
-        new: The settings with which the script that resumes it begins.
-        old_group: The parameter group in question, from ``former``.
     """
     if "initial_lr" in old_group:
         return False
@@ -268,16 +238,7 @@ def _is_base_rate_uncertain(former: Settings, new: Settings, old_group: State) -
 
 
 def _find_ignored_rate(former: Settings, new: Settings, merged: SavedRates) -> tuple[float, float] | None:
-    """Finds a learning rate of the new script that is ignored, because nothing tells whether the user has changed it.
-
-    Args:
-        former: The settings with which the script that has saved the checkpoint has begun.
-        new: The settings with which the script that resumes it begins.
-        merged: The settings with which the training continues.
-
-    Returns:
-        The rate of the script and the rate with which the training continues, or None if no rate is ignored.
-    """
+    """Returns the script's learning rate and the one in use, if nothing tells whether the user has changed the rate."""
     old_groups = (former.rates or merged).groups
     new_groups = (new.rates or merged).groups
     for old_group, new_group, merged_group in zip(old_groups, new_groups, merged.groups):
@@ -298,13 +259,7 @@ def _name_optimizers(settings: Settings) -> str:
 
 
 def list_warnings(former: Settings, new: Settings, revised: SavedRates) -> list[str]:
-    """Returns warnings about changes of a resumed script that are ignored, or that make some state begin anew.
-
-    Args:
-        former: The settings with which the script that has saved the checkpoint has begun.
-        new: The settings with which the script that resumes it begins.
-        revised: The settings with which the training continues.
-    """
+    """Returns warnings about changes of a resumed script that are ignored, or that make some state begin anew."""
     texts = []
     changed_buffers = [name for name, checksum in new.buffers.items() if former.buffers.get(name, checksum) != checksum]
     if changed_buffers:
@@ -358,14 +313,7 @@ def _rescale_rate(saved_rate: Any, old_base: float, new_base: float) -> Any:
 
 
 def _merge_group(former: Settings, new: Settings, old_group: State, new_group: State, saved_group: State) -> State:
-    """Returns a checkpoint's parameter group, with the settings that the user has changed before resuming it.
-
-    Args:
-        former: The settings with which the script that has saved the checkpoint has begun.
-        new: The settings with which this script begins.
-        old_group: The group as it is in ``former``.
-        new_group: The group as it is in ``new``.
-    """
+    """Returns a checkpoint's parameter group, with the settings that the user has changed before resuming it."""
     merged = dict(saved_group)
     for name in _list_changed_keys(old_group, new_group):
         if name == "lr":
@@ -389,8 +337,6 @@ def _merge_added_group(old_first: State, new_first: State, saved_group: State, r
     No script begins with such a group, so it has no versions of its own to compare.
 
     Args:
-        old_first: The first parameter group of the former script.
-        new_first: The first parameter group of the new script.
         rate_factor: The new base learning rate divided by the former one.
     """
     merged = dict(saved_group)
@@ -404,13 +350,7 @@ def _merge_added_group(old_first: State, new_first: State, saved_group: State, r
 
 
 def _merge_scheduler_state(old: State, new: State, saved: State, rate_factor: float) -> State:
-    """Returns the saved state of a scheduler with the changes of the script. The scheduler keeps its progress.
-
-    Args:
-        old: The state with which the scheduler of the former script has begun.
-        new: The state with which the scheduler of the new script begins.
-        rate_factor: The new base learning rate divided by the former one.
-    """
+    """Returns the saved state of a scheduler with the changes of the script. The scheduler keeps its progress."""
     merged = dict(saved)
     for name in _list_changed_keys(old, new):
         if name in SCHEDULER_PROGRESS_KEYS or name not in saved:
@@ -432,11 +372,6 @@ def merge(former: Settings, new: Settings, saved: SavedRates) -> SavedRates:
 
     What the training has done to a learning rate stays as a factor. If the script has other scheduler classes, the
     saved scheduler states stay as they are.
-
-    Args:
-        former: The settings with which the script that has saved the checkpoint has begun.
-        new: The settings with which this script begins.
-        saved: The parameter groups and scheduler states in the checkpoint.
     """
     old_rates = _rates_or_empty(former)
     new_rates = _rates_or_empty(new)

@@ -115,11 +115,6 @@ class GroupCheckpoint:
     has_newer_base = False
 
     def __init__(self, group: Group, describe: DescribeModel | None = None):
-        """Chooses the checkpoint folder. A new training clears it of a finished job with the same ID.
-
-        Args:
-            describe: Returns the index that says where a state has the tensors of the model.
-        """
         self._group = group
         self._describe = describe
         self.written_progress = 0
@@ -267,9 +262,6 @@ class GroupCheckpoint:
 
         The file is divided into regions, so that the weights can be uploaded apart from the optimizers' moments. That
         happens only if the worker uploads the file.
-
-        Args:
-            steady: Tensors of the state that will not change for now, so they can be copied in the background.
         """
         if not self._describe:
             return Draft(path, state, steady)
@@ -287,13 +279,9 @@ class GroupCheckpoint:
         return Draft(path, state, steady, encode_index, split)
 
     def record_exchange(self, parts: AggregatorParts, progress: int, loss: float | None) -> None:
-        """Tells the worker, through a small file, which merged weights the aggregators hold after the last exchange.
+        """Tells the worker, through a small file, which base the aggregators hold after the last exchange.
 
-        So the worker can put these newer weights into the last checkpoint, even if this rank is killed.
-
-        Args:
-            parts: Identifies these weights on the aggregators.
-            progress: How far the training has come with them, as in ``run.progress``.
+        So the worker can put this newer base into the last checkpoint, even if this rank is killed.
         """
         record = _EXCHANGE_RECORD.pack(parts.series, progress, parts.step, math.nan if loss is None else loss)
         with suppress(OSError):
@@ -344,12 +332,9 @@ class GroupCheckpoint:
             )
 
     def _wait_until_sent(self, began: float, seconds: float) -> str | None:
-        """Waits until the worker has copied the newest file to the masters, at most until ``seconds`` after ``began``.
+        """Waits until the worker has copied the newest file to the masters. Returns None, or else why it has not.
 
         The worker renames the file ``send`` to ``sending`` when it sees the request, and removes it when it is done.
-
-        Returns:
-            None if the masters have the file, or else the reason why they do not.
         """
         polls = 0
         while True:

@@ -50,8 +50,6 @@ class JointState:
         """Prepares to collect the states of a rank's processes. A follower begins to answer the leader's requests.
 
         Args:
-            name: The name under which the leader asks the followers for their states.
-            read: Returns the state of this process.
             has_followers: The file also gets what only the followers have, such as their random generators. Then only a
                 replica of the same size can continue with it.
         """
@@ -92,11 +90,7 @@ class JointState:
         return _FollowerTensor(number, tensor.dtype, tuple(values.shape), summary=_summarize(values), first=0)
 
     def _write_kept_tensors(self, *arguments: Any) -> None:
-        """Writes this process's large tensors into the state file that the rank's first process (the leader) has begun.
-
-        Args:
-            arguments: The path and the parts for :func:`write_parts`, from the leader.
-        """
+        """Writes this process's large tensors into the state file that the leader has begun."""
         tensors = self._kept_tensors
         self._kept_tensors = []
         write_parts(tensors, *arguments)

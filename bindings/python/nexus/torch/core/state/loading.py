@@ -107,7 +107,6 @@ def load(state: Any, parameter: torch.Tensor | None = None, device: torch.device
     Args:
         parameter: If the state is an optimizer's state of one parameter, that parameter. The tensors get its strides
             and its sharding.
-        device: Where the copies go.
     """
 
     def load_tensor(_: Keys, tensor: torch.Tensor) -> torch.Tensor:

@@ -64,7 +64,7 @@ def _sanitize_text(text: str) -> str:
 
 @dataclass
 class AggregatorParts:
-    """The names and the version under which the aggregators have the common parameters.
+    """The names and the version under which the aggregators have the base.
 
     Attributes:
         arrays: Each flat array of parameters, with the number of elements of each of its fragments, by name.
@@ -83,11 +83,7 @@ class AggregatorParts:
         return zlib.crc32(repr([self.timeline, *fragment_sizes]).encode())
 
     def encode(self, regions: Regions) -> dict[str, Any]:
-        """Returns the keys of a checkpoint's index that tell where the file has weights that the aggregators also hold.
-
-        Args:
-            regions: The layout of the checkpoint file.
-        """
+        """Returns the keys of a checkpoint's index that tell where the file has the base."""
         fragments: list[tuple[str, int]] = []
         for _, counts in self.arrays:
             fragments.extend(counts.items())
@@ -124,7 +120,6 @@ class ModelIndex:
     Attributes:
         kind: The kind of training: "fixed", "elastic" or "synchronous".
         progress: The same number as ``run.progress``.
-        lean: The state without its optional values, which may reach the masters later than the model.
     """
 
     tensors: ModelTensors
@@ -145,12 +140,7 @@ class ModelIndex:
             first_float += count_floats(tensor)
 
     def add_unexchanged(self, own: Mapping[str, Any], untrained: Mapping[str, Any]) -> None:
-        """Records where the checkpoint has the tensors that the ranks do not merge, such as frozen parameters.
-
-        Args:
-            own: The tensors that the rank has saved one by one, by name.
-            untrained: A result of ``UntrainedState.read``.
-        """
+        """Records where the checkpoint has ``Snapshot.own`` and the untrained state, which the ranks do not merge."""
         saved = {name: own.get(name) for name in self.tensors.local}
         for name in (*self.tensors.frozen, *self.tensors.extra):
             # These are the keys that UntrainedState may have given the tensor.
@@ -186,8 +176,6 @@ class ModelIndex:
         Args:
             public_name: The tensor's name in the exported model.
             name: Its name in ``self.tensors``.
-            template: A tensor with its shape and dtype.
-            offsets: The offset in the file of each saved tensor, by its ``id``.
         """
         additions = self._additions
         average = additions.average.get(name)
@@ -242,8 +230,6 @@ class ModelIndex:
 
         Args:
             offsets: The offset in the file of each saved tensor, by its ``id``.
-            regions: The layout of the file, or None if it is not divided into regions.
-            is_final: The training has finished.
         """
         entries = self._encode_tensors(offsets)
         index: dict[str, Any] = {"progress": self.progress, "saved_ms": time.time_ns() // 10**6}

@@ -112,11 +112,7 @@ def count_bytes(saved: Any) -> int:
 
 
 class NamedState:
-    """The dict that a script passes as ``state=``, with the means to save and restore its values.
-
-    Attributes:
-        values: The script's own dict. Objects, tensors and containers in it are restored in place.
-    """
+    """Saves the dict that a script passes as ``state=``. Restores its objects, tensors and containers in place."""
 
     def __init__(self, values: dict[str, Any]):
         if not isinstance(values, dict):
@@ -135,11 +131,7 @@ class NamedState:
         self._refuses_new_objects = True
 
     def read(self) -> dict[str, Any]:
-        """Returns the named values in a form that can be saved. Tensors are not copied.
-
-        Raises:
-            Invalid: A value cannot be saved.
-        """
+        """Returns the named values in a form that can be saved, or raises :class:`Invalid`. Tensors are not copied."""
         return {name: self._encode(f"state[{name!r}]", value) for name, value in self.values.items()}
 
     def _record_object(self, path: str) -> None:
@@ -152,11 +144,7 @@ class NamedState:
         self._object_paths.add(path)
 
     def _encode(self, path: str, value: Any) -> Any:
-        """Returns the saved form of a named value: a plain value as it is, or else a tuple that begins with a tag.
-
-        Args:
-            path: The expression by which the script reaches the value, such as ``state['losses'][0]``.
-        """
+        """Returns the saved form of a named value: a plain value as it is, or else a tuple that begins with a tag."""
         if type(value) in _PLAIN_TYPES:
             return value
         if isinstance(value, torch.Tensor):

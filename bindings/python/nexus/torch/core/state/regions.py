@@ -75,7 +75,7 @@ class Regions:
 
     Attributes:
         first_pickle_bytes: The size of the first pickle. The second pickle, if there is one, names no optional tensor.
-        base: The offset of the common parameters.
+        base: The offset of the base.
         others: The offset of the other tensors that are not optional.
         optional: The offset of the tensors that a copy may leave out.
         index: The offset of the model's index.
@@ -103,7 +103,7 @@ class Regions:
         return part_count * _PART.size + _FIELDS.size + _TRAILER.size
 
     def _list_moves(self) -> list[_Move]:
-        """Returns where the file has each part of the flat weights (the base), and where it would be without padding.
+        """Returns where the file has each part of the base, and where it would be without padding.
 
         The file pads each part to whole chunks, the units in which the masters store it.
         """
@@ -120,7 +120,7 @@ class Regions:
         return any(move.stored_offset != move.gapless_offset for move in self._list_moves())
 
     def _checksum_rest(self, file: IO[bytes]) -> int:
-        """Returns the CRC-32 of a checkpoint file without its merged weights (the base) and its optional tensors.
+        """Returns the CRC-32 of a checkpoint file without its base and its optional tensors.
 
         These two regions have their own checksums, because a copy of the file may get newer weights, and may leave out
         the optional tensors, such as the optimizers' moments.
@@ -149,7 +149,7 @@ class Regions:
 
     @classmethod
     def read(cls, file: IO[bytes], base: int, whole_size: int) -> Regions | None:
-        """Reads the layout of a checkpoint file, and checks all except its merged weights and its optional tensors.
+        """Reads the layout of a checkpoint file, and checks all except its base and its optional tensors.
 
         Returns None if the file has no regions. Raises ValueError if it is damaged.
 
@@ -189,7 +189,7 @@ class Regions:
         return regions
 
     def verify(self, file: IO[bytes]) -> None:
-        """Checks the merged weights (the base) and the optional tensors of a file. Raises ValueError if damaged.
+        """Checks the base and the optional tensors of a file. Raises ValueError if damaged.
 
         Newer weights that came from the aggregators have no checksum. The worker has already verified each of their
         chunks, so they only need to be flushed to the disk.

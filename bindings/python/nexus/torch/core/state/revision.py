@@ -104,12 +104,7 @@ class Revision:
     """
 
     def __init__(self, train_state: TrainState, is_resumed: bool = bool(RESUMED)):
-        """Prepares to record the optimizer and scheduler settings with which this script begins.
-
-        Args:
-            train_state: The script's optimizers, schedulers and other stateful objects.
-            is_resumed: This job resumes another job.
-        """
+        """Prepares to record the optimizer and scheduler settings with which this script begins."""
         self._train_state = train_state
         self._is_resumed = is_resumed
         self._script_settings = Settings(os.environ.get("NEXUS_JOB_ID", ""))
@@ -158,11 +153,7 @@ class Revision:
         self._record_initial_rates(rates)
 
     def complete_recording(self, searches: bool = True) -> None:
-        """Records the last schedulers and ends the recording of settings, because the first step begins.
-
-        Args:
-            searches: Search the script for schedulers again, because the train state may not know the newest ones.
-        """
+        """Records the last schedulers and ends the recording of settings, because the first step begins."""
         if searches and self._phase is not _RecordingPhase.CLOSED:
             self._train_state.invalidate_search()
         self.record_new_schedulers()
@@ -230,11 +221,7 @@ class Revision:
         return self._is_resumed and (not saved or saved.job != self._script_settings.job)
 
     def is_longer(self, former: Settings, scale: float) -> bool:
-        """Returns whether this script wants to train longer than the former job's script. True if that is unknown.
-
-        Args:
-            scale: The steps of this job for each step of the former job.
-        """
+        """Returns whether this script wants to train longer than the former job's script. True if that is unknown."""
         return differences.is_longer(former, self._script_settings, scale)
 
     def find_epoch_ratio(self, former: Settings | None) -> float:
@@ -247,7 +234,6 @@ class Revision:
         """Restores optimizers, schedulers and the like. In a resumed job, applies the settings the user has changed.
 
         Args:
-            saved: Their states from a snapshot or a checkpoint.
             rates: Learning rates and scheduler states that take precedence over those in the state of a former job.
             counts: The steps of each scheduler at the size of this job. With None, they keep their saved steps.
         """
@@ -323,9 +309,6 @@ class Revision:
         Unless this script's changes apply, the rank goes on saving the ``saved`` settings instead of its own: a
         restarted script may have loaded a checkpoint of its own, and then begins with other learning rates.
 
-        Args:
-            saved: The optimizer and scheduler settings with which the script that has saved the state has begun.
-
         Raises:
             Refusal: The former job had another number of optimizers.
         """
@@ -364,9 +347,6 @@ class Revision:
         If the saved ones are of a former job, this applies what the script has changed, and logs the changes once.
 
         Args:
-            former: The settings with which the script that has saved the state has begun.
-            saved: The saved parameter groups and scheduler states.
-            counts: The steps of each scheduler at the size of this job. With None, they keep their saved steps.
             present: The rates that the script had before the restore, if the train state has the saved ones already.
         """
         is_former = self._prepare_restore(former)
@@ -402,12 +382,6 @@ class Revision:
 
         Schedulers of another class begin anew. Schedulers with another curve are stepped from their start to the saved
         step, if the training has done nothing but step them.
-
-        Args:
-            former: The settings with which the script of the former job has begun.
-            counts: The steps of each scheduler at the size of this job. With None, they keep their saved steps.
-            present: The rates that the script had before the restore.
-            has_other_function: A ``LambdaLR`` of the script gives another rate at the saved step than it did.
         """
         script = self._script_settings
         initial = self._initial_rates
@@ -456,14 +430,7 @@ class Revision:
     def _log_changes(
         self, former: Settings, changed_functions: list[str], saved: SavedRates, revised: SavedRates
     ) -> None:
-        """Logs what the script has changed since the former job, and the learning rate that results from it.
-
-        Args:
-            former: The settings with which the script of the former job has begun.
-            changed_functions: A phrase for each ``LambdaLR`` whose function has changed.
-            saved: The learning rates in the checkpoint.
-            revised: The learning rates with which the training continues.
-        """
+        """Logs what the script has changed since the former job, and the learning rate that results from it."""
         changes = [*differences.describe_changes(former, self._script_settings), *changed_functions]
         if len(changes) > _LOGGED_CHANGES_MAX:
             changes[_LOGGED_CHANGES_MAX:] = [f"{len(changes) - _LOGGED_CHANGES_MAX} more settings"]
@@ -493,11 +460,7 @@ def load_model(path: Path, tensors: ModelTensors) -> None:
 
 
 def warn_of_early_end(rank: int, name: str = "run") -> None:
-    """Warns on rank 0 that the script of a resumed job has ended before it has caught up with the checkpoint.
-
-    Args:
-        name: What the warning calls the object that has the attribute ``replaying``.
-    """
+    """Warns on rank 0 that a resumed script has ended before it has caught up. ``name`` has ``replaying``."""
     if rank == 0:
         log.warning(
             "the script has ended before the place of the checkpoint, so it has trained nothing, and the job "

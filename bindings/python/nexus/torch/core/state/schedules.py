@@ -135,12 +135,7 @@ def replay(train_state: TrainState, start: SavedRates, counts: Sequence[int]) ->
 
 
 def read_schedule(train_state: TrainState, width: int, total: float = 0) -> SavedSchedule:
-    """Returns what a job of another size needs to continue the learning rate schedule of this job.
-
-    Args:
-        width: The processes of all ranks together.
-        total: The steps of the training, if a framework has told them.
-    """
+    """Returns what a job of another size needs to continue the learning rate schedule of this job."""
     rates = read_rates(train_state)
     last_steps = list(map(guess_last_step, train_state.schedulers))
     return SavedSchedule(width, total, rates, last_steps, train_state.read_loss())
@@ -174,9 +169,6 @@ class Resizing:
         """Works out ``scale``, by comparing the length of this job's learning rate schedule with the saved one.
 
         Args:
-            train_state: Has the schedulers of this script.
-            saved: The schedule of the former job.
-            finished_epochs: The epochs that the former job has finished.
             default: The scale to use if the lengths of the schedules do not tell it.
             total: The steps that a framework plans for this job, or 0.
             ratio: The processes of the former job for each process of this job. With 0, it is ``default``.
@@ -211,14 +203,9 @@ class Resizing:
         return count > self._finished_epochs + 1
 
     def align(self, former_batches: int, former_in_epoch: int, new_in_epoch: int) -> None:
-        """Adjusts ``scale`` so that the converted steps fit the rounded position in the unfinished (open) epoch.
+        """Adjusts ``scale`` so that the converted steps fit the rounded position in the open epoch.
 
         A scheduler may refuse a step beyond its end, so the steps must not run ahead of the data.
-
-        Args:
-            former_batches: All batches of the former job.
-            former_in_epoch: Those of them that belong to the open epoch.
-            new_in_epoch: The same position in the open epoch, in batches of this job.
         """
         if self.scale != 1 and former_batches:
             new_before_epoch = round((former_batches - former_in_epoch) * self.scale)
@@ -240,12 +227,7 @@ class Resizing:
         return [round(count * factor) if self._counts_within_epochs(count) else count for count in self._saved_counts]
 
     def convert_script_counters(self, variables: SavedVariables, *counts: int) -> None:
-        """Converts the saved variables of a script that count steps or batches to the size of this job.
-
-        Args:
-            counts: The steps and the batches of the former job. A variable is a counter if it has grown by about as
-                much.
-        """
+        """Converts a script's saved counters to this job's size. A counter has grown by about one of ``counts``."""
         variables.numbers = dict(variables.numbers)
         for name, initial in variables.first.items():
             # In the first epoch, only its name tells a counter of all steps from a counter within the epoch.

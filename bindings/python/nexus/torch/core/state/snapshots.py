@@ -98,7 +98,6 @@ class SavedUnfrozen(Record):
     """The parameters that the script has unfrozen during the training.
 
     Attributes:
-        names: The names of these parameters.
         groups: The parameter names in each group of each optimizer. A script may add groups for what it unfreezes.
     """
 
@@ -112,8 +111,6 @@ class SavedRates(Record):
 
     Attributes:
         groups: The settings of each parameter group of all optimizers. Some schedulers also change the momentum.
-        scheduler_classes: The class name of each scheduler.
-        states: The ``state_dict`` of each scheduler.
     """
 
     KEYS = {"scheduler_classes": "kinds"}
@@ -157,16 +154,13 @@ class SavedTrainState(Record):
     """The saved form of a :class:`TrainState`. Each kind of training saves all of it, or a part.
 
     Attributes:
-        optimizers: The ``state_dict`` of each optimizer.
         found: The ``state_dict`` of each object that Nexus has found, and the script has not named.
         found_classes: The class names of these objects, or None if release 0.1.0 has saved them.
         also: The ``state_dict`` of each object that the script has passed as ``also=``.
         named: A result of ``NamedState.read``.
         untrained: A result of ``UntrainedState.read``.
         unsaved: Descriptions of what the training changes, and no saved object has.
-        unfrozen: The parameters that the script has unfrozen.
         libraries: The state of each library that the script uses, by the name of the library.
-        settings: The settings with which the script has begun.
         averages: For each moving average without ``state_dict``, its class name and its attributes.
     """
 
@@ -336,12 +330,7 @@ class Snapshot(SavedTrainState, SavedData):
     objects: Any = None
 
     def extract_train_state(self, optimizers: int, also: int) -> SavedTrainState:
-        """Returns the snapshot with ``object_states`` split into optimizers, objects that Nexus found, and ``also``.
-
-        Args:
-            optimizers: How many optimizers the script has. Their states come first.
-            also: How many objects the script passes as ``also=``. Their states come last.
-        """
+        """Splits ``object_states`` into so many optimizers, then the found objects, and last so many of ``also``."""
         also_start = max(len(self.object_states) - also, optimizers)
         return replace(
             self,
@@ -359,7 +348,6 @@ class SynchronousSnapshot(SavedTrainState, SavedData):
 
     Attributes:
         frozen: A checksum of each parameter that ``model`` lacks.
-        gradients: The accumulated gradients.
         seed: The seed of the order of the data.
         agreed: The ranks have compared their data.
         position: The epoch, and its batches so far.
@@ -384,11 +372,7 @@ class SynchronousSnapshot(SavedTrainState, SavedData):
 
 
 def reseed(stored: State, offset: int) -> None:
-    """Replaces the random generators in another rank's stored snapshot, so that this rank draws its own numbers.
-
-    Args:
-        offset: Selects the new seed, which lies so many strides after the seed of the script.
-    """
+    """Gives another rank's stored snapshot new generators, whose seed is ``offset`` strides after the script's."""
     seed = torch.initial_seed() + offset * generators.SEED_STRIDE
     for follower in stored.get("followers", ()):
         follower["seed offset"] = offset  # Only the follower knows its seed, so it reseeds its state itself.

@@ -90,7 +90,6 @@ class RegionSplit:
     Attributes:
         lean: The state without its optional values.
         bases: The flat float32 arrays in the state, each with the number of elements of each of its parts.
-        lean_suffices: As in :class:`Regions`.
         constants: Tensors that never change, and that the file has even if no state names them. They follow the bases,
             so they fill the same chunks in each file, and the masters get these chunks once.
         others: Further tensors that the file has even if no state names them.
@@ -166,11 +165,7 @@ _LEFT_OUT: Any = to_plain
 
 
 def restore_left_out(saved: Any, present: Any) -> Any:
-    """Returns a saved state with what :func:`to_plain` has removed: unsaved values, and the list classes of libraries.
-
-    Args:
-        present: The state that the object has now. It supplies these values and classes.
-    """
+    """Returns a saved state with what :func:`to_plain` has removed, taken from the object's ``present`` state."""
     if isinstance(saved, dict) and isinstance(present, dict):
         left_out = {key: item for key, item in present.items() if key not in saved and to_plain(item) is _LEFT_OUT}
         completed = {key: restore_left_out(item, present.get(key)) for key, item in saved.items()}
@@ -246,11 +241,6 @@ class _DescriptionPickler(pickle.Pickler):
     """
 
     def __init__(self, split: RegionSplit | None = None):
-        """Reserves the first places in the file for the tensors that ``split`` lists.
-
-        Args:
-            split: The flat arrays of merged weights and the tensors for the model's export, or None if there are none.
-        """
         self._out = io.BytesIO()
         super().__init__(self._out, protocol=4)
         self.tensors: list[tuple[torch.Tensor | ScatteredTensor, int]] = []
@@ -329,14 +319,7 @@ class _DescriptionPickler(pickle.Pickler):
         return self._place(value, local, key, local.numel() * local.element_size())
 
     def _place(self, original: Any, tensor: torch.Tensor | ScatteredTensor, key: Any, size: int) -> Any:
-        """Gives a tensor the next place in the file unless it has one, and returns its persistent ID for the pickle.
-
-        Args:
-            original: The object in the state.
-            tensor: The values to write for that object.
-            key: Tensors with equal keys share one place.
-            size: The bytes of the tensor.
-        """
+        """Gives a tensor the next place in the file, and returns its persistent ID. Equal keys share one place."""
         self._kept_alive.append(original)
         if id(original) not in self.offsets:
             if key not in self._offsets_by_key:
@@ -349,13 +332,7 @@ class _DescriptionPickler(pickle.Pickler):
 
 
 class _FilePlan(NamedTuple):
-    """The layout of a state file that is about to be written.
-
-    Attributes:
-        pickler: Knows the places of the tensors.
-        pickles: The description of the state.
-        regions: None if the file has no regions.
-    """
+    """The layout of a state file that is about to be written."""
 
     pickler: _DescriptionPickler
     pickles: bytes
@@ -363,12 +340,7 @@ class _FilePlan(NamedTuple):
 
 
 def _plan_file(state: dict[str, Any], split: RegionSplit | None) -> _FilePlan:
-    """Pickles a state without its tensor data, and decides where in the file each tensor goes.
-
-    Args:
-        split: Which tensors are merged weights, and which are optional, as the optimizers' moments are. If it is given
-            and of use, the file gets a region for each kind, so that they can be uploaded separately.
-    """
+    """Pickles a state without its tensor data, and places each tensor: in regions, if ``split`` is of use."""
     if split:
         pickler = _DescriptionPickler(split)
         # The lean state goes first, so each tensor that gets its place later is optional.
@@ -402,12 +374,7 @@ def _view_as_bytes(tensor: torch.Tensor) -> Any:
 
 
 def write_parts(tensors: Sequence[torch.Tensor], path: Path, parts: Sequence[_PartToWrite]) -> None:
-    """Writes the tensors of this process into their places in an existing state file, piece by piece.
-
-    Args:
-        tensors: The tensors of this process.
-        parts: The parts of all processes of the replica. Those of other processes are skipped.
-    """
+    """Writes the tensors of this process into an existing state file, piece by piece. Skips the parts of others."""
     with path.open("r+b") as file:
         for process, index, first_element, offset in parts:
             if process != replica.process:
@@ -462,7 +429,6 @@ class Draft:
             steady: Tensors that the constructor does not copy. They must stay as they are until :meth:`copy_steady`.
             make_end: Returns bytes that follow the tensors. It gets the offset in the file of each tensor that is not
                 optional, by its ``id``, and the regions.
-            split: Permits dividing the file into regions for the merged weights, the optional tensors and the rest.
         """
         self._path = path
         self._partial_path = path.with_name(path.name + ".partial")
@@ -507,11 +473,6 @@ class Draft:
 
         The other writes are kept for :meth:`copy_steady`. Also collects this process's tensors, to which its writes
         refer by index.
-
-        Args:
-            pickler: Knows the offset of each tensor, counted from ``tensors_start`` in the file.
-            steady: Tensors that will not change for now, so that they can be written later.
-            split: Lists the flat arrays of merged weights (the bases), which are written in parts.
         """
         steady_addresses = {tensor.data_ptr() for tensor in steady}
         bases = split.bases if split else ()
@@ -606,14 +567,7 @@ class _DescriptionUnpickler(pickle.Unpickler):
     """An unpickler for a state file. It decodes only plain values and tensors, so a file cannot run code here."""
 
     def __init__(self, mapping: mmap.mmap, gapless_mapping: mmap.mmap, description_bytes: int, regions: Regions | None):
-        """Prepares to decode the pickle at the start of a memory-mapped state file.
-
-        Args:
-            mapping: The whole file.
-            gapless_mapping: A result of ``_map_without_gaps``. It supplies the tensors before the optional region.
-            description_bytes: The size of the part of the file that has the pickles.
-            regions: The layout of the file, or None if it is not divided into regions.
-        """
+        """``mapping`` is the whole file. ``gapless_mapping`` supplies the tensors before the optional region."""
         description_end = _HEADER.size + description_bytes
         pickle_start = _HEADER.size
         if regions and regions.is_lean:

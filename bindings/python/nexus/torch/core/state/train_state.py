@@ -98,20 +98,13 @@ class TrainState:
     This class has only what the script gives to Nexus. A subclass also searches the script for objects.
 
     Attributes:
-        named: The script's dict ``state``.
-        untrained: What the models have beside their trained weights.
         libraries: The stateful objects of libraries that the script uses, by the name of the library.
         processors: Tokenizers and the like, for the model's folder.
         settings: The settings with which the script has begun. A :class:`Revision` records them.
     """
 
     def __init__(self, optimizers: Sequence[Any] = (), also: Sequence[Any] = (), state: dict[str, Any] | None = None):
-        """Takes the objects that the script wants saved with the model.
-
-        Args:
-            also: Further objects with ``state_dict`` and ``load_state_dict``. They are matched by position.
-            state: The script's dict of objects, tensors and plain values to save, by name.
-        """
+        """Saved states are matched with ``also`` by position, and with ``state`` by name."""
         self._peak_rate = 0.0
         for stateful in also:
             if not is_stateful(stateful):
@@ -319,10 +312,6 @@ class TrainState:
         """Returns the objects, such as schedulers, that get the states saved for objects that the script did not name.
 
         Only a subclass searches the script for such objects.
-
-        Args:
-            count: The number of these saved states.
-            class_names: The classes of the saved objects, or None if release 0.1.0 has saved them.
         """
         return []
 

@@ -60,11 +60,7 @@ class UntrainedState:
         self._has_warned = False
 
     def watch(self, tensors: ModelTensors) -> None:
-        """Remembers the ``state_dict`` entries that are neither parameters nor buffers, to notice later changes.
-
-        Args:
-            tensors: The tensors of the models, grouped into trained, frozen and so on.
-        """
+        """Remembers the ``state_dict`` entries that are neither parameters nor buffers, to notice later changes."""
         self._tensors = tensors
         entries = self._find_extra_entries()
         self._initial_summaries = {name: self._summarize(entry) for name, entry in entries.items()}
@@ -73,7 +69,6 @@ class UntrainedState:
         """Always saves these frozen parameters from now on: they have rank 0's values, which the script cannot make.
 
         Args:
-            given: The names of the parameters.
             saved: A result of :meth:`read` from which to restore them, or empty if the model already has the values.
         """
         self._given_names = list(given)

@@ -1,7 +1,7 @@
 """Decides which frozen parameters an exported model includes, and tells the user which it leaves out.
 
 A frozen parameter is left out if the files of a pretrained base model have its values. The others are kept, up to a
-limit.
+limit. ``saved`` always names the tensors that the checkpoint has anyway.
 """
 
 from __future__ import annotations
@@ -25,11 +25,7 @@ FROZEN_BYTES_MAX = 512 << 20
 
 
 class ExportSource(Protocol):
-    """The objects of a training script from which an export is made.
-
-    Attributes:
-        processors: The script's tokenizers and other input processors of Transformers.
-    """
+    """The objects of a training script from which an export is made."""
 
     processors: list[Any]
 
@@ -83,7 +79,7 @@ def _choose_frozen_to_export(
 ) -> set[str]:
     """Returns the names of the frozen parameters that the exported model includes.
 
-    These are the parameters that the user cannot get from the pretrained model (the base) that the script has loaded.
+    These are the parameters that the user cannot get from the pretrained base that the script has loaded.
     If they exceed the size limit, only the embeddings among them remain.
 
     Args:
@@ -104,13 +100,7 @@ def _choose_frozen_to_export(
 def _describe_left_out(
     tensors: ModelTensors, exported: Collection[str], unchanged: Collection[str], bases: Sequence[PretrainedBase]
 ) -> str:
-    """Returns a text for the user about the frozen parameters that the exported model lacks. It may be empty.
-
-    Args:
-        exported: The names of the tensors that the exported model has.
-        unchanged: The frozen parameters whose values are in the files of a pretrained base.
-        bases: The pretrained models from which the script has loaded its model.
-    """
+    """Returns a text for the user about the frozen parameters that the exported model lacks. It may be empty."""
     base_names = " and ".join(dict.fromkeys(base.name for base in bases))
     # A tied tensor has several public names. The reversed order lets the first name win.
     public_names = {name: public_name for public_name, name in reversed(tensors.public.items())}
@@ -134,11 +124,7 @@ def _describe_left_out(
 
 
 def _explain_no_additions(tensors: ModelTensors, saved: Collection[str], reason: str) -> ExportAdditions:
-    """Returns an export without frozen parameters or config files, with texts that tell the user so, and why.
-
-    Args:
-        saved: The names of the tensors that the checkpoint has anyway.
-    """
+    """Returns an export without frozen parameters or config files, with texts that tell the user so, and why."""
     missing = [name for name in tensors.frozen if name not in saved]
     left_out = f"warning: the model lacks the frozen {abbreviate_names(missing)}, because {reason}" if missing else ""
     layout = FolderLayout(notes=[f"it has only the tensors, because {reason}"])
@@ -165,12 +151,7 @@ class Exporter:
         self._averagers: list[tuple[str, Any]] = []
 
     def _prepare(self, source: ExportSource, tensors: ModelTensors) -> None:
-        """Makes the config and tokenizer files of the exported model, and chooses its frozen parameters. Runs once.
-
-        Args:
-            source: The script's models and tokenizers.
-            tensors: The tensors of these models, grouped into trained, frozen and so on.
-        """
+        """Makes the config and tokenizer files of the exported model, and chooses its frozen parameters. Runs once."""
         self._bases = find_bases(source.models)
         self._is_prepared = True
         frozen = tensors.frozen
@@ -186,7 +167,7 @@ class Exporter:
         self._frozen_to_export = _choose_frozen_to_export(frozen, self._unchanged, embeddings, prefers_all)
 
     def _compare_with_bases(self, frozen: TensorsByName) -> set[int]:
-        """Records which frozen parameters still equal the files of the pretrained models (bases) that they came from.
+        """Records which frozen parameters still equal the files of the pretrained bases that they came from.
 
         Returns the ``id`` of each embedding parameter of the pretrained models that could be compared.
         """
@@ -202,12 +183,7 @@ class Exporter:
         return embedding_ids
 
     def _add_average(self, source: ExportSource, saved: Collection[str], additions: ExportAdditions) -> None:
-        """Adds the script's moving averages (EMA) of the weights to the export. The first average of a tensor wins.
-
-        Args:
-            source: Has the script's models.
-            saved: The names of the tensors that the checkpoint has. Only their averages are added.
-        """
+        """Adds the script's moving averages (EMA) of the weights to the export. The first average of a tensor wins."""
         used_names = []
         for averager_name, averager in self._averagers:
             averages = read_average(averager, source.models)
@@ -220,12 +196,7 @@ class Exporter:
         additions.average_name = f"{', '.join(used_names)} of rank {self._rank}" if used_names else ""
 
     def _collect_frozen(self, source: ExportSource, tensors: ModelTensors, saved: Collection[str]) -> TensorsByName:
-        """Returns the current values of the frozen parameters that are exported and not in the checkpoint anyway.
-
-        Args:
-            source: Has the script's models.
-            saved: The names of the tensors that the checkpoint has anyway.
-        """
+        """Returns the current values of the frozen parameters that are exported and not in the checkpoint anyway."""
         # A script that has merged an adapter has changed the parameters, and has given them other names.
         current = name_tensors(source.models)
         wanted = [name for name in tensors.frozen if name in self._frozen_to_export and name not in saved]
@@ -234,12 +205,7 @@ class Exporter:
     def _collect_additions(
         self, source: ExportSource, tensors: ModelTensors, saved: Collection[str]
     ) -> ExportAdditions:
-        """Returns the frozen parameters, config files and moving average that a checkpoint needs for a model export.
-
-        Args:
-            source: The script's models, tokenizers and other objects.
-            saved: The names of the tensors that the checkpoint has anyway.
-        """
+        """Returns the frozen parameters, config files and moving average that a checkpoint needs for a model export."""
         # This call comes first, because ``list_objects`` also finds the processors.
         self._averagers = select_averages(source.list_objects()) or self._averagers
         if not self._is_prepared:

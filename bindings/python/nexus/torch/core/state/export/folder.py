@@ -148,9 +148,6 @@ class PretrainedFolder:
         Args:
             module: A ``PreTrainedModel`` or a ``PeftModel``.
             prefix: How the names of the module's tensors begin in ``tensors.public``.
-            tensors: The tensors of all models of the script, with their names in checkpoints.
-            base: The pretrained model from which the module was loaded, if it is known.
-            processors: The script's tokenizers and other input processors.
         """
         is_peft_model = derives_from(type(module), "peft.PeftModel")
         model = module.get_base_model() if is_peft_model else module
@@ -190,13 +187,7 @@ class PretrainedFolder:
             self._notes.append("the model has code of its own: copy the .py files of its base into the folder")
 
     def _add_adapter(self, module: Any, model: Any, adapter: str, local_names: list[str], folder: Path) -> None:
-        """Records which tensors go into the file of a PEFT adapter, and writes its configuration into ``folder``.
-
-        Args:
-            module: The module that has the adapter.
-            model: The Transformers model in that module, or the module itself.
-            local_names: The names of all tensors within the module.
-        """
+        """Records which tensors go into the file of a PEFT adapter, and writes its configuration into ``folder``."""
         self._names_in_adapter_file = {
             self._prefix + name: self._adapter_prefix + saved_name
             for name, saved_name in _name_adapter_tensors(module, adapter, local_names).items()
@@ -253,11 +244,7 @@ class PretrainedFolder:
         return selected
 
     def needs_all_tensors(self, unchanged: Collection[str]) -> bool:
-        """Returns whether the folder needs the whole model to load: it has no adapter, or the base model has changed.
-
-        Args:
-            unchanged: The parameters whose values are in the files of the pretrained base.
-        """
+        """Returns whether the folder needs the whole model: it has no adapter, or the pretrained base has changed."""
         if not self._names_in_adapter_file:
             return True
         changed = self._parameter_names - set(unchanged)
@@ -314,11 +301,6 @@ def find_folder(
     """Plans the folder of the outermost module that Transformers or PEFT can save, and that has all trained parameters.
 
     Returns None if the models have no such module.
-
-    Args:
-        tensors: The tensors of the models, grouped into trained, frozen and so on.
-        bases: The pretrained models from which the script has loaded modules.
-        processors: The script's tokenizers and other input processors.
     """
     trained_in_models = tensors.learned.keys() - tensors.outside
     trained_names = [name for name, checkpoint_name in tensors.public.items() if checkpoint_name in trained_in_models]

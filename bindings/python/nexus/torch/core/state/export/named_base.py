@@ -128,9 +128,6 @@ def _equals_stored(tensor: torch.Tensor, stored: _TensorInFile, samples_only: bo
     """Returns whether a tensor has the values of a tensor in a file, after these are converted to its dtype.
 
     Of a sharded tensor, only the rows of this process are compared. The file is mapped only during this call.
-
-    Args:
-        samples_only: Whether to compare only a few evenly spaced rows.
     """
     shard = shards.locate(tensor)
     with _open_safetensors(stored.path) as file:
