@@ -19,13 +19,13 @@ import torch
 from fake_job import Job, Rank
 
 from nexus.errors import Deadline
-from nexus.torch.core.exchange import first_model, fragments
+from nexus.torch.core.exchange import first_model, fragments, policy
 from nexus.torch.core.state import background, loading
 from nexus.torch.core.rank.ending import Refusal
 from nexus.torch.fixed.exchange import Cycle, Digest
-from nexus.torch.fixed import handover, journal, streaming
+from nexus.torch.fixed import checkpoints, handover, journal, saver, streaming
 from nexus.torch.fixed.journal import Journal
-from nexus.torch.fixed.transfer import busy_seconds, plan_events
+from nexus.torch.fixed.transfer import Transfer, busy_seconds, plan_events
 from nexus.torch.core.exchange.policy import Overrides
 from nexus.torch.core.state.state_file import write_state
 from nexus.torch.core.model.tensors import ModelTensors
@@ -56,8 +56,8 @@ class Late(list):
 @pytest.fixture(autouse=True)
 def fakes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fragments, "FRAGMENT_ELEMENTS", 3)
-    monkeypatch.setattr(streaming.checkpoints, "open_checkpoint", lambda group, *_: fake_job.GroupCheckpoint(group))
-    monkeypatch.setattr(streaming, "is_job_ending", lambda: False)
+    monkeypatch.setattr(checkpoints, "open_checkpoint", lambda group, *_: fake_job.GroupCheckpoint(group))
+    monkeypatch.setattr(saver, "is_job_ending", lambda: False)
     monkeypatch.setattr(handover, "Communicator", fake_job.Communicator)
     monkeypatch.setattr(journal, "BackgroundThread", Late)
     monkeypatch.setattr(journal, "flush_files", lambda *_: None)
@@ -86,7 +86,7 @@ def train(
     own = exchange.join(lambda: None)
     exchange.write_model()
 
-    def read() -> dict[str, Any]:
+    def read(for_others: bool = False) -> dict[str, Any]:
         return {**own, "weights": weights, "mean": mean, "frozen": frozen, "pace": exchange.interval_state}
 
     def advance(hurry: bool, can_continue: bool) -> bool:
@@ -226,10 +226,10 @@ def test_each_step_counts_once_in_parameters_that_thaw(tmp_path: Path, name: str
 @pytest.mark.parametrize("name", ["killed", "moved", "all nodes"])
 def test_all_ranks_follow_one_with_a_slow_link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     """Each attempt measures other times, and still all exchange at the same steps."""
-    monkeypatch.setattr(streaming.policy, "ELEMENTS_MIN", 0)
+    monkeypatch.setattr(policy, "ELEMENTS_MIN", 0)
     monkeypatch.setattr(streaming.Clock, "lap", lambda _: (1.0, 0.0))
     monkeypatch.setattr(Rank, "link_rate", property(lambda rank: (2 + rank.attempt) * (rank.rank == 1)))
-    monkeypatch.setattr(streaming.Transfer, "seconds", 0.5)
+    monkeypatch.setattr(Transfer, "seconds", 0.5)
     for job, results in disturb(tmp_path, OPEN, 3, 53, *{**FAULTS, "killed": [kill(1), kill(0)]}[name]):
         assert [model for model, _ in results] == [FINAL] * 3, job.folder
         assert job.parameters["fragment 0"].version <= 5
@@ -238,11 +238,11 @@ def test_all_ranks_follow_one_with_a_slow_link(tmp_path: Path, monkeypatch: pyte
 @pytest.fixture
 def slow_links(monkeypatch: pytest.MonkeyPatch) -> None:
     """A step takes a second, and a rank's share of the first model three."""
-    monkeypatch.setattr(streaming.policy, "ELEMENTS_MIN", 0)
+    monkeypatch.setattr(policy, "ELEMENTS_MIN", 0)
     monkeypatch.setattr(first_model, "_ELEMENTS_MIN", 0)
     monkeypatch.setattr(streaming.Clock, "lap", lambda _: (1.0, 0.0))
     monkeypatch.setattr(streaming.Clock, "peek", lambda _: 2.0)
-    monkeypatch.setattr(streaming.Transfer, "seconds", 0.5)
+    monkeypatch.setattr(Transfer, "seconds", 0.5)
     monkeypatch.setattr(Rank, "link_rate", 3)
 
 

@@ -14,12 +14,14 @@ from nexus.torch.core.rank import is_job_ending, replica
 from nexus.torch.core.state import Snapshot, State, is_power_of_two
 from nexus.torch.fixed import checkpoints
 from nexus.torch.fixed.checkpoints import FixedCheckpoint
-from nexus.torch.fixed.exchange import Clock, Digest, DigestCheck, Exchange
+from nexus.torch.fixed.exchange import Clock, Digest, DigestCheck, Exchange, ReadState
 from nexus.torch.fixed.journal import CycleResult, Journal
 
 
 class SingleRankExchange(Exchange):
     """The exchange of a job with one rank. In place of each exchange, it only checks the weights and saves state."""
+
+    version = 0
 
     def __init__(self, group: Group, journal: Journal, tensors: ModelTensors, overrides: Overrides):
         """Prepares the checkpoints and the check for weights that are not finite.
@@ -55,7 +57,6 @@ class SingleRankExchange(Exchange):
             self._checkpoint, self._journal, self._journal.find_replay_range(), self._group, self._tensors
         )
         if not replay_range:
-            self.version = 0
             return {}
         self.version = replay_range.first
         return self._journal.read_snapshot(replay_range.first)
@@ -69,7 +70,7 @@ class SingleRankExchange(Exchange):
             copies.compare_processes(self._tensors.learned)
         return True
 
-    def save(self, read_state: Callable[[], State], can_continue: bool) -> None:
+    def save(self, read_state: ReadState, can_continue: bool) -> None:
         """Starts a snapshot and a checkpoint if they are due, and if a restarted loop could continue from here."""
         if not can_continue:
             return
@@ -78,7 +79,7 @@ class SingleRankExchange(Exchange):
         if self.version and self._wants_checkpoint:
             self._checkpoint.start_write(self.version, self._make_checkpoint(read_state))
 
-    def save_now(self, read_state: Callable[[], State]) -> None:
+    def save_now(self, read_state: ReadState) -> None:
         """Writes a checkpoint at once, because the rank must stop. Does nothing before the first ``advance``."""
         if self.version:
             self._finite_check.require(self._tensors.learned)
@@ -100,14 +101,14 @@ class SingleRankExchange(Exchange):
         self._finite_check.require(self._tensors.learned)
         checkpoints.write_current_model(self._checkpoint, self._journal, self._tensors, self.version, batches)
 
-    def _make_checkpoint(self, read_state: Callable[[], State]) -> State:
+    def _make_checkpoint(self, read_state: ReadState) -> State:
         """Returns the contents of a checkpoint with the current state, and records how many batches it includes."""
         state = read_state()
         self._batches_in_checkpoint = checkpoints.count_batches(Snapshot.from_dict(state))
         return FixedCheckpoint(state, CycleResult()).to_dict()
 
     def meet(
-        self, digest: Digest, changed: bool, check: DigestCheck, read_state: Callable[[], State], keeps_weights: bool
+        self, digest: Digest, changed: bool, check: DigestCheck, read_state: ReadState, keeps_weights: bool
     ) -> bool:
         """Writes the final checkpoint at the end of the training. Returns True, because no other rank can differ.
 

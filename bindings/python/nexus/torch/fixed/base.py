@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import zlib
 from contextlib import ExitStack
 from functools import partial
@@ -11,8 +12,17 @@ import torch
 from nexus._call import Call
 from nexus.errors import Corrupt, NotFound
 from nexus.group import FLOAT32_BYTES, Group
-from nexus.torch.core.exchange import BufferLayout, Fragment, MergeRule, Push, advice, first_model, momentum
-from nexus.torch.core.state import loading
+from nexus.torch.core.exchange import (
+    BufferLayout,
+    Fragment,
+    Measurements,
+    MergeRule,
+    Push,
+    advice,
+    first_model,
+    momentum,
+)
+from nexus.torch.core.state import AggregatorParts, loading
 from nexus.torch.fixed.journal import CycleResult
 from nexus.torch.fixed.sync_header import SyncHeaders
 
@@ -42,6 +52,8 @@ class BaseParameters:
     def __init__(self, group: Group, layout: BufferLayout):
         """Wraps ``layout``, which holds the weights and buffers as flat tensors in slices (fragments)."""
         self._group = group
+        self.rank = group.rank
+        self._cores = len(os.sched_getaffinity(0))
         self.layout = layout
         self.fragments = layout.fragments
         self.generation = 0
@@ -65,13 +77,22 @@ class BaseParameters:
         """Returns a fragment's name on the aggregators. A new upload of the weights (generation) has new names."""
         return f"{fragment.name}.{self.generation:x}" if self.generation else fragment.name
 
-    def count_elements_by_name(self, fragments: list[Fragment]) -> dict[str, int]:
+    def _count_elements_by_name(self, fragments: list[Fragment]) -> dict[str, int]:
         """Returns the number of elements of each of these fragments, by its name on the aggregators."""
         return {self._remote_name(fragment): len(fragment.base) for fragment in fragments}
 
     def checksum(self) -> int:
         """Returns a 32-bit checksum of the common parameters and buffers, which ranks can compare."""
         return sum(checksum(fragment.base) for fragment in self.nonempty_fragments) % 2**32
+
+    def checksum_model(self) -> int:
+        """Returns the checksum of the model's current parameters."""
+        return sum(checksum(values) for _, values in self.fragments.read_each()) % 2**32
+
+    def measure(self) -> Measurements:
+        """Returns the measurements for the policy that need no clock."""
+        fragments = self.fragments
+        return Measurements(self._group.world_size, len(fragments.base), len(fragments.trained), cores=self._cores)
 
     # ---- results ---------------------------------------------------------------------------------------
 
@@ -89,6 +110,24 @@ class BaseParameters:
         whole: torch.Tensor = result.buffers if fragment is self.fragments.buffers else result.base
         loading.release_pages(whole)
         return whole[fragment.start : fragment.start + len(fragment.base)]
+
+    def find_parts(self, result: CycleResult) -> AggregatorParts:
+        """Returns the names and the version under which the worker can get a result from the aggregators.
+
+        The answer is empty if the generation or the size of the base has changed since that result.
+        """
+        headers = result.headers
+        fragments = self.fragments
+        if not headers or not headers.is_cycle or headers.leader_header.generation != self.generation:
+            return AggregatorParts()
+        if result.size != len(fragments.base) or len(result.buffers) != len(fragments.buffers.base):
+            return AggregatorParts()
+        arrays = []
+        if len(result.base):
+            arrays.append((result.base, self._count_elements_by_name(fragments.trained)))
+        if len(result.buffers):
+            arrays.append((result.buffers, self._count_elements_by_name([fragments.buffers])))
+        return AggregatorParts(arrays, step=headers.version_after)
 
     def load(self, result: CycleResult) -> None:
         """Copies merged weights from the disk into this rank's copy (the base). The aggregators do not get them."""

@@ -25,7 +25,7 @@ from nexus.torch.core.state import (
 from nexus.torch.core.state.joint_state import list_process_states
 from nexus.torch.fixed.interval import add_skipped_batches, make_interval_state
 from nexus.torch.fixed.journal import CycleResult, Journal, Mark, ReplayRange
-from nexus.torch.fixed.sync_header import RecordWithHeaders, SyncHeader, SyncHeaders, repeat_header
+from nexus.torch.fixed.sync_header import RecordWithHeaders, SyncHeaders, repeat_header
 from nexus.torch.legacy import snapshots as first_release
 
 
@@ -121,21 +121,6 @@ def open_checkpoint(
         return index
 
     return GroupCheckpoint(group, make_index)
-
-
-def write_final(
-    checkpoint: GroupCheckpoint, header: SyncHeader, state: State, result: CycleResult, is_changed: bool
-) -> None:
-    """Writes the checkpoint of a finished training, numbered so that it outranks the checkpoint of the last exchange.
-
-    Args:
-        header: The message with which this rank tells the other ranks that it has finished.
-        state: This rank's stored snapshot.
-        result: The final weights.
-        is_changed: The script has set these weights itself, so the aggregators lack them.
-    """
-    final = FixedCheckpoint(state, result, repeat_header(header, world=1), is_changed=is_changed or None)
-    checkpoint.write_final(header.cycle, final.to_dict())
 
 
 def _read_newest(checkpoint: GroupCheckpoint) -> tuple[int, FixedCheckpoint | None]:

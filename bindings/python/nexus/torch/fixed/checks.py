@@ -44,7 +44,6 @@ class ConsistencyChecks:
         self.same_rates = False
         # The ranks had equal learning rates in the last exchange, and this rank was restarted since then.
         self._expects_same_rates = False
-        self._sent_rates_checksum = 0
 
     def restore(self, same_rates: bool) -> None:
         """Restores ``same_rates`` after a restart. If it is True, the next exchange must find equal rates too."""
@@ -52,16 +51,10 @@ class ConsistencyChecks:
         self._expects_same_rates = same_rates
 
     def make_digest(self, finished: bool, weights_checksum: int) -> Digest:
-        """Returns the checksums that the ranks compare in an exchange, and remembers that of the learning rates.
+        """Returns this rank's digest, with its current learning rates."""
+        return Digest(finished, self._train_state.checksum_of_rates % _RATES_CHECKSUM_MODULUS, weights_checksum)
 
-        Args:
-            finished: This rank's script has ended.
-            weights_checksum: A checksum of the weights that the script has set itself, or 0 if it has set none.
-        """
-        self._sent_rates_checksum = self._train_state.checksum_of_rates % _RATES_CHECKSUM_MODULUS
-        return Digest(finished, self._sent_rates_checksum, weights_checksum)
-
-    def check_exchange(self, digests: dict[int, Digest]) -> None:
+    def check_exchange(self, own: Digest, digests: dict[int, Digest]) -> None:
         """Raises an error if the ranks have set different weights, or if a restart has changed this rank's rate.
 
         If the script of another rank has ended, this only warns.
@@ -83,8 +76,8 @@ class ConsistencyChecks:
         self.same_rates = len({digest.rates for digest in digests.values()}) == 1
         expects_same_rates = self._expects_same_rates
         self._expects_same_rates = False
-        # If this rank repeats an exchange, the digests include that of its earlier attempt, not the digest just made.
-        rates_differ = any(digest.rates != self._sent_rates_checksum for digest in digests.values())
+        # If this rank repeats an exchange, the digests include that of its earlier attempt, not ``own``.
+        rates_differ = any(digest.rates != own.rates for digest in digests.values())
         if expects_same_rates and rates_differ and not self._train_state.follows_metrics:
             raise ending.record_disagreement(
                 self._group,

@@ -469,7 +469,7 @@ class FixedDriver(driver.JobDriver):
         self._learner.save(can_continue=True, is_first=is_first)
         self._has_saved = True
 
-    def read_state(self) -> State:
+    def read_state(self, for_others: bool = False) -> State:
         """Collects a stored snapshot from the train state, the data, the learner and the loop's position."""
         if self._inherited and self._inherited.version == self.version:
             # This job has not trained yet, so the next script continues where the former script was.
@@ -485,7 +485,6 @@ class FixedDriver(driver.JobDriver):
             schedule=schedules.read_schedule(self.train_state, self._process_count, self._total_steps),
         )
         self._learner.fill_snapshot(snapshot)
-        for_others = self._learner.exchange.is_state_requested and replica.process == 0
         self.loop.fill_snapshot(snapshot, for_others)
         return snapshot.to_dict()
 

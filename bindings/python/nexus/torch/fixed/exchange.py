@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 import torch
 
@@ -123,6 +123,11 @@ class Clock:
 DigestCheck = Callable[[dict[int, Digest]], None]
 
 
+class ReadState(Protocol):
+    def __call__(self, for_others: bool = False) -> State:
+        """Returns a stored snapshot of this rank. With ``for_others``, it also suits a rank that has lost its files."""
+
+
 #: The attributes of an exchange that all processes of a rank know. Only the leader has the exchange itself.
 ATTRIBUTES = (
     "version",
@@ -132,7 +137,6 @@ ATTRIBUTES = (
     "interval_state",
     "every",
     "waited_seconds",
-    "is_state_requested",
     "wants_state",
     "level",
     "skipped",
@@ -145,18 +149,21 @@ class Exchange:
     The default implementations suit a job with one rank.
 
     Attributes:
-        version: The number of exchanges that the parameters include.
         seed: The seed for the order of the data.
         is_common: The last exchange has left exactly the common parameters in the model.
         learned_the_same: All ranks had equal weights before the last exchange.
     """
 
-    version = 0
-    seed: int
+    seed = 0
     is_common = True
     learned_the_same = False
     _interval: Any  # Has the attributes ``every`` and ``state``.
     _clock: Clock
+
+    @property
+    def version(self) -> int:
+        """The number of exchanges that the model includes."""
+        raise NotImplementedError
 
     @property
     def level(self) -> int:
@@ -207,11 +214,6 @@ class Exchange:
         return self._clock.waited_seconds
 
     @property
-    def is_state_requested(self) -> bool:
-        """Whether a rank that has lost its files, as on a new worker, waits for this rank's state or may need it."""
-        return False
-
-    @property
     def wants_state(self) -> bool:
         """Whether the learner must call ``save`` after the last exchange."""
         return True
@@ -242,7 +244,7 @@ class Exchange:
         """
         raise NotImplementedError
 
-    def save(self, read_state: Callable[[], State], can_continue: bool) -> None:
+    def save(self, read_state: ReadState, can_continue: bool) -> None:
         """Saves this rank's state after an exchange, and gives it to ranks that have lost their own state.
 
         Args:
@@ -250,7 +252,7 @@ class Exchange:
             can_continue: Whether a restarted loop could continue from this moment.
         """
 
-    def save_now(self, read_state: Callable[[], State]) -> None:
+    def save_now(self, read_state: ReadState) -> None:
         """Writes a checkpoint between two exchanges, because the rank must stop."""
 
     def save_last(self, batches: int | None) -> None:
@@ -272,7 +274,7 @@ class Exchange:
         return []
 
     def meet(
-        self, digest: Digest, changed: bool, check: DigestCheck, read_state: Callable[[], State], keeps_weights: bool
+        self, digest: Digest, changed: bool, check: DigestCheck, read_state: ReadState, keeps_weights: bool
     ) -> bool:
         """Waits until the scripts of all ranks have ended. Returns whether the ranks have the same parameters.
 

@@ -6,13 +6,19 @@ If a handover fails, the lost rank asks again in the next cycle.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from enum import Enum, auto
 from pathlib import Path
+from typing import NamedTuple
 
 import torch
 
 from nexus.communicator import Communicator
 from nexus.errors import Error
 from nexus.torch.core.rank import log
+from nexus.torch.core.state import Snapshot, write_state
+from nexus.torch.fixed.exchange import ReadState
+from nexus.torch.fixed.history import CycleHistory
+from nexus.torch.fixed.interval import SyncInterval
 
 #: A key in the state that is sent. Its value has two numbers for each lost rank: the batches that the rank skips if
 #: its last cycle has counted, and the batches that it skips otherwise.
@@ -88,3 +94,64 @@ def receive(path: Path, sender: int, receiver: int, cycle: int) -> bool:
     except Error as error:
         log.warning("rank %d has not got the state of rank %d, and asks again: %s", receiver, sender, error)
         return False
+
+
+class _LastCycle(NamedTuple):
+    """The batches that a rank had trained at the two ends of the last cycle in which it took part."""
+
+    batches_before: int
+    batches_after: int
+
+
+class _Phase(Enum):
+    #: No rank waits for the state of this rank.
+    IDLE = auto()
+    #: The lost ranks of the last cycle wait for it.
+    REQUESTED = auto()
+
+
+class StateSender:
+    """Notices when lost ranks wait for this rank's state, and sends it through the temporary file ``path``."""
+
+    def __init__(self, rank: int, path: Path, history: CycleHistory, interval: SyncInterval):
+        self._rank = rank
+        self._path = path
+        self._history = history
+        self._interval = interval
+        self._phase = _Phase.IDLE
+        self._last_cycles: dict[int, _LastCycle] = {}  # By rank.
+
+    @property
+    def is_requested(self) -> bool:
+        return self._phase is _Phase.REQUESTED
+
+    def record_cycle(self) -> None:
+        """Reads the sync headers of the last cycle. Call it before the sync interval moves on."""
+        headers = self._history.headers
+        for rank, header in headers.training.items():
+            self._last_cycles[rank] = _LastCycle(self._interval.batches, header.batches)
+        leads_lost_ranks = headers.lost and headers.is_cycle and headers.leader == self._rank
+        self._phase = _Phase.REQUESTED if leads_lost_ranks and self._history.has_caught_up else _Phase.IDLE
+
+    def answer(self, read_state: ReadState | None, exchange_seconds: float) -> None:
+        """Sends the state to the lost ranks. Without ``read_state``, it tells them to ask again."""
+        lost = self._history.headers.lost
+        assert self._phase is _Phase.REQUESTED
+        assert lost and self._rank not in lost
+        try:
+            if read_state:
+                state = read_state(for_others=True)
+                position = self._interval.batches + Snapshot.from_dict(state).since
+                skipped = {rank: self._count_skipped_batches(rank, position) for rank in lost}
+                write_state(self._path, {**state, SKIPPED: skipped}, flush=False)
+            send(self._path if read_state else None, self._rank, lost, self._history.version, exchange_seconds)
+        finally:
+            self._path.unlink(missing_ok=True)
+        self._phase = _Phase.IDLE
+
+    def _count_skipped_batches(self, rank: int, position: int) -> list[int]:
+        """Returns the two numbers of ``SKIPPED`` for a rank that continues after ``position`` batches."""
+        # For a rank that this process has not seen training, assume that it was lost two cycles ago.
+        guess = max(self._interval.batches - 2 * self._interval.every, 0)
+        last_cycle = self._last_cycles.get(rank, _LastCycle(guess, guess))
+        return [position - last_cycle.batches_after, position - last_cycle.batches_before]

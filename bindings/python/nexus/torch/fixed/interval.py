@@ -79,7 +79,7 @@ class SyncInterval:
             overrides: The settings that the script has given.
             measure_model: Returns the measurements that need no other rank, such as the size of the model.
         """
-        self._overrides = overrides
+        self.overrides = overrides
         self._measure_model = measure_model
         self._choice_log = ChoiceLog(overrides)
         self.choice = self._ask_policy(measure_model(), headers=None)
@@ -153,7 +153,7 @@ class SyncInterval:
     def fit_outer_step(self, batches: int) -> tuple[float, float]:
         """Returns the outer learning rate and momentum, adapted to an exchange that comes after ``batches`` batches."""
         recent = [min(cycle_batches, self.every) for cycle_batches in self._recent_cycle_batches]
-        return policy.fit_to_cycle(self._overrides, self.choice.outer_lr, self.choice.outer_momentum, batches, recent)
+        return policy.fit_to_cycle(self.overrides, self.choice.outer_lr, self.choice.outer_momentum, batches, recent)
 
     def choose_first_outer_step(self, measurements: Measurements, batches: int) -> tuple[float, float]:
         """Returns the outer learning rate and momentum for an exchange of ``batches`` batches without earlier momentum.
@@ -164,7 +164,7 @@ class SyncInterval:
             rate = self.choice.outer_lr
             momentum = self.choice.outer_momentum
         else:
-            rate, momentum = policy.choose_outer_step(self._overrides, measurements, batches)
+            rate, momentum = policy.choose_outer_step(self.overrides, measurements, batches)
         return rate * (1 + momentum), 0.0
 
     @property
@@ -174,12 +174,12 @@ class SyncInterval:
         It does so at the start, and on a slow link. Otherwise the last chosen overlap holds, so that no rank waits
         for a later rank.
         """
-        return self._overrides.is_cycle_automatic and (self._is_slow or not self._times)
+        return self.overrides.is_cycle_automatic and (self._is_slow or not self._times)
 
     @property
     def timing(self) -> Timing:
         """When the weights leave and return in an exchange that does not wait for the other ranks' measurements."""
-        return Timing(self.choice.overlap, is_eager=self._overrides.is_cycle_automatic)
+        return Timing(self.choice.overlap, is_eager=self.overrides.is_cycle_automatic)
 
     # ---- with the sync headers ----
 
@@ -226,7 +226,7 @@ class SyncInterval:
 
         In the replay of a journal that has the sync headers of release 0.4.0, the rule of that release chooses.
         """
-        overrides = self._overrides
+        overrides = self.overrides
         if not headers or not headers.uses_policy_of_0_4:
             return policy.choose(overrides, measurements)
         if overrides.every is None:

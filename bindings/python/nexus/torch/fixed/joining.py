@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from dataclasses import dataclass
+from typing import NamedTuple
 
 import torch
 
@@ -40,8 +40,7 @@ _RESTORES_MAX = 3
 _SLOW_SHARE_S = 1.0
 
 
-@dataclass
-class StartingPoint:
+class StartingPoint(NamedTuple):
     """The point from which a rank continues the training.
 
     Attributes:
@@ -89,8 +88,6 @@ class Joining:
         self._restore_count = 0
         # The outer momentum of the checkpoint that this rank offers.
         self._momentum: torch.Tensor | None = None
-        # An earlier attempt may have sent the header of a cycle, but not all fragments.
-        self._was_cut_off = False
 
     def find_starting_point(self, compare_models: Callable[[], None]) -> StartingPoint:
         """Negotiates with the other ranks until this rank has a state to continue from, or the training begins anew.
@@ -103,6 +100,7 @@ class Joining:
         if finished := self._load_finished_training():
             return finished
         headers = self._header_table.read()
+        was_cut_off = False
         if headers.is_cycle:
             self._has_base = self._base.read(headers)
             if self._has_base and self._can_replay_journal(headers):
@@ -110,7 +108,7 @@ class Joining:
             if headers.is_end:
                 return self._adopt_final_checkpoint(headers)
             lacks_fragments = len(self._base.merged) < len(self._base.nonempty_fragments)
-            self._was_cut_off = self._rank not in headers.training or lacks_fragments
+            was_cut_off = self._rank not in headers.training or lacks_fragments
             if self._has_base:
                 self._sit_out_cycle(headers, self._base.merged)
         while True:
@@ -122,7 +120,7 @@ class Joining:
             others_have_left = len(headers.ranks) < self._group.world_size and not headers.is_cycle
             if headers.is_end or others_have_left:
                 return self._adopt_final_checkpoint(headers)
-            if headers.is_cycle and self._receive_state(headers):
+            if headers.is_cycle and self._receive_state(headers, was_cut_off):
                 return StartingPoint(self._replay_range, headers)
 
     # ---- after the end -----------------------------------------------------------------------------------
@@ -213,7 +211,6 @@ class Joining:
         if headers.training:
             transfer = Transfer(
                 self._base,
-                self._rank,
                 Timing(),
                 self._find_codec,
                 headers,
@@ -227,14 +224,10 @@ class Joining:
             # Lost ranks wait for the state of this rank's earlier attempt. They must ask again.
             handover.send(path=None, sender=self._rank, receivers=headers.lost, cycle=headers.leader_header.cycle)
 
-    def _receive_state(self, headers: SyncHeaders) -> bool:
-        """Takes part in an exchange with weight 0, and then receives another rank's training state onto the disk.
+    def _receive_state(self, headers: SyncHeaders, was_cut_off: bool) -> bool:
+        """Sits out a cycle, and then receives the leader's state into the journal. Returns whether it has arrived.
 
-        Args:
-            headers: The status messages of all ranks for that exchange. They determine the rank that sends.
-
-        Returns:
-            Whether the state has arrived. If not, the rank asks again at the next exchange.
+        With ``was_cut_off``, an earlier attempt may have sent the sync header of a cycle, but not all fragments.
         """
         if not self._has_base or headers.leader_header.grows:
             self._has_base = self._base.read(headers)
@@ -261,7 +254,7 @@ class Joining:
             path.unlink(missing_ok=True)
         self._journal.write_mark("generation", Mark(self._base.generation))
         log.info("rank %d has got the state of rank %d", self._rank, headers.leader)
-        checkpoints.warn_of_skipped_batches(self._rank, skipped_if_cut_off if self._was_cut_off else skipped_if_counted)
+        checkpoints.warn_of_skipped_batches(self._rank, skipped_if_cut_off if was_cut_off else skipped_if_counted)
         return True
 
     # ---- all ranks are lost ------------------------------------------------------------------------------

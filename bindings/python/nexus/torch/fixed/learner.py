@@ -55,6 +55,10 @@ class _Phase(Enum):
     EXCHANGING = auto()
     #: The script sees the result of the last exchange, and the updates of the later batches are set aside.
     LAGGING = auto()
+    #: The state is being written, so a signal must not start another save. The previous phase follows.
+    SAVING = auto()
+    #: The training has ended, or an exchange has failed.
+    OVER = auto()
 
 
 class FixedLearnerOwner(Protocol):
@@ -84,12 +88,11 @@ class FixedLearnerOwner(Protocol):
     def can_rewind(self) -> bool:
         """Whether the state suits a job that resumes this job, although the script may be in an evaluation."""
 
-    def read_state(self) -> State:
-        """Returns a snapshot of this rank's whole state, in its stored form."""
+    def read_state(self, for_others: bool = False) -> State:
+        """Returns a stored snapshot of this process. See ``ReadState``."""
 
 
 def _make_exchange(group: Group, tensors: ModelTensors, options: Options) -> Exchange:
-    """Returns the object that merges the weights and saves this rank's state, for one rank or for several ranks."""
     journal = Journal(task_path(group, "state"), group.rank)
     overrides = options.make_overrides(group)
     adopt_first_release(journal, group, overrides)
@@ -104,21 +107,12 @@ class FixedLearner:
     It counts batches, because their number is equal on all ranks. The number of steps is not: a GradScaler skips some.
 
     Attributes:
-        exchange: Carries out the exchanges, and saves the state.
         batches: The batches before the last exchange.
         batches_since_exchange: The batches since the last exchange began.
         is_unsaved: The last exchange has ended, and needs a call of ``save``.
-        is_over: The training has ended, or an exchange has failed.
     """
 
     def __init__(self, group: Group, options: Options, train_state: TrainState, owner: FixedLearnerOwner):
-        """Finds the model's tensors, and sets up the exchange and the checks. ``join`` then gets the common weights.
-
-        Args:
-            options: The arguments that the script has passed to ``diloco``.
-            train_state: The script's models, optimizers and other stateful objects.
-            owner: The driver, which knows the steps and the position of the training loop.
-        """
         self._group = group
         self._train_state = train_state
         self._owner = owner
@@ -151,15 +145,13 @@ class FixedLearner:
         # The batches of this rank when ``merge`` last ran.
         self._batches_at_last_merge = 0
         self.is_unsaved = False
-        self.is_over = False
         self._has_warned_of_same_data = False
-        self._is_saving = False
         self._has_saved_for_stop = False
         # The stop signal has come, and an exchange has ended since then.
         self._is_ready_to_stop = False
 
     def join(self) -> Snapshot | None:
-        """Gives the model the parameters of the group. Returns the saved state of this rank if it was restarted."""
+        """Gives the model the base. Returns the saved state of this rank if it was restarted."""
         compare = partial(compare_models, self._group, self._train_state.models, self._frozen)
         stored = select_process_state(self.exchange.join(compare))
         saved = Snapshot.from_dict(stored) if stored else None
@@ -175,6 +167,10 @@ class FixedLearner:
         if saved:
             self._release = saved.release
         return saved
+
+    @property
+    def is_over(self) -> bool:
+        return self._phase is _Phase.OVER
 
     def _count_batches_in_model(self) -> int | None:
         """Returns how many batches the model's current weights include, in a job with only one process.
@@ -195,13 +191,15 @@ class FixedLearner:
         Returns:
             Whether the process may end now. It may not while it is saving, or while its leader still needs it.
         """
-        if self._group.rank == 0 and not self._is_saving:
+        if self._phase is _Phase.SAVING:
+            return False
+        if self._group.rank == 0:
             batches = self._count_batches_in_model()
             if batches and is_job_ending() and self._owner.can_rewind and not self.is_over:
-                self.exchange.save_now(self._joint_state.read)
+                self.exchange.save_now(self._read_state)
             self.exchange.save_last(batches)
         is_needed_by_leader = replica.process > 0 and is_job_ending() and not self._is_ready_to_stop
-        return not self._is_saving and not is_needed_by_leader
+        return not is_needed_by_leader
 
     def refresh(self) -> None:
         """Finds the model's tensors again, because the script may have replaced some, or a trainer wrapped modules."""
@@ -242,12 +240,12 @@ class FixedLearner:
         # The only process of a job needs no other rank, so it ends its cycle at once after the stop signal.
         must_stop = self._last_model.is_waiting and self._is_only_process
         is_due = self.batches_since_exchange >= self.exchange.every or must_stop
-        if is_due and self._phase is not _Phase.EXCHANGING and not self.is_over and not self._skips_exchange:
+        if is_due and self._phase is _Phase.LOCAL and not self._skips_exchange:
             self._begin_exchange(is_closing=False)
         self._advance_exchange(wait=False)
 
     def end_lag(self) -> None:
-        """Gives the model back the local updates that were set aside while the script saw the last common model.
+        """Gives the model back the local updates that were set aside while the script saw the base.
 
         If the script has loaded weights meanwhile, these weights replace the updates.
         """
@@ -264,11 +262,7 @@ class FixedLearner:
         self._has_learned = False
 
     def merge(self, may_lag: bool) -> None:
-        """Gives all ranks the same model, usually with an exchange of the batches since the last exchange.
-
-        Args:
-            may_lag: The result of the last exchange may stand in for that model, which saves an exchange.
-        """
+        """Gives all ranks the same model: with an exchange, or with ``may_lag`` perhaps by going back to the base."""
         self._advance_exchange(wait=True)
         if self.is_over or (self._phase is _Phase.LAGGING and may_lag):
             return
@@ -311,8 +305,7 @@ class FixedLearner:
         try:
             yield
         except BaseException:
-            self._phase = _Phase.LOCAL
-            self.is_over = True
+            self._phase = _Phase.OVER
             raise
 
     def _estimate_total_batches(self) -> float:
@@ -340,10 +333,7 @@ class FixedLearner:
         return batch_checksum or self._weight_watch.checksum_learned_weights()
 
     def _describe_cycle(self, is_closing: bool) -> Cycle:
-        """Collects what the exchange must know about the batches since the last exchange.
-
-        ``is_closing`` means that the rank waits for the merged weights, because the script needs them next.
-        """
+        """Collects what the exchange must know about the batches since the last exchange."""
         digest = self._checks.make_digest(finished=False, weights_checksum=self._weight_watch.set_weights_checksum)
         cycle = Cycle(digest, self.batches_since_exchange, self._weight_watch.is_set, is_closing)
         has_other_ranks = self._group.world_size > 1
@@ -368,17 +358,13 @@ class FixedLearner:
         return cycle
 
     def _begin_exchange(self, is_closing: bool) -> None:
-        """Begins an exchange of the batches since the last exchange. Parameters that were unfrozen join here.
-
-        Args:
-            is_closing: The rank waits for the result, because the script needs the common model next.
-        """
+        """Begins an exchange of the batches since the last exchange. Parameters that were unfrozen join here."""
         self.save(can_continue=False)
         with self._stop_exchanging_on_error():
             self.batches += self.batches_since_exchange
             cycle = self._describe_cycle(is_closing)
             previous_level = self.exchange.level
-            self.exchange.begin(cycle, self._checks.check_exchange)
+            self.exchange.begin(cycle, partial(self._checks.check_exchange, cycle.digest))
         if cycle.level > previous_level:
             self._tensors.set_level(cycle.level)
             self._weight_watch.begin(common=False)
@@ -430,7 +416,7 @@ class FixedLearner:
     # ---- the state of this rank ----
 
     def find_local_tensors(self) -> TensorsByName:
-        """Returns the model's tensors that a snapshot must include, because the common parameters lack their values."""
+        """Returns the model's tensors that a snapshot must include, because the base lacks their values."""
         if self.batches_since_exchange or self._has_unsent:
             return {**self._tensors.local, **self._tensors.exchanged}
         return dict(self._tensors.local)
@@ -448,6 +434,19 @@ class FixedLearner:
         snapshot.sums = self._frozen.checksums
         snapshot.given = self._frozen.given
 
+    def _read_state(self, for_others: bool = False) -> State:
+        return self._joint_state.read(for_others=for_others)
+
+    @contextmanager
+    def _saving(self) -> Iterator[None]:
+        previous = self._phase
+        assert previous is not _Phase.EXCHANGING
+        self._phase = _Phase.SAVING
+        try:
+            yield
+        finally:
+            self._phase = previous
+
     def save(self, can_continue: bool, is_first: bool = False) -> None:
         """Saves the state if the last exchange asks for that, and serves a stop signal that is waiting.
 
@@ -457,9 +456,8 @@ class FixedLearner:
         """
         if (self.is_unsaved or is_first) and self._phase is not _Phase.LAGGING:
             self.is_unsaved = False
-            self._is_saving = True
-            self.exchange.save(self._joint_state.read, can_continue)
-            self._is_saving = False
+            with self._saving():
+                self.exchange.save(self._read_state, can_continue)
         if not can_continue:
             return
         if self._is_ready_to_stop:
@@ -469,12 +467,11 @@ class FixedLearner:
         if may_save and replica.has_to_stop():
             # A script that handles the signal itself may end before the next exchange.
             self._has_saved_for_stop = True
-            self._is_saving = True
-            self.exchange.save_now(self._joint_state.read)
-            self._is_saving = False
+            with self._saving():
+                self.exchange.save_now(self._read_state)
 
     def load_model(self, saved: Snapshot) -> None:
-        """Restores the model from a snapshot: first the common parameters, and then this rank's own values."""
+        """Restores the model from a snapshot: first the base, and then this rank's own values."""
         self.refresh()
         self.batches_since_exchange = saved.since
         self._has_unsent = saved.has_unsent
@@ -517,8 +514,8 @@ class FixedLearner:
             if self._group.rank == 0 and replica.process == 0:
                 advice.log_lagging_end()
         has_unmerged = self.batches_since_exchange > 0 or self._phase is _Phase.EXCHANGING
-        self.is_over = True
         self._advance_exchange(wait=True)
+        self._phase = _Phase.OVER
         return has_unmerged
 
     def _make_final_digest(self) -> tuple[Digest, list[str]]:
@@ -558,7 +555,7 @@ class FixedLearner:
         changed = self.exchange.find_changes() if is_merged and not self.has_loaded else []
         digest, changed_frozen = self._make_final_digest()
         keeps_weights = is_merged or self.has_loaded
-        is_same = self.exchange.meet(digest, bool(changed), check, self._joint_state.read, keeps_weights)
+        is_same = self.exchange.meet(digest, bool(changed), check, self._read_state, keeps_weights)
         # Only the leader of this rank has received the digests, so it shares them with its followers.
         shared_digests = replica.lead("the signs", lambda: final_digests)
         self._checks.check_end(shared_digests, is_same, changed, changed_frozen, may_differ)

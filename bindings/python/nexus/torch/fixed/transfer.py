@@ -107,7 +107,6 @@ class Transfer:
     def __init__(
         self,
         base: BaseParameters,
-        rank: int,
         timing: Timing,
         find_codec: Callable[[SyncHeaders], str],
         header_source: HeaderTable | SyncHeaders,
@@ -121,7 +120,6 @@ class Transfer:
 
         Args:
             base: This rank's copy of the merged weights.
-            rank: This rank.
             timing: The batches over which the exchange is spread.
             find_codec: Returns the compression of an exchange, given the ranks' status messages (sync headers).
             header_source: The table in which these headers are on their way, or the headers of a repeated exchange.
@@ -132,7 +130,6 @@ class Transfer:
             link_watch: Is told how long each fragment has travelled.
         """
         self._base = base
-        self._rank = rank
         self.timing = timing
         self._find_codec = find_codec
         self._header_source = header_source
@@ -222,7 +219,7 @@ class Transfer:
             return Push(fragments, fragment, lambda _: None, fragments.acquire_buffer(fragment).copy_(fragment.base))
         has_old_base = fragment not in self._merged
         return Push(
-            fragments, fragment, lambda sent: outliers.check(fragments, fragment, sent, self._rank, has_old_base)
+            fragments, fragment, lambda sent: outliers.check(fragments, fragment, sent, self._base.rank, has_old_base)
         )
 
     def _find_merge_rule(self) -> MergeRule:

@@ -46,7 +46,7 @@ def _summarize(tensor: torch.Tensor) -> bytes:
 class JointState:
     """The states of all processes of a replica, joined into one state that the leader can write into a file."""
 
-    def __init__(self, name: str, read: Callable[[], State], has_followers: bool = True):
+    def __init__(self, name: str, read: Callable[..., State], has_followers: bool = True):
         """Prepares to collect the states of a rank's processes. A follower begins to answer the leader's requests.
 
         Args:
@@ -95,14 +95,14 @@ class JointState:
         self._kept_tensors = []
         write_parts(tensors, *arguments)
 
-    def read(self) -> State:
+    def read(self, **leader_options: Any) -> State:
         """Asks the followers for their states, and returns them joined with the state of the leader.
 
         Only the leader calls this. Write the result once, before the training goes on: it refers to tensors that the
-        followers still hold.
+        followers still hold. Only the leader's own function ``read`` gets ``leader_options``.
         """
         if replica.size == 1:
-            return self._read_local_state()
+            return self._read_local_state(**leader_options)
         leader_tensors: dict[Keys, Any] = {}
         leader_summaries: dict[Keys, bytes] = {}
         shard_counts: dict[Keys, int] = {}  # How many followers have a shard of each sharded tensor.
@@ -145,7 +145,7 @@ class JointState:
             return scattered
 
         replica.order(self._name, is_question=True)
-        state: State = map_leaves(to_plain(self._read_local_state()), register_leader_tensor)
+        state: State = map_leaves(to_plain(self._read_local_state(**leader_options)), register_leader_tensor)
         followers = [
             map_leaves(answer, partial(resolve_placeholder, process), _FollowerTensor)
             for process, answer in enumerate(replica.read_answers(self._name), start=1)
