@@ -45,11 +45,7 @@ class LastStepWeights:
         return sum(tensor._version for tensor in self._tensors)
 
     def record(self, is_in_batch: bool = False) -> None:
-        """Records the versions and some values of the weights after a step or a batch. Does not wait for a GPU.
-
-        Args:
-            is_in_batch: Whether the step has ended, but its batch has not.
-        """
+        """Records the versions and some values of the weights after a step or a batch. Does not wait for a GPU."""
         self.is_in_batch = is_in_batch
         version_sum = self._sum_versions()
         sample = WeightSample(self._largest)

@@ -82,11 +82,7 @@ def checksum_layout(model: torch.nn.Module) -> int:
 
 
 def _explain_different_layouts(layouts: list[list[str]]) -> str:
-    """Returns an error message that names the first rank and the first tensor that differ from those of rank 0.
-
-    Args:
-        layouts: For each rank, a line for each tensor of its model.
-    """
+    """Returns an error message that names the first rank and the first tensor that differ from those of rank 0."""
     rank = next(rank for rank, layout in enumerate(layouts) if layout != layouts[0])
     length = max(len(layouts[0]), len(layouts[rank]))
     expected = layouts[0] + ["nothing"] * (length - len(layouts[0]))
@@ -171,11 +167,7 @@ def _checksum_values(tensor: torch.Tensor) -> int:
 def equalize(group: Group, model: torch.nn.Module, on_buffer: Callable[[torch.Tensor], None]) -> bool:
     """Checks that all ranks have the same model, and gives them the values of rank 0. Only tensors that differ travel.
 
-    Args:
-        on_buffer: Is called with the buffer of the broadcast, before that is sent.
-
-    Returns:
-        False if this rank still has other values, because the ranks have compared those from before its restart.
+    Returns False if this rank still has other values, because the ranks have compared those from before its restart.
     """
     tensors = list(tensors_of(model).values())
     compare_layouts(group, model, partial(_gather_bytes, name="digests"))
@@ -203,9 +195,6 @@ def _summarize_parameters(parameters: Mapping[str, torch.Tensor], takes_part: bo
     """Returns the table by which the ranks compare their final models, with a row for each parameter.
 
     A row has some sampled values, two sums of all values, whether the type has less than 32 bits, and ``takes_part``.
-
-    Args:
-        takes_part: Whether this rank's model is to be compared at all.
     """
     tensors = []
     for parameter in parameters.values():
@@ -226,7 +215,6 @@ def find_difference(group: Group, parameters: Mapping[str, torch.Tensor], exempt
 
     Args:
         exempt: Whether to leave this rank out, because its script has loaded other weights on purpose.
-        step: The step number of the ``all_gather``.
     """
     summary = _summarize_parameters(parameters, takes_part=not exempt)
     # The dimensions are rank, parameter and column. A rank that has ended contributes zeros, so it takes no part.

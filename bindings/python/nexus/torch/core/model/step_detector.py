@@ -44,7 +44,6 @@ class StepDetector:
         self._has_stepped = False
 
     def _record_step(self) -> None:
-        """Records that an optimizer has made a step. The hook of the optimizers calls this."""
         self._has_stepped = True
 
     def _sum_versions(self) -> int:

@@ -105,12 +105,7 @@ def _unwrap_name(name: str, wrapper_prefixes: list[str]) -> str:
 
 
 def find_prefix(models: Sequence[torch.nn.Module], index: int, path: str) -> str:
-    """Returns the prefix that the names in ``ModelTensors.public`` have for the tensors of a submodule.
-
-    Args:
-        index: The index of the model that has the submodule.
-        path: The name of the submodule in ``named_modules``, which is "" for the model itself.
-    """
+    """Returns the prefix in ``ModelTensors.public`` of the submodule ``path`` of ``models[index]``; "" is the model."""
     prefix = path.replace(_CHECKPOINT_WRAPPER, "")
     if path:
         prefix += "."
@@ -280,10 +275,6 @@ class ModelTensors:
         """Collects the tensors of the models and the optimizers, and groups them by how the ranks exchange them.
 
         Raises :class:`Invalid` if a tensor must be exchanged, and has an unsupported type.
-
-        Args:
-            world: The number of ranks.
-            average_buffers: Whether the floating-point buffers become the mean of the ranks' buffers.
         """
         tensors = ModelTensors(alone=world == 1)
         # By the id of each tensor, its first name. A tied tensor has further names.
@@ -445,7 +436,7 @@ class ModelTensors:
     def list_levels(self) -> list[list[str]]:
         """Returns the sets of frozen parameters that the ranks can begin to exchange when the script unfreezes some.
 
-        The ranks of a fixed job tell each other only the index of a set, its *level*: their message has no room for
+        The ranks of a fixed job tell each other only the index of a set, its *level*: a sync header has no room for
         names. Scripts unfreeze a model from its end, so each set is an end of the model. The first set is empty, and
         the last has all trainable parameters that are frozen. Each set between them has more than twice the elements
         of the set before it.
@@ -462,11 +453,7 @@ class ModelTensors:
         return levels
 
     def set_level(self, level: int) -> None:
-        """Chooses which frozen parameters the ranks exchange. They follow the other parameters in ``trained``.
-
-        Args:
-            level: An index into ``list_levels()``. Its parameters replace those of the previous level.
-        """
+        """Exchanges the frozen parameters of this level instead of the former one. They come last in ``trained``."""
         for name in self.joined:
             del self.trained[name]
         names = self.list_levels()[level]

@@ -81,7 +81,6 @@ def record_events(devices: Iterable[torch.device]) -> Callable[[], None]:
     }
 
     def wait() -> None:
-        """Blocks until each GPU has reached its recorded event."""
         for device, event in events.items():
             # Without this, CUDA makes a context on the thread's current GPU, which is GPU 0 in a new thread.
             with cuda.device(device):
@@ -127,8 +126,7 @@ def sketch_weights(tensors: Iterable[torch.Tensor]) -> tuple[float, ...]:
 def sketches_are_close(sketches: Sequence[Sequence[float]]) -> bool:
     """Returns whether the ranks' weights differ as little as the moving averages of one training do.
 
-    Args:
-        sketches: A result of :func:`sketch_weights` for each rank. A sketch of zeros tells nothing, and is never close.
+    A sketch of zeros tells nothing, and is never close.
     """
     for norm, *projections in sketches:
         first_norm, *first_projections = sketches[0]
@@ -170,11 +168,9 @@ class LoadDetector:
                     module.register_load_state_dict_post_hook(hook)  # type: ignore[no-untyped-call]
 
     def __bool__(self) -> bool:
-        """Returns whether the script has called ``load_state_dict`` since the last ``clear``."""
         return bool(self._loaded_modules)
 
     def clear(self) -> None:
-        """Forgets the calls of ``load_state_dict`` so far."""
         self._loaded_modules.clear()
 
 
@@ -189,29 +185,19 @@ class _PendingComparison(NamedTuple):
 
 
 class WeightWatch:
-    """A detector of whether the script has set the weights since the ranks last had a common model.
+    """A detector of whether the script has set the weights since the last exchange.
 
     The script has set them if it called ``load_state_dict``, or if the weights changed before the first step. But if
     they also change between the first two steps, such changes are part of the training, as with clipped weights.
     """
 
     def __init__(self, models: Sequence[torch.nn.Module], tensors: dict[str, torch.Tensor]):
-        """Begins to watch for weights that the script sets itself. The present weights count as equal on all ranks.
-
-        Args:
-            models: The models whose calls of ``load_state_dict`` are noticed.
-            tensors: The trained parameters, whose values are sampled.
-        """
         self.loads = LoadDetector(models)
         self._tensors = tensors
         self.begin(common=True)
 
     def begin(self, common: bool) -> None:
-        """Takes the present weights as the reference, because they are as Nexus wants them. Forgets earlier changes.
-
-        Args:
-            common: Whether these weights are equal on all ranks.
-        """
+        """Takes the present weights as the reference, and forgets earlier changes. ``common``: they are the base."""
         self.loads.clear()
         self._is_common = common
         self._steps = 0
@@ -252,7 +238,7 @@ class WeightWatch:
 
     @property
     def set_weights_checksum(self) -> int:
-        """A checksum from 1 to 255 of the weights with which the script has replaced the common model, otherwise 0.
+        """A checksum from 1 to 255 of the weights with which the script has replaced the base, otherwise 0.
 
         The ranks compare it, to check that they have all set the same weights.
         """
@@ -322,7 +308,7 @@ class UndoDetector:
 
     With an exchange after each step there is no second step, and a healthy step may lead back too: the data of the
     ranks may pull in opposite directions. But the copies drift apart, so the way back grows far beyond any move of the
-    copy. That is only worth a warning: all gradients are those of the common model, so the mean of the copies still
+    copy. That is only worth a warning: all gradients are those of the base, so the mean of the copies still
     learns from all ranks.
 
     A *move* is the distance from the end of a step to the end of the next step, across an exchange.
@@ -343,11 +329,6 @@ class UndoDetector:
     _SAMPLED_VALUES_MAX = 1024
 
     def __init__(self, tensors: dict[str, torch.Tensor]):
-        """Prepares to check whether the optimizer overwrites the merged weights with a copy of its own.
-
-        Args:
-            tensors: The trained parameters, by name.
-        """
         self._tensors = tensors
         # Only the largest tensor is observed, and only in the leader of a rank.
         self._largest_name = max(tensors, key=lambda name: tensors[name].numel(), default="")
@@ -385,7 +366,7 @@ class UndoDetector:
             self._weights_after_exchange = self._sample_largest()
 
     def after_step(self) -> bool:
-        """Examines a step. Returns whether the optimizer has overwritten the merged weights several times in a row."""
+        """Examines a step. Returns whether the optimizer has overwritten the base several times in a row."""
         if not self._checks_left:
             return False
         current = self._sample_largest()
@@ -406,11 +387,6 @@ class UndoDetector:
         """Records whether the first step after an exchange has led back to the weights before the exchange.
 
         Warns once if each step follows an exchange, and these steps have grown so much that the ranks drift apart.
-
-        Args:
-            previous: The sampled weights before the exchange.
-            exchanged: The sampled weights after the exchange.
-            current: The sampled weights after the step.
         """
         length = float(torch.dist(current, exchanged))
         move = float(torch.dist(current, previous))
@@ -433,12 +409,7 @@ class UndoDetector:
     def _examine_second_step(
         self, first_step: _StepAfterExchange, previous: torch.Tensor, current: torch.Tensor
     ) -> None:
-        """Counts an exchange as undone if the first step after it has led back, and the second step is much shorter.
-
-        Args:
-            previous: The sampled weights before the second step.
-            current: The sampled weights after the second step.
-        """
+        """Counts an exchange as undone if the first step after it has led back, and the second step is much shorter."""
         self._step_after_exchange = None
         if first_step.leads_back and float(torch.dist(current, previous)) < self._SHORTER_FRACTION * first_step.length:
             self._strikes += 1

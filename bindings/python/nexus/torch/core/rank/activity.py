@@ -30,14 +30,10 @@ class Activity:
         self._model_version: int | None = None
         self._progress = 0
         self._progress_at_last_exchange = 0  # The progress just before the last exchange ended.
-        self._progress_in_common_model = 0  # The progress just before the exchange before that ended.
+        self._progress_in_base = 0  # The progress just before the exchange before that ended.
 
     def start(self, group: Group, processes: int) -> None:
-        """Begins to report to this group.
-
-        Args:
-            processes: The number of processes of this rank. Each trains its own batch, so each counts as a step.
-        """
+        """Begins to report to this group. Each process of the rank trains its own batch, so each counts as a step."""
         self._group = group
         self._processes = processes
         group.count_steps(0)
@@ -55,7 +51,6 @@ class Activity:
 
         @functools.wraps(function)
         def call(*arguments: Any, **options: Any) -> Any:
-            """Calls the function, and reports its time as part of an exchange, unless an outer call already does."""
             group = self._group
             if self._is_exchanging or not group:
                 return function(*arguments, **options)
@@ -89,23 +84,19 @@ class Activity:
         self._total = round(total)
 
     def report_model_progress(self, progress: int, version: int) -> None:
-        """Reports how many batches are trained, and how many of them the merged weights of the ranks surely include.
+        """Reports ``run.progress``, and how much of it the base surely includes. ``version`` grows when a merge ends.
 
-        A merge may take a whole sync interval. So its weights surely include only the steps that were made before the
+        A merge may take a whole sync interval. So its result surely includes only the steps that were made before the
         previous merge ended.
-
-        Args:
-            progress: The value of ``run.progress``.
-            version: A number that grows when a merge ends.
         """
         has_exchange_ended = self._model_version is not None and self._model_version != version
         if has_exchange_ended:
-            self._progress_in_common_model = self._progress_at_last_exchange
+            self._progress_in_base = self._progress_at_last_exchange
             self._progress_at_last_exchange = self._progress
         self._progress = progress
         self._model_version = version
         if self._group:
-            self._group.note_progress(progress, min(self._progress_in_common_model, progress))
+            self._group.note_progress(progress, min(self._progress_in_base, progress))
 
     def flush_reports(self) -> None:
         """Waits briefly until the worker has all reports of this rank. Call it before a signal ends the process."""

@@ -92,11 +92,7 @@ def record_disagreement(group: Group, text: str) -> Disagreement:
 
 
 def explain_unfinished_catch_up(rank: int, name: str = "run") -> Invalid:
-    """Returns the error for a new or restarted rank whose script has ended before it caught up with the training.
-
-    Args:
-        name: What the message calls the object that has the property ``replaying``.
-    """
+    """Returns the error for a script that has ended before it caught up. ``name`` is its object with ``replaying``."""
     return Invalid(
         f"rank {rank} has returned to a training that had begun, and its script has ended before it was where the "
         f"training is. A script must not skip epochs to resume, and must not stop early while {name}.replaying is true"
@@ -123,13 +119,11 @@ def call_at_exit(group: Group, finish: Callable[[], None], is_training: Callable
     If ``finish`` raises :class:`Invalid`, the rank fails. Other errors of Nexus give only a warning.
 
     Args:
-        finish: Ends the training, and compares the models of the ranks.
         is_training: Returns whether the loop has not ended properly. Then the other processes of the rank may be
             waiting for this process inside a step, so this process waits for them only for a limited time.
     """
 
     def finish_at_exit() -> None:
-        """Waits for the other processes of the rank, and finishes the training, unless the script failed or stops."""
         if has_failed():
             return
         try:

@@ -54,14 +54,12 @@ OWN_HELLO = Hello(RELEASE_0_6, frozenset({"named fields", "known blocks"}))
 
 
 def find_common(hellos: Sequence[Hello]) -> Hello:
-    """Returns the oldest release of Nexus among the ranks' announcements, and the features that all ranks support."""
     oldest_release = min(hello.release for hello in hellos)
     common_features = frozenset.intersection(*(hello.features for hello in hellos))
     return Hello(oldest_release, common_features)
 
 
 def _exchange_hellos(group: Group) -> Hello:
-    """Tells all ranks this rank's release of Nexus and its protocol features, and returns what all ranks support."""
     # The name includes the number of ranks, because a job may restart with another size.
     table = SharedTable(group, f"hello of {group.world_size} ranks", _ROW_BYTES)
     try:

@@ -46,18 +46,12 @@ _REMEDY = "All processes must train the same batches, and all must call run.merg
 
 
 class Replica:
-    """The channel between the processes of one rank. Process 0 is the leader, and the others are its followers.
-
-    Attributes:
-        process: The number of this process.
-        size: The number of processes.
-        is_stopping: Asks the job whether the rank must stop. Only the leader calls it.
-    """
+    """The channel between the processes of one rank. Process 0 is the leader, and the others are its followers."""
 
     def __init__(self, process: int, size: int):
         self.process = process
         self.size = size
-        self.is_stopping: Callable[[], bool] = lambda: False
+        self.is_stopping: Callable[[], bool] = lambda: False  # Asks the job. Only the leader calls it.
         self._shared_stopping = False  # The result of ``is_stopping`` that the leader has last sent.
         self._is_alone = size == 1  # No follower runs the current code.
         # The leader has a connection to each follower in both lists. A follower has only its connection to the leader.
@@ -68,10 +62,7 @@ class Replica:
 
     @property
     def is_alone(self) -> bool:
-        """Whether no other process of the rank runs the calling code.
-
-        That is so if the rank has one process, or inside a function that only its first process runs (see ``lead``).
-        """
+        """Whether no other process runs the calling code: the rank has only one, or the code is inside ``lead``."""
         return self._is_alone
 
     def has_to_stop(self) -> bool:
@@ -167,7 +158,7 @@ class Replica:
     # ---- calls that all processes make ----
 
     def lead(self, name: str, function: Callable[[], T], seconds: float = math.inf) -> T:
-        """Runs a function only in process 0 (the leader), and gives all processes its result, or its error of Nexus.
+        """Runs a function only on the leader, and gives all processes its result, or its error of Nexus.
 
         Args:
             name: Identifies the call, so that a process which has taken another branch is detected.
@@ -226,8 +217,6 @@ class Replica:
         object itself.
 
         Args:
-            name: Identifies the object in messages.
-            make: Creates the object.
             attributes: The attributes that all processes can read. Each call through the proxy updates them.
             silent: The methods that run on the leader without a message. On a follower they return None.
         """
@@ -242,7 +231,7 @@ class Replica:
         self._handlers[name] = handler
 
     def order(self, name: str, *arguments: Any, is_question: bool = False) -> None:
-        """Makes the rank's other processes run their handler of this name, without waiting. Call it inside ``lead``.
+        """Makes the followers run their handler of this name, without waiting. Call it inside ``lead``.
 
         Args:
             is_question: The followers send back the results of their handlers, which ``read_answers`` must read.
@@ -267,7 +256,7 @@ class Replica:
         return answers
 
     def ask(self, name: str, *arguments: Any) -> list[Any]:
-        """Makes the rank's other processes run their handler of this name, and returns their results to process 0."""
+        """Makes the followers run their handler of this name, and returns their results to the leader."""
         self.order(name, *arguments, is_question=True)
         return self.read_answers(name)
 
@@ -341,13 +330,6 @@ class _Mirror:
     def __init__(
         self, replica: Replica, name: str, make: Callable[[], Any], attributes: Collection[str], silent: Collection[str]
     ):
-        """Creates the real object, by calling ``make`` only in process 0 of the rank (the leader).
-
-        Args:
-            replica: The channel between the processes of the rank.
-            attributes: The attributes of the real object that all processes can read.
-            silent: The methods that run in process 0 without a message. In other processes they return None.
-        """
         # An ordinary assignment would go through __setattr__ to the real object.
         vars(self).update(
             _replica=replica,
@@ -362,7 +344,6 @@ class _Mirror:
         """Runs a function on the leader. All processes get its result, and the current mirrored attributes."""
 
         def call_and_read_attributes() -> tuple[Any, dict[str, Any]]:
-            """Returns the function's result, and the values that the mirrored attributes have after the call."""
             result = function()
             return result, {attribute: getattr(self._real, attribute) for attribute in self._mirrored_attributes}
 
@@ -386,7 +367,6 @@ class _Mirror:
             return lambda *_, **__: None
 
         def call_on_leader(*arguments: Any, **options: Any) -> Any:
-            """Calls the method of the real object on the leader, and returns its result in every process."""
             return self._run_on_leader(f"{self._name}.{name}", lambda: getattr(self._real, name)(*arguments, **options))
 
         return call_on_leader

@@ -47,11 +47,7 @@ class SharedTable:
         return decode(self._mean, self._group.world_size)
 
     def read(self, version: int | None = None) -> int:
-        """Reads this version of the table from the aggregators, or by default the newest version.
-
-        Returns:
-            The version that was read, which is how often the ranks have written the table.
-        """
+        """Reads this version of the table, or the newest. Returns its number: how often the ranks have written it."""
         return int(self._group.base(self._mean, name=self._name, version=version))
 
     def start_writing(self, row: bytes) -> Call[Any]:
