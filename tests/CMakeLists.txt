@@ -45,6 +45,17 @@ target_link_libraries (nccl_double PRIVATE cuda_double Threads::Threads)
 set_target_properties (nccl_double PROPERTIES OUTPUT_NAME nccl SOVERSION 2 BUILD_RPATH $ORIGIN
                        LIBRARY_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests/doubles)
 
+# libnexus on the simulator, for whole trainings in one process. simulation/training/shell.c has what it replaces.
+if (NOT NEXUS_SANITIZE AND NOT NEXUS_FUZZ)
+    file (GLOB sources CONFIGURE_DEPENDS simulation/training/*.c)
+    add_library (training_world MODULE ${sources} $<TARGET_OBJECTS:nexus_api>)
+    target_link_libraries (training_world PRIVATE nexus_simulator)
+    foreach (symbol clock_gettime pthread_cond_wait pthread_cond_timedwait pthread_cond_broadcast log_new runtime_new
+             runtime_destroy runtime_route runtime_send runtime_call host_new zactor_destroy link_behaviour)
+        target_link_options (training_world PRIVATE -Wl,--wrap=${symbol})
+    endforeach ()
+endif ()
+
 # What tests use, besides their own programs.
 add_custom_target (test_support)
 get_directory_property (libraries BUILDSYSTEM_TARGETS) # all those above

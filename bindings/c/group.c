@@ -58,11 +58,8 @@ static const catalog_entry_t kinds[] = {
 };
 static const catalog_t catalog = {kinds, sizeof (kinds) / sizeof (kinds[0])};
 
-static atomic_bool joined;                /* this process has a group */
-static _Atomic (nexus_group_t *) current; /* that group, for leave_at_exit */
-static atomic_bool forked;                /* this is a forked child of such a process */
-static uint64_t sessions;                 /* groups that this process has joined */
-static pthread_rwlock_t current_lock = PTHREAD_RWLOCK_INITIALIZER; /* readers keep current alive */
+group_process_t group_process = {.lock = PTHREAD_RWLOCK_INITIALIZER};
+static atomic_bool forked; /* this is a forked child of a process that has joined */
 
 const char *nexus_version_text (void)
 {
@@ -173,9 +170,9 @@ static void destroy_group (nexus_group_t **self_p)
 
 static nexus_group_t *take_current (void)
 {
-    pthread_rwlock_wrlock (&current_lock);
-    nexus_group_t *group = atomic_exchange (&current, NULL);
-    pthread_rwlock_unlock (&current_lock);
+    pthread_rwlock_wrlock (&group_process.lock);
+    nexus_group_t *group = atomic_exchange (&group_process.group, NULL);
+    pthread_rwlock_unlock (&group_process.lock);
     return group;
 }
 
@@ -233,8 +230,8 @@ int group_enter (uint64_t session, nexus_error_t *error)
 {
     if (atomic_load (&forked))
         return refuse_child (error);
-    pthread_rwlock_rdlock (&current_lock);
-    const nexus_group_t *group = atomic_load (&current);
+    pthread_rwlock_rdlock (&group_process.lock);
+    const nexus_group_t *group = atomic_load (&group_process.group);
     if (group && group->session == session)
         return 0;
     group_exit ();
@@ -243,7 +240,7 @@ int group_enter (uint64_t session, nexus_error_t *error)
 
 void group_exit (void)
 {
-    pthread_rwlock_unlock (&current_lock);
+    pthread_rwlock_unlock (&group_process.lock);
 }
 
 /*  ---- joining --------------------------------------------------------------------------- */
@@ -405,7 +402,7 @@ nexus_group_t *nexus_join (nexus_error_t *error)
         refuse_child (error);
         return NULL;
     }
-    if (atomic_exchange (&joined, true)) {
+    if (atomic_exchange (&group_process.has_joined, true)) {
         nexus_error_set (error, NEXUS_EXISTS,
                          "this process has joined already: it can have one group");
         return NULL;
@@ -416,13 +413,13 @@ nexus_group_t *nexus_join (nexus_error_t *error)
         group_ask (self, "contributor", &contributor_join_record,
                    &(contributor_join_t){.timeout_ms = self->join_ms}, NULL, error) < 0) {
         destroy_group (&self);
-        atomic_store (&joined, false);
+        atomic_store (&group_process.has_joined, false);
         return NULL;
     }
     rank_lock_take ();
     share_memory (self);
-    self->session = sessions++;
-    atomic_store (&current, self);
+    self->session = group_process.sessions++;
+    atomic_store (&group_process.group, self);
     return self;
 }
 
@@ -438,7 +435,7 @@ void nexus_leave (nexus_group_t **group_p)
     leave_actor (*group_p, P2P_ACTOR, &communicator_leave_record, &(communicator_leave_t){0});
     leave_actor (*group_p, "contributor", &contributor_leave_record, &(contributor_leave_t){0});
     destroy_group (group_p);
-    atomic_store (&joined, false);
+    atomic_store (&group_process.has_joined, false);
 }
 
 /*  ---- properties ------------------------------------------------------------------------ */

@@ -36,6 +36,15 @@ struct nexus_group {
     atomic_bool has_left_out_value; /* nexus_report has warned of that */
 };
 
+/*  What a process has only once. A simulation of several processes exchanges it. */
+typedef struct {
+    atomic_bool has_joined;
+    _Atomic (nexus_group_t *) group;
+    pthread_rwlock_t lock; /* readers keep the group alive */
+    uint64_t sessions;     /* groups that the process has joined */
+} group_process_t;
+extern group_process_t group_process;
+
 /*  Returns -1 with an error if this process can't use the group. */
 int group_check (const nexus_group_t *group, nexus_error_t *error);
 /*  Keeps the group of that session alive until group_exit. Returns -1 with an error if the process has

@@ -1,0 +1,153 @@
+"""What must hold after each training. An exception needs a sentence of the manual, or a line in the job's log."""
+
+import re
+from collections import Counter
+
+import torch
+
+from training import waits
+from training.scenario import UNIT
+
+_ROUNDING = 1e-3
+#: The errors with which a healthy rank may end, and start again.
+_RESTARTS = re.compile("has returned to a checkpoint")
+
+
+def _find_numbers(training, pattern):
+    return [int(found[1]) for line in training.lines if (found := re.search(pattern, line.text))]
+
+
+def _has_said(training, pattern):
+    return any(re.search(pattern, line.text) for line in training.lines)
+
+
+def _list_finishers(job, training):
+    return [one for one in training.processes if one.job is job and one.status == 0 and not one.is_stopped]
+
+
+def _list_counted(counts):
+    """Returns the counters that have a step in each fragment."""
+    return (counts > _ROUNDING).all(0).nonzero().flatten().tolist()
+
+
+def check_success(training):
+    for process in training.processes:
+        for error in process.exceptions:
+            is_of_nexus = isinstance(error, process.modules["nexus"].Error)
+            assert is_of_nexus and (process.is_stopped or _RESTARTS.search(str(error))), f"{process} raises {error!r}"
+    errors = [line for line in training.lines if line.text.startswith("error:") and not line.process.is_stopped]
+    assert not errors, f"{errors[0].process} fails with an {errors[0].text}"
+    assert training.jobs[-1].phase == "succeeded", f"the job has {training.jobs[-1].phase}"
+
+
+def check_one_model(training):
+    job = training.jobs[-1]
+    finishers = _list_finishers(job, training)
+    first = [process for process in finishers if process.rank == 0][-1]
+    models = {str(process): process.result.model for process in finishers}
+    models |= {name: torch.load(first.folder / name) for name in ("model.pt", "common.pt")}
+    assert job.newest_copy, "the job has left no model"
+    models["job model"] = job.newest_copy.model
+    for owner, model in models.items():
+        for name, values in first.result.model.items():
+            assert torch.equal(model[name], values), f"two models: {owner} and {first} differ in {name}"
+
+
+def _count_work(scenario, model):
+    """Returns the batches that a model has in all its fragments."""
+    if not scenario.is_elastic and scenario.takes_plain_means:
+        return round(float(model["counts"].sum(1).min()) * len(scenario.machines) / UNIT)
+    return len(_list_counted(model["counts"]))
+
+
+def check_progress(training):
+    skipped = 0 if training.scenario.takes_plain_means else sum(_find_numbers(training, r"lacks up to (\d+) batches"))
+    for job in training.jobs:
+        for copy in job.copies:
+            work = _count_work(training.scenario, copy.model)
+            assert work + skipped >= copy.progress, (
+                f"false progress: {copy.name} claims {copy.progress}, and has {work} batches"
+            )
+
+
+def check_fixed_batches(training):
+    """Each batch counts once. If a rank moves, the other ranks fill the mean of the batches that it skips."""
+    scenario = training.scenario
+    ranks = len(scenario.machines)
+    for process in _list_finishers(training.jobs[-1], training):
+        result = process.result
+        assert result.progress == scenario.total, f"{process} ends at progress {result.progress}"
+        for name, steps in ("optimizer", result.optimizer_steps), ("scheduler", result.scheduler_steps):
+            assert steps * ranks == scenario.total, f"wrong state: the {name} of {process} has made {steps} steps"
+    if not scenario.takes_plain_means:
+        return
+    told = sum(_find_numbers(training, r"lacks up to (\d+) batches"))
+    rows = [(row, 0) for row in result.model["counts"]]
+    if scenario.thaws:
+        rows.append((result.model["thawed"], scenario.batches))
+    for row, first in rows:
+        counts = (row[first : scenario.total] * ranks / UNIT).round(decimals=3).tolist()
+        assert counts.count(0) <= told, f"lost batches: {counts.count(0)}, and the log names {told}"
+        if not _has_said(training, "repeat"):
+            assert told or set(counts) <= {1}, f"a batch does not count once: {counts}"
+            assert round(sum(counts), 1) == len(counts), (
+                f"repeated batches: {sum(counts)} count instead of {len(counts)}"
+            )
+
+
+def check_elastic_merges(training):
+    """A step is merged at most once, so each other rank sees it with one weight, or not at all."""
+    final = training.jobs[-1].newest_copy.model["counts"]
+    assert final.min() > -_ROUNDING and final.max() < UNIT + _ROUNDING, "a step counts less than 0 or more than 1 times"
+    for process in training.processes:
+        is_own = torch.zeros(final.shape[1], dtype=torch.bool)
+        is_own[[slot for slot, step in enumerate(training.steps) if step.process is process]] = True
+        for step in [step for step in training.steps if step.process is process]:
+            differs = (step.counts > _ROUNDING) & (final > _ROUNDING) & ((step.counts - final).abs() > _ROUNDING)
+            assert not (differs & ~is_own).any(), f"merged twice: {(differs & ~is_own).nonzero().tolist()}"
+
+
+def check_elastic_batches(training):
+    """Each batch counts at least once, unless the log calls it dropped. Only a fault drops batches."""
+    scenario = training.scenario
+    model = training.jobs[-1].newest_copy.model
+    counted = [training.steps[slot] for slot in _list_counted(model["counts"])]
+    samples = Counter(step.sample for step in counted)
+    missing = sum(max(scenario.epochs - samples[sample], 0) for sample in range(scenario.batches))
+    has_leases = scenario.loop not in ("steps", "stream")
+    if scenario.loop == "steps":
+        missing = max(scenario.total - len(counted), 0)
+    if not training.strikes:
+        assert not missing, f"lost batches: {missing} without a fault"
+    elif has_leases:
+        told = max(_find_numbers(training, r"(\d+) were dropped"), default=0)
+        assert missing <= told, f"lost batches: {missing}, and the log names {told}"
+    if has_leases and not training.strikes:
+        told = max(_find_numbers(training, r"(\d+) batches were trained twice"))
+        repeated = len(counted) - scenario.total
+        assert repeated <= told, f"repeated batches: {repeated}, and the log names {told}"
+        assert len(scenario.machines) > 1 or not repeated, "repeated batches: a single rank has some"
+    if scenario.thaws and not training.strikes:
+        for slot in _list_counted(model["counts"]):
+            assert not training.steps[slot].epoch or model["thawed"][slot] > _ROUNDING, f"thawed lacks counter {slot}"
+
+
+def check_all(training):
+    """Raises one error with all findings."""
+    scenario = training.scenario
+    check_success(training)
+    applies = {
+        check_one_model: True,
+        check_fixed_batches: not scenario.is_elastic,
+        check_elastic_merges: scenario.is_elastic and scenario.takes_plain_means,
+        check_elastic_batches: scenario.is_elastic and scenario.is_lossless,
+        check_progress: scenario.is_lossless,
+        waits.check: True,
+    }
+    findings = []
+    for check in filter(applies.get, applies):
+        try:
+            check(training)
+        except AssertionError as error:
+            findings.append(str(error))
+    assert not findings, "; ".join(findings)

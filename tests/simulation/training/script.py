@@ -1,0 +1,134 @@
+"""The program of each rank: one tiny model, in each kind of loop. It uses only the public interface of nexus.torch."""
+
+import torch
+from torch.utils.data import DataLoader, IterableDataset
+
+import nexus.torch
+from training.scenario import SLOTS, UNIT
+
+
+class Counters(torch.nn.Module):
+    def __init__(self, scenario):
+        super().__init__()
+        self.counts = torch.nn.Parameter(torch.zeros(scenario.fragments, SLOTS))
+        self.thawed = torch.nn.Parameter(torch.zeros(SLOTS), requires_grad=False) if scenario.thaws else None
+        self.register_buffer("mean", torch.zeros(1))
+
+    def forward(self, slot):
+        self.mean.add_(slot / SLOTS).div_(2)
+        return self.counts[:, slot].sum() + (0 if self.thawed is None else self.thawed[slot])
+
+
+class Adder(torch.optim.Optimizer):
+    """Ignores its learning rate, which Nexus lowers for a new rank. Its state counts its steps."""
+
+    def __init__(self, parameters):
+        super().__init__(parameters, {"lr": 1.0})
+
+    @torch.no_grad()
+    def step(self):
+        for parameter in self.param_groups[0]["params"]:
+            if parameter.grad is not None:
+                parameter.add_(parameter.grad, alpha=UNIT)
+                self.state[parameter]["steps"] = self.state[parameter].get("steps", 0) + 1
+
+
+class Schedule(torch.optim.lr_scheduler.ExponentialLR):
+    """Each process has its own class, because Nexus patches it."""
+
+    def __init__(self, optimizer):
+        super().__init__(optimizer, 0.999)
+
+
+class Stream(IterableDataset):
+    def __init__(self, samples):
+        self._samples = samples
+
+    def __iter__(self):
+        return iter(self._samples)
+
+
+class Script:
+    """observer: an ``Observer`` of training.py, in which the time passes."""
+
+    def __init__(self, scenario, observer):
+        torch.manual_seed(0)
+        self.scenario, self.observer = scenario, observer
+        self.model = Counters(scenario)
+        self.optimizer = Adder(self.model.parameters())
+        self.schedule = Schedule(self.optimizer)
+        samples = list(range(scenario.batches))
+        self.loader = DataLoader(Stream(samples)) if scenario.loop == "stream" else DataLoader(samples, shuffle=True)
+
+    def train(self, epoch, sample):
+        if self.scenario.thaws and epoch >= 1:
+            self.model.thawed.requires_grad_()
+        self.optimizer.zero_grad(set_to_none=True)
+        self.model(self.observer().step(self.model, epoch, int(sample))).backward()
+        self.optimizer.step()
+        self.schedule.step()
+
+    def two_lines(self):
+        run = nexus.torch.diloco(self.model, self.optimizer, self.loader, **self.scenario.options)
+        for epoch in range(self.scenario.epochs):
+            for sample in self.loader:
+                self.train(epoch, sample)
+            self.observer().test()
+        return run
+
+    stream = two_lines
+
+    def explicit(self):
+        state = {"schedule": self.schedule}
+        run = nexus.torch.DiLoCo(self.model, self.optimizer, state=state, **self.scenario.options)
+        batches = run.batches(self.loader)
+        with run:
+            for epoch in run.epochs(self.scenario.epochs):
+                for sample in batches:
+                    self.train(epoch, sample)
+                    run.step()
+                self.observer().test()
+        return run
+
+    def framework(self):
+        run = nexus.torch.DiLoCo(state={"schedule": self.schedule}, **self.scenario.options)
+        epochs = self.scenario.epochs
+        where = {"epoch": 0, "batch": 0}
+        where.update(run.attach(self.model, self.optimizer, read_loop=where.copy))
+        share = run.divide(self.loader)
+        run.start()
+        where["epoch"] = epochs if where.get("ended") else max(where["epoch"], run.epoch)
+        while where["epoch"] < epochs:
+            batches = self.loader
+            if run.is_elastic:
+                batches = (step[0] for step in iter(run.lease(self.loader, where["epoch"]).next_step, []))
+            elif share:
+                share.begin(where["epoch"])
+                share.skipped = where["batch"]
+            for sample in batches:
+                run.begin_step()
+                self.train(where["epoch"], sample)
+                run.step()
+                where["batch"] += 1
+            where.update(epoch=where["epoch"] + 1, batch=0)
+            self.observer().test()
+        run.finish()
+        return run
+
+    def steps(self):
+        run = nexus.torch.diloco(self.model, self.optimizer, **self.scenario.options)
+        if run.is_elastic:
+            while run.progress < self.scenario.total:
+                self.train(*divmod(run.progress, self.scenario.batches))
+        else:
+            for step in range(run.steps, self.scenario.total // run.world):
+                self.train(*divmod(step * run.world + run.rank, self.scenario.batches))
+        run.merge()
+        return run
+
+    def main(self):
+        run = getattr(self, self.scenario.loop.replace(" ", "_"))()
+        self.observer().end_loop(self, run.progress)
+        if run.rank == 0:
+            torch.save(self.model.state_dict(), "model.pt")
+            run.save("common.pt")
