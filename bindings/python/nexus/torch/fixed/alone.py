@@ -24,12 +24,6 @@ class SingleRankExchange(Exchange):
     version = 0
 
     def __init__(self, group: Group, journal: Journal, tensors: ModelTensors, overrides: Overrides):
-        """Prepares the checkpoints and the check for weights that are not finite.
-
-        Args:
-            journal: The rank's saved state on its worker's disk.
-            overrides: The script's settings. Only ``every`` counts: the batches between two checks.
-        """
         self._group = group
         self._journal = journal
         self._tensors = tensors
@@ -43,12 +37,10 @@ class SingleRankExchange(Exchange):
 
     @property
     def _wants_checkpoint(self) -> bool:
-        """Whether to write a checkpoint: its time has come, or the job or this rank is about to stop."""
         return self._checkpoint.is_due() or is_job_ending() or self._group.stopping
 
     @property
     def wants_state(self) -> bool:
-        """Whether the learner must call ``save``, because a snapshot or a checkpoint is due."""
         return self._journal.has_time_for_snapshot or self._wants_checkpoint
 
     def join(self, compare_models: Callable[[], None]) -> State:
@@ -71,7 +63,6 @@ class SingleRankExchange(Exchange):
         return True
 
     def save(self, read_state: ReadState, can_continue: bool) -> None:
-        """Starts a snapshot and a checkpoint if they are due, and if a restarted loop could continue from here."""
         if not can_continue:
             return
         if self._journal.has_time_for_snapshot:
@@ -80,18 +71,12 @@ class SingleRankExchange(Exchange):
             self._checkpoint.start_write(self.version, self._make_checkpoint(read_state))
 
     def save_now(self, read_state: ReadState) -> None:
-        """Writes a checkpoint at once, because the rank must stop. Does nothing before the first ``advance``."""
         if self.version:
             self._finite_check.require(self._tensors.learned)
             self._checkpoint.write(self.version, self._make_checkpoint(read_state))
 
     def save_last(self, batches: int | None) -> None:
-        """Writes a last checkpoint as the rank ends, unless the newest checkpoint is up to date.
-
-        Args:
-            batches: The number of batches that the model's weights include. If it is None, or if the rank has several
-                processes, the checkpoint gets the newest snapshot without the current weights.
-        """
+        """Writes the newest snapshot, and the current model if ``batches`` is known and the rank has one process."""
         self._checkpoint.wait()
         if self._has_final_checkpoint or batches == self._batches_in_checkpoint:
             return
@@ -110,10 +95,7 @@ class SingleRankExchange(Exchange):
     def meet(
         self, digest: Digest, changed: bool, check: DigestCheck, read_state: ReadState, keeps_weights: bool
     ) -> bool:
-        """Writes the final checkpoint at the end of the training. Returns True, because no other rank can differ.
-
-        ``read_state`` returns the state to save. The other arguments matter only in a job with several ranks.
-        """
+        """Writes the final checkpoint. Returns True, because no other rank can differ."""
         self._finite_check.require(self._tensors.learned)
         self._has_final_checkpoint = True
         self._journal.wait_for_writes()

@@ -1,4 +1,4 @@
-"""The common parameters of a fixed job: on the aggregators, and in the results that a rank has kept."""
+"""The base of a fixed job: on the aggregators, and in the results that a rank has kept."""
 
 from __future__ import annotations
 
@@ -39,18 +39,17 @@ def checksum(values: torch.Tensor) -> int:
 
 
 class BaseParameters:
-    """A rank's copy of the last merged weights (the base), which libnexus keeps equal to that on the aggregators.
+    """A rank's copy of the base, which libnexus keeps equal to that on the aggregators.
 
     Attributes:
         generation: Part of the fragments' names on the aggregators. It changes when the ranks upload the weights
             anew, so that old and new values never mix.
         version: The number of merges that the aggregators have made in this generation, between two exchanges.
         merged: The fragments for which the last exchange was already complete when this rank joined.
-        owes_first_model: All ranks have the same initial weights, and upload them after their first step.
+        owes_first_model: All ranks have the same first model, and upload it after their first step.
     """
 
     def __init__(self, group: Group, layout: BufferLayout):
-        """Wraps ``layout``, which holds the weights and buffers as flat tensors in slices (fragments)."""
         self._group = group
         self.rank = group.rank
         self._cores = len(os.sched_getaffinity(0))
@@ -74,15 +73,14 @@ class BaseParameters:
         return FLOAT32_BYTES * len(self.fragments.base)
 
     def _remote_name(self, fragment: Fragment) -> str:
-        """Returns a fragment's name on the aggregators. A new upload of the weights (generation) has new names."""
+        """Returns a fragment's name on the aggregators."""
         return f"{fragment.name}.{self.generation:x}" if self.generation else fragment.name
 
     def _count_elements_by_name(self, fragments: list[Fragment]) -> dict[str, int]:
-        """Returns the number of elements of each of these fragments, by its name on the aggregators."""
         return {self._remote_name(fragment): len(fragment.base) for fragment in fragments}
 
     def checksum(self) -> int:
-        """Returns a 32-bit checksum of the common parameters and buffers, which ranks can compare."""
+        """Returns the checksum of the base, with its buffers."""
         return sum(checksum(fragment.base) for fragment in self.nonempty_fragments) % 2**32
 
     def checksum_model(self) -> int:
@@ -97,16 +95,11 @@ class BaseParameters:
     # ---- results ---------------------------------------------------------------------------------------
 
     def as_result(self, headers: SyncHeaders, seconds: float) -> CycleResult:
-        """Wraps the merged weights, without a copy, in the record that is saved to disk after an exchange.
-
-        Args:
-            headers: What the ranks have told each other before that exchange.
-            seconds: The time that the script has needed since the exchange before.
-        """
+        """Wraps the base in a result, without a copy."""
         return CycleResult(self.fragments.base, self.fragments.buffers.base, headers, seconds)
 
     def slice_result(self, result: CycleResult, fragment: Fragment) -> torch.Tensor:
-        """Returns one fragment's slice of merged weights that are mapped from disk, and frees the pages read so far."""
+        """Returns one fragment of a result that is mapped from disk, and frees the pages read so far."""
         whole: torch.Tensor = result.buffers if fragment is self.fragments.buffers else result.base
         loading.release_pages(whole)
         return whole[fragment.start : fragment.start + len(fragment.base)]
@@ -130,7 +123,7 @@ class BaseParameters:
         return AggregatorParts(arrays, step=headers.version_after)
 
     def load(self, result: CycleResult) -> None:
-        """Copies merged weights from the disk into this rank's copy (the base). The aggregators do not get them."""
+        """Copies a result into this rank's base. The aggregators do not get it."""
         self.release()
         self.layout.match_stored_buffers(result.buffers)
         self.layout.match_stored_level(result.base)
@@ -141,17 +134,16 @@ class BaseParameters:
 
     @property
     def is_uploading(self) -> bool:
-        """Whether the initial weights are still on their way to the aggregators."""
         return not all(call.done() for call in self._uploads)
 
     def wait_for_upload(self) -> None:
-        """Waits until the aggregators have this rank's part of the initial weights."""
+        """Waits until the aggregators have this rank's part of the first model."""
         uploads = self._uploads
         self._uploads = []
         first_model.wait_for_all(uploads)
 
     def release(self) -> None:
-        """Stops libnexus from using this rank's array of merged weights, so that the caller may change or resize it."""
+        """Stops libnexus from using the base, so that the caller may change or resize it."""
         self.wait_for_upload()
         self.owes_first_model = False
         for fragment in self.nonempty_fragments:
@@ -160,13 +152,7 @@ class BaseParameters:
     def _start_attaching(
         self, generation: int, create: bool, known: first_model.KnownBlocks | None = None
     ) -> list[Call[int]]:
-        """Starts to read the merged weights from the aggregators. Each returned call yields a fragment's merge count.
-
-        Args:
-            generation: Selects the upload of the weights that this rank uses from here on.
-            create: Create the fragments that the aggregators lack.
-            known: The blocks of the weights for which this rank has the right values already.
-        """
+        """Changes to a generation, and starts ``Group.base`` for each fragment. Each call yields a version."""
         self.release()
         self.generation = generation
         return [
@@ -181,13 +167,9 @@ class BaseParameters:
         ]
 
     def _read_versions(self, generation: int, create: bool) -> dict[Fragment, int]:
-        """Reads the merged weights from the aggregators, and returns how often each fragment was merged (its version).
+        """Reads a generation from the aggregators, and returns the version of each fragment.
 
         The buffers come last, so no call is still open if the aggregators refuse the size of the buffers.
-
-        Args:
-            generation: Selects the upload of the weights to read.
-            create: Create the fragments that the aggregators lack.
         """
         versions = {}
         for fragment, call in zip(self.nonempty_fragments, self._start_attaching(generation, create)):
@@ -198,30 +180,20 @@ class BaseParameters:
         return versions
 
     def set_level(self, level: int) -> None:
-        """Resizes this rank's copy of the merged weights for unfrozen parameters, and tells the job the new size.
-
-        ``level`` selects which of the formerly frozen parameters are exchanged; 0 means none.
-        """
+        """Resizes the base for unfrozen parameters, and tells the job the new size."""
         if level != self.layout.level:
             self.release()
             self.layout.set_level(level)
             self._group.announce_model(len(self.fragments.base), merges=True)
 
     def next_generation(self, level: int) -> int:
-        """Returns the number that names the weights on the aggregators after the script has unfrozen parameters.
-
-        ``level`` selects which of the formerly frozen parameters are exchanged. All ranks compute the same number.
-        """
+        """Returns the generation in which the parameters of this level join. All ranks compute the same number."""
         return zlib.crc32(f"{self.generation} {level}".encode())
 
     def read(self, headers: SyncHeaders) -> bool:
-        """Reads the merged weights from the aggregators, for a rank that has restarted or has unfrozen parameters.
+        """Reads the base from the aggregators. The exchange of ``headers`` may still be running.
 
-        Args:
-            headers: What the ranks have told each other before the latest exchange, which may still be running.
-
-        Returns:
-            False if the aggregators have lost a part of the weights, or have a part from another exchange.
+        Returns False if they have lost a fragment, or have one from another exchange.
         """
         leader_header = headers.leader_header
         self.version = headers.version_after
@@ -240,23 +212,16 @@ class BaseParameters:
         return False
 
     def compare_with_rank_0(self, generation: int) -> first_model.KnownBlocks | None:
-        """Returns the blocks in which this rank's initial weights equal those of rank 0, and so need no download.
-
-        Returns None if the model is too small to compare. ``generation`` is the number that names this upload.
-        """
+        """Returns the blocks of the first model that equal those of rank 0, or None if it is too small to compare."""
         if not first_model.is_worth_comparing(self.nonempty_fragments):
             return None
         return first_model.find_known_blocks(self._group, self.nonempty_fragments, f"checksums.{generation:x}")
 
     def create(self, generation: int, known: first_model.KnownBlocks | None) -> dict[Fragment, int]:
-        """Uploads the weights to the aggregators, and returns how often each fragment was merged there (its version).
+        """Uploads the base as a generation, and returns the version of each fragment.
 
-        The aggregators get each block from a rank that has it, and otherwise from rank 0. They keep what they have
-        of this upload already.
-
-        Args:
-            generation: The number that names this upload.
-            known: The blocks for which this rank has the right values.
+        The aggregators get each block from a rank that knows it, and otherwise from rank 0. They keep what they have of
+        this generation already.
         """
         with ExitStack() as stack:
             if self._group.rank == 0:
@@ -265,16 +230,13 @@ class BaseParameters:
         return dict(zip(self.nonempty_fragments, versions))
 
     def defer_upload(self, generation: int) -> None:
-        """Postpones the upload of the initial weights until ``start_upload``. All ranks have them, and can train.
-
-        ``generation`` is the number that names this upload on the aggregators.
-        """
+        """Postpones the upload of the first model until ``start_upload``. All ranks have it, and can train."""
         self.release()
         self.generation = generation
         self.owes_first_model = True
 
     def start_upload(self) -> None:
-        """Starts to upload the initial weights to the aggregators, if that was deferred.
+        """Starts to upload the first model to the aggregators, if that was deferred.
 
         All ranks do this together, so that each aggregator gets its part from the nearest rank.
         """
@@ -283,14 +245,7 @@ class BaseParameters:
             self._uploads = self._start_attaching(self.generation, create=True, known=known)
 
     def send(self, push: Push, rule: MergeRule, weight: float, is_timed: bool = False) -> None:
-        """Starts to merge a slice of the weights (fragment) on the aggregators, once they have the initial weights.
-
-        Args:
-            push: The fragment and the values to send.
-            rule: The outer optimizer and the codec.
-            weight: The weight of this rank in the mean.
-            is_timed: Whether the push records how long the merge takes.
-        """
+        """Starts a push, once the aggregators have the first model."""
         self.wait_for_upload()
         push.start(self._group, self._remote_name(push.fragment), rule, weight, is_timed)
 

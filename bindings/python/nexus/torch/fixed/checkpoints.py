@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -35,7 +35,7 @@ class FixedCheckpoint(RecordWithHeaders):
 
     Attributes:
         state: The stored snapshot of the rank that has written the checkpoint.
-        result: The common parameters after the last exchange.
+        result: The base after the last exchange.
         end: Only in the final checkpoint: the sync header with which its rank has said that it has finished.
         at_exit: A single rank has written the checkpoint at its exit. Its script may have given up within a batch, so
             a restarted rank prefers its own snapshot.
@@ -68,13 +68,7 @@ def count_batches(snapshot: Snapshot) -> int:
 
 
 def count_progress(headers: SyncHeaders | None, world: int, batches: int = 0) -> int:
-    """Returns ``run.progress`` after an exchange: the batches of all ranks and processes together.
-
-    Args:
-        headers: The status messages of all ranks for the exchange, with their counts of batches.
-        world: The number of ranks.
-        batches: The batches of one rank. This counts only if no header is that of a training rank.
-    """
+    """Returns ``run.progress`` after an exchange. ``batches``, of one rank, counts only if no rank trains in it."""
     training_headers = headers.training.values() if headers else ()
     batches_per_rank = max((header.batches for header in training_headers), default=batches)
     return batches_per_rank * world * replica.size
@@ -88,7 +82,7 @@ def _make_lean_copy(contents: FixedCheckpoint, tensors: ModelTensors) -> State:
     """
     state = make_lean(contents.state)
     if contents.result.size:
-        _drop_unmerged_of_all_processes(state, tensors)
+        _drop_unmerged(state, tensors)
     return replace(contents, state=state, momentum=None).to_dict()
 
 
@@ -97,13 +91,7 @@ def open_checkpoint(
     tensors: ModelTensors,
     find_parts: Callable[[CycleResult], AggregatorParts] = lambda _: AggregatorParts(),
 ) -> GroupCheckpoint:
-    """Returns the object that reads and writes the group's checkpoint.
-
-    Args:
-        group: The ranks of the job.
-        tensors: The tensors of the model.
-        find_parts: Returns under which names the aggregators have the given merged weights.
-    """
+    """Returns the object that reads and writes the group's checkpoint."""
 
     def make_index(stored: State) -> ModelIndex:
         """Returns the index with which the masters find the model's tensors in this checkpoint."""
@@ -136,15 +124,7 @@ def _read_newest(checkpoint: GroupCheckpoint) -> tuple[int, FixedCheckpoint | No
 def adopt_final(
     checkpoint: GroupCheckpoint, journal: Journal, last_headers: SyncHeaders, rank: int, world: int
 ) -> ReplayRange | None:
-    """Gives a rank that was restarted after the end of the training the final model, from the job's checkpoint.
-
-    Args:
-        journal: The rank's saved state on its worker's disk, which is replaced.
-        last_headers: The last status messages of the ranks. They show whether the checkpoint is the final one.
-
-    Returns:
-        The exchanges that the rank's files cover afterwards, or None if the checkpoint lacks the final model.
-    """
+    """Replaces the journal by the final checkpoint. Returns None if there is none that fits ``last_headers``."""
     cycle, contents = _read_newest(checkpoint)
     if not contents or not contents.end:
         return None
@@ -172,15 +152,7 @@ def warn_of_skipped_batches(rank: int, batches: int) -> None:
 def adopt_state(
     journal: Journal, cycle: int, state: State, result: CycleResult, reseed_for_rank: int | None
 ) -> ReplayRange:
-    """Replaces this rank's saved state by a state from a checkpoint or another rank. Returns the exchanges it covers.
-
-    Args:
-        journal: The rank's files on its worker's disk.
-        cycle: The number of the exchange after which the state was saved.
-        state: A stored snapshot.
-        result: The merged weights after that exchange.
-        reseed_for_rank: This rank, if the state comes from another rank. The state then gets its own random generators.
-    """
+    """Replaces the journal by a state after ``cycle``. With ``reseed_for_rank``, it gets its own random generators."""
     if reseed_for_rank is not None:
         reseed(state, reseed_for_rank + cycle)
     journal.clear()
@@ -192,12 +164,7 @@ def adopt_state(
 
 
 def adopt_first_release(journal: Journal, group: Group, overrides: Overrides) -> None:
-    """Converts the state that a restarted rank has saved under release 0.1.0, unless it has a current snapshot.
-
-    Args:
-        journal: The rank's files on its worker's disk, which get the converted state.
-        overrides: The script's settings, which supply what that release has not saved.
-    """
+    """Converts the state that a restarted rank has saved under release 0.1.0, unless it has a current snapshot."""
     if not group.attempt or journal.has_snapshot:
         return
     legacy = first_release.read(group)
@@ -217,24 +184,22 @@ def adopt_first_release(journal: Journal, group: Group, overrides: Overrides) ->
     log.info("rank %d has converted its state of release 0.1.0", group.rank)
 
 
-def _drop_unmerged(snapshot: Snapshot, tensors: ModelTensors) -> None:
-    """Removes from a snapshot what the rank has learned since its last exchange, so that it fits other merged weights.
-
-    The batches since that exchange still count as trained.
-    """
-    snapshot.own = {name: tensor for name, tensor in snapshot.own.items() if name not in tensors.exchanged}
-    snapshot.interval = add_skipped_batches(snapshot.interval, snapshot.since)
-    snapshot.batches = count_batches(snapshot)
-    snapshot.since = 0
-    snapshot.has_unsent = False
-
-
-def _drop_unmerged_of_all_processes(state: State, tensors: ModelTensors) -> None:
-    """Removes the updates since the last exchange from the stored snapshot of each process of a rank, in place."""
+def _edit_snapshots(state: State) -> Iterator[Snapshot]:
+    """Yields the snapshot of each process of a rank, and stores the caller's changes in ``state``."""
     for process_state in list_process_states(state):
         snapshot = Snapshot.from_dict(process_state)
-        _drop_unmerged(snapshot, tensors)
+        yield snapshot
         process_state.update(snapshot.to_dict())
+
+
+def _drop_unmerged(state: State, tensors: ModelTensors) -> None:
+    """Removes the updates since the last exchange, so that a state fits another base. Their batches still count."""
+    for snapshot in _edit_snapshots(state):
+        snapshot.own = {name: tensor for name, tensor in snapshot.own.items() if name not in tensors.exchanged}
+        snapshot.interval = add_skipped_batches(snapshot.interval, snapshot.since)
+        snapshot.batches = count_batches(snapshot)
+        snapshot.since = 0
+        snapshot.has_unsent = False
 
 
 def write_last(
@@ -244,14 +209,10 @@ def write_last(
     cycle: int = 0,
     result: CycleResult | None = None,
 ) -> None:
-    """Writes the newest merged weights into a checkpoint as the rank ends, unless the checkpoint has them already.
+    """Writes the newest result into a checkpoint as the rank ends, unless the checkpoint has it already.
 
-    The rest of the state comes from the newest snapshot, which may be older.
-
-    Args:
-        journal: The rank's snapshots and merged weights on its worker's disk.
-        cycle: The number of the exchange that has produced ``result``.
-        result: The merged weights in memory. They are used only if they are newer than those on the disk.
+    That is ``result`` if its ``cycle`` is newer than the journal. The rest of the state comes from the newest snapshot,
+    which may be older.
     """
     checkpoint.wait()
     if cycle > 0 and checkpoint.written_progress >= cycle:
@@ -268,7 +229,7 @@ def write_last(
     result = result or journal.read_result(cycle)
     state = dict(journal.read_snapshot(replay_range.first))
     if cycle > replay_range.first:
-        _drop_unmerged_of_all_processes(state, tensors)
+        _drop_unmerged(state, tensors)
     # The sizes differ while unfrozen parameters are joining the exchange.
     if result.size == count_elements(tensors.trained):
         checkpoint.write(cycle, FixedCheckpoint(state, result).to_dict())
@@ -277,13 +238,7 @@ def write_last(
 def write_current_model(
     checkpoint: GroupCheckpoint, journal: Journal, tensors: ModelTensors, cycle: int, batches: int
 ) -> None:
-    """Writes a checkpoint as a single rank ends: its newest snapshot, and its current model if that is newer.
-
-    Args:
-        journal: The rank's snapshots on its worker's disk.
-        cycle: The sync intervals so far, which give the checkpoint its number.
-        batches: The number of batches that the current model includes.
-    """
+    """Writes a checkpoint as a single rank ends: its newest snapshot, and its model if that has more ``batches``."""
     journal.wait_for_writes()
     replay_range = journal.find_replay_range()
     if not replay_range:
@@ -300,22 +255,14 @@ def _convert_between_one_and_several_ranks(
 ) -> None:
     """Converts the checkpoint of a single rank for a job with several ranks, or the other way, in place.
 
-    A single rank has its model in its snapshot, and several ranks have it in the flat merged weights (the base).
-
-    Args:
-        contents: The checkpoint of the former job.
-        model: The model in that checkpoint.
-        tensors: The tensors of this job's model.
-        fragments: The flat weights that this job exchanges, or None if it has one rank.
+    A single rank has its model in its snapshot, and several ranks have it in the base.
     """
-    for process_state in list_process_states(contents.state):
-        snapshot = Snapshot.from_dict(process_state)
-        _drop_unmerged(snapshot, tensors)
+    _drop_unmerged(contents.state, tensors)
+    for snapshot in _edit_snapshots(contents.state):
         snapshot.own = {name: model[name] for name in tensors.local if name in model}
         snapshot.interval = None
         snapshot.given = [name for name in tensors.frozen if name in model]
         snapshot.untrained.update({f"given {name}": model[name] for name in snapshot.given})
-        process_state.update(snapshot.to_dict())
     if fragments:
         fragments.fill_base(model)
         contents.result = CycleResult(fragments.base, fragments.buffers.base)
@@ -340,11 +287,9 @@ def _keep_former_frozen_values(contents: FixedCheckpoint, model: TensorsByName, 
         "the script has made other values for the frozen %s. The model gets the values of the checkpoint",
         abbreviate_names(differing),
     )
-    for process_state in list_process_states(contents.state):
-        snapshot = Snapshot.from_dict(process_state)
+    for snapshot in _edit_snapshots(contents.state):
         snapshot.given = [*snapshot.given, *differing]
         snapshot.untrained.update({f"given {name}": model[name] for name in differing})
-        process_state.update(snapshot.to_dict())
 
 
 def _adapt_former_job(
@@ -354,10 +299,7 @@ def _adapt_former_job(
     tensors: ModelTensors,
     fragments: Fragments | None,
 ) -> None:
-    """Adapts the checkpoint of the job that this job resumes to this job's size and frozen parameters, in place.
-
-    ``fragments`` holds the flat weights that this job exchanges, and is None if the job has one rank.
-    """
+    """Adapts the checkpoint of the job that this job resumes to this job's size and frozen parameters, in place."""
     model = read_model(checkpoint.path, tensors)
     if model is None:
         # Without an index of its model the checkpoint cannot be converted. A single rank saves no sync headers.
@@ -385,15 +327,9 @@ def adopt_checkpoint_if_newer(
     tensors: ModelTensors,
     fragments: Fragments | None = None,
 ) -> tuple[ReplayRange | None, Any]:
-    """Replaces the state on this rank's disk by the job's checkpoint, if the checkpoint is newer.
+    """Replaces the journal by the job's checkpoint, if that is newer. A job with one rank has no ``fragments``.
 
-    Args:
-        journal: The rank's files on its worker's disk.
-        replay_range: The exchanges that these files cover, or None if they have no usable state.
-        fragments: The flat weights that this job exchanges, or None if it has one rank.
-
-    Returns:
-        The exchanges that the files cover afterwards, and the outer momentum of a resumed job's checkpoint or None.
+    Returns the journal's range afterwards, and the outer momentum of a resumed job's checkpoint or None.
     """
     cycle, contents = _read_newest(checkpoint)
     if not contents:
@@ -401,7 +337,7 @@ def adopt_checkpoint_if_newer(
     if replay_range and (replay_range.last >= cycle or contents.at_exit):
         return replay_range, None
     if checkpoint.has_newer_base:
-        _drop_unmerged_of_all_processes(contents.state, tensors)
+        _drop_unmerged(contents.state, tensors)
     snapshot = Snapshot.from_dict(contents.state)
     rank = group.rank
     # A restarted rank does not take the newer model: it trains the later steps again, with the same bits.

@@ -38,7 +38,6 @@ class ConsistencyChecks:
     """
 
     def __init__(self, group: Group, train_state: TrainState):
-        """Prepares the checks. ``train_state`` has the script's optimizers, whose learning rates the ranks compare."""
         self._group = group
         self._train_state = train_state
         self.same_rates = False
@@ -111,7 +110,6 @@ class ConsistencyChecks:
         """Raises an error if the ranks end with clearly different models, and warns of lesser differences.
 
         Args:
-            digests: The final digests of all ranks.
             is_same: All ranks have the same parameters.
             changed: The parameters that this rank's script has changed after the last exchange.
             changed_frozen: The frozen parameters that this rank's script has changed.

@@ -57,29 +57,51 @@ class FixedLoop(driver.Loop):
         return False
 
     def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
-        """Adds the loop's position in the data to a snapshot.
-
-        Args:
-            snapshot: The snapshot that the driver is collecting.
-            for_others: A rank that has lost its own state may get this snapshot.
-        """
+        """Adds the loop's position in the data to a snapshot. With ``for_others``, a lost rank may get it."""
 
     def offer_saving(self, local_tensors: TensorsByName) -> None:
-        """Tells the loop that an exchange has ended, so that it calls the driver's ``save_state`` when it can.
-
-        Args:
-            local_tensors: The model's tensors that differ from the common tensors.
-        """
+        """Asks for a call of ``save_state`` after an exchange. The base lacks the values of ``local_tensors``."""
 
     def restore_early(self) -> None:
         """Tells the loop that the script needs its restored state now, although its loop has not begun."""
 
 
-class _EpochBatches(NamedTuple):
-    """How many batches of an unfinished epoch a rank has got, counted for a former job's size and for this job's."""
+class _PendingResize(NamedTuple):
+    """What is needed to convert the counts of a job of another size, once the script has made its schedulers."""
 
-    former: int = 0
-    current: int = 0
+    schedule: SavedSchedule
+    # The batches of an unfinished epoch that a rank has got, counted for the former size and for this job's.
+    former_batches: int = 0
+    current_batches: int = 0
+
+
+def _resize_position(saved: Snapshot, schedule: SavedSchedule, process_count: int) -> _PendingResize:
+    """Converts the position in the data that a job of another size has saved, and drops accumulated gradients."""
+    if saved.position:
+        former = Position(*saved.position)
+        current = former.resize(schedule.width / process_count)
+        saved.position = current.encode()
+        saved.gradients = {}
+        if not former.ended:
+            return _PendingResize(schedule, former.batches_given, current.batches_given)
+    return _PendingResize(schedule)
+
+
+def _log_resize(resize: _PendingResize, process_count: int, former_steps: int, steps: int) -> None:
+    """Tells the user how the step of a job of another size was converted, and what that does to an open epoch."""
+    caveats = ""
+    if resize.former_batches:
+        caveats += ". A mean over this epoch may be wrong"
+        if resize.schedule.width == 1 or process_count == 1:
+            caveats += ". The rest of the epoch has another order"
+    log.info(
+        "the number of processes was %d and is %d now, so its step %d counts as step %d%s",
+        resize.schedule.width,
+        process_count,
+        former_steps,
+        steps,
+        caveats,
+    )
 
 
 class _InheritedState(NamedTuple):
@@ -108,13 +130,6 @@ class FixedDriver(driver.JobDriver):
         train_state: TrainState,
         make_loop: Callable[[FixedDriver], FixedLoop],
     ):
-        """Sets up the driver. It joins the other ranks later, in ``attach``.
-
-        Args:
-            options: The arguments that the script has passed to ``diloco``.
-            train_state: The script's optimizers, schedulers and other stateful objects.
-            make_loop: Makes the object that follows the script's kind of training loop.
-        """
         ending.check_group(group)
         self.saved: Snapshot | None = None
         # The optimizer has stepped in the current batch.
@@ -130,9 +145,7 @@ class FixedDriver(driver.JobDriver):
         self._inherited: _InheritedState | None = None
 
         # ---- resuming a job of another size ----
-        # The schedule of the former job, until ``saved`` is converted.
-        self._former_schedule: SavedSchedule | None = None
-        self._epoch_batches = _EpochBatches()
+        self._pending_resize: _PendingResize | None = None
         # The steps of the schedulers, converted to this job.
         self._scheduler_steps: list[int] | None = None
         # The steps of this job for each step of the former job.
@@ -149,8 +162,7 @@ class FixedDriver(driver.JobDriver):
             self._inherited = _InheritedState(learner.exchange.version, Snapshot.from_dict(saved.to_dict()))
         if saved and saved.schedule and saved.schedule.width != self._process_count:
             saved_data = resize_data(saved)
-            self._former_schedule = saved.schedule
-            self._resize_position(saved, saved.schedule.width / self._process_count)
+            self._pending_resize = _resize_position(saved, saved.schedule, self._process_count)
         seed = saved.division[0] if saved and saved.division else learner.exchange.seed
         self._data = DividedData(self.group, seed, saved_data, by_batch=not saved or saved.release >= RELEASE_0_4)
         # The script reaches a state from before the first exchange by itself.
@@ -167,27 +179,7 @@ class FixedDriver(driver.JobDriver):
             lambda: learner.batches_since_exchange > 0 or self._has_stepped,
         )
 
-    def _resize_position(self, saved: Snapshot, ratio: float) -> None:
-        """Converts the position in the data that a job of another size has saved, and drops accumulated gradients.
-
-        ``ratio`` is the number of former processes for each process of this job.
-        """
-        if not saved.position:
-            return
-        former = Position(*saved.position)
-        current = former.resize(ratio)
-        saved.position = current.encode()
-        saved.gradients = {}
-        if former.ended:
-            self._epoch_batches = _EpochBatches()
-        else:
-            self._epoch_batches = _EpochBatches(former.batches_given, current.batches_given)
-
     def attach(self, models: Sequence[torch.nn.Module], optimizers: Sequence[Any], total: float = 0) -> None:
-        """Takes the script's models and optimizers. The first call also joins the other ranks.
-
-        ``total`` is the number of steps of the whole training, if a framework tells it.
-        """
         super().attach(models, optimizers, total)
         self._learner.refresh()
         if total:
@@ -207,11 +199,7 @@ class FixedDriver(driver.JobDriver):
         return self.saved is not None and self._inherited is not None
 
     def has_more_to_do(self, has_ended: bool) -> bool:
-        """Returns whether a framework that resumes a former job has steps left to train.
-
-        Args:
-            has_ended: The former job has finished its training, perhaps early. Then this job must be longer.
-        """
+        """Returns whether a resuming framework has steps left. If the former job ``has_ended``, it must be longer."""
         assert self.saved
         former_total = self.saved.schedule.total if self.saved.schedule else 0
         former_settings = self.saved.settings or Settings(total=former_total)
@@ -224,10 +212,11 @@ class FixedDriver(driver.JobDriver):
         The script must have made its schedulers.
         """
         saved = self.saved
-        former = self._former_schedule
-        self._former_schedule = None
-        if not saved or not former:
+        resize = self._pending_resize
+        self._pending_resize = None
+        if not saved or not resize:
             return
+        former = resize.schedule
         ratio = former.width / self._process_count
         former_steps = saved.steps
         former_batches = count_batches(saved)
@@ -238,7 +227,7 @@ class FixedDriver(driver.JobDriver):
         stretch = self.revision.find_epoch_ratio(saved.settings)
         resizing = Resizing(self.train_state, former, epoch, default_scale, self._total_steps, ratio, stretch)
         if saved.position:
-            resizing.align(former_batches, self._epoch_batches.former, self._epoch_batches.current)
+            resizing.align(former_batches, resize.former_batches, resize.current_batches)
         self._scheduler_steps = resizing.convert_scheduler_steps()
         self._step_scale = resizing.scale
         saved.steps = round(former_steps * resizing.scale)
@@ -253,34 +242,17 @@ class FixedDriver(driver.JobDriver):
             if script_state:
                 resizing.convert_script_counters(script_state.variables, former_steps, former_batches)
         if self.rank == 0:
-            self._log_resize(former.width, former_steps, saved.steps)
-
-    def _log_resize(self, former_processes: int, former_steps: int, steps: int) -> None:
-        """Tells the user how the step of a job of another size was converted, and what that does to an open epoch."""
-        caveats = ""
-        if self._epoch_batches.former:
-            caveats += ". A mean over this epoch may be wrong"
-            if former_processes == 1 or self._process_count == 1:
-                caveats += ". The rest of the epoch has another order"
-        log.info(
-            "the number of processes was %d and is %d now, so its step %d counts as step %d%s",
-            former_processes,
-            self._process_count,
-            former_steps,
-            steps,
-            caveats,
-        )
+            _log_resize(resize, self._process_count, former_steps, saved.steps)
 
     @property
     def version(self) -> int:
-        """The number of exchanges that the model includes."""
         return self._learner.exchange.version if self.is_attached else 0
 
     @property
     def progress(self) -> int:
         """The batches that all ranks and processes have trained together. While catching up: the saved number."""
-        if self.saved and self._former_schedule:
-            return count_batches(self.saved) * self._former_schedule.width
+        if self.saved and self._pending_resize:
+            return count_batches(self.saved) * self._pending_resize.schedule.width
         if self.saved:
             # A loop without a loader begins at the saved step.
             batches = (self.saved.batches or self.steps) + self.saved.since
@@ -292,7 +264,6 @@ class FixedDriver(driver.JobDriver):
 
     @property
     def is_catching_up(self) -> bool:
-        """Whether a restarted rank is still on its way back to the place in the loop at which its state was saved."""
         return bool(self.saved)
 
     @property
@@ -302,12 +273,10 @@ class FixedDriver(driver.JobDriver):
 
     @property
     def until_epoch_end(self) -> int:
-        """The batches until the next end of an epoch, or 0 if unknown."""
         return self.loop.until_epoch_end
 
     @property
     def can_rewind(self) -> bool:
-        """Whether a snapshot gets the position at the end of the last epoch, wherever the script is."""
         return self.loop.can_rewind
 
     def report(self, values: dict[str, float]) -> None:
@@ -316,33 +285,19 @@ class FixedDriver(driver.JobDriver):
             self.group.report(self.steps, **values)
 
     def find_common_values(self, tensor: torch.Tensor) -> torch.Tensor | None:
-        """Returns the values of a tensor that the ranks have in common, or None if the tensor is not exchanged."""
         return self._learner.exchange.find_common(tensor)
 
     # ---- the data ----
 
     @property
     def divides_data(self) -> bool:
-        """Whether the ranks are known to get different batches."""
         return self._data.has_distinct_batches
 
     def divide(self, loader: Any, is_first: bool, together: int) -> Share | None:
-        """Lets a loader give only this rank's batches. Returns its new sampler, or None if Nexus does not divide it.
-
-        Args:
-            is_first: False if a restarted rank may begin with a later loader than the loader that the ranks compared.
-            together: So many consecutive batches of a process go to the same rank.
-        """
         self.revision.record_batch_size(loader)
         return self._data.divide(loader, is_first, together, is_seeded=self.loop.is_framework)
 
     def deal(self, loader: Any, together: int, always: bool) -> Stream | None:
-        """Lets a loader over a stream give only this rank's batches. Returns None if Nexus does not divide its data.
-
-        Args:
-            together: So many consecutive batches of a process go to the same rank.
-            always: Divide the stream even if the ranks read different streams.
-        """
         self.revision.record_batch_size(loader)
         stream = self._data.deal(loader, together, always)
         if not self.loop.is_framework:
@@ -379,11 +334,7 @@ class FixedDriver(driver.JobDriver):
 
     @activity.exchanging
     def step(self, is_last: bool = True) -> None:
-        """Records that an optimizer has stepped.
-
-        Args:
-            is_last: It is the last of several optimizers. In a framework's loop, its step also ends the batch.
-        """
+        """Records that an optimizer has stepped. In a framework's loop, the last one also ends the batch."""
         self._has_stepped = True
         self._saved_model_check.record_model_change()
         if not self.saved:
@@ -419,11 +370,6 @@ class FixedDriver(driver.JobDriver):
 
     @activity.exchanging
     def merge(self, may_lag: bool = False) -> None:
-        """Gives all ranks the same model, for example before an evaluation.
-
-        Args:
-            may_lag: The result of the last exchange may stand in for that model, which saves an exchange.
-        """
         if not self.is_attached:
             return
         if self.loop.has_epochs:
@@ -440,10 +386,7 @@ class FixedDriver(driver.JobDriver):
         self._handle_ended_exchange(version_before)
 
     def _handle_ended_exchange(self, version_before: int) -> None:
-        """Records that the weights have changed and lets the loop save the state, if an exchange has just ended.
-
-        ``version_before`` is the number of exchanges that the model included before the caller's work.
-        """
+        """Records that the weights have changed and lets the loop save the state, if an exchange has just ended."""
         if self.version <= version_before:
             return
         if self.world > 1:
@@ -516,10 +459,7 @@ class FixedDriver(driver.JobDriver):
     def restore(self, **changes: Any) -> None:
         """Ends the catching up of a restarted script: loads the saved state, which undoes what it did on its way.
 
-        Does nothing if the rank is not catching up.
-
-        Args:
-            changes: Fields of the saved snapshot that get other values.
+        ``changes`` replace fields of the snapshot. Does nothing if the rank is not catching up.
         """
         if not self.saved:
             return
@@ -561,7 +501,6 @@ class FixedDriver(driver.JobDriver):
 
     @property
     def _has_script_loaded_weights(self) -> bool:
-        """Whether the script has loaded weights since the last exchange."""
         return self._learner.has_loaded
 
     def _finish_at_exit(self) -> int:

@@ -44,8 +44,6 @@ class Cycle:
     """A description of what a rank has done since the last exchange began.
 
     Attributes:
-        digest: What the ranks compare in the exchange.
-        batches: The number of batches in the cycle.
         is_set: The script has set the weights, so the result must be the plain mean.
         is_closing: The rank waits for the result, because the script needs the common model next.
         learned_checksum: Equal on ranks that have learned the same. 0 if the weights have not changed, or if the ranks
@@ -54,7 +52,6 @@ class Cycle:
         until_epoch_end: The batches until the epoch ends, or 0 if unknown.
         rate_share: The learning rate, as a share of the highest rate so far.
         level: Which unfrozen parameters must be exchanged. See ``ModelTensors.list_levels``.
-        inner: The script's own optimizer.
     """
 
     digest: Digest
@@ -144,13 +141,11 @@ ATTRIBUTES = (
 
 
 class Exchange:
-    """The base class that manages the common parameters, the exchanges that change them, and a rank's saved state.
-
-    The default implementations suit a job with one rank.
+    """Manages the base, the exchanges that change it, and a rank's saved state. The defaults suit a single rank.
 
     Attributes:
         seed: The seed for the order of the data.
-        is_common: The last exchange has left exactly the common parameters in the model.
+        is_common: The last exchange has left exactly the base in the model.
         learned_the_same: All ranks had equal weights before the last exchange.
     """
 
@@ -184,19 +179,14 @@ class Exchange:
         """Records that the model has given up the updates of these batches, because their exchange is left out."""
 
     def begin_lag(self, batches: int, may_lag: bool) -> bool:
-        """Tries to give the script a common model without a new exchange, by going back to the last merged weights.
+        """Tries to give the model the base until ``end_lag``, which saves an exchange. Returns whether it has.
 
-        Args:
-            batches: The batches since the last exchange began.
-            may_lag: Whether the script accepts a model that lacks these batches.
-
-        Returns:
-            True if the model has these weights until ``end_lag``. Otherwise the batches need an exchange.
+        ``may_lag`` says whether the script accepts a model that lacks the ``batches`` since the last exchange.
         """
         return False
 
     def end_lag(self, restore_updates: bool) -> None:
-        """Ends an evaluation of the last merged weights. With ``restore_updates``, the model gets its updates back."""
+        """Ends an evaluation of the base. With ``restore_updates``, the model gets its updates back."""
 
     @property
     def interval_state(self) -> Any:
@@ -219,7 +209,7 @@ class Exchange:
         return True
 
     def join(self, compare_models: Callable[[], None]) -> State:
-        """Gets the common parameters. Returns the state from which this rank continues, or {} in a new training."""
+        """Gets the base. Returns the state from which this rank continues, or {} in a new training."""
         raise NotImplementedError
 
     def resume(self) -> None:
@@ -227,12 +217,7 @@ class Exchange:
         self._clock.resume()
 
     def begin(self, cycle: Cycle, check: DigestCheck) -> None:
-        """Begins to merge the weights of the ranks.
-
-        Args:
-            cycle: What this rank has done since the last exchange.
-            check: Gets the checksums of all ranks when they arrive, and raises an error if the scripts have diverged.
-        """
+        """Begins an exchange. ``check`` runs when the sync headers arrive."""
 
     def advance(self, batches: int, wait: bool, apply_results: bool) -> bool:
         """Does the work of the current exchange that is due. Returns whether the exchange has ended.
@@ -245,44 +230,39 @@ class Exchange:
         raise NotImplementedError
 
     def save(self, read_state: ReadState, can_continue: bool) -> None:
-        """Saves this rank's state after an exchange, and gives it to ranks that have lost their own state.
+        """Saves this rank's state after an exchange, and gives it to lost ranks.
 
-        Args:
-            read_state: Returns the state.
-            can_continue: Whether a restarted loop could continue from this moment.
+        ``can_continue`` says whether a restarted loop could continue from this moment. If not, nothing is saved, and
+        lost ranks must ask again.
         """
 
     def save_now(self, read_state: ReadState) -> None:
         """Writes a checkpoint between two exchanges, because the rank must stop."""
 
     def save_last(self, batches: int | None) -> None:
-        """Writes the newest common model into a checkpoint, because the rank ends. The script may be anywhere.
+        """Writes the newest base into a checkpoint, because the rank ends. The script may be anywhere.
 
-        Args:
-            batches: The number of batches that the model's weights include, or None if that is uncertain.
+        ``batches`` is the number of batches that the model includes, or None if that is uncertain.
         """
 
     def write_model(self) -> None:
-        """Copies the common parameters into the model."""
+        """Copies the base into the model."""
 
     def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
-        """Returns the common values of a tensor of the model, or None if the tensor is not exchanged."""
+        """Returns the base of a tensor of the model, or None if the tensor is not exchanged."""
         return None
 
     def find_changes(self) -> list[str]:
-        """Returns the names of the parameters that do not have the common values."""
+        """Returns the names of the parameters that differ from the base."""
         return []
 
     def meet(
         self, digest: Digest, changed: bool, check: DigestCheck, read_state: ReadState, keeps_weights: bool
     ) -> bool:
-        """Waits until the scripts of all ranks have ended. Returns whether the ranks have the same parameters.
+        """Serves lost ranks until the scripts of all ranks have ended. Returns whether all have the same parameters.
 
         Args:
-            digest: The final digest of this rank.
-            changed: The model does not have the common parameters.
-            check: Gets the digests of all ranks.
-            read_state: Returns the state for the final checkpoint.
+            changed: The model differs from the base.
             keeps_weights: The model's current weights are the final weights.
         """
         raise NotImplementedError

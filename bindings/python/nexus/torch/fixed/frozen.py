@@ -54,10 +54,6 @@ class FrozenParameters:
         """Adds the frozen values that came from rank 0 to the saved state, and warns of other values that are lost.
 
         A restarted script may have made other frozen values than those with which the rank has trained.
-
-        Args:
-            untrained: Saves and restores the tensors that no optimizer trains.
-            saved: The state from before the restart, or None in a new training.
         """
         if saved:
             self.given = saved.given

@@ -43,15 +43,12 @@ def _number_message(value: int = 0) -> torch.Tensor:
 
 
 def send(path: Path | None, sender: int, receivers: Iterable[int], cycle: int, exchange_seconds: float = 0.0) -> None:
-    """Sends a file with this rank's state to each rank that has lost its own. A failure only gives a warning.
+    """Sends a file with the state after ``cycle`` to each receiver. A failure only gives a warning.
 
     Args:
-        path: The file. None tells the receivers to ask again.
-        sender: This rank.
-        receivers: The lost ranks.
-        cycle: The number of the exchange after which the state was saved.
-        exchange_seconds: The duration of the last exchange. A receiver with a slow link may need that long to get its
-            results, and answers only afterwards.
+        path: None tells the receivers to ask again.
+        exchange_seconds: A receiver with a slow link may need that long to get its results, and answers only
+            afterwards.
     """
     timeout = _ANSWER_SECONDS + exchange_seconds
     for receiver in receivers:
@@ -72,13 +69,7 @@ def send(path: Path | None, sender: int, receivers: Iterable[int], cycle: int, e
 
 
 def receive(path: Path, sender: int, receiver: int, cycle: int) -> bool:
-    """Receives the state of the rank ``sender`` into a file. Returns whether the state has arrived.
-
-    ``cycle`` is the number of the exchange after which the state was saved. It names the connection.
-
-    Raises:
-        OSError: The file cannot be written.
-    """
+    """Receives the state after ``cycle`` into a file, and returns whether it has arrived. May raise ``OSError``."""
     try:
         with Communicator([sender, receiver], name=f"state after cycle {cycle}") as pair:
             size = _number_message()

@@ -73,12 +73,6 @@ class SyncInterval:
     """
 
     def __init__(self, overrides: Overrides, measure_model: Callable[[], Measurements]):
-        """Makes a first choice, before any time is measured.
-
-        Args:
-            overrides: The settings that the script has given.
-            measure_model: Returns the measurements that need no other rank, such as the size of the model.
-        """
         self.overrides = overrides
         self._measure_model = measure_model
         self._choice_log = ChoiceLog(overrides)
@@ -101,7 +95,6 @@ class SyncInterval:
 
     @property
     def every(self) -> int:
-        """The number of batches from the beginning of the last exchange to the beginning of the next exchange."""
         return self.choice.every
 
     @property
@@ -136,7 +129,7 @@ class SyncInterval:
         self._lag_steps, self._total_batches, self._last_evaluation = saved.lag
 
     def record_evaluation(self, batches_since_exchange: int) -> bool:
-        """Records that the script needs a common model. Returns whether the last merged weights are recent enough.
+        """Records that the script needs a common model. Returns whether the base is recent enough.
 
         A restarted rank may ask again at the same batch, and gets the same answer.
         """
@@ -169,7 +162,7 @@ class SyncInterval:
 
     @property
     def awaits_headers(self) -> bool:
-        """Whether an exchange waits for all ranks' measurements (sync headers) to choose how long it overlaps steps.
+        """Whether an exchange waits for the sync headers to choose how long it overlaps steps.
 
         It does so at the start, and on a slow link. Otherwise the last chosen overlap holds, so that no rank waits
         for a later rank.
@@ -178,7 +171,7 @@ class SyncInterval:
 
     @property
     def timing(self) -> Timing:
-        """When the weights leave and return in an exchange that does not wait for the other ranks' measurements."""
+        """The timing of an exchange that does not wait for the sync headers."""
         return Timing(self.choice.overlap, is_eager=self.overrides.is_cycle_automatic)
 
     # ---- with the sync headers ----
@@ -222,10 +215,7 @@ class SyncInterval:
         )
 
     def _ask_policy(self, measurements: Measurements, headers: SyncHeaders | None) -> Choice:
-        """Returns the sync interval, the overlap, the outer optimizer and the codec that suit these measurements.
-
-        In the replay of a journal that has the sync headers of release 0.4.0, the rule of that release chooses.
-        """
+        """Returns the policy's choice. In the replay of a journal of release 0.4.0, that release's rule chooses."""
         overrides = self.overrides
         if not headers or not headers.uses_policy_of_0_4:
             return policy.choose(overrides, measurements)
@@ -236,7 +226,7 @@ class SyncInterval:
         return replace(policy.choose(overrides, measurements), codec=codec)
 
     def find_codec(self, headers: SyncHeaders) -> str:
-        """Returns how the updates are compressed in an exchange, given what the ranks have reported in ``headers``.
+        """Returns the codec of the exchange with these sync headers.
 
         A rank that has lost its state must find the same codec, so the step times of earlier exchanges do not count.
         """
@@ -245,23 +235,14 @@ class SyncInterval:
         return self._ask_policy(measurements, headers).codec
 
     def find_timing(self, headers: SyncHeaders) -> Timing:
-        """Returns at which batches the weights leave and return, given the ranks' measurements in ``headers``.
-
-        Call it only if ``awaits_headers``.
-        """
+        """Returns the timing of an exchange that has waited for the sync headers."""
         if headers.uses_policy_of_0_4 and not headers.is_slow:
             return Timing(self.choice.overlap)
         overlap = self._ask_policy(self._measure_group(headers), headers).overlap
         return Timing(overlap, headers.delay, is_eager=not headers.uses_policy_of_0_4)
 
     def choose(self, headers: SyncHeaders, inner: InnerOptimizer, timing: Timing) -> str | None:
-        """Chooses the interval and the settings of the next exchange. Returns a log line, if the choice deserves it.
-
-        Args:
-            headers: What the ranks have reported for the exchange that has just ended.
-            inner: The script's own optimizer.
-            timing: When the weights left and returned in that exchange.
-        """
+        """Chooses the next cycle after the exchange with these headers and this timing. Returns a log line, if any."""
         batches_per_step, inner_momentum = inner
         measurements = replace(self._measure_group(headers), period=batches_per_step, inner_momentum=inner_momentum)
         choice = self._ask_policy(measurements, headers)

@@ -53,7 +53,7 @@ class StartingPoint(NamedTuple):
 
 
 class Joining:
-    """The protocol with which a new or restarted rank gets the common parameters and a state to continue from."""
+    """The protocol with which a new or restarted rank gets the base and a state to continue from."""
 
     def __init__(
         self,
@@ -65,15 +65,6 @@ class Joining:
         find_codec: Callable[[SyncHeaders], str],
         tensors: ModelTensors,
     ):
-        """Looks up which saved state this rank has on its disk.
-
-        Args:
-            header_table: Gathers the status messages (sync headers) of all ranks.
-            base: This rank's copy of the merged weights.
-            journal: This rank's snapshots and merged weights on its worker's disk.
-            checkpoint: The job's checkpoint, which is the last resort.
-            find_codec: Returns the compression of the exchange that has the given headers.
-        """
         self._group = group
         self._rank = group.rank
         self._header_table = header_table
@@ -90,13 +81,7 @@ class Joining:
         self._momentum: torch.Tensor | None = None
 
     def find_starting_point(self, compare_models: Callable[[], None]) -> StartingPoint:
-        """Negotiates with the other ranks until this rank has a state to continue from, or the training begins anew.
-
-        The rank uses the files on its own disk if it can, and otherwise another rank's state or the checkpoint.
-
-        Args:
-            compare_models: Checks that the ranks have the same model. It is called only if the training begins.
-        """
+        """Takes the first way that is open. ``compare_models`` is called only if the training begins."""
         if finished := self._load_finished_training():
             return finished
         headers = self._header_table.read()
@@ -126,10 +111,7 @@ class Joining:
     # ---- after the end -----------------------------------------------------------------------------------
 
     def _load_finished_training(self) -> StartingPoint | None:
-        """Loads the final weights if this rank's files on disk reach the end of the training. Otherwise returns None.
-
-        Such a rank needs no other rank.
-        """
+        """Loads the final base if the journal reaches the end of the training. Such a rank needs no other rank."""
         final_headers = self._journal.read_mark("end").headers
         if (
             not self._replay_range
@@ -156,10 +138,7 @@ class Joining:
     # ---- replaying the journal ---------------------------------------------------------------------------
 
     def _can_replay_journal(self, headers: SyncHeaders) -> bool:
-        """Returns whether this restarted rank can catch up from the files on its own disk, before the others time out.
-
-        ``headers`` are the status messages of all ranks from their latest exchange.
-        """
+        """Returns whether the journal takes this rank to the group's last ``headers``, before the others time out."""
         replay_range = self._replay_range
         leader_header = headers.leader_header
         if not replay_range or self._journal.read_mark("generation").number != leader_header.generation:
@@ -181,14 +160,7 @@ class Joining:
         return True
 
     def _fits_base(self, last_result: torch.Tensor, headers: SyncHeaders) -> bool:
-        """Returns whether the last merged weights on this rank's disk fit the weights just read from the aggregators.
-
-        Unfrozen parameters may have joined since then, which changes the size.
-
-        Args:
-            last_result: The weights from the disk.
-            headers: The status messages of all ranks from their latest exchange.
-        """
+        """Returns whether the journal's last result fits the base, which unfrozen parameters may have joined since."""
         base = self._base.fragments.base
         if headers.leader_header.grows:
             # In the cycle in which they join, reading also creates lost fragments. So the size proves nothing.
@@ -198,16 +170,10 @@ class Joining:
     # ---- lost among other ranks --------------------------------------------------------------------------
 
     def _make_lost_header(self) -> SyncHeader:
-        """Returns the message which reports that this rank needs a state, and whether it has an old one."""
         return SyncHeader(RankStatus.LOST, has_state=bool(self._replay_range))
 
     def _sit_out_cycle(self, headers: SyncHeaders, merged: set[Fragment]) -> None:
-        """Takes part in an exchange with weight 0, so that the other ranks need not wait for this rank's recovery.
-
-        Args:
-            headers: The status messages of all ranks for that exchange.
-            merged: The slices of the weights (fragments) that are merged already.
-        """
+        """Takes part in an exchange with weight 0, so that the other ranks need not wait for this rank's recovery."""
         if headers.training:
             transfer = Transfer(
                 self._base,
@@ -260,10 +226,9 @@ class Joining:
     # ---- all ranks are lost ------------------------------------------------------------------------------
 
     def _make_offer(self, lost_headers: SyncHeaders) -> SyncHeader:
-        """Returns the message (offer) that describes this rank's newest saved state, when no rank can simply go on.
+        """Returns the sync header that describes this rank's newest saved state.
 
-        The ranks continue from the newest offer, or begin the training if none has a state. Rank 0 also considers the
-        job's checkpoint. The other ranks do so only if their last messages, ``lost_headers``, show no saved state.
+        Rank 0 also considers the job's checkpoint. The other ranks do so only if no rank has a saved state.
         """
         any_rank_has_state = any(header.has_state for header in lost_headers.ranks.values())
         if self._rank == 0 or not any_rank_has_state:
@@ -292,11 +257,7 @@ class Joining:
         )
 
     def _add_first_model(self, offer: SyncHeader) -> SyncHeader:
-        """Adds a checksum of the initial weights, and whether the link is slow for them, to this rank's start message.
-
-        The ranks need both to decide whether they train while these weights are uploaded. The message (``offer``) stays
-        as it is if the model is small, or if the rate of the link is unknown.
-        """
+        """Adds what ``_may_defer_upload`` needs to an offer, if the model is large and the link's rate is known."""
         if not first_model.is_worth_comparing(self._base.nonempty_fragments):
             return offer
         model_bytes = self._base.size_bytes
@@ -307,28 +268,23 @@ class Joining:
         return offer._replace(first_model=first_model.checksum(self._base.nonempty_fragments), is_slow=is_slow)
 
     def _find_momentum(self, last_result: CycleResult | None) -> torch.Tensor | None:
-        """Returns the saved outer momentum: that of the checkpoint, or that stored with the last merged weights."""
+        """Returns the saved outer momentum: that of the checkpoint, or that of the last result."""
         if last_result and self._momentum is None:
             momentum: torch.Tensor | None = last_result.momentum
             return momentum
         return self._momentum
 
     def _load_last_result(self) -> int:
-        """Loads the last merged weights from this rank's disk into memory (the base), and returns their checksum."""
+        """Loads the journal's last result into the base, and returns its checksum."""
         assert self._replay_range
         self._base.load(self._journal.read_result(self._replay_range.last))
         self._has_base = False
         return self._base.checksum()
 
     def _restore_from_offers(self, offers: SyncHeaders, compare_models: Callable[[], None]) -> bool:
-        """Gives the aggregators the newest weights that any rank has saved, or begins the training if there are none.
+        """Gives the aggregators the base of the newest offer, or begins the training if no offer has a state.
 
-        Args:
-            offers: The message of each rank about its newest saved state.
-            compare_models: Checks that the ranks have the same model, if the training begins.
-
-        Returns:
-            Whether this rank can continue. If not, it needs the state of another rank, or the ranks must try again.
+        Returns whether this rank can continue. If not, it needs the state of another rank, or the ranks must try again.
         """
         self._restore_count += 1
         donor = offers.donor
@@ -366,10 +322,7 @@ class Joining:
         return has_same_state
 
     def _begin_training(self, offers: SyncHeaders, compare_models: Callable[[], None]) -> None:
-        """Begins a new training: compares the models, gives all ranks the weights of rank 0, and deletes saved state.
-
-        ``offers`` are the start messages of all ranks, with checksums of their models.
-        """
+        """Compares the models, gives all ranks the weights of rank 0, and clears the journal."""
         compare_models()
         self._base.release()
         self._base.set_level(0)
@@ -392,10 +345,7 @@ class Joining:
         self._journal.write_mark("generation", Mark(self._base.generation))
 
     def _may_defer_upload(self, offers: SyncHeaders) -> bool:
-        """Returns whether the ranks may train before the aggregators have the initial weights.
-
-        They may if their start messages (``offers``) show equal weights on all ranks, and a link that is slow for them.
-        """
+        """Returns whether the ranks train while the first model travels: all have it, and a link is slow for it."""
         distinct_models = {(offer.first_model, offer.checksum) for offer in offers.ranks.values()}
         offered_checksum = offers.ranks[self._rank].first_model
         has_slow_link = any(offer.is_slow for offer in offers.ranks.values())
@@ -409,12 +359,9 @@ class Joining:
         return True
 
     def _upload_momentum(self, versions: dict[Fragment, int], donor: int, result: CycleResult | None) -> None:
-        """Gives the aggregators the outer momentum that the rank ``donor`` has saved. The other ranks have weight 0.
+        """Gives the aggregators the outer momentum of the donor. Only that rank has a ``result``, and a weight.
 
-        Args:
-            versions: How often each fragment was merged. A higher count than expected means that the fragment has got
-                its momentum in an earlier attempt.
-            result: On the donor, its saved weights, which may include the momentum. None on the other ranks.
+        A fragment with a higher version has got its momentum in an earlier attempt.
         """
         weight = 1.0 if donor == self._rank else 0.0
         for fragment, version in versions.items():

@@ -41,12 +41,11 @@ _RESULT_SPACE_SHARE = 0.25
 
 @dataclass
 class CycleResult(RecordWithHeaders):
-    """The common parameters and buffers after a cycle. In a job with one rank, a result has no tensors or headers.
+    """The base after a cycle. In a job with one rank, a result has no tensors or headers.
 
     Attributes:
         base: The trained parameters, as one flat tensor.
         buffers: The averaged buffers, as one flat tensor.
-        headers: The sync headers of the cycle.
         seconds: The time that the script has needed for the cycle.
         momentum: The momentum of the outer optimizer, only in a result that comes from release 0.1.0.
     """
@@ -96,7 +95,7 @@ class ReplayRange:
 
 
 class Journal:
-    """A rank's files on its worker's disk: occasional snapshots, and the merged weights of each exchange (cycle).
+    """The snapshots and results of a rank.
 
     A failed write only gives a warning, because a rank without its files can continue with the state of another rank.
     """
@@ -115,7 +114,6 @@ class Journal:
         self._warned_reasons: set[str] = set()
 
     def _warn_once(self, reason: str) -> None:
-        """Warns that this rank cannot save all that it needs for a restart, once for each reason."""
         if reason not in self._warned_reasons:
             self._warned_reasons.add(reason)
             log.warning(
@@ -129,7 +127,7 @@ class Journal:
         self._warn_once(f"{error.strerror or error} in {self.folder}")
 
     def _list_cycles(self, prefix: str) -> list[int]:
-        """Returns the numbers of the exchanges that have a file with this prefix ("snapshot" or "result"), sorted."""
+        """Returns the cycles that have a file with this prefix ("snapshot" or "result"), sorted."""
         suffixes = (path.name.removeprefix(f"{prefix}-") for path in self.folder.glob(f"{prefix}-*"))
         return sorted(int(suffix) for suffix in suffixes if suffix.isdecimal())
 
@@ -144,14 +142,13 @@ class Journal:
             return False
 
     def _delete_cycles(self, is_unwanted: Callable[[int], bool]) -> None:
-        """Deletes the files of the exchanges whose number ``is_unwanted`` selects. Ignores errors."""
+        """Deletes the files of these cycles. Ignores errors."""
         for prefix in ("snapshot", "result"):
             for cycle in filter(is_unwanted, self._list_cycles(prefix)):
                 with suppress(OSError):
                     (self.folder / f"{prefix}-{cycle}").unlink()
 
     def _measure_space(self) -> None:
-        """Updates how many bytes the files with merged weights may take, from the free space on the disk."""
         with suppress(OSError):
             self._space_for_results = int(_RESULT_SPACE_SHARE * shutil.disk_usage(self.folder).free)
 
@@ -168,7 +165,6 @@ class Journal:
             return None
 
     def _try_read_result(self, cycle: int) -> CycleResult | None:
-        """Reads the merged weights of exchange number ``cycle``. Returns None if the file is missing or damaged."""
         stored = self._try_read(f"result-{cycle}")
         return None if stored is None else CycleResult.from_dict(stored)
 
@@ -178,11 +174,7 @@ class Journal:
         return bool(self._list_cycles("snapshot"))
 
     def find_replay_range(self) -> ReplayRange | None:
-        """Finds the newest intact snapshot and the merged weights that follow it without a gap. Deletes later files.
-
-        Returns:
-            The exchanges that a restarted rank can repeat from these files, or None if there is no intact snapshot.
-        """
+        """Returns the range that begins at the newest intact snapshot, if there is one. Deletes later files."""
         for first in reversed(self._list_cycles("snapshot")):
             if self._try_read(f"snapshot-{first}") is None:
                 continue
@@ -204,42 +196,34 @@ class Journal:
         return ReplayRange(first, last, seconds)
 
     def read_snapshot(self, cycle: int) -> State:
-        """Reads this rank's state after exchange ``cycle``. Raises an error if the file is missing or damaged."""
+        """Reads the state after a cycle. Raises an error if the file is missing or damaged."""
         return loading.read(self.folder / f"snapshot-{cycle}")
 
     def read_result(self, cycle: int) -> CycleResult:
-        """Reads the merged weights of exchange number ``cycle``. Raises an error if the file is missing or damaged."""
+        """Reads the result of a cycle. Raises an error if the file is missing or damaged."""
         return CycleResult.from_dict(loading.read(self.folder / f"result-{cycle}"))
 
     def read_mark(self, name: str) -> Mark:
-        """Reads a small fact that ``write_mark`` has stored for a restarted rank. Returns an empty mark without it."""
         return Mark.from_dict(self._try_read(name) or {})
 
     # ---- writing ---------------------------------------------------------------------------------------
 
     def write_mark(self, name: str, mark: Mark) -> None:
-        """Stores a small fact that a restarted rank needs, in the file with this name."""
         self._try_write(name, mark.to_dict())
 
     def reaches(self, cycle: int) -> bool:
-        """Waits for the running write. Returns whether the merged weights on disk end exactly at exchange ``cycle``."""
+        """Waits for the running write. Returns whether the results end exactly at ``cycle``."""
         self.wait_for_result()
         return self._last_written_cycle == cycle
 
-    def _start_result(self, cycle: int, result: CycleResult) -> None:
-        """Writes the merged weights of exchange ``cycle`` in the background, so that a restarted rank can replay it."""
-
-        def write() -> None:
-            if self._try_write(f"result-{cycle}", result.to_dict()):
-                self._last_written_cycle = cycle
-
-        self._result_thread.submit(write)
+    def _write_result(self, cycle: int, result: CycleResult) -> None:
+        if self._last_written_cycle != cycle and self._try_write(f"result-{cycle}", result.to_dict()):
+            self._last_written_cycle = cycle
 
     def append(self, cycle: int, result: CycleResult, size_bytes: int) -> None:
-        """Begins to write the merged weights of exchange number ``cycle``, so that a restarted rank can replay it.
+        """Begins to write a result, which must not change before ``wait_for_result``.
 
-        The tensors must not change before ``wait_for_result``. If these files take too much time or space, they are
-        left out until the next snapshot.
+        If the results take too much time or space, they are left out until the next snapshot.
         """
         if not self.reaches(cycle - 1):
             return
@@ -250,52 +234,39 @@ class Journal:
         elif not self._result_budget.has_room:
             self._warn_once("its disk is too slow for the result of each exchange")
         else:
-            self._start_result(cycle, result)
+            self._result_thread.submit(lambda: self._write_result(cycle, result))
 
     def wait_for_result(self) -> None:
-        """Waits until the last merged weights are on disk, and charges the wait to the time budget for such writes."""
+        """Waits until the last result is written, and charges the wait to its time budget."""
         if not self._result_thread.is_idle:
             with self._result_budget.spending():
                 self._result_thread.wait()
 
     def wait_for_writes(self) -> None:
-        """Waits until the background threads have written all merged weights and snapshots."""
         self._result_thread.wait()
         self._snapshot_thread.wait()
 
     @property
     def _bytes_per_snapshot(self) -> int:
-        """The bytes of merged weights on disk after which a new snapshot is due, so that these files can be deleted."""
+        """The bytes of results after which a new snapshot is due, so that they can be deleted."""
         return max(_RESULTS_PER_SNAPSHOT * self._bytes_per_result, _RESULT_BYTES_PER_SNAPSHOT)
 
     @property
     def has_time_for_snapshot(self) -> bool:
-        """Whether to write a snapshot: the time budget allows it, or the merged weights on disk near their size limit.
-
-        The previous snapshot must be finished in either case.
-        """
+        """Whether to write a snapshot: the time budget allows it, or the results near their size limit."""
         is_nearly_full = self._bytes_since_snapshot + self._bytes_per_result >= self._bytes_per_snapshot
         return (self._snapshot_budget.has_room or is_nearly_full) and self._snapshot_thread.is_idle
 
     def start_snapshot(self, cycle: int, read_state: Callable[[], State], result: CycleResult) -> None:
-        """Begins to write this rank's training state to disk, and the merged weights if they are not there yet.
+        """Begins to write the state after a cycle, and its result unless ``append`` has done that.
 
-        The background finishes a large file, and deletes the older files when the new files are flushed.
-
-        Args:
-            cycle: The number of the last exchange.
-            read_state: Returns the state, which may change as soon as this method returns.
-            result: The merged weights of that exchange. They must not change before ``wait_for_result``.
+        The state may change as soon as this returns, and the result after ``wait_for_result``. The background finishes
+        a large file, and deletes the older files when the new files are flushed.
         """
         snapshot_path = self.folder / f"snapshot-{cycle}"
 
-        def write_result() -> None:
-            """Writes the merged weights that belong to the snapshot, unless ``append`` has done that."""
-            if self._last_written_cycle == cycle or self._try_write(f"result-{cycle}", result.to_dict()):
-                self._last_written_cycle = cycle
-
         def finish_snapshot() -> None:
-            """Completes the snapshot file after the merged weights, because a snapshot is useless without them."""
+            """Completes the snapshot after the result, because it is useless without that."""
             result_written.result()
             try:
                 draft.finish(flush=False)
@@ -316,7 +287,7 @@ class Journal:
             except OSError as error:
                 self._warn_of_write_error(error)
                 return
-            result_written = self._result_thread.submit(write_result)
+            result_written = self._result_thread.submit(lambda: self._write_result(cycle, result))
             if draft.size < SMALL_BYTES:
                 finish_snapshot()
             else:
@@ -326,7 +297,7 @@ class Journal:
         self._snapshot_thread.submit(flush_and_delete_older)
 
     def write_snapshot(self, cycle: int, read_state: Callable[[], State], result: CycleResult) -> bool:
-        """Writes the state and the merged weights after exchange ``cycle``, and waits. Returns whether it succeeded."""
+        """Calls ``start_snapshot``, and waits. Returns whether it succeeded."""
         self.start_snapshot(cycle, read_state, result)
         self.wait_for_writes()
         return self._last_written_cycle == cycle and (self.folder / f"snapshot-{cycle}").exists()

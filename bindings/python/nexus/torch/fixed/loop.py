@@ -59,10 +59,7 @@ class FrameworkLoop(FixedLoop):
         return position
 
     def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
-        """Adds the framework's current position to a snapshot. Some keys have their own fields there.
-
-        The position is the same if the snapshot is meant for another rank (``for_others``).
-        """
+        """Adds the framework's current position to a snapshot. Some keys have their own fields there."""
         current = self._read_position() if self._read_position else {}
         position = {key: value for key, value in current.items() if key not in _TRANSIENT_KEYS}
         for key in _SNAPSHOT_FIELDS:
@@ -99,7 +96,6 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
     """
 
     def __init__(self, driver: FixedDriver):
-        """Begins before the first epoch. ``driver`` is told of each batch, and exchanges and saves the model."""
         super().__init__(driver)
         self._epochs = EpochIterator()
         self._epochs.position.ended = True
@@ -112,7 +108,6 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
 
     @property
     def until_epoch_end(self) -> int:
-        """The batches until the next end of an epoch, or 0 if unknown."""
         return self._epochs.batches_until_end
 
     def join(self) -> None:
@@ -120,14 +115,7 @@ class FixedEpochLoop(FixedLoop, EpochLoop):
         start.seed_rank(self._driver.rank)
 
     def open(self, data: Any) -> tuple[Iterable[Any], int | None]:
-        """Divides the data of an epoch among the ranks.
-
-        Args:
-            data: A loader, or a number of batches for all ranks together.
-
-        Returns:
-            The batches of this rank, and their number if it is known.
-        """
+        """Divides a loader, or a number of batches, among the ranks. Returns this rank's batches and their number."""
         if isinstance(data, int):
             processes = self._driver.world * replica.size
             if data < processes:

@@ -121,7 +121,6 @@ _ROW = struct.Struct(f"{_FORMAT}{ROW_BYTES - struct.calcsize(_FORMAT)}x")
 
 
 def _encode_header(header: SyncHeader) -> bytes:
-    """Packs a header into its row of the header table."""
     return _ROW.pack(*header)
 
 
@@ -131,7 +130,6 @@ class SyncHeaders:
 
     Attributes:
         ranks: The headers by rank. Ranks whose process has ended are missing.
-        training: The headers of the ranks that train.
         lost: The headers of the ranks that have lost their state.
         with_state: The headers of the ranks that train, or if no rank trains, of the ranks that have finished.
     """
@@ -139,10 +137,9 @@ class SyncHeaders:
     ranks: dict[int, SyncHeader]
 
     def __post_init__(self) -> None:
-        """Groups the headers by the status of their ranks."""
         self.training = self.with_status(RankStatus.TRAINING)
         self.lost = self.with_status(RankStatus.LOST)
-        self.with_state = self.with_status(RankStatus.TRAINING) or self.with_status(RankStatus.FINISHED)
+        self.with_state = self.training or self.with_status(RankStatus.FINISHED)
 
     def encode(self) -> bytes:
         """Packs the headers into one row for each rank. A missing rank gets a row of zeros."""
@@ -161,7 +158,6 @@ class SyncHeaders:
         return SyncHeaders({rank: SyncHeader(**fields) for rank, fields in legacy_header.read(rows).items()})
 
     def with_status(self, status: RankStatus) -> dict[int, SyncHeader]:
-        """Returns the headers of the ranks that have this status, by rank."""
         return {rank: header for rank, header in self.ranks.items() if header.kind == status}
 
     @property
@@ -194,12 +190,12 @@ class SyncHeaders:
 
     @property
     def leader_header(self) -> SyncHeader:
-        """The message of the lowest rank that has its training state. Its settings hold for the whole exchange."""
+        """The header whose settings hold for the whole exchange."""
         return self.ranks[self.leader]
 
     @property
     def version_after(self) -> int:
-        """How often the aggregators have merged the weights after this exchange. It rises only if a rank trains."""
+        """The version of the fragments after this exchange. It rises only if a rank trains."""
         version = self.leader_header.version
         return version + 1 if self.training else version
 
@@ -236,7 +232,7 @@ class SyncHeaders:
 
     @property
     def digests(self) -> dict[int, Digest]:
-        """The checksums that show diverged scripts, by rank. Ranks without their state have nothing to compare."""
+        """The digests by rank. Lost ranks have nothing to compare."""
         return {
             rank: header.digest
             for rank, header in self.ranks.items()
@@ -258,7 +254,6 @@ class RecordWithHeaders(Record):
     HEADERS_KEY: ClassVar[str] = "notes"
 
     def to_dict(self) -> State:
-        """Returns the stored form."""
         stored = super().to_dict()
         if headers := stored.pop(self.HEADERS_KEY, None):
             stored[f"named {self.HEADERS_KEY}"] = headers.encode()
@@ -275,11 +270,7 @@ class RecordWithHeaders(Record):
 
 
 class HeaderTable:
-    """The table on the aggregators through which the ranks gather their status messages (sync headers).
-
-    Attributes:
-        last: The last complete headers that this rank has read.
-    """
+    """The table on the aggregators in which the ranks gather their sync headers. ``last`` has the last whole set."""
 
     def __init__(self, group: Group):
         self._group = group

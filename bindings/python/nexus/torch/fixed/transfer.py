@@ -13,6 +13,7 @@ from concurrent.futures import Future
 from typing import NamedTuple
 
 from nexus.torch.core.exchange import Fragment, LinkWatch, MergeRule, Push, outliers
+from nexus.torch.core.exchange.policy import FRAGMENTS_IN_FLIGHT
 from nexus.torch.core.state import completed_future
 from nexus.torch.fixed.base import BaseParameters
 from nexus.torch.fixed.journal import CycleResult
@@ -21,8 +22,6 @@ from nexus.torch.fixed.sync_header import HeaderTable, SyncHeaders
 #: If the next result is due in fewer batches than this, a rank waits for the sync headers and sends at once. Otherwise
 #: the fragment would lose one of the few batches in which it can travel.
 _URGENT_BATCHES = 4
-#: A fragment returns this many slots after it has left, because a rank has two buffers.
-_SLOTS_IN_FLIGHT = 2
 
 
 class Timing(NamedTuple):
@@ -56,27 +55,22 @@ class _ScheduledEvent(NamedTuple):
 
 
 def plan_events(fragments: int, overlap: int) -> list[Event]:
-    """Returns when each of ``fragments`` slices of the weights leaves and returns, over ``overlap`` batches.
+    """Returns when each fragment leaves and returns, over ``overlap`` batches.
 
     The overlap is divided into slots. A fragment leaves at the beginning of its slot, and returns two slots later.
     """
     events = []
-    for slot in range(fragments + _SLOTS_IN_FLIGHT):
+    for slot in range(fragments + FRAGMENTS_IN_FLIGHT):
         batch = slot * overlap // (fragments + 1)
-        if slot >= _SLOTS_IN_FLIGHT:
-            events.append(Event(batch, leaves=False, fragment=slot - _SLOTS_IN_FLIGHT))
+        if slot >= FRAGMENTS_IN_FLIGHT:
+            events.append(Event(batch, leaves=False, fragment=slot - FRAGMENTS_IN_FLIGHT))
         if slot < fragments:
             events.append(Event(batch, leaves=True, fragment=slot))
     return events
 
 
 def _schedule_events(base: BaseParameters, timing: Timing) -> deque[_ScheduledEvent]:
-    """Returns at which batch each slice of the weights and buffers (fragment) is sent and comes back merged, in order.
-
-    Args:
-        base: The merged weights, divided into fragments. Empty fragments are left out.
-        timing: The batches over which the exchange is spread.
-    """
+    """Returns the events of all fragments that are not empty, the buffers included, in order."""
     trained = base.fragments.trained
     buffers = base.fragments.buffers
     events = [_ScheduledEvent(timing.delay, leaves=True, fragment=buffers)]
@@ -102,7 +96,15 @@ def busy_seconds(spans: list[tuple[float, float]]) -> float:
 
 
 class Transfer:
-    """One running exchange, which sends the fragments to the aggregators and applies the results between batches."""
+    """Sends the fragments of one exchange to the aggregators, and applies the results between batches.
+
+    Args:
+        header_source: The table in which the sync headers are on their way, or the headers of a repeated exchange.
+        check_headers: Runs before any fragment is sent, and may raise an error.
+        merged: The fragments that are merged already, so that they are not sent.
+        result: The result from the journal, in a replay. Then nothing is sent.
+        is_lost: The rank has no model, so it sends the base with weight 0.
+    """
 
     def __init__(
         self,
@@ -116,19 +118,6 @@ class Transfer:
         is_lost: bool = False,
         link_watch: LinkWatch | None = None,
     ):
-        """Plans at which batches the slices of the weights (fragments) leave and return. ``advance`` moves them.
-
-        Args:
-            base: This rank's copy of the merged weights.
-            timing: The batches over which the exchange is spread.
-            find_codec: Returns the compression of an exchange, given the ranks' status messages (sync headers).
-            header_source: The table in which these headers are on their way, or the headers of a repeated exchange.
-            check_headers: Gets the headers before any fragment is sent, and may raise an error.
-            merged: The fragments that are merged already, so that they are not sent.
-            result: The merged weights from the disk, if a restarted rank replays the exchange. Then nothing is sent.
-            is_lost: The rank has no model, and takes part with weight 0.
-            link_watch: Is told how long each fragment has travelled.
-        """
         self._base = base
         self.timing = timing
         self._find_codec = find_codec
@@ -149,11 +138,11 @@ class Transfer:
 
     @property
     def is_common(self) -> bool:
-        """Whether the model has exactly the merged weights of this exchange, without any local update on top."""
+        """Whether the model has exactly the result of this exchange, without any local update on top."""
         return all(is_equal.result() for is_equal in self._equals_result)
 
     def wait_for_headers(self) -> SyncHeaders:
-        """Returns the status messages of all ranks for this exchange. The first call waits, and checks them."""
+        """Returns the sync headers of all ranks for this exchange. The first call waits, and checks them."""
         if not self._headers:
             source = self._header_source
             self._headers = source if isinstance(source, SyncHeaders) else source.wait()
@@ -170,13 +159,9 @@ class Transfer:
         return time.perf_counter() - self._began
 
     def advance(self, batches: int, wait: bool, apply_results: bool, overwrite: bool = False) -> bool:
-        """Sends and receives the fragments that are due. Returns whether the exchange has ended.
+        """Sends and receives the fragments that are due, as in ``Exchange.advance``. Returns whether all are back.
 
-        Args:
-            batches: The batches since the exchange began.
-            wait: Send and receive all remaining fragments, whether they are due or not.
-            apply_results: Write the results into the model.
-            overwrite: The model becomes exactly the result, and does not keep what the codec has left out.
+        With ``overwrite``, the model becomes exactly the result, and does not keep what the codec has left out.
         """
         while self._events and (wait or self._is_next_event_due(batches)):
             event = self._events.popleft()
@@ -191,10 +176,9 @@ class Transfer:
         return not self._events
 
     def _is_next_event_due(self, batches: int) -> bool:
-        """Returns whether it is time to send or receive the next slice of the weights (fragment).
+        """Returns whether it is time to send or receive the next fragment.
 
-        An eager rank takes merged weights as soon as they have arrived. Fragments never leave early, because a
-        restarted rank must know which of its steps they have carried.
+        Fragments never leave early, because a restarted rank must know which of its steps they have carried.
         """
         event = self._events[0]
         if event.batch <= batches:
@@ -205,15 +189,12 @@ class Transfer:
         return push.has_started and push.done()
 
     def wait_for_pushes(self) -> None:
-        """Waits for the merges that have started, so that this rank's copy of the merged weights stops changing."""
+        """Waits for the merges that have started, so that the base stops changing."""
         for push in self._pushes.values():
             push.wait()
 
     def _prepare_push(self, fragment: Fragment) -> Push:
-        """Copies a slice of the weights out of the model and starts to check it for outliers. Does not send it yet.
-
-        A rank that has lost its state has no model, so it copies the last merged weights.
-        """
+        """Copies a fragment out of the model and starts to check it for outliers. Does not send it yet."""
         fragments = self._base.fragments
         if self._is_lost:
             return Push(fragments, fragment, lambda _: None, fragments.acquire_buffer(fragment).copy_(fragment.base))
@@ -238,10 +219,7 @@ class Transfer:
         return MergeRule(leader_header.outer_lr, leader_header.outer_momentum, codec)
 
     def _send_prepared(self, wait: bool) -> None:
-        """Sends the weights that are copied out of the model, as soon as the ranks have agreed how to merge them.
-
-        Without ``wait``, this does nothing while the ranks' status messages or the initial weights are on their way.
-        """
+        """Starts the prepared pushes. Without ``wait``, only if the sync headers and the first model have arrived."""
         has_headers = isinstance(self._header_source, SyncHeaders) or self._header_source.done()
         if not wait and (not has_headers or self._base.is_uploading):
             return
@@ -252,14 +230,7 @@ class Transfer:
                 self._base.send(push, self._find_merge_rule(), weight, is_timed=self.timing.overlap > 0)
 
     def _receive(self, fragment: Fragment, apply_results: bool, overwrite: bool, has_trained: bool) -> None:
-        """Waits for the merged result of a fragment, and gives it to the model if ``apply_results`` is set.
-
-        Args:
-            fragment: The fragment that returns.
-            apply_results: Write the result into the model.
-            overwrite: Replace the model's values. Otherwise the model keeps its local updates on top of the result.
-            has_trained: The rank has trained since the exchange began, so the model cannot equal the result.
-        """
+        """Waits for the result of a fragment. If the rank ``has_trained`` meanwhile, the model cannot equal it."""
         fragments = self._base.fragments
         push = self._pushes.pop(fragment)
         push.wait()

@@ -37,7 +37,6 @@ class FirstReleaseSnapshot:
 
     Attributes:
         state: A stored ``Snapshot``.
-        base: The last common values of the parameters.
         momentum: The outer momentum.
         seed: The seed of the order of the data.
     """

@@ -49,9 +49,7 @@ class Row(NamedTuple):
 def _unpack_row(row: Row, all_know_slow_links: bool) -> dict[str, Any]:
     """Returns the fields of a ``SyncHeader`` for an old row, which packs some facts into signs, bits and other fields.
 
-    Args:
-        all_know_slow_links: Whether the releases of all training ranks can tell of a slow link. Only then does a
-            negative ``step_seconds`` count as one.
+    A negative ``step_seconds`` tells of a slow link only if the releases of all training ranks know that.
     """
     fields = row._asdict()
     grows = row.seed >= GROWS

@@ -16,6 +16,8 @@ from functools import cache
 from nexus.group import FLOAT32_BYTES, Group
 from nexus.torch.core.exchange.policy import (
     CODEC_SHARES,
+    FRAGMENTS_IN_FLIGHT,
+    MODEL_COPIES,
     Choice,
     Measurements,
     Overrides,
@@ -25,9 +27,7 @@ from nexus.torch.core.exchange.policy import (
 )
 from nexus.torch.core.rank import log
 
-_FRAGMENTS_IN_FLIGHT = 2  # So many fragments share the link at a time.
 _RECENT_FRAGMENTS = 6  # An estimate uses the times of so many fragments.
-_MODEL_COPIES = 2  # A worker sends the model twice in an exchange: as a rank, and as an aggregator.
 _NOTICE_S = 20.0  # The user gets an estimate if the first model travels for longer than this.
 _EXCHANGES_MIN = 3  # A training that is shorter than so many exchanges gains nothing.
 _SLOW_SECONDS = 5  # A shorter exchange may be due to a busy machine, and gets no warning.
@@ -44,7 +44,7 @@ def format_duration(seconds: float) -> str:
 
 
 def _is_similar(choice: Choice, previous: Choice, measurements: Measurements) -> bool:
-    """Returns whether new sync settings (interval, codec, momentum) are too close to the previous to be logged."""
+    """Returns whether a choice is too close to the previous one to be logged."""
     factor = _SIMILAR_INTERVAL_FACTOR
     has_similar_interval = previous.every / factor < choice.every < previous.every * factor
     begins_to_overlap = previous.overlap <= 0 and choice.overlap != 0
@@ -58,15 +58,11 @@ class ChoiceLog:
     """A writer of log lines about the policy's choices. It skips a choice that is like the last described choice."""
 
     def __init__(self, overrides: Overrides):
-        """Creates the log. ``overrides`` are the sync settings that the script has fixed, such as the interval."""
         self._overrides = overrides
         self._last_described: Choice | None = None
 
     def describe(self, choice: Choice, measurements: Measurements) -> str | None:
-        """Returns a log line that says how often and how the ranks merge their weights.
-
-        Returns None if the times are not measured yet, or if the settings in ``choice`` are like the last logged ones.
-        """
+        """Returns a log line, or None if the times are not measured yet or the choice is like the last one."""
         step_seconds = measurements.step_seconds
         are_times_known = step_seconds and (measurements.exchange_seconds or measurements.is_link_slow)
         if not are_times_known:
@@ -88,7 +84,6 @@ class ChoiceLog:
 
 
 def log_skipped_exchange() -> None:
-    """Logs that the ranks skip the last exchange, which would take long and change the model little."""
     log.info(
         "the ranks leave out the last exchange, because the link is slow and the learning rate has decayed. "
         "The final model is that of the previous exchange"
@@ -105,7 +100,6 @@ def log_lagging_test() -> None:
 
 
 def log_lagging_end() -> None:
-    """Logs that the script has ended early, after a test, so that the final model lacks the steps since an exchange."""
     log.info(
         "the script has ended before its schedule. The final model is the model of the last exchange, which the "
         "script has tested. It lacks the later steps"
@@ -143,7 +137,7 @@ def explain_slow_link(overrides: Overrides, measurements: Measurements) -> str |
 
 @contextmanager
 def warn_if_first_model_is_slow(group: Group, elements: int) -> Iterator[None]:
-    """Surrounds the transfer of the initial weights to the ranks, and warns the user if the transfer takes long.
+    """Surrounds the transfer of the first model to the ranks, and warns the user if the transfer takes long.
 
     No step is measured yet, so the estimate comes from the rate of the link and the model's number of ``elements``.
     """
@@ -153,7 +147,7 @@ def warn_if_first_model_is_slow(group: Group, elements: int) -> Iterator[None]:
         bytes_per_second = group.link_rate
         if not bytes_per_second:
             return
-        seconds = _MODEL_COPIES * FLOAT32_BYTES * elements / bytes_per_second
+        seconds = MODEL_COPIES * FLOAT32_BYTES * elements / bytes_per_second
         megabytes = elements * 4e-6
         megabits_per_second = bytes_per_second * 8e-6
         log.warning(
@@ -181,20 +175,14 @@ class LinkWatch:
     """A monitor of the fragments' round trips, which warns once if the link is too slow for further machines."""
 
     def __init__(self, overrides: Overrides, read_measurements: Callable[[], Measurements | None]):
-        """Creates the monitor.
-
-        Args:
-            overrides: The sync settings that the script has fixed, such as the interval.
-            read_measurements: Returns the step time and more, or None if another rank gives the warning. Its
-                ``exchange_seconds`` are not used.
-        """
+        """``read_measurements`` returns None if another rank gives the warning."""
         self._overrides = overrides
         self._read_measurements = read_measurements
         self._round_trips_s: deque[float] = deque(maxlen=_RECENT_FRAGMENTS)
         self._has_warned = False
 
     def record_round_trip(self, seconds: float) -> None:
-        """Records how long a part of the weights took to be merged and return. Warns once if the link is too slow."""
+        """Records how long a fragment took to be merged and return."""
         self._round_trips_s.append(seconds)
         if len(self._round_trips_s) < 2 or self._has_warned:
             return
@@ -203,7 +191,7 @@ class LinkWatch:
             return
         # Slower fragments have opened connections, were not encoded yet, or have waited for a rank.
         fastest_s = min(self._round_trips_s)
-        exchange_seconds = fastest_s * max(measurements.fragments / _FRAGMENTS_IN_FLIGHT, 1)
+        exchange_seconds = fastest_s * max(measurements.fragments / FRAGMENTS_IN_FLIGHT, 1)
         warning = explain_slow_link(self._overrides, replace(measurements, exchange_seconds=exchange_seconds))
         if warning:
             self._has_warned = True

@@ -31,7 +31,6 @@ class Span(NamedTuple):
     """A range of the elements of one tensor, and its place in a flat array. A complex number counts as two elements.
 
     Attributes:
-        name: The name of the tensor.
         first: The index in the flattened tensor at which the range begins.
         place: The slice of the array that holds the range.
     """
@@ -62,15 +61,9 @@ def _has_same_bytes(left: torch.Tensor, right: torch.Tensor) -> bool:
 def _apply_piece(
     piece: torch.Tensor, sent: torch.Tensor, base: torch.Tensor, compares: bool = False
 ) -> torch.Tensor | None:
-    """Sets a piece of the model to ``piece - sent + base``: the merged values, plus what was learned since sending.
+    """Sets a piece of the model to ``piece - sent + base``.
 
-    Args:
-        sent: The piece's values when this rank sent them for merging.
-        base: The merged values of all ranks.
-
-    Returns:
-        With ``compares``, a boolean tensor that says whether the piece was equal to ``sent``. None if no comparison was
-        requested, or if the piece is already known to have been equal.
+    With ``compares``, returns whether the piece was equal to ``sent``, or None if that is known without a tensor.
     """
     # For weights of 16 bits, this rounds ``sent`` as the model had it, and ``base`` as the model will have it.
     sent = sent.to(piece.device, non_blocking=piece.is_cuda).to(piece.dtype)
@@ -96,11 +89,9 @@ _ACTIONS: dict[str, Callable[..., torch.Tensor | None]] = {
 
 
 def _cut_into_pieces(tensor: torch.Tensor, span: Span, writes: bool) -> Iterator[tuple[torch.Tensor, slice]]:
-    """Yields this process's shard of a tensor's range in small flat pieces, each with its slice of the flat array.
+    """Yields this process's shard of a span in small flat pieces, each with its place in the flat array.
 
-    Args:
-        span: The range of the tensor's elements, and its place in the flat array.
-        writes: The caller changes the pieces. Every process that holds a shard writes it, but only its owner reads it.
+    Every process that holds a shard ``writes`` it, but only its owner reads it.
     """
     shard = shards.locate(tensor)
     values = as_real(shard.values)
@@ -144,11 +135,7 @@ def _pin(array: torch.Tensor, device: torch.device) -> None:
 def _start_in_this_process(
     action: str, tensors: Mapping[str, torch.Tensor], spans: Sequence[Span], arrays: Sequence[torch.Tensor], pins: bool
 ) -> Callable[[], bool]:
-    """Starts a copy between this process's shards of the model and flat CPU arrays. ``start`` explains the arguments.
-
-    Returns:
-        A function that waits until the GPUs have finished, and returns whether all compared values were equal.
-    """
+    """Does this process's part of ``start``. Returns a function that waits for it."""
     writes = action != "read"
     if writes:
         shards.reshard()
@@ -188,7 +175,6 @@ def start(
     Args:
         background: The thread that waits for the copy.
         action: A key of ``_ACTIONS``, such as "read" or "write".
-        spans: The ranges of the tensors to copy, each with its place in the arrays.
         arrays: The operands of the action. They come from ``replica.new_array``, so that the followers see them.
         pins: The arrays live as long as the process, and so may be pinned.
 
@@ -225,12 +211,7 @@ def register_follower_handlers(tensors: ModelTensors) -> None:
     """Lets this process copy, sample or sum its tensors when process 0 of its rank asks. Does nothing in process 0."""
 
     def handle_copy(action: str, spans: list[Span], places: list[Place]) -> None:
-        """Starts to copy this process's shards to or from shared memory, and tells process 0 when that has ended.
-
-        Args:
-            spans: The ranges of the model's tensors to copy.
-            places: Where the flat arrays lie in the shared memory.
-        """
+        """Starts to copy this process's shards to or from shared memory, and tells process 0 when that has ended."""
         all_tensors = {**tensors.extra, **tensors.frozen, **tensors.exchanged}
         arrays = [replica.find_values(place) for place in places]
         wait_for_copy = _start_in_this_process(action, all_tensors, spans, arrays, pins=True)

@@ -18,21 +18,8 @@ class FinalWeights(NamedTuple):
     buffers: torch.Tensor
 
 
-def _differs_from_base(owner: Fragments, fragment: Fragment) -> bool:
-    """Returns whether one range of the model's weights differs from the last merged weights (the base)."""
-    values = owner.acquire_buffer(fragment)
-    owner.read(fragment, values)
-    changed_names = fragment.find_changes(values)
-    owner.release_buffer(fragment, values)
-    return bool(changed_names)
-
-
-def _has_changed(fragment_sets: list[Fragments]) -> bool:
-    """Returns whether the model differs anywhere from the weights of the last merge of the ranks."""
-    for fragments in fragment_sets:
-        if any(_differs_from_base(fragments, fragment) for fragment in fragments):
-            return True
-    return False
+def _differs_from_base(fragments: Fragments) -> bool:
+    return any(fragment.find_changes(values) for fragment, values in fragments.read_each(fragments))
 
 
 def _read_model_values(owner: Fragments, fragments: list[Fragment]) -> torch.Tensor:
@@ -40,11 +27,8 @@ def _read_model_values(owner: Fragments, fragments: list[Fragment]) -> torch.Ten
     count = sum(len(fragment.base) for fragment in fragments)
     # An empty file cannot be mapped, so an empty base stands for the empty array.
     whole = momentum.allocate_in_file(count) if count else fragments[0].base
-    for fragment in fragments:
-        values = owner.acquire_buffer(fragment)
-        owner.read(fragment, values)
+    for fragment, values in owner.read_each(fragments):
         whole[fragment.start : fragment.start + len(values)] = values
-        owner.release_buffer(fragment, values)
     return whole
 
 
@@ -52,11 +36,11 @@ def read_changed(fragment_sets: list[Fragments]) -> list[FinalWeights] | None:
     """Reads the model's weights if the script has changed them since the last exchange, as by loading its best ones.
 
     Returns:
-        The weights for each set of fragments. None if they are still the common weights, or if they cannot become the
+        The weights for each set of fragments. None if they are still the base, or if they cannot become the
         final model, which gives a warning.
     """
     try:
-        if not _has_changed(fragment_sets):
+        if not any(map(_differs_from_base, fragment_sets)):
             return None
         all_weights = [
             FinalWeights(

@@ -28,7 +28,7 @@ KnownBlocks = dict[Fragment, bytes]
 
 
 def _count_blocks(fragment: Fragment) -> int:
-    """Returns the number of blocks, of ``BASE_BLOCK`` values each, in a range of the weights. The last may be short."""
+    """Returns the number of blocks in a fragment. The last may be short."""
     return (len(fragment.base) + BASE_BLOCK - 1) // BASE_BLOCK
 
 
@@ -45,7 +45,7 @@ def _list_checksums(fragments: Sequence[Fragment]) -> torch.Tensor:
 
 
 def checksum(fragments: Sequence[Fragment]) -> int:
-    """Returns one checksum of the fragments' copy of the weights (their base). It is never 0."""
+    """Returns one checksum of the base. It is never 0."""
     return zlib.crc32(_list_checksums(fragments).numpy()) | 1
 
 
@@ -55,7 +55,7 @@ def is_worth_comparing(fragments: Sequence[Fragment]) -> bool:
 
 
 def mark_all_blocks(fragments: Sequence[Fragment], is_known: bool) -> KnownBlocks:
-    """Returns flags that mark all blocks of the initial weights as present on this rank, or all as missing."""
+    """Returns flags that mark all blocks of the first model as present on this rank, or all as missing."""
     flag = b"\x01" if is_known else b"\x00"
     return {fragment: flag * _count_blocks(fragment) for fragment in fragments}
 
@@ -63,15 +63,7 @@ def mark_all_blocks(fragments: Sequence[Fragment], is_known: bool) -> KnownBlock
 def find_known_blocks(
     group: Group, fragments: Sequence[Fragment], name: str, timeline: int = 0, create: bool = True
 ) -> KnownBlocks:
-    """Returns which blocks of the job's initial weights this rank has already, so that it need not download them.
-
-    It compares checksums of this rank's weights with the checksums that the first rank has put on the aggregators.
-
-    Args:
-        name: The name of the checksums on the aggregators.
-        timeline: In an elastic job, a number that grows with each restore of the weights. Otherwise 0.
-        create: Whether to upload the checksums if the aggregators have none yet; see ``Group.base``.
-    """
+    """Returns the blocks that this rank has already. The further arguments go to ``Group.base``, for the checksums."""
     own_checksums = _list_checksums(fragments)
     first_checksums = own_checksums.clone()
     group.base(first_checksums.view(-1), name=name, timeline=timeline, create=create)

@@ -2,7 +2,7 @@
 
 The *base* holds the last common parameters, as float32 in main memory. To exchange a fragment, a rank copies it from
 the model into a staging buffer ``sent``, and merges ``base - sent``. The rank may train on meanwhile. When the base has
-the result, the model gets ``base + (model - sent)``: the common parameters, and what the rank has not sent yet.
+the result, the model gets ``base + (model - sent)``: the base, and what the rank has not sent yet.
 
 Weights of 16 bits can hold only the rounded base. What the rounding drops is no part of what a rank has learned, so it
 is added to ``sent`` again. In this way the base collects steps that are too small for the model, as master weights do.
@@ -13,7 +13,7 @@ This is Streaming DiLoCo (Douillard et al. 2025). copies.py moves the values.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import cached_property
@@ -55,11 +55,7 @@ class _Division(NamedTuple):
 
 
 def _divide(total: int, grain: int) -> _Division:
-    """Divides the ``total`` elements of a model into ranges of about equal size, which are sent one by one.
-
-    Args:
-        grain: If above 0, a small model is cut at multiples of this size, provided that this gives more ranges.
-    """
+    """Divides ``total`` elements about equally, or at multiples of ``grain`` if that gives more fragments."""
     needed = (total + FRAGMENT_ELEMENTS - 1) // FRAGMENT_ELEMENTS
     count = min(max(needed, 1), FRAGMENTS_MAX)
     if grain and total > grain:
@@ -81,7 +77,6 @@ class Fragment:
         tensors: All tensors through which the elements are counted. The owner may replace a tensor by another tensor of
             the same shape.
         start: The index of the fragment's first element.
-        base: The last common values of the range.
     """
 
     name: str
@@ -103,11 +98,7 @@ class Fragment:
         return spans
 
     def _iterate_pieces(self) -> Iterator[tuple[str, torch.dtype, slice]]:
-        """Cuts the fragment into pieces that are small enough to be converted at once.
-
-        Yields:
-            The name of a piece's tensor, the dtype of its real numbers, and the piece's slice of the fragment.
-        """
+        """Yields pieces that can be converted at once: the tensor's name, its real dtype, and the piece's place."""
         for name, _, place in self.spans:
             tensor = self.tensors[name]
             for piece_start in range(place.start, place.stop, _PIECE):
@@ -115,11 +106,7 @@ class Fragment:
                 yield name, dtype, slice(piece_start, min(piece_start + _PIECE, place.stop))
 
     def add_rounded_off(self, values: torch.Tensor) -> None:
-        """Restores float32 precision in values from 16-bit weights: adds what rounding the merged weights has dropped.
-
-        Otherwise the rounding error would look like something that the rank has learned. A value stays unchanged if it
-        would no longer round to the model's weight.
-        """
+        """Adds what rounding the base has dropped to values from 16-bit weights, where they still round the same."""
         for _, dtype, place in self._iterate_pieces():
             if dtype in (torch.float16, torch.bfloat16):
                 base = self.base[place]
@@ -128,7 +115,7 @@ class Fragment:
                 rounded.copy_(torch.where(exact.to(dtype) == rounded, exact, rounded))
 
     def find_changes(self, values: torch.Tensor) -> list[str]:
-        """Returns the names of the tensors in which ``values`` differ from the last merged weights (the base).
+        """Returns the names of the tensors in which ``values`` differ from the base.
 
         Both are compared in the tensor's dtype, so that rounding is no change. A name may occur several times.
         """
@@ -152,7 +139,7 @@ class Fragments:
     The base begins with the model's values.
 
     Attributes:
-        base: The last common values of all trained parameters.
+        base: The base of all trained parameters.
         trained: The fragments of the trained parameters. There is at least one.
         buffers: The fragment with the model's buffers, which get a plain mean. It may be empty.
         background: The thread that waits for copies and starts merges, in the order of their submission.
@@ -166,7 +153,7 @@ class Fragments:
         beside: Fragments | None = None,
         grain: int = 0,
     ):
-        """Cuts the model into ranges that are sent one by one, and copies its weights into main memory (the base).
+        """Cuts the model into fragments.
 
         Args:
             name: The beginning of the fragments' names on the aggregators.
@@ -185,10 +172,7 @@ class Fragments:
         self.set_parameters(parameters)
 
     def set_parameters(self, parameters: TensorsByName) -> None:
-        """Cuts these parameters into new ranges for sending, and copies their values into main memory (the base).
-
-        It also empties the pool of staging buffers, so no buffer may be in use.
-        """
+        """Makes new fragments of these parameters, with their values as the base. No staging buffer may be in use."""
         total = count_elements(parameters)
         bounds, is_fine = _divide(total, self._grain)
         # A finer division needs other names, because the aggregators refuse another size for a name.
@@ -205,12 +189,11 @@ class Fragments:
             self.read(fragment, fragment.base)
 
     def set_buffers(self, buffers: TensorsByName) -> None:
-        """Groups these buffers of the model for sending, and copies their values into main memory (the base)."""
+        """Makes a new fragment of these buffers, with their values as the base."""
         self.buffers = Fragment("buffers", buffers, start=0, base=replica.new_array(count_elements(buffers)))
         self.read(self.buffers, self.buffers.base)
 
     def __iter__(self) -> Iterator[Fragment]:
-        """Iterates over the fragments of the trained parameters, and then the fragment of the model's buffers."""
         return iter([*self.trained, self.buffers])
 
     # ---- the pool of staging buffers ----
@@ -235,11 +218,7 @@ class Fragments:
         return buffer[: len(fragment.base)]
 
     def release_buffer(self, fragment: Fragment, sent: torch.Tensor, last_use: Future[bool] | None = None) -> None:
-        """Returns the staging buffer ``sent`` to the pool.
-
-        Args:
-            last_use: A copy that may still read the buffer. The buffer is not used again until that copy has ended.
-        """
+        """Returns a staging buffer to the pool. It is not used again until the copy ``last_use`` has ended."""
         whole_buffer = sent if sent._base is None else sent._base
         free = self._free_buffers[self._staging_size(fragment)]
         free.append(_FreeBuffer(whole_buffer, last_use or completed_future(result=True)))
@@ -247,12 +226,7 @@ class Fragments:
     # ---- copies that go on in the background ----
 
     def _start_copy(self, action: str, fragment: Fragment, *arrays: torch.Tensor, pins: bool = True) -> Future[bool]:
-        """Starts a copy between a range of the model and flat CPU arrays. An empty range is done at once.
-
-        Args:
-            action: What to do with the arrays, such as "read" or "write"; see ``copies.start``.
-            pins: The arrays live as long as the process, and so may be pinned.
-        """
+        """Calls ``copies.start`` for a fragment. An empty fragment is done at once."""
         if not fragment.spans:
             return completed_future(result=True)
         return copies.start(self.background, action, fragment.tensors, fragment.spans, arrays, pins)
@@ -275,15 +249,11 @@ class Fragments:
     def apply(
         self, fragment: Fragment, sent: torch.Tensor, base: torch.Tensor | None = None, compares: bool = False
     ) -> Future[bool]:
-        """Gives the model ``base + (model - sent)``: the merged values, plus what the rank has learned since sending.
+        """Starts to give the model ``base + (model - sent)``, and returns the staging buffer ``sent`` to the pool.
 
         Args:
-            sent: The staging buffer with the values that were sent. It goes back to the pool.
             base: Values to use instead of the fragment's base. With them, the copy has ended when this method returns.
             compares: Makes the result say whether the model still had the values of ``sent``, and so equals the base.
-
-        Returns:
-            A future that ends when the model has the new values.
         """
         action = "apply and compare" if compares else "apply"
         if base is None:
@@ -310,47 +280,45 @@ class Fragments:
         return was_equal
 
     def read(self, fragment: Fragment, into: torch.Tensor) -> None:
-        """Copies a range of the model's current weights into the flat CPU array ``into``, and waits for the copy."""
+        """Copies a fragment of the model into the flat CPU array ``into``."""
         self._start_copy("read", fragment, into).result()
 
     def write(self, fragment: Fragment, values: torch.Tensor) -> None:
-        """Copies values into the fragment's range of the model, and waits for the copy."""
+        """Copies values into a fragment of the model."""
         self._copy_and_wait("write", fragment, values)
 
     def write_model(self) -> None:
-        """Overwrites the model's parameters and buffers with the last merged values of all ranks (the base)."""
+        """Overwrites the model's parameters and buffers with the base."""
         for fragment in self:
             self.write(fragment, fragment.base)
 
     def fill_base(self, values: TensorsByName) -> None:
-        """Copies tensors, by name, into the flat copy of the merged weights (the base). Ignores unknown names."""
+        """Copies tensors, by name, into the base. Ignores unknown names."""
         for fragment in self:
             for name, first, place in fragment.spans:
                 if name in values:
                     count = place.stop - place.start
                     fragment.base[place] = as_real(values[name]).reshape(-1)[first : first + count]
 
-    def read_each(self) -> Iterator[tuple[Fragment, torch.Tensor]]:
-        """Yields each fragment of the parameters with the model's current values, in a buffer that is then reused."""
-        for fragment in self.trained:
+    def read_each(self, fragments: Iterable[Fragment] = ()) -> Iterator[tuple[Fragment, torch.Tensor]]:
+        """Yields these fragments, or else the trained ones, with the model's values in a buffer that is then reused."""
+        for fragment in fragments or self.trained:
             values = self.acquire_buffer(fragment)
             self.read(fragment, values)
-            yield fragment, values
-            self.release_buffer(fragment, values)
+            try:
+                yield fragment, values
+            finally:
+                self.release_buffer(fragment, values)
 
     def find_changes(self) -> list[str]:
-        """Returns the names of the model's parameters that differ from the last merged weights (the base)."""
+        """Returns the names of the model's parameters that differ from the base."""
         names = []
         for fragment, values in self.read_each():
             names += fragment.find_changes(values)
         return list(dict.fromkeys(names))  # This removes duplicates, and keeps the order.
 
     def find(self, tensor: torch.Tensor, bases: Sequence[torch.Tensor] = ()) -> torch.Tensor | None:
-        """Returns a model's tensor as of the last merge of the ranks' weights, or None if it is not merged.
-
-        Args:
-            bases: Two flat arrays, of the parameters and of the buffers, to read instead of the last merged values.
-        """
+        """Returns the base of a tensor, if it is exchanged. ``bases`` replace those of the parameters and buffers."""
         tensor_groups = (self.trained[0].tensors, self.buffers.tensors)
         for tensors, base in zip(tensor_groups, bases or (self.base, self.buffers.base)):
             start = 0

@@ -35,13 +35,6 @@ class BufferLayout:
     """
 
     def __init__(self, tensors: ModelTensors, grain: int = 0):
-        """Selects the model's tensors that the ranks merge, and cuts them into ranges for sending (fragments).
-
-        Of the ``state_dict`` entries that are neither parameters nor buffers, only a sample is sent at first.
-
-        Args:
-            grain: The smallest size of a fragment, as in ``Fragments``.
-        """
         self._tensors = tensors
         extra_entries = {name: tensors.extra[name] for name in tensors.averaged_by_0_2 if name in tensors.extra}
         self.entries = list(extra_entries)
@@ -58,23 +51,14 @@ class BufferLayout:
         self._initial_parameter_count = len(self.fragments.base)
 
     def set_level(self, level: int) -> None:
-        """Includes parameters that were frozen at the start in the merging of the weights, and cuts the model anew.
-
-        After a change, the copy of the merged parameters (the base) has the model's current values.
-
-        Args:
-            level: How many of the frozen parameters to include, as an index into ``ModelTensors.list_levels``.
-        """
+        """Lets the frozen parameters of a level join. After a change, the base has the model's current values."""
         if level != self.level:
             self.level = level
             self._tensors.set_level(level)
             self.fragments.set_parameters(self._tensors.trained)
 
     def match_stored_level(self, stored: torch.Tensor) -> None:
-        """Includes as many initially frozen parameters as a file has, so that its flat weights ``stored`` fit in size.
-
-        If no choice fits, no frozen parameter is included.
-        """
+        """Sets the level that has the size of a stored base, or else level 0."""
         size_by_level = [
             self._initial_parameter_count + count_elements(self._tensors.select_frozen(names))
             for names in self._tensors.list_levels()
@@ -83,11 +67,7 @@ class BufferLayout:
         self.set_level(level)
 
     def set_lean(self, is_lean: bool) -> None:
-        """Chooses whether the ranks merge all extra ``state_dict`` entries, or only a sample of them (lean).
-
-        Extra entries are neither parameters nor buffers. After a change, the copy of the merged buffers (their base)
-        has the model's current values.
-        """
+        """Chooses the layout. After a change, the base of the buffers has the model's current values."""
         if not self.entries or is_lean == self.is_lean:
             return
         self.is_lean = is_lean
@@ -98,19 +78,11 @@ class BufferLayout:
         self.fragments.set_buffers(averaged)
 
     def match_stored_buffers(self, stored: torch.Tensor) -> None:
-        """Adopts the layout with which a saved training has exchanged the model's buffers.
-
-        A ``state_dict`` may have entries that are neither parameters nor buffers. Release 0.2.0 exchanged them with
-        the buffers, and the lean layout has only a few of their values. The length of ``stored`` tells the layout.
-        """
+        """Chooses the layout that has the size of the stored buffers."""
         self.set_lean(is_lean=len(stored) != self._former_layout_size)
 
     def read_in_matching_layout(self, read_base: Callable[[], T]) -> T:
-        """Calls ``read_base``, which downloads the merged weights, with the set of buffers that the aggregators have.
-
-        It first tries with only a sample of the ``state_dict`` entries that are neither parameters nor buffers (lean).
-        If the aggregators refuse that size, it tries with the whole entries.
-        """
+        """Calls ``read_base`` in the lean layout, and again in the former one if the aggregators refuse that size."""
         self.set_lean(is_lean=True)
         try:
             return read_base()

@@ -34,15 +34,9 @@ def allocate_in_file(count: int) -> torch.Tensor:
 
 
 def read(group: Group, fragments: Fragments, name: Callable[[Fragment], str], timeline: int = 0) -> torch.Tensor | None:
-    """Reads the outer optimizer's momentum from the aggregators, so that a job which resumes this job can use it.
+    """Returns the momentum of all trained parameters, or None with a warning if it cannot be read in time.
 
-    Args:
-        fragments: The ranges into which the model's weights are cut.
-        name: Returns the name that a range has on the aggregators.
-        timeline: In an elastic job, a number that grows with each restore of the weights. Otherwise 0.
-
-    Returns:
-        The momentum of all trained parameters. None, with a warning, if it cannot be read in time.
+    ``name`` returns the name of a fragment on the aggregators.
     """
     deadline = time.monotonic() + _GRACE_SHARE * float(os.environ.get("NEXUS_STOP_GRACE") or _DEFAULT_GRACE_S)
     try:
@@ -71,16 +65,10 @@ def restore(
     weight: float,
     **merge_options: Any,
 ) -> None:
-    """Sets the outer optimizer's momentum for one fragment on the aggregators, in a job that resumes another job.
+    """Sets the momentum of one fragment on the aggregators: its part of ``whole``, or zeros if that is None.
 
     A merge with the rate 0 and the momentum 0 changes no parameter, and keeps the mean of ``base - sent`` as the new
-    momentum. So this function sends ``base - momentum``, where the base is the last merged weights.
-
-    Args:
-        name: The name of the fragment on the aggregators.
-        whole: The saved momentum of all trained parameters, or None to contribute zeros.
-        weight: The weight of this rank in the mean.
-        merge_options: Further arguments of ``group.merge`` in an elastic job.
+    momentum. So this function sends ``base - momentum``. The other arguments are those of ``Push.start``.
     """
     sent = fragments.acquire_buffer(fragment).copy_(fragment.base)
     if whole is not None:

@@ -47,11 +47,10 @@ def _scale(values: torch.Tensor) -> float:
 
 @dataclass(frozen=True)
 class Outlier:
-    """A tensor of one rank that has jumped to a value far beyond the values that the ranks have in common.
+    """A tensor of one rank that has jumped to a value far beyond its base.
 
     Attributes:
-        name: The name of the tensor.
-        base: A view of the tensor's common values. A merge changes them.
+        base: A view of the tensor's base. A merge changes it.
         size: The largest absolute value that the rank has in the tensor.
         excess: How many times ``size`` exceeds the allowed bound.
         growth: The allowed bound, as a multiple of the scale of ``base``.
@@ -70,7 +69,7 @@ class Outlier:
 
     def check_result(self, outer_lr: float) -> None:
         """Raises :class:`Invalid` if the finished merge shows that the other ranks had no such huge value."""
-        # If all ranks had jumped, the merge would have moved the common values about this far.
+        # If all ranks had jumped, the merge would have moved the base about this far.
         expected_size = self.size * min(outer_lr, 1.0)
         if expected_size > self.growth * _scale(self.base):
             raise Invalid(
@@ -92,7 +91,6 @@ def _list_non_finite(tensors: TensorsByName) -> list[str]:
 
 
 def _explain_non_finite(rank: int, name: str) -> str:
-    """Returns the error message for a tensor with NaN or infinity."""
     return f"rank {rank}: {name} contains NaN or infinity. {_ADVICE}"
 
 
@@ -114,14 +112,9 @@ class FiniteCheck:
 def check(
     fragments: Fragments, fragment: Fragment, sent: torch.Tensor, rank: int, has_base: bool = True
 ) -> Outlier | None:
-    """Checks weights before they are sent, and returns the largest tensor that has jumped to huge values, if any.
+    """Returns the largest outlier in ``sent``, if any. There is none unless the model has started from the base.
 
     Raises :class:`Invalid` if a value is not finite, or so large that even a tiny weight would let it spoil the mean.
-
-    Args:
-        sent: The copy of the model's values that will be sent.
-        has_base: The model has started from the last merged weights (the base), against which a jump is measured.
-            Otherwise the values must only be finite.
     """
     growth = BUFFER_GROWTH if fragment is fragments.buffers else PARAMETER_GROWTH
     outliers = []

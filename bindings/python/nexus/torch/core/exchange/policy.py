@@ -23,6 +23,10 @@ CODEC_SHARES = {
     "int2": 0.07,
     "top_k": 0.07,
 }
+#: A worker sends the model twice in an exchange: as a rank, and as an aggregator.
+MODEL_COPIES = 2
+#: So many fragments share the link at a time, each in its own staging buffer.
+FRAGMENTS_IN_FLIGHT = 2
 #: The assumed rate, in bytes a second, of a link that was never full.
 FAST_LINK = 125e6
 #: The CPU time of an exchange: a fixed part, and a part for each parameter.
@@ -88,7 +92,7 @@ class Overrides:
 
     @property
     def is_cycle_automatic(self) -> bool:
-        """Whether the script lets Nexus choose how often the ranks merge weights, and how long they train meanwhile."""
+        """Whether the script lets Nexus choose the sync interval and the overlap."""
         return self.every is None and self.overlap is None
 
 
@@ -97,19 +101,15 @@ class Measurements:
     """What the ranks know when a cycle begins. Steps are the batches of one rank. A value of 0 is not known.
 
     Attributes:
-        ranks: The number of ranks.
         elements: The number of values that an exchange carries.
-        fragments: The number of fragments in an exchange.
         steps: The steps so far.
         total: The steps of the whole training.
         epoch_end: The step at which the current epoch ends.
-        step_seconds: The duration of a step.
         exchange_seconds: The measured duration of an exchange of all fragments.
         link_rate: The rate of the link, in bytes a second.
         cores: The CPU cores of a machine.
         rate_share: The learning rate at the last exchange, as a share of the highest learning rate.
         period: The batches in one step of the inner optimizer.
-        inner_momentum: The momentum of the inner optimizer.
     """
 
     ranks: int
@@ -194,15 +194,14 @@ def estimate_step(seconds: float, steps: int) -> float:
 
 
 def estimate_cost(overrides: Overrides, measurements: Measurements) -> float:
-    """Returns how many training steps one merge of the ranks' weights takes, or 0 if no step is measured yet.
+    """Returns the cost of an exchange, or 0 if no step is measured yet.
 
     A measured time may include a network outage, the opening of connections or a late rank. So a time that is
     calculated from the link and the CPU limits it.
     """
     if not measurements.step_seconds:
         return 0
-    # A worker sends the model twice: as a rank, and as an aggregator.
-    sending_seconds = 2 * CODEC_SHARES[_choose_codec(overrides, measurements)] * measurements.float32_seconds
+    sending_seconds = MODEL_COPIES * CODEC_SHARES[_choose_codec(overrides, measurements)] * measurements.float32_seconds
     calculated_cost = max(sending_seconds, measurements.work_seconds) / measurements.step_seconds
     if not measurements.exchange_seconds:
         return calculated_cost
@@ -214,40 +213,29 @@ def estimate_cost(overrides: Overrides, measurements: Measurements) -> float:
 
 
 def _may_skip_last_exchange(overrides: Overrides, measurements: Measurements, cost: float) -> bool:
-    """Returns whether the final merge of the weights, which takes ``cost`` steps, is so slow that it may be skipped."""
+    """Returns whether the last exchange is so slow that it may be skipped."""
     is_costly = measurements.is_link_slow and measurements.total > 0 and cost >= WAITING_SHARE * measurements.total
     # With a single fragment, too many steps would be lost without the last exchange.
     return is_costly and overrides.is_cycle_automatic and measurements.fragments > 1
 
 
 def _count_lag_steps(overrides: Overrides, measurements: Measurements, cost: float) -> int:
-    """Returns the steps of the longest epoch after which waiting ``cost`` steps to merge the weights is too expensive.
-
-    After such an epoch, an evaluation sees the previously merged weights. The result is 0 if it must always wait.
-    """
+    """Returns the steps of the longest epoch after which waiting for an exchange is too expensive, or 0."""
     if measurements.is_link_slow and overrides.is_cycle_automatic and measurements.total:
         return int(cost / WAITING_SHARE)
     return 0
 
 
 def may_lag(lag_steps: int, unseen_steps: float, remaining_steps: float) -> bool:
-    """Returns whether the script may evaluate the previously merged weights, instead of waiting for a new merge.
+    """Returns whether the script may evaluate the base, instead of waiting for an exchange.
 
-    Ask only if the script has not seen those weights yet.
-
-    Args:
-        lag_steps: The most steps by which the evaluated weights may be behind.
-        unseen_steps: The steps since the script last saw merged weights.
-        remaining_steps: The steps until the end of the training.
+    Ask only if the script has not seen that base yet. It saw the last one ``unseen_steps`` ago.
     """
     return unseen_steps <= min(lag_steps, 2 * remaining_steps)
 
 
 def _align_with_epoch(overrides: Overrides, measurements: Measurements, every: int, cost: float) -> int:
-    """Adjusts the sync interval ``every`` so that an interval ends with the epoch or the training, whichever is first.
-
-    Then no weights are in flight there. ``cost`` is the duration of a merge of the weights, in steps.
-    """
+    """Adjusts ``every`` so that a cycle ends with the epoch or the training, and no fragment is in flight there."""
     training_end = measurements.total
     if _may_skip_last_exchange(overrides, measurements, cost):
         training_end -= cost  # The exchange before the skipped exchange then arrives with the last step.
@@ -261,7 +249,7 @@ def _align_with_epoch(overrides: Overrides, measurements: Measurements, every: i
 
 
 def _count_steps_for_background_exchange(measurements: Measurements, cost: float) -> int:
-    """Returns the shortest sync interval that hides a merge of the weights, of ``cost`` steps, behind the training."""
+    """Returns the shortest sync interval that hides an exchange behind the training."""
     slots = measurements.fragments + 1
     # Two fragments travel at a time. The ranks of a fixed job wait for a late fragment, so they leave more room.
     margin = 1.1 if measurements.is_elastic else 1.5
@@ -272,10 +260,10 @@ def _count_steps_for_background_exchange(measurements: Measurements, cost: float
 
 
 def _choose_cycle(overrides: Overrides, measurements: Measurements, cost: float) -> tuple[int, int]:
-    """Returns the steps until the next merge of the weights, and the steps that the ranks train during it (overlap).
+    """Returns the sync interval and the overlap.
 
-    The intervals begin short and grow with the training. They get longer if a merge, which takes ``cost`` steps, would
-    take too large a share of them. The ranks wait for a cheap merge, and overlap an expensive merge with steps.
+    The intervals begin short and grow with the training. They get longer if an exchange would take too large a share of
+    them. The ranks wait for a cheap exchange, and overlap an expensive one with steps.
     """
     if overrides.every is not None:
         return overrides.every, overrides.overlap or 0
@@ -374,14 +362,7 @@ def choose_outer_step(overrides: Overrides, measurements: Measurements, every: i
 
 
 def choose(overrides: Overrides, measurements: Measurements) -> Choice:
-    """Chooses when the ranks next merge their weights, and the overlap, outer rate, momentum and codec of that merge.
-
-    If the script sets ``every`` and a codec, the choice depends on no measured time.
-
-    Args:
-        overrides: The settings that the script has fixed, which are kept.
-        measurements: The speed of the steps and of the link, and the position in the training.
-    """
+    """Chooses the next cycle. If the script sets ``every`` and a codec, the choice depends on no measured time."""
     cost = estimate_cost(overrides, measurements)
     every, overlap = _choose_cycle(overrides, measurements, cost)
     every = overrides.every or min(every, STEPS_MAX)
@@ -405,15 +386,11 @@ def choose(overrides: Overrides, measurements: Measurements) -> Choice:
 def fit_to_cycle(
     overrides: Overrides, rate: float, momentum: float, steps: int, recent_steps: Sequence[int]
 ) -> tuple[float, float]:
-    """Returns the outer rate and momentum, adjusted if the weights are merged early, as at the end of an epoch.
+    """Returns the outer rate and momentum for a cycle with fewer ``steps`` than recent ones, as at an epoch's end.
 
     A whole step of momentum would overshoot after so few steps. So the model moves less, and the momentum fades less.
     ``rate / (1 - momentum)`` stays the same, and so does the speed of the training. Values that the script has set stay
     unchanged.
-
-    Args:
-        steps: The steps since the previous merge.
-        recent_steps: The lengths of the sync intervals before that merge.
     """
     share = steps / max(recent_steps) if any(recent_steps) else 1
     is_set_by_script = overrides.outer_lr is not None or overrides.outer_momentum is not None

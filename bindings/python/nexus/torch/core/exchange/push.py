@@ -40,14 +40,9 @@ class Push:
         check: Callable[[torch.Tensor], Outlier | None],
         sent: torch.Tensor | None = None,
     ):
-        """Starts to copy a range of the weights from the model, and to check it in the background. ``start`` sends it.
+        """Starts to copy the fragment from the model, unless ``sent`` has other values. ``start`` sends it.
 
-        Args:
-            fragments: All ranges of the model, with their staging buffers and their background thread.
-            fragment: The range to send.
-            check: Gets the values to send, and returns a tensor that has jumped to huge values, if any. If it raises,
-                no later push starts.
-            sent: Values to send instead of the model's values.
+        ``check`` runs in the background. If it raises, no later push starts.
         """
         self.fragments = fragments
         self.fragment = fragment
@@ -67,12 +62,11 @@ class Push:
 
     @property
     def outlier(self) -> Outlier | None:
-        """The tensor with huge values that the check of the fragment has found, if any. It waits for the check."""
+        """The result of the check. It waits for the check."""
         return self._outlier.result()
 
     @property
     def has_started(self) -> bool:
-        """Whether ``start`` has been called to send the fragment."""
         return self._call is not None
 
     @property
@@ -85,24 +79,18 @@ class Push:
         return MergeRule() if self.fragment is self.fragments.buffers else rule
 
     def _record_end(self) -> None:
-        """Records the current time as the end of the merge, unless the end is recorded already."""
         self._end_time = self._end_time or time.monotonic()
 
     def start(
         self, group: Group, name: str, rule: MergeRule, weight: float, is_timed: bool = True, **merge_options: Any
     ) -> None:
-        """Lets the background thread send the fragment to the aggregators, when its copy and its check have ended.
+        """Lets the background thread call ``Group.merge``, when the copy and the check have ended.
 
-        Args:
-            name: The name of the fragment on the aggregators.
-            rule: The outer optimizer's learning rate and momentum, and the codec that compresses the update.
-            weight: The weight of this rank in the mean. It becomes tiny if the check has found huge values.
-            is_timed: Whether to record the times at which the merge starts and ends.
-            merge_options: Further arguments of ``group.merge`` in an elastic job.
+        ``weight`` becomes tiny if the check has found an outlier. ``is_timed`` records the ``merge_times``.
         """
 
         def start_merge() -> Call[Any]:
-            """Sends the weights, from the background thread. The merged weights will arrive in ``fragment.base``."""
+            """Sends the fragment. The result will arrive in its base."""
             rate, momentum, codec = self._effective_rule(rule)
             call = group.merge(
                 self.fragment.base,
@@ -124,11 +112,7 @@ class Push:
         self._call = self._background.submit(start_merge)
 
     def check_result(self, rule: MergeRule) -> None:
-        """Raises :class:`Invalid` if the finished merge shows that only this rank had huge values in the fragment.
-
-        Args:
-            rule: The outer optimizer's settings with which the fragment was merged.
-        """
+        """Raises :class:`Invalid` if the finished merge shows that only this rank had an outlier."""
         if self.outlier:
             self.outlier.check_result(self._effective_rule(rule).rate)
 
@@ -142,8 +126,7 @@ class Push:
     def wait(self, *seconds: float) -> Any:
         """Waits for the merge, and returns its result. Returns None if the push was not started.
 
-        Args:
-            seconds: An optional timeout, for the start of the merge and again for its end. It raises ``TimeoutError``.
+        An optional timeout holds for the start of the merge, and again for its end. It raises ``TimeoutError``.
         """
         if not self._call:
             return None
