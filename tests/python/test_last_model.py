@@ -156,6 +156,31 @@ def test_an_error_after_the_loop_leaves_the_trained_model(cluster, tmp_path, kin
     assert take(cluster, job, tmp_path / "model").item() == read_weight(cluster, job) > 70
 
 
+def fail_in_a_save():
+    class Unreadable(nn.Module):
+        def state_dict(self):
+            if model.weight.item() >= 30:
+                print("weight", model.weight.item())
+                raise NameError("a typo in the state")
+            return {}
+
+    model = Counter()
+    optimizer = torch.optim.SGD(model.parameters(), 1)
+    with nexus.torch.DiLoCo(model, optimizer, state={"unreadable": Unreadable()}, every=10) as run:
+        for _ in run.batches(1_000_000):
+            optimizer.zero_grad()
+            model().backward()
+            optimizer.step()
+            run.step()
+
+
+@nightly
+def test_an_error_in_a_save_leaves_the_trained_model(cluster, tmp_path):
+    job = cluster.submit(fail_in_a_save, ranks=1)
+    assert cluster.wait(job) == "failed"
+    assert take(cluster, job, tmp_path / "model").item() == read_weight(cluster, job) >= 30
+
+
 def test_a_checkpoint_in_the_last_batch_does_not_hide_the_last_exchange(cluster, tmp_path):
     job = cluster.submit(count, "lone elastic", "checkpoints and fails", gang=GANGS["lone elastic"])
     assert cluster.wait(job) == "failed"
