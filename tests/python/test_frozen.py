@@ -19,6 +19,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import nexus.torch
 from nexus.torch.core.model import sample_weights
+from nexus.torch.core.model.frozen import find_unfrozen
 from nexus.torch.core.model.tensors import ModelTensors
 
 RANK, PROCESS, ATTEMPT = (int(os.environ.get(f"NEXUS_{name}", "0")) for name in ("RANK", "PROCESS", "ATTEMPT"))
@@ -38,7 +39,7 @@ def test_each_level_is_an_end_of_the_model_with_twice_the_elements():
     assert ["".join(names) for names in tensors.list_levels()] == ["", "e", "bcde", "abcde"]
     tensors.set_level(2)
     tensors.frozen["a"].requires_grad_(True), tensors.frozen["c"].requires_grad_(True)
-    assert (list(tensors.trained), tensors.find_unfrozen()) == (list("bcde"), ["a"])
+    assert (list(tensors.trained), find_unfrozen(tensors)) == (list("bcde"), ["a"])
     tensors.set_level(1)
     assert list(tensors.trained) == ["e"]
 

@@ -25,6 +25,7 @@ from nexus.torch.auto.script import ScriptState
 from nexus.torch.core import start
 from nexus.torch.core.data.share import Division, divide
 from nexus.torch.core.model.tensors import ModelTensors
+from nexus.torch.core.model.frozen import find_unfrozen
 from nexus.torch.core.rank import Refusal
 from nexus.torch.core.state import SavedTrainState, TrainState, NamedState, SavedVariables, pack, unpack
 
@@ -121,10 +122,10 @@ def test_the_average_of_a_progress_bar_is_no_state():
 def test_a_frozen_parameter_with_a_gradient_has_thawed_if_an_optimizer_has_it():
     model = nn.Linear(4, 1).requires_grad_(False)
     tensors, optimizers = ModelTensors.find([model], 2, True), [torch.optim.SGD([model.weight], 0.1)]
-    assert not tensors.find_unfrozen(optimizers)
+    assert not find_unfrozen(tensors, optimizers)
     model.requires_grad_(True)(X).sum().backward()
     model.requires_grad_(False)
-    assert tensors.find_unfrozen(optimizers) == ["weight"]
+    assert find_unfrozen(tensors, optimizers) == ["weight"]
 
 
 # ---- refusals ----

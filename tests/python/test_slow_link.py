@@ -24,7 +24,7 @@ from nexus.torch.core.exchange import (
     momentum,
     policy,
 )
-from nexus.torch.core.exchange.unsent import CommonValues, UnsentUpdate
+from nexus.torch.core.exchange.lag import CommonValues, Lag
 from nexus.torch.elastic.first_upload import FirstModelUpload
 from nexus.torch.fixed.exchange import Clock
 
@@ -179,11 +179,27 @@ def test_a_rank_gets_its_steps_back_after_a_test(tmp_path, monkeypatch):
     parts = Fragments({"weights": weights}, {})
     parts.base += 0.001  # too small for the model
     weights += 0.5
-    unsent = UnsentUpdate([CommonValues(parts, one, one.base) for one in parts])
+    lag = Lag(0, lambda: [CommonValues(parts, one, one.base) for one in parts])
+    lag.begin(tells_user=False)
     assert weights.tolist() == pytest.approx([0, 1, 2, 3], abs=0.002)
     weights[3] = 1  # the script clips a weight
-    unsent.restore()
+    lag.end(restore=True)
     assert weights.tolist() == [0.5, 1.5, 2.5, 1.5]
+
+
+def test_without_a_disk_only_a_rank_that_gives_up_its_steps_lags(tmp_path, monkeypatch):
+    (tmp_path / "file").touch()
+    monkeypatch.setattr(momentum, "own_folder", lambda: tmp_path / "file" / "folder")
+    weights = torch.zeros(2)
+    parts = Fragments({"weights": weights}, {})
+    weights += 1
+    lag = Lag(0, lambda: [CommonValues(parts, one, one.base) for one in parts])
+    lag.begin(tells_user=False)
+    assert not lag.is_active and weights.tolist() == [1, 1]
+    lag.begin(tells_user=False, give_up=lambda _: parts.write_model())
+    assert lag.is_active
+    lag.end(restore=True)
+    assert weights.tolist() == [0, 0]
 
 
 def test_the_steps_before_a_test_count_for_the_time_of_a_step(monkeypatch):

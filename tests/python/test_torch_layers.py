@@ -46,6 +46,9 @@ HOMES = {
     "restoring": (r".*\.load_into|.*\.load_optimizer|.*\.add_param_group", "core/state/ auto/variables.py"),
     "the end": (r"atexit\.register|os\._exit|SavedModelCheck|ScheduleWatch", "core/rank/ core/driver.py"),
     "merging": (r".*group\.merge", "core/exchange/push.py core/rank/table.py"),
+    "the lag": (r"_OwnWeights|advice\.log_lagging_\w+", "core/exchange/lag.py"),
+    "the stop signal": (r"signal\.(signal|getsignal)|os\.kill", "core/rank/stop_signal.py core/rank/last_model.py"),
+    "duplicate batches": (r".*\.checksum_learned_weights|_checksum_tensors", "core/data/duplicates.py"),
 }
 #: The keys of the dicts of PyTorch, and the files that turn records into dicts.
 KEYS_OF_TORCH = {
@@ -194,6 +197,14 @@ def test_a_rule_has_one_home(rule):
         if isinstance(node, ast.Call) and re.fullmatch(pattern, ast.unparse(node.func))
     }
     assert users and not [name for name in users if not name.startswith(tuple(homes.split()))]
+
+
+@pytest.mark.parametrize("name", ["Lag", "FrozenChanges", "find_unfrozen"])
+def test_both_engines_use_the_shared_part(name):
+    homes = [file for file, text in SOURCES.items() if re.search(rf"(class|def) {name}\b", text)]
+    assert len(homes) == 1 and homes[0].startswith("core/")
+    for engine in ("fixed/", "elastic/"):
+        assert any(isinstance(node, ast.Call) and ast.unparse(node.func) == name for _, node in walk(engine))
 
 
 def find_key(node):

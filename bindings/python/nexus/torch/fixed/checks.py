@@ -8,7 +8,8 @@ import torch
 
 from nexus.errors import Invalid
 from nexus.group import Group
-from nexus.torch.core.model import explain_drift, same_model, sketches_are_close
+from nexus.torch.core.model import same_model, sketches_are_close
+from nexus.torch.core.model.frozen import FrozenChanges
 from nexus.torch.core.rank import ending, gather_durable, log, task_path
 from nexus.torch.core.state import REMEDY, TrainState
 from nexus.torch.fixed.exchange import Digest
@@ -105,14 +106,13 @@ class ConsistencyChecks:
         raise Invalid(message)
 
     def check_end(
-        self, digests: list[Digest], is_same: bool, changed: list[str], changed_frozen: list[str], may_differ: bool
+        self, digests: list[Digest], is_same: bool, changed: list[str], frozen: FrozenChanges, may_differ: bool
     ) -> None:
         """Raises an error if the ranks end with clearly different models, and warns of lesser differences.
 
         Args:
             is_same: All ranks have the same parameters.
             changed: The parameters that this rank's script has changed after the last exchange.
-            changed_frozen: The frozen parameters that this rank's script has changed.
             may_differ: A trainer may have given each rank its own weights, so a difference is no error.
         """
         rank = self._group.rank
@@ -125,7 +125,7 @@ class ConsistencyChecks:
             )
         if rank != 0:
             return
-        # A checksum of 0 means that the rank has loaded no weights, or has changed no frozen parameter.
+        # A checksum of 0 means that the rank has loaded no weights.
         loaded_checksums = {digest.weights for digest in digests}
         have_loaded_different_weights = len(loaded_checksums) > 1 and 0 not in loaded_checksums
         if not is_same or have_loaded_different_weights:
@@ -133,6 +133,4 @@ class ConsistencyChecks:
                 "the ranks agreed when the training ended, but have different weights now, for example their "
                 "own best or averaged ones"
             )
-        frozen_checksums = {digest.frozen for digest in digests} - {0}
-        if len(frozen_checksums) > 1:
-            log.warning("%s", explain_drift(changed_frozen))
+        frozen.warn_if_different(digest.frozen for digest in digests)

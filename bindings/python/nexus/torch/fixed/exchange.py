@@ -10,6 +10,7 @@ from typing import Any, NamedTuple, Protocol
 
 import torch
 
+from nexus.torch.core.exchange import CommonValues
 from nexus.torch.core.state import State
 
 
@@ -178,15 +179,13 @@ class Exchange:
     def skip(self, batches: int) -> None:
         """Records that the model has given up the updates of these batches, because their exchange is left out."""
 
-    def begin_lag(self, batches: int, may_lag: bool) -> bool:
-        """Tries to give the model the base until ``end_lag``, which saves an exchange. Returns whether it has.
-
-        ``may_lag`` says whether the script accepts a model that lacks the ``batches`` since the last exchange.
-        """
+    def record_evaluation(self, batches: int, may_lag: bool) -> bool:
+        """Records that the script needs the base, ``batches`` after the last exchange. Returns whether to lag."""
         return False
 
-    def end_lag(self, restore_updates: bool) -> None:
-        """Ends an evaluation of the base. With ``restore_updates``, the model gets its updates back."""
+    def list_base(self) -> list[CommonValues]:
+        """Returns the base for a lag."""
+        raise NotImplementedError
 
     @property
     def interval_state(self) -> Any:

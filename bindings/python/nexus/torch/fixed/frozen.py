@@ -9,6 +9,7 @@ from typing import Any
 from nexus.group import Group
 from nexus.torch.core.exchange import Fragments
 from nexus.torch.core.model import SEED_ADVICE, ModelTensors, abbreviate_names
+from nexus.torch.core.model.frozen import find_unfrozen
 from nexus.torch.core.rank import gather_durable, log, replica
 from nexus.torch.core.state import Snapshot, UntrainedState
 
@@ -82,7 +83,7 @@ class FrozenParameters:
         ``level`` selects a set of formerly frozen parameters, and rises until that set has them all. Until the
         exchange, they train on each rank alone.
         """
-        unfrozen = self._tensors.select_frozen(self._tensors.find_unfrozen(optimizers))
+        unfrozen = self._tensors.select_frozen(find_unfrozen(self._tensors, optimizers))
         if not unfrozen:
             return
         levels = enumerate(self._tensors.list_levels())

@@ -9,7 +9,9 @@ from functools import partial
 from typing import Protocol
 
 from nexus.group import Group
+from nexus.torch.core.data.duplicates import DuplicateCycleCheck
 from nexus.torch.core.exchange import advice, copies, count_elements
+from nexus.torch.core.exchange.lag import Lag
 from nexus.torch.core.model import (
     UNDONE_MESSAGE,
     ModelTensors,
@@ -18,6 +20,7 @@ from nexus.torch.core.model import (
     WeightWatch,
     sketch_weights,
 )
+from nexus.torch.core.model.frozen import FrozenChanges
 from nexus.torch.core.model.last_step import LastStepWeights
 from nexus.torch.core.rank import RELEASE_0_4, Refusal, is_job_ending, log, replica, task_path
 from nexus.torch.core.rank.last_model import LastModel
@@ -43,7 +46,7 @@ from nexus.torch.fixed.streaming import StreamingExchange
 #: When the job is stopped, the ranks train on for at most this long, to reach the next exchange.
 _LAST_EXCHANGE_S = 3.0
 #: The methods of the exchange that run only on the leader of a rank, and return None on its followers.
-_LEADER_ONLY_METHODS = ("resume", "find_common", "save_last")
+_LEADER_ONLY_METHODS = ("resume", "find_common", "list_base", "save_last")
 
 
 class _Phase(Enum):
@@ -128,6 +131,8 @@ class FixedLearner:
         self._frozen = FrozenParameters(group, self._tensors)
         self._checks = ConsistencyChecks(group, train_state)
         self._weight_watch = WeightWatch(train_state.models, self._tensors.trained)
+        self._lag = Lag(group.rank, self.exchange.list_base)
+        self._duplicate_check = DuplicateCycleCheck(group.rank, train_state, self._weight_watch)
         self._undo_detector = UndoDetector(self._tensors.trained)
         self._is_only_process = group.world_size == 1 and replica.size == 1
         # Knows whether the model still has the weights of its last optimizer step.
@@ -145,7 +150,6 @@ class FixedLearner:
         # The batches of this rank when ``merge`` last ran.
         self._batches_at_last_merge = 0
         self.is_unsaved = False
-        self._has_warned_of_same_data = False
         self._has_saved_for_stop = False
         # The stop signal has come, and an exchange has ended since then.
         self._is_ready_to_stop = False
@@ -252,7 +256,17 @@ class FixedLearner:
         if self._phase is _Phase.LAGGING:
             self._phase = _Phase.LOCAL
             with self._weight_watch.ignoring_change():
-                self.exchange.end_lag(restore_updates=not self._weight_watch.loads)
+                self._lag.end(restore=not self._weight_watch.loads)
+
+    def _give_up_updates(self, error: OSError) -> None:
+        """Lets a lag begin with a full disk. This rank cannot fall back to an exchange, because the others lag."""
+        log.warning(
+            "rank %d gives up its last %d batches, because it cannot keep them on its disk: %s",
+            self._group.rank,
+            self.batches_since_exchange,
+            error.strerror or error,
+        )
+        self.exchange.write_model()
 
     def _drop_batches(self) -> None:
         """Counts the batches since the last exchange as done, although no exchange will get their updates."""
@@ -272,7 +286,8 @@ class FixedLearner:
         is_repeated = not self.batches_since_exchange and self.batches == self._batches_at_last_merge
         self._batches_at_last_merge = self.batches + self.batches_since_exchange
         accepts_lag = may_lag and not self._needs_exchange
-        if not is_repeated and self.exchange.begin_lag(self.batches_since_exchange, accepts_lag):
+        if not is_repeated and self.exchange.record_evaluation(self.batches_since_exchange, accepts_lag):
+            self._lag.begin(tells_user=self._group.rank == 0, give_up=self._give_up_updates)
             self._phase = _Phase.LAGGING
             self._weight_watch.begin(common=True)
             return
@@ -323,15 +338,6 @@ class FixedLearner:
             totals.append(float(scheduler_length * (round(batches_per_step) or batches_per_step)))
         return max(totals, default=0.0)
 
-    def _find_learned_checksum(self) -> int:
-        """Returns a checksum that is equal on ranks that train on the same data, or 0 if there is nothing to compare.
-
-        Dropout hides equal batches in the weights. So unless the data is known to be divided, a checksum of a batch
-        is preferred to a checksum of the weights.
-        """
-        batch_checksum = 0 if self._owner.divides_data else self._train_state.batch_checksum
-        return batch_checksum or self._weight_watch.checksum_learned_weights()
-
     def _describe_cycle(self, is_closing: bool) -> Cycle:
         """Collects what the exchange must know about the batches since the last exchange."""
         digest = self._checks.make_digest(finished=False, weights_checksum=self._weight_watch.set_weights_checksum)
@@ -341,8 +347,8 @@ class FixedLearner:
         if is_power_of_two(self.exchange.version + 1):
             # A loop without epochs may make schedulers at any time, so they must be searched again.
             self._train_state.invalidate_search()
-            if self._has_learned and not self._has_warned_of_same_data:
-                cycle.learned_checksum = self._find_learned_checksum()
+            if self._has_learned:
+                cycle.learned_checksum = self._duplicate_check.checksum_cycle(self._owner.divides_data)
             needs_estimate = has_other_ranks and not self._owner.total
             self._scheduler_total = self._estimate_total_batches() if needs_estimate else 0.0
         if has_other_ranks:
@@ -359,6 +365,7 @@ class FixedLearner:
 
     def _begin_exchange(self, is_closing: bool) -> None:
         """Begins an exchange of the batches since the last exchange. Parameters that were unfrozen join here."""
+        assert not self._lag.is_active
         self.save(can_continue=False)
         with self._stop_exchanging_on_error():
             self.batches += self.batches_since_exchange
@@ -399,19 +406,7 @@ class FixedLearner:
         if apply_results:
             self._weight_watch.begin(exchange.is_common)
         if exchange.learned_the_same:
-            self._warn_of_same_data()
-
-    def _warn_of_same_data(self) -> None:
-        """Warns once, on rank 0, that the ranks train on the same data and so gain nothing from each other."""
-        if self._has_warned_of_same_data:
-            return
-        self._has_warned_of_same_data = True
-        if self._group.rank == 0:
-            log.warning(
-                "all ranks have learned the same: they train on the same data. Give diloco the loader, or divide the "
-                "data by run.rank and run.world%s",
-                ": torch.distributed knows only the processes of one rank" if replica.size > 1 else "",
-            )
+            self._duplicate_check.warn()
 
     # ---- the state of this rank ----
 
@@ -509,31 +504,22 @@ class FixedLearner:
         if self._phase is _Phase.LAGGING:
             self._phase = _Phase.LOCAL
             self._has_unsent = False
-            self.exchange.end_lag(restore_updates=False)
+            self._lag.end_training()
             self._drop_batches()
-            if self._group.rank == 0 and replica.process == 0:
-                advice.log_lagging_end()
         has_unmerged = self.batches_since_exchange > 0 or self._phase is _Phase.EXCHANGING
         self._advance_exchange(wait=True)
         self._phase = _Phase.OVER
         return has_unmerged
 
-    def _make_final_digest(self) -> tuple[Digest, list[str]]:
+    def _make_final_digest(self) -> tuple[Digest, FrozenChanges]:
         """Returns the checksums that the ranks compare at the end, and the frozen parameters that have changed."""
         weights_checksum = self._weight_watch.checksum_present_weights() if self.has_loaded else 0
         digest = self._checks.make_digest(finished=True, weights_checksum=weights_checksum)
         changed_frozen = self._train_state.untrained.list_changed() if self._group.world_size > 1 else []
         digest.sketch = sketch_weights(self._tensors.trained.values())
-
-        def checksum_frozen() -> int:
-            """Returns a 32-bit checksum of the frozen parameters, or 0 if the training has changed none of them."""
-            if not changed_frozen:
-                return 0
-            checksum, _ = self._tensors.checksum_frozen()
-            return checksum % 2**32
-
-        digest.frozen = replica.lead("the frozen parameters", checksum_frozen)
-        return digest, changed_frozen
+        changes = FrozenChanges(self._tensors, changed_frozen)
+        digest.frozen = changes.checksum
+        return digest, changes
 
     def wait_for_other_ranks(self, is_in_batch: bool, may_differ: bool) -> None:
         """Waits until the scripts of all ranks have ended, and compares their models.
@@ -542,6 +528,7 @@ class FixedLearner:
             is_in_batch: The optimizer has stepped in a batch that the loop has not ended.
             may_differ: A trainer may have given each rank its own weights since the last exchange.
         """
+        assert not self._lag.is_active
         final_digests: list[Digest] = []
 
         def check(digests: dict[int, Digest]) -> None:

@@ -9,7 +9,8 @@ import torch
 
 from nexus.errors import Corrupt, Deadline
 from nexus.group import BASE_BLOCK, Group
-from nexus.torch.core.exchange import BufferLayout, CommonValues, Overrides, UnsentUpdate, advice, count_elements
+from nexus.torch.core.data.duplicates import are_duplicates
+from nexus.torch.core.exchange import BufferLayout, CommonValues, Overrides, count_elements
 from nexus.torch.core.model import ModelTensors
 from nexus.torch.core.rank import Refusal, log, negotiate
 from nexus.torch.core.state import State
@@ -60,13 +61,6 @@ class StreamingExchange(Exchange):
         self._saver = Saver(group, self._base, self._history, journal, tensors)
         self._sender = StateSender(group.rank, journal.folder.with_suffix(".sent"), self._history, self._interval)
         self._running: RunningExchange | None = None
-        # The local updates that are set aside between ``begin_lag`` and ``end_lag``.
-        self._unsent_update: UnsentUpdate | None = None
-
-    def _check_idle(self) -> None:
-        """Asserts that the base stands still, and that the model has all of its updates."""
-        assert not self._running
-        assert not self._unsent_update
 
     @property
     def version(self) -> int:
@@ -102,6 +96,12 @@ class StreamingExchange(Exchange):
         for fragment in self._base.nonempty_fragments:
             self._base.fragments.write(fragment, self._history.read_base(fragment))
 
+    def list_base(self) -> list[CommonValues]:
+        return [
+            CommonValues(self._base.fragments, fragment, self._history.read_base(fragment))
+            for fragment in self._base.nonempty_fragments
+        ]
+
     def find_common(self, tensor: torch.Tensor) -> torch.Tensor | None:
         if self._running and self._running.transfer:
             self._running.transfer.wait_for_pushes()
@@ -120,38 +120,16 @@ class StreamingExchange(Exchange):
     def skip(self, batches: int) -> None:
         self._interval.batches += batches
 
-    def begin_lag(self, batches: int, may_lag: bool) -> bool:
-        self._check_idle()
+    def record_evaluation(self, batches: int, may_lag: bool) -> bool:
+        assert not self._running
         last_result_suffices = self._interval.record_evaluation(batches)
         if not (last_result_suffices and batches and may_lag):
             return False
         self._clock.keep_step_time()
-        try:
-            common_values = [
-                CommonValues(self._base.fragments, fragment, self._history.read_base(fragment))
-                for fragment in self._base.nonempty_fragments
-            ]
-            self._unsent_update = UnsentUpdate(common_values)
-        except OSError as error:
-            # This rank cannot fall back to an exchange, because the other ranks make no exchange here.
-            log.warning(
-                "rank %d gives up its last %d batches, because it cannot keep them on its disk: %s",
-                self._group.rank,
-                batches,
-                error.strerror or error,
-            )
-            self.write_model()
-        if self._group.rank == 0:
-            advice.log_lagging_test()
         return True
 
-    def end_lag(self, restore_updates: bool) -> None:
-        if self._unsent_update and restore_updates:
-            self._unsent_update.restore()
-        self._unsent_update = None
-
     def begin(self, cycle: Cycle, check: DigestCheck) -> None:
-        self._check_idle()
+        assert not self._running
         all_steps_seconds, cycle_seconds = self._clock.lap()
         step_seconds = all_steps_seconds / cycle.batches
         reporter = self._reporter
@@ -207,7 +185,7 @@ class StreamingExchange(Exchange):
                 return False
             headers = transfer.wait_for_headers()
             self.is_common = batches == 0 and transfer.is_common
-            self.learned_the_same = headers.have_learned_the_same
+            self.learned_the_same = are_duplicates([header.checksum for header in headers.training.values()])
             self._reporter.record_exchange(transfer.seconds)
             self._complete_cycle(headers, transfer.result, running.cycle_seconds)
             log_line = self._interval.choose(headers, running.cycle.inner, transfer.timing)
@@ -228,7 +206,7 @@ class StreamingExchange(Exchange):
         return self._saver.is_due or self._sender.is_requested
 
     def save(self, read_state: ReadState, can_continue: bool) -> None:
-        self._check_idle()
+        assert not self._running
         with self._clock.paused():
             if self._sender.is_requested:
                 self._sender.answer(read_state if can_continue else None, self._reporter.exchange_seconds)
@@ -264,7 +242,7 @@ class StreamingExchange(Exchange):
     def meet(
         self, digest: Digest, changed: bool, check: DigestCheck, read_state: ReadState, keeps_weights: bool
     ) -> bool:
-        self._check_idle()
+        assert not self._running
         own_checksum = self._base.checksum_model() if changed else checksum(self._base.fragments.base)
         while True:
             # Soon no other rank can give this rank a state.

@@ -225,12 +225,6 @@ class SyncHeaders:
         return any(header.is_set for header in self.training.values())
 
     @property
-    def have_learned_the_same(self) -> bool:
-        """Whether several ranks train, and all report the same ``Cycle.learned_checksum``."""
-        checksums = {header.checksum for header in self.training.values()}
-        return len(self.training) > 1 and len(checksums) == 1 and 0 not in checksums
-
-    @property
     def digests(self) -> dict[int, Digest]:
         """The digests by rank. Lost ranks have nothing to compare."""
         return {

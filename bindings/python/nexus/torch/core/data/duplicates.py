@@ -1,13 +1,14 @@
-"""Warns if two ranks train on the same batches, in a loop that draws its batches itself.
+"""Warns if ranks train on the same batches, in a loop that draws its batches itself.
 
-Each rank computes checksums of its first step. The aggregators keep the checksums of the first rank that gets there,
-and the other ranks compare their own checksums with these, however late they come.
+The ranks compare checksums of a batch, or of its effect. The checksum 0 means that a rank has nothing to compare. The
+ranks of a fixed job meet in each exchange (``DuplicateCycleCheck``). Those of an elastic job never meet, so the
+aggregators keep the checksums of the first step of the first rank (``DuplicateBatchCheck``).
 """
 
 from __future__ import annotations
 
 import zlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -15,7 +16,7 @@ import torch
 
 from nexus.errors import Error
 from nexus.group import Group
-from nexus.torch.core.model import as_real, sample_weights
+from nexus.torch.core.model import WeightWatch, as_real, sample_weights
 from nexus.torch.core.rank import log, replica
 from nexus.torch.core.state import TrainState
 
@@ -23,6 +24,37 @@ from nexus.torch.core.state import TrainState
 _TABLE_NAME = "first step"
 #: A checksum of 32 bits travels in two halves, because float32 cannot hold it exactly.
 _HALF_RANGE = 2**16
+
+
+def are_duplicates(checksums: Sequence[int]) -> bool:
+    """Returns whether the ranks with these checksums have all trained on the same batches."""
+    return len(checksums) > 1 and len(set(checksums)) == 1 and 0 not in checksums
+
+
+class DuplicateCycleCheck:
+    """A check that warns once if all ranks have learned the same in a cycle."""
+
+    def __init__(self, rank: int, train_state: TrainState, weight_watch: WeightWatch):
+        self._rank = rank
+        self._train_state = train_state
+        self._weight_watch = weight_watch
+        self._has_warned = False
+
+    def checksum_cycle(self, divides_data: bool) -> int:
+        """Prefers the checksum of a batch, unless the data is divided: dropout hides equal batches in the weights."""
+        if self._has_warned:
+            return 0
+        batch_checksum = 0 if divides_data else self._train_state.batch_checksum
+        return batch_checksum or self._weight_watch.checksum_learned_weights()
+
+    def warn(self) -> None:
+        if self._rank == 0 and not self._has_warned:
+            log.warning(
+                "all ranks have learned the same: they train on the same data. Give diloco the loader, or divide the "
+                "data by run.rank and run.world%s",
+                ": torch.distributed knows only the processes of one rank" if replica.size > 1 else "",
+            )
+        self._has_warned = True
 
 
 class _GeneratorState(NamedTuple):
@@ -153,7 +185,7 @@ class DuplicateBatchCheck:
             group.base(table, name=_TABLE_NAME, timeline=self._get_timeline())
         group.release_base(_TABLE_NAME)
         first_rank, *first_checksums = (int(high) * _HALF_RANGE + int(low) for high, low in table.tolist())
-        has_match = any(ours != 0 and ours == theirs for ours, theirs in zip(checksums, first_checksums))
+        has_match = any(are_duplicates(pair) for pair in zip(checksums, first_checksums))
         if first_rank != group.rank and has_match:
             log.warning(
                 "ranks %d and %d train on the same batches: draw them with the generators of torch, numpy or random, "

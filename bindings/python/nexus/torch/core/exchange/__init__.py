@@ -2,11 +2,11 @@
 
 from nexus.torch.core.exchange.advice import ChoiceLog, LinkWatch
 from nexus.torch.core.exchange.fragments import Fragment, Fragments, count_elements
+from nexus.torch.core.exchange.lag import CommonValues
 from nexus.torch.core.exchange.layout import BufferLayout
 from nexus.torch.core.exchange.outliers import largest_magnitude
 from nexus.torch.core.exchange.policy import STEADY_STEPS, Choice, Measurements, Overrides
 from nexus.torch.core.exchange.push import MergeRule, Push
-from nexus.torch.core.exchange.unsent import CommonValues, UnsentUpdate
 
 __all__ = [
     "STEADY_STEPS",
@@ -21,7 +21,6 @@ __all__ = [
     "MergeRule",
     "Overrides",
     "Push",
-    "UnsentUpdate",
     "count_elements",
     "largest_magnitude",
 ]

@@ -1,6 +1,6 @@
 """The tensors of a model: which ones train, and what has changed them."""
 
-from nexus.torch.core.model.same_model import SEED_ADVICE, abbreviate_names, explain_drift, tensors_of
+from nexus.torch.core.model.same_model import SEED_ADVICE, abbreviate_names, tensors_of
 from nexus.torch.core.model.step_detector import StepDetector
 from nexus.torch.core.model.tensors import (
     ModelTensors,
@@ -39,7 +39,6 @@ __all__ = [
     "as_real",
     "count_floats",
     "drop_gradients",
-    "explain_drift",
     "optimized_tensors",
     "read_gradient_versions",
     "read_gradients",

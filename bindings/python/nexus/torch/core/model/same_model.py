@@ -240,12 +240,3 @@ def abbreviate_names(names: Sequence[str]) -> str:
     if len(names) > _LISTED_NAMES_MAX:
         text += f" and {len(names) - _LISTED_NAMES_MAX} more"
     return text
-
-
-def explain_drift(names: Sequence[str]) -> str:
-    """Returns the warning that the frozen parameters with these names differ between the ranks at the end."""
-    return (
-        f"the ranks end with different models: the script has changed the frozen {abbreviate_names(names)} on each "
-        "rank in another way, and frozen parameters are not exchanged. Call run.merge() before it changes them; a "
-        "moving average that changes in each step needs no repair"
-    )

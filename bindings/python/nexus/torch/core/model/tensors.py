@@ -419,20 +419,6 @@ class ModelTensors:
                 )
         return selected
 
-    def find_unfrozen(self, optimizers: Sequence[Any] = ()) -> list[str]:
-        """Returns the names of the parameters that the script has unfrozen, and that the ranks do not exchange yet.
-
-        A script may freeze a parameter again between the backward pass and the step. An optimizer still changes each of
-        its parameters that has a gradient, so these count as unfrozen too.
-        """
-        if self.alone:
-            return []
-        unexchanged = {name: tensor for name, tensor in self.frozen.items() if name not in self.joined}
-        stepped_ids = {id(tensor) for tensor in unexchanged.values() if tensor.grad is not None}
-        if stepped_ids:
-            stepped_ids &= set(map(id, optimized_tensors(optimizers).values()))
-        return [name for name, tensor in unexchanged.items() if tensor.requires_grad or id(tensor) in stepped_ids]
-
     def list_levels(self) -> list[list[str]]:
         """Returns the sets of frozen parameters that the ranks can begin to exchange when the script unfreezes some.
 
