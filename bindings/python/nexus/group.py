@@ -514,6 +514,7 @@ class Group:
         """Waits for open calls, and leaves. Happens by itself at the end of the program."""
         if os.getpid() != self._pid or self._handle is None:
             return
+        self.set_activity(IN_EXCHANGE)
         for communicator in list(self._communicators):
             communicator.flush()
         for communicator in list(self._communicators):

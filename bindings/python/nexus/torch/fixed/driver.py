@@ -522,6 +522,7 @@ class FixedDriver(driver.JobDriver):
         self.saved = None
         warn_of_early_end(self.rank)
 
+    @activity.exchanging
     def _end_training(self) -> None:
         """Stops the exchanges, saves the state, and waits for the other ranks. Reports steps that were not merged."""
         learner = self._learner
