@@ -13,12 +13,14 @@ import torch
 from torch.utils.data import DistributedSampler, RandomSampler
 
 from nexus._classes import is_class
+from nexus.errors import Deadline
 from nexus.group import Group
 from nexus.torch.core.data import loaders, share, streams
 from nexus.torch.core.data.checksums import describe_loader
 from nexus.torch.core.data.share import Division, Share
 from nexus.torch.core.model import read_gradient_versions
 from nexus.torch.core.rank import HAS_PROCESSES, Refusal, gather_durable, log, replica
+from nexus.torch.core.rank.hello import FIRST_BATCH, negotiate
 from nexus.torch.core.state import SavedData
 
 #: Nexus watches at most so many batches of a stream, to see whether the loop divides them itself.
@@ -268,7 +270,11 @@ class DividedData:
         """Whether more batches are needed to see if the script divides a stream that Nexus has divided already."""
         if not (self._watched_stream and self.deals_stream):
             return False
-        return len(self._was_trained) < min(2 * self._group.world_size, _WATCHED_BATCHES_MAX)
+        return len(self._was_trained) < self._watched_batches
+
+    @property
+    def _watched_batches(self) -> int:
+        return min(2 * self._group.world_size, _WATCHED_BATCHES_MAX)
 
     def record_batch(self, has_stepped: bool, optimizers: list[Any], can_gather: bool = True) -> None:
         """Records whether the loop has trained on a batch of the watched stream, or has skipped the batch.
@@ -283,9 +289,9 @@ class DividedData:
         versions_before = self._gradient_versions
         self._gradient_versions = read_gradient_versions(optimizers)
         self._was_trained.append(has_stepped or self._gradient_versions != versions_before)
-        if self.is_watching:
-            return
-        if self._loop_divides_batches(can_gather):
+        if can_gather and len(self._was_trained) == 1 and replica.lead("the first batch", self._share_first_batch):
+            self._was_trained = [True] * self._watched_batches
+        elif not self.is_watching and self._loop_divides_batches(can_gather):
             self.deals_stream = False
             self._watched_stream.stop_dealing()
             if self._group.rank == 0:
@@ -295,15 +301,31 @@ class DividedData:
                     len(self._was_trained),
                 )
 
+    def _gather_trained(self, name: str) -> list[list[int]]:
+        """Returns a row for each rank, with 1 for each batch on which it has trained, or no rows after a timeout.
+
+        A rank that has lost its state never comes here, because it waits for the next exchange.
+        """
+        try:
+            return gather_durable(self._group, name, self._was_trained)
+        except Deadline as error:
+            log.warning("rank %d trains on, and has not compared its batches with others: %s", self._group.rank, error)
+            return []
+
+    def _share_first_batch(self) -> bool:
+        """Returns whether several ranks have trained on their first batch, so that the loop divides nothing.
+
+        The ranks compare that before their first exchange, while a rank that moves still begins anew.
+        """
+        if FIRST_BATCH not in negotiate(self._group).features:
+            return False
+        return sum(row[0] for row in self._gather_trained("first batch")) > 1
+
     def _loop_divides_batches(self, can_gather: bool) -> bool:
         """Returns whether the script's loop divides a stream itself: no two ranks have trained on the same batch."""
-        if not can_gather:
-            trained_batches = sum(1 for was_trained in self._was_trained if was_trained)
-            return trained_batches * self._group.world_size == len(self._was_trained)
-        # A row for each rank, with 1 for each batch on which the rank has trained.
-        rows = replica.lead(
-            "the trained batches", lambda: gather_durable(self._group, "trained batches", self._was_trained)
-        )
+        rows = can_gather and replica.lead("the trained batches", lambda: self._gather_trained("trained batches"))
+        if not rows:
+            return sum(self._was_trained) * self._group.world_size == len(self._was_trained)
         training_ranks = sum(1 for row in rows if any(row))
         ranks_per_batch = [sum(column) for column in zip(*rows)]
         return training_ranks > 1 and max(ranks_per_batch) == 1

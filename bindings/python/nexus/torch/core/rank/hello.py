@@ -49,8 +49,10 @@ class Hello:
         return Hello(fields["release"], frozenset(fields["features"]))
 
 
+#: The ranks of a fixed job compare whether they have trained on the first batch of a stream.
+FIRST_BATCH = "first batch"
 #: What this rank supports. Ranks of 0.5.0 look for the first two features.
-OWN_HELLO = Hello(RELEASE_0_6, frozenset({"named fields", "known blocks"}))
+OWN_HELLO = Hello(RELEASE_0_6, frozenset({"named fields", "known blocks", FIRST_BATCH}))
 
 
 def find_common(hellos: Sequence[Hello]) -> Hello:
