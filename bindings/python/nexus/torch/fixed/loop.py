@@ -80,6 +80,9 @@ class FrameworkLoop(FixedLoop):
     def finish(self) -> None:
         """Records that the training has ended, so that a rank that restarts from a later snapshot trains no more."""
         self._has_ended = True
+        if self._former_job_had_ended and self._driver.saved:
+            # The framework has not told its length, and has made no step that could restore the state.
+            self._driver.load(self._driver.saved)
 
 
 class _DividedLoader(NamedTuple):
