@@ -319,6 +319,12 @@ def _adapt_former_job(
         _keep_former_frozen_values(contents, read_model(checkpoint.path, tensors, with_constants=True) or {}, tensors)
 
 
+def _is_result_ahead(result: CycleResult, snapshot: Snapshot) -> bool:
+    """Returns whether a result has batches after a snapshot, as in a checkpoint of ``write_last``."""
+    headers = result.headers.training.values() if result.headers else ()
+    return any(header.batches > count_batches(snapshot) for header in headers)
+
+
 def adopt_checkpoint_if_newer(
     checkpoint: GroupCheckpoint,
     journal: Journal,
@@ -345,10 +351,11 @@ def adopt_checkpoint_if_newer(
     if newer_model:
         snapshot.own = newer_model
         contents.state.update(snapshot.to_dict())
+    repeats_steps = checkpoint.has_newer_base or newer_model or _is_result_ahead(contents.result, snapshot)
     if RESUMED:
         _adapt_former_job(contents, checkpoint, group, tensors, fragments)
     log.info("rank %d has read the checkpoint of step %d", rank, snapshot.steps)
-    if (checkpoint.has_newer_base or newer_model) and rank == 0:
+    if repeats_steps and rank == 0:
         log.warning(
             "the model is newer than the rest of the checkpoint. The data, the schedulers and the optimizers "
             "continue at step %d, so the ranks repeat some steps",
