@@ -17,10 +17,6 @@ def _find_numbers(training, pattern):
     return [int(found[1]) for line in training.lines if (found := re.search(pattern, line.text))]
 
 
-def _has_said(training, pattern):
-    return any(re.search(pattern, line.text) for line in training.lines)
-
-
 def _list_finishers(job, training):
     return [one for one in training.processes if one.job is job and one.status == 0 and not one.is_stopped]
 
@@ -70,6 +66,24 @@ def check_progress(training):
             )
 
 
+def _list_fixed_counts(scenario, model):
+    """Returns for each fragment how often each batch counts. Those before a parameter thaws are filled in."""
+    rows = [*model["counts"], *([model["thawed"]] if scenario.thaws else [])]
+    counts = torch.stack(rows)[:, : scenario.total] * len(scenario.machines) / UNIT
+    counts[scenario.fragments :, : scenario.batches] += 1
+    return counts.round(decimals=3)
+
+
+def _list_announced_repeats(training):
+    """For each warning of repeated steps, yields the batches that each fragment of a checkpoint has beyond its step."""
+    scenario = training.scenario
+    for step in _find_numbers(training, r"continue at step (\d+), so the ranks repeat"):
+        done = torch.full((scenario.fragments + scenario.thaws,), step * len(scenario.machines))
+        done[scenario.fragments :].clamp_(min=scenario.batches)
+        for copy in (copy for job in training.jobs for copy in job.copies):
+            yield (_list_fixed_counts(scenario, copy.model).sum(1) - done).clamp(min=0).round().tolist()
+
+
 def check_fixed_batches(training):
     """Each batch counts once. If a rank moves, the other ranks fill the mean of the batches that it skips."""
     scenario = training.scenario
@@ -81,18 +95,13 @@ def check_fixed_batches(training):
             assert steps * ranks == scenario.total, f"wrong state: the {name} of {process} has made {steps} steps"
     if not scenario.takes_plain_means:
         return
-    told = sum(_find_numbers(training, r"lacks up to (\d+) batches"))
-    rows = [(row, 0) for row in result.model["counts"]]
-    if scenario.thaws:
-        rows.append((result.model["thawed"], scenario.batches))
-    for row, first in rows:
-        counts = (row[first : scenario.total] * ranks / UNIT).round(decimals=3).tolist()
-        assert counts.count(0) <= told, f"lost batches: {counts.count(0)}, and the log names {told}"
-        if not _has_said(training, "repeat"):
-            assert told or set(counts) <= {1}, f"a batch does not count once: {counts}"
-            assert round(sum(counts), 1) == len(counts), (
-                f"repeated batches: {sum(counts)} count instead of {len(counts)}"
-            )
+    counts = _list_fixed_counts(scenario, result.model)
+    lost, told = int((counts == 0).sum(1).max()), sum(_find_numbers(training, r"lacks up to (\d+) batches"))
+    assert lost <= told, f"lost batches: {lost}, and the log names {told}"
+    assert training.strikes or not told, "lost batches: the log names some without a fault"
+    repeated = (counts.sum(1) - scenario.total).round(decimals=1).tolist()
+    assert not any(repeated) or repeated in _list_announced_repeats(training), f"repeated batches: {repeated}"
+    assert told or torch.equal(counts, counts.round()), f"a batch counts in part: {counts.tolist()}"
 
 
 def check_elastic_merges(training):

@@ -92,11 +92,13 @@ def _list_waits(training, process, counts=lambda time: True):
 
 def _check_process(training, process):
     said = [line.time for line in training.lines if line.process is process]
-    for start, end in _list_waits(training, process):
+    first_step = min((step.time for step in training.steps if step.process is process), default=process.ended)
+    # A start has a dozen short calls with tables, which are large for links that are slow for a tiny model.
+    quiet_until = first_step if _has_slow_link(training) else 0
+    for start, end in _list_waits(training, process, lambda time: time >= quiet_until):
         is_silent = end - start > _SILENCE_MAX_S and not any(start <= time <= end for time in said)
         assert not is_silent, f"silent wait: {process} from {start:.0f} to {end:.0f} s"
 
-    first_step = min((step.time for step in training.steps if step.process is process), default=process.ended)
     in_exchange = process.modules["nexus.group"].IN_EXCHANGE
 
     def counts_for_script(time):
