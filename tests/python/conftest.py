@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import contextlib
 import gc
 import json
 import os
@@ -10,6 +11,7 @@ import re
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path, PosixPath
@@ -53,7 +55,7 @@ def build_release(commit: str) -> str:
 
 
 def pause(began: float, longest: float = 0.3) -> None:
-    """Sleeps longer as a wait goes on, because each call of nexus takes 30 ms of processor time from the ranks."""
+    """Sleeps longer as a wait goes on, because each check takes processor time from the ranks."""
     time.sleep(min(0.05 + (time.monotonic() - began) / 5, longest))
 
 
@@ -81,10 +83,25 @@ def hold(folder: str, epoch: int) -> None:
 class Cluster(PosixPath):
     """The directory of a running cluster. Functions of test files can run in it as ranks of a job."""
 
+    def _environment(self) -> dict[str, str]:
+        return {**os.environ, "NEXUS_DIR": str(self), "NO_COLOR": "1"}
+
+    @contextlib.contextmanager
+    def _follow(self, *arguments: str) -> Iterator[tuple[subprocess.Popen[bytes], Path]]:
+        """Runs the command nexus in the background. Yields its process, and the file with its output."""
+        with tempfile.NamedTemporaryFile() as output:
+            process = subprocess.Popen([NEXUS, *arguments], stdout=output, stderr=subprocess.DEVNULL,
+                                       env=self._environment())
+            try:
+                yield process, Path(output.name)
+            finally:
+                process.kill()
+                process.wait()
+
     def nexus(self, *arguments: str, text: str = "", check: bool = True) -> str:
         """Runs the command nexus and returns what it prints."""
         done = subprocess.run([NEXUS, *arguments], input=text, capture_output=True, text=True, timeout=120,
-                              env={**os.environ, "NEXUS_DIR": str(self), "NO_COLOR": "1"})
+                              env=self._environment())
         assert done.returncode == 0 or not check, f"nexus {arguments}: {done.stdout}{done.stderr}"
         return done.stdout
 
@@ -117,9 +134,10 @@ class Cluster(PosixPath):
     def wait(self, job: str, timeout: float = 200) -> str:
         """Waits until a job has ended, and returns its phase."""
         began = time.monotonic()
-        while (phase := self.phase(job)) not in ENDED:
-            assert time.monotonic() < began + timeout, f"{job} is still {phase}:\n{self.logs(job, 0)}"
-            pause(began, 0.7)
+        with self._follow("job", "watch", job) as (watcher, _):
+            while watcher.poll() is None or (phase := self.phase(job)) not in ENDED:
+                assert time.monotonic() < began + timeout, f"{job} is still {self.phase(job)}:\n{self.logs(job, 0)}"
+                pause(began, 0.7)
         return phase
 
     def logs(self, job: str, rank: int, *options: str) -> str:
@@ -128,9 +146,14 @@ class Cluster(PosixPath):
     def wait_for(self, job: str, rank: int, text: str) -> None:
         """Waits until a rank has printed a text."""
         began = time.monotonic()
-        while text not in self.logs(job, rank):
-            assert time.monotonic() < began + 180, f"{text!r} is not in: {self.logs(job, rank)}"
-            pause(began)
+        while text not in (printed := self.logs(job, rank)):
+            assert time.monotonic() < began + 180, f"{text!r} is not in: {printed}"
+            renewal = time.monotonic() + 5  # the follower may wait for a node that the test has paused
+            with self._follow("job", "logs", job, "--rank", str(rank), "--follow") as (follower, output):
+                while follower.poll() is None and time.monotonic() < renewal:
+                    pause(began)
+                    if text.encode() in output.read_bytes():
+                        return
 
     def kill(self, job: str, rank: int) -> None:
         """Kills the main process of a rank with SIGKILL, not the workers of its loader."""
