@@ -9,6 +9,15 @@ if (NEXUS_HAVE_LLD)
     add_link_options (-fuse-ld=lld)
 endif ()
 
+# CI builds most test programs only with this preset, so their warnings are errors here, too. Those of the optimiser are
+# often false under sanitizers.
+if (NEXUS_SANITIZE MATCHES address AND CMAKE_C_COMPILER_ID STREQUAL GNU)
+    set (unreliable array-bounds format-overflow format-truncation maybe-uninitialized nonnull stringop-overflow
+                    stringop-truncation)
+    list (TRANSFORM unreliable PREPEND -Wno-error=)
+    add_compile_options (-Werror ${unreliable})
+endif ()
+
 # Between a program and its disk: NAME_faults_test.c has it linked in front, anything else can have
 # it preloaded.
 add_library (nexus_faults SHARED faults/faults.c)
