@@ -84,7 +84,7 @@ cat >slow.sh <<'SH'
 echo half >state; echo ready; sleep 600
 SH
 "$nexus" job submit slow.sh --outputs state >/dev/null
-until_true 60 "slow-5 runs" expect 0 "^ready$" "$nexus" job logs slow-5
+until_logged 60 "^ready$" slow-5
 expect 66 "rank 0 of slow-5 has no outputs yet" "$nexus" job fetch slow-5
 "$nexus" job stop slow-5 >/dev/null
 until_true 60 "slow-5 is stopped" expect 0 "cancelled" "$nexus" job show slow-5

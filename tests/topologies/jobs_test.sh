@@ -50,7 +50,7 @@ gang: {min: 2}
 placement: spread
 YAML
 "$nexus" job submit "$work/long.yaml" >/dev/null
-until_true 60 "long-5 runs" expect 0 "^rank 1 \| started$" "$nexus" job logs long-5
+until_logged 60 "^rank 1 \| started$" long-5
 "$nexus" job stop long-5 >/dev/null
 until_true 60 "long-5 is cancelled" sh -c "'$nexus' job show long-5 --json | grep -q '\"phase\": *\"cancelled\"'"
 left_on() { [ -n "$(grep -sl "NEXUS_TASK_FILE=$dir/$1/" /proc/[0-9]*/environ)" ]; }
@@ -90,7 +90,7 @@ name: strays
 command: [sh, -c, "setsid sleep 98765 & sleep 98764 & echo started; sleep 98763"]
 YAML
 "$nexus" job submit "$work/strays.yaml" >/dev/null
-until_true 60 "strays-8 runs" expect 0 "^started$" "$nexus" job logs strays-8
+until_logged 60 "^started$" strays-8
 strays_on() { "$nexus" job show strays-8 --json | grep -oE '"worker_name": ?"[^"]*"' | tail -1 | sed 's/.*"\([^"]*\)"$/\1/'; }
 on=$(strays_on)
 "$nexus" worker drain "$on" >/dev/null

@@ -57,9 +57,25 @@ until_true() {
             ("$@") >&2 || fail "waited in vain for: $what"
             return 0
         fi
-        # Twelve tests wait at once, and each call of nexus takes 30 ms of processor time.
+        # Twelve tests wait at once, and each call of nexus takes 10 to 30 ms of processor time, most of it to load libraries.
         if ((quick_tries-- > 0)); then sleep 0.1; else sleep 0.4; fi
     done
+}
+
+# until_succeeded SECONDS JOB: waits with one process. It fails at once if the job ends in another way.
+until_succeeded() { expect 0 "" "$nexus" job watch "$2" --timeout "$1"; }
+
+# until_logged SECONDS TEXT JOB [OPTION...]: waits with one process until a line of the job's output matches the text.
+until_logged() {
+    local output follower result=0
+    output=$(mktemp "$work/output-XXXXXX")
+    "$nexus" job logs --follow "${@:3}" >"$output" &
+    follower=$!
+    (until_true "$1" "$3 prints \"$2\"" grep -qE -- "$2" "$output") || { result=1; tail "$output" >&2; }
+    kill $follower 2>/dev/null || true
+    wait $follower || true
+    rm "$output"
+    return $result
 }
 
 # Python cannot load a library that was built with a sanitizer.

@@ -36,7 +36,7 @@ for rank in 1 0; do
     is running || fail "the job has ended: $("$nexus" job logs "$job")"
 done
 touch "$work/end"
-until_true 30 "$job succeeds" is succeeded
+until_succeeded 30 "$job"
 
 # Without NCCL, everything works, and the user is told what is missing.
 mkdir "$work/cuda"
@@ -48,7 +48,7 @@ until_true 60 "steps without NCCL" reached 5
 until_true 60 "the reason" expect 0 "The GPUs of w[12] do not add their gradients with NCCL: rank [0-3]: .*NCCL" \
     "$nexus" job top "$job"
 touch "$work/end"
-until_true 30 "$job succeeds" is succeeded
+until_succeeded 30 "$job"
 [ ! -e "$work/sums" ] || fail "NCCL was used"
 # Ranks that were killed while they connected leave files. New ones may belong to another test.
 find /dev/shm -maxdepth 1 -name 'nccl-double-*' -mmin +10 -delete 2>/dev/null || true

@@ -28,4 +28,4 @@ for worker in w1 w2 w3 w4 w1; do
     is running || fail "the job has ended: $("$nexus" job logs "$job")"
 done
 touch "$work/end"
-until_true 30 "$job succeeds" is succeeded
+until_succeeded 30 "$job"

@@ -30,7 +30,7 @@ echo first-value | "$nexus" secret set TOKEN
 "$nexus" worker token >"$work/used-token"
 "$nexus" worker token >"$work/unused-token"
 submit 'echo runs; exec sleep 600' --name holds
-until_true 30 "the rank runs" expect 0 runs "$nexus" job logs holds-1
+until_logged 30 runs holds-1
 
 # What is refused changes nothing. A directory of this name makes the write of roots.key fail.
 expect 75 "only one root key" "$nexus" cluster retire-root --force

@@ -50,7 +50,7 @@ fault() {
 
 touch "$work/fast"
 job=$("$nexus" job submit "$work/job.yaml")
-until_true 240 "$job succeeds" is "$job" succeeded
+until_succeeded 240 "$job"
 until_true 30 "a hash of each rank of $job" has_hashes "$job"
 expected=$(hashes "$job" | sort -u)
 [ "$(wc -l <<<"$expected")" = 1 ] || fail "the ranks of $job differ: $expected"
@@ -73,7 +73,7 @@ restart_cluster() { "$nexus" down && start_cluster; }
 fault "a restart of the cluster" restart_cluster
 touch "$work/fast"
 
-until_true 240 "$job succeeds" is "$job" succeeded
+until_succeeded 240 "$job"
 until_true 30 "a hash of each rank of $job" has_hashes "$job"
 found=$(hashes "$job" | sort -u)
 [ "$found" = "$expected" ] || fail "expected $expected, found $found"

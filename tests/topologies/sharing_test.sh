@@ -40,7 +40,7 @@ refused 'the highest of user ann is 0' ann job submit train.yaml --priority 1
 refused 'needs 2.00 GiB of memory at once, and the quota of user ann is 1.00 GiB' ann job submit train.yaml --memory 2GiB
 
 ann job submit train.yaml --cpu "$cores" --preemptible
-until_true 30 "train-1 has begun" expect 0 begins "$nexus" job logs train-1
+until_logged 30 begins train-1
 ann job submit hold.sh -- "$work"
 until_true 20 "hold-2 is over the quota" expect 0 "QuotaExceeded: needs 1 core; user ann uses $cores core" "$nexus" job show hold-2
 expect 0 "^ann +2 +$cores of $cores .* 100 % +0 +1 +1" "$nexus" user list
@@ -57,10 +57,10 @@ expect 0 "^urgent-3 .* admin" "$nexus" job list --owner admin
 if "$nexus" job list --owner ann | grep urgent-3; then fail "--owner lists the job of another user"; fi
 
 touch "$work/done"
-until_true 60 "train-1 has succeeded" is train-1 succeeded
-until_true 20 "it has found its checkpoint" expect 0 "continues at 41" "$nexus" job logs train-1
+until_succeeded 60 train-1
+until_logged 20 "continues at 41" train-1
 expect 0 "^Preempted +1 time" "$nexus" job show train-1
-until_true 30 "hold-2 has succeeded" is hold-2 succeeded
+until_succeeded 30 hold-2
 expect 0 "^w1 .* $cores core" "$nexus" worker list
 expect 0 "^ann +1 +0 +0 +0 " "$nexus" user set ann --clear
 expect 0 setUser "$nexus" audit list

@@ -107,7 +107,7 @@ first=$(pgrep -P "$container")
 nsenter --target "$first" --user --preserve-credentials --pid --mount sh -c 'sleep 0.1 & sleep 0.1 &'
 reaped() { ! ps --ppid "$first" -o stat=,comm= | grep -E '^Z| (sh|sleep)$'; }
 touch "$work/end"
-until_true 30 "$job has ended" is "$job" succeeded
+until_succeeded 30 "$job"
 until_true 30 "no zombie is left" reaped
 expect 0 "^\[nexus: 5 bytes are missing here\]$" "$nexus" job logs "$job"
 

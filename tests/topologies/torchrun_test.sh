@@ -38,7 +38,7 @@ processes() {
 variable() {
     for pid in $(processes "$1"); do tr '\0' '\n' <"/proc/$pid/environ" | sed -n "s/^$2=//p"; done | sort -u | xargs
 }
-until_true 120 "$killed trains" expect 0 "epoch 0: test accuracy [78]" "$nexus" job logs "$killed"
+until_logged 120 "epoch 0: test accuracy [78]" "$killed"
 [ "$(variable "$killed" RANK)" = "0 1 2 3" ] || fail "ranks: $(variable "$killed" RANK)"
 [ "$(variable "$killed" LOCAL_RANK)" = "0 1" ] || fail "local ranks: $(variable "$killed" LOCAL_RANK)"
 [ "$(variable "$killed" TORCHELASTIC_RESTART_COUNT)" = 0 ] || fail "it was restarted before the test"

@@ -45,7 +45,7 @@ while [ ! -e finish ]; do sleep 0.1; done
 grep -s nexus-rotated-key $dir/w?/node.key || echo hidden
 SCRIPT
 job=$("$nexus" job submit job.sh --cpu 0.1)
-until_true 60 "the job runs" expect 0 started "$nexus" job logs "$job"
+until_logged 60 started "$job"
 cp -p "$dir/w2/node.key" first.key
 id=$(key w2)
 "$nexus" worker rotate --all --token "$olga" >rotated

@@ -5,7 +5,6 @@ python=${TORCH_PYTHON:-/usr/bin/python3}
 "$python" -c 'import torch' 2>/dev/null || exit 77
 start_cluster --masters 1 --workers 2 --sites 1
 cores=$("$nexus" worker list --json | field cpu)
-is() { [ "$(phase "$1")" = "$2" ]; }
 cd "$work" || exit 1
 
 cat >diloco.py <<'PY'
@@ -65,12 +64,12 @@ preempt() {
         "$1" "$python" "$2" "$2" "$(dirname "$nexus")/python" "$3\nrestart: {attempts: 0}" >job.yaml
     local id
     id=$("$nexus" job submit job.yaml --cpu "$cores" --memory 2GiB --preemptible --json | field id)
-    until_true 120 "$id has trained" expect 0 "epoch [5-9]:" "$nexus" job logs "$id"
+    until_logged 120 "epoch [5-9]:" "$id"
     printf 'name: urgent\ncommand: [sleep, "3"]\n' >urgent.yaml
     [ $# = 3 ] || "$nexus" user set admin --memory 1MiB
     "$nexus" job submit urgent.yaml --ranks 2 --cpu "$cores" --priority 1 --wait >/dev/null
     [ $# = 3 ] || { "$4"; "$nexus" user set admin --clear; }
-    until_true 120 "$id has succeeded" is "$id" succeeded
+    until_succeeded 120 "$id"
     expect 0 "^Preempted +1 time" "$nexus" job show "$id"
     expect 0 "begins trained" "$nexus" job logs "$id"
 }
