@@ -274,10 +274,11 @@ foreach (script ${topologies})
 endforeach ()
 
 # nexus_pytest (NAME CONFIGURATIONS PYTHON ARGUMENT...)
+# On busy cores, PyTorch's threads would spend two thirds of the time in spinning for each other.
 function (nexus_pytest name configurations python)
     nexus_cluster_test (${name} "${configurations}" ${python} -m pytest -q -p no:cacheprovider ${ARGN})
     set_property (TEST ${name} PROPERTY ENVIRONMENT PYTHONPATH=${CMAKE_BINARY_DIR}/python NEXUS_BUILD=${CMAKE_BINARY_DIR}
-                  PYTHONDONTWRITEBYTECODE=1 PYTEST_DISABLE_PLUGIN_AUTOLOAD=1)
+                  PYTHONDONTWRITEBYTECODE=1 PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 OMP_WAIT_POLICY=passive)
 endfunction ()
 
 # python/: test_NAME.py runs as python.test_NAME with Debian's Python, which has PyTorch 1.13. If it uses PyTorch,
@@ -309,6 +310,10 @@ if (NOT NEXUS_SANITIZE AND NOT NEXUS_FUZZ)
         endif ()
         set (usual -m "not nightly" ${script})
         nexus_pytest (${main}.${name} "" "${${main}}" ${usual})
+        if (main STREQUAL "torch2" AND name MATCHES "^test_(${without_ranks})$")
+            set_property (TEST torch2.${name} APPEND PROPERTY LABELS without_ranks)
+            list (APPEND scripts_without_ranks ${script})
+        endif ()
         if (name MATCHES "^test_(${on_conda})$")
             nexus_pytest (conda.${name} nightly "${conda}" ${usual})
         endif ()
@@ -325,6 +330,7 @@ if (NOT NEXUS_SANITIZE AND NOT NEXUS_FUZZ)
             nexus_pytest (python.${name} torch1 ${python} ${usual})
         endif ()
     endforeach ()
+    nexus_pytest (torch2.without_ranks full ${torch2} -m "not nightly" ${scripts_without_ranks})
     # Nexus hooks other functions in a PyTorch without CUDA.
     nexus_pytest (nightly.python.test_torch_gpus nightly ${python} -m nightly ${CMAKE_CURRENT_SOURCE_DIR}/python/test_torch_gpus.py)
     nexus_cluster_test (torch2.torchrun_test nightly ${torchrun_test} torch2)

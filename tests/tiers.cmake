@@ -22,7 +22,7 @@ set (slow "nightly\\.(install_pip_test|(random|slow)_faults_test|three_sites_tes
      "nightly\\.(all_keys|hub|images|llama|many_flows|net_site_views|old_programs|slow_link|stored_releases|training|two_bits|upgrade_at_once)_test"
      "nightly\\.(seeds|large_models|install_debian|old_libraries|source_.*|aarch64_units|net_portable|portable_image|dependencies|total_loss|preemption|gigabytes)_test"
      "nightly\\.(torch2|python|conda|newest)\\..*" "(conda|newest)\\..*" "(nightly\\.)?lint"
-     "(torch2|python)\\.test_assumptions" ".*\\.torchrun_test" "torch2\\.test_trainer.*"
+     "(torch2|python)\\.test_assumptions" ".*\\.torchrun_test" "torch2\\.test_trainer.*" torch2.without_ranks
      "(torch2|python)\\.test_(diloco.*|ddp.*|elastic|torch_distributed|checkpoints|compile)"
      "topology\\.(same_bits|relays|nccl|snapshot|stored_releases|released_programs|upgrade)_test"
      "simulation\\.(election|masters|control|admission|breaks)_test" "unit\\.(raft_log_faults|cuda_codec)_test"
@@ -40,6 +40,12 @@ set (alone "nightly\\.((aarch64_units|codec_auto|embed_valgrind|net_aarch64|upli
 # Python files that also run on PyTorch 1.13 in the full tier. They use the parts of PyTorch that differ:
 # the hooks of optimizers and of autograd, the insides of loaders, and the loading of states.
 set (depend_on_torch_version test_data_order test_fragments test_group_checkpoint test_package test_private_interfaces)
+
+# In the full tier, these files start no rank, and most take less time than the import of PyTorch. So `tests/run full` runs
+# them in one process, as torch2.without_ranks.
+string (JOIN | without_ranks data_order ddp_spikes duplicate_batches exchange_costs fixed_interval fragments frames frozen
+        group_checkpoint model_export model_index other_loops outliers private_interfaces rank_records results revision
+        same_data snapshots streams tensors undoing)
 
 # These are about the stand-in for a GPU. It needs a PyTorch without CUDA, so they run only on that of conda-forge. Other
 # files may use it in their nightly tests. Those get the mark standin, and run there.

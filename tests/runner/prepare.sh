@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2034,SC2154 # it shares preset, select and cmake_options with tests/run
+# shellcheck shell=bash disable=SC2034,SC2154 # it shares stage, preset, select and cmake_options with tests/run
 # Installs what the selected tests need besides the build. A part of tests/run.
 
 # find_torch2 VARIABLE INSTALLER...: exports the Python that the variable names, or else the one that is installed.
@@ -37,7 +37,7 @@ prepare() {
     tests=$(list_tests)
     if [[ $tests =~ torch2\.|nightly.(llama|preemption|random_faults|slow_faults|three_sites|total_loss) ]]; then
         find_torch2 TORCH_PYTHON tests/pypi pinned
-        [ -n "${TORCH_PYTHON:-}" ] || select=(-C torch1 "${select[@]}")
+        [[ -n ${TORCH_PYTHON:-} || $stage =~ nightly|changed ]] || select+=(-C torch1) # the last -C counts
     fi
     if [[ $tests =~ conda\.test_|llama_test ]]; then find_torch2 CONDA_TORCH_PYTHON tests/conda torch; fi
     if [[ $tests = *newest.test_* ]]; then find_torch2 NEWEST_TORCH_PYTHON tests/pypi newest; fi
