@@ -70,7 +70,9 @@ def test_the_command_of_0_1_0_gets_nothing_new(today):
     assert not {owner: facts for owner, facts in new.items() if facts}
 
 
-@pytest.mark.parametrize("version, commit", [("0.2.0", "ff1c2ee2"), ("0.3.0", "6c9be5b2"), ("0.4.0", "ffc1543a")])
+@pytest.mark.parametrize(
+    "version, commit", [("0.2.0", "ff1c2ee2"), ("0.3.0", "6c9be5b2"), ("0.4.0", "ffc1543a"), ("0.5.0", "18138b5e")]
+)
 def test_masters_and_commands_get_nothing_that_they_reject(today, version, commit):
     """A master rejects an unknown field, so a new one needs a higher .since. A command rejects an unknown value of an enum."""
     then = read((RELEASES / commit / "interface.txt").read_text())

@@ -15,8 +15,8 @@ import nexus.torch
 
 pytestmark = pytest.mark.nightly
 
-LAST = "0.4.0"
-COMMITS = {"0.1.0": "7317fe0", "0.3.0": "6c9be5b2", "0.4.0": "ffc1543a"}
+LAST, TOO_OLD = "0.5.0", "0.4.0"
+COMMITS = {"0.1.0": "7317fe0", "0.4.0": "ffc1543a", "0.5.0": "18138b5e"}
 ONE_RESTART = {"attempts": 1, "delay": "100ms"}
 SAMPLES, BATCH, EPOCHS = 90, 4, 4  # a rank has 12 steps in a pass
 
@@ -90,8 +90,6 @@ def train_in_any_way(kind, dies):
 
 
 def thaw_or_stream(kind):
-    """Ranks of the last release read these from the marks in a gather."""
-
     class Samples(torch.utils.data.IterableDataset):
         def __iter__(self):
             return iter(inputs)
@@ -114,12 +112,13 @@ def thaw_or_stream(kind):
     print("final", [one.tolist() for one in model.parameters()])
 
 
-def submit(cluster, function, *arguments, is_old, version=LAST, **fields):
-    """is_old: matches RANK.ATTEMPT of those that run the old version."""
-    old = build_release(COMMITS[version])
-    choose = (
-        f'case $NEXUS_RANK.$NEXUS_ATTEMPT in {is_old}) export PYTHONPATH="{old}/python:$PYTHONPATH";; esac; exec "$@"'
+def submit(cluster, function, *arguments, is_old, is_too_old="none", version=LAST, **fields):
+    """is_old and is_too_old match RANK.ATTEMPT of those that run ``version`` and ``TOO_OLD``."""
+    cases = "".join(
+        f'{pattern}) export PYTHONPATH="{build_release(COMMITS[one])}/python:$PYTHONPATH";; '
+        for pattern, one in ((is_old, version), (is_too_old, TOO_OLD))
     )
+    choose = f'case $NEXUS_RANK.$NEXUS_ATTEMPT in {cases}esac; exec "$@"'
     call = f"{QUICK_START}; import {__name__}; {__name__}.{function.__name__}(*{arguments!r})"
     return cluster.submit(function, command=["sh", "-c", choose, "sh", sys.executable, "-c", call], **fields)
 
@@ -169,12 +168,33 @@ def test_two_releases_begin_together(cluster, kind, is_old):
 
 @pytest.mark.parametrize("kind", ["loader", "synchronous"])
 def test_a_rank_restarts_with_the_last_release(cluster, kind):
-    """That happens if it moves to a worker that has joined since the start. The other rank must restart, too."""
+    """That happens if it moves to a worker that has joined since the start. The other rank trains on."""
     job = submit(cluster, train_in_any_way, kind, True, is_old="0.[1-9]", restart={"attempts": 2, "delay": "100ms"})
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0) + cluster.logs(job, 1)
     old, new = cluster.logs(job, 0), cluster.logs(job, 1)
     assert has_release(old, LAST) and find_model(old, new)
-    assert "a rank of an older release has joined the job" in cluster.logs(job, 1, "--attempt", "0")
+    assert "continues at step" in old and "continues at step" not in new
+
+
+@pytest.mark.parametrize("kind", ["loader", "synchronous"])
+@pytest.mark.parametrize("is_upgraded", [True, False])
+def test_a_job_that_has_had_a_rank_of_0_4_needs_this_release_on_all_ranks(cluster, kind, is_upgraded):
+    """Rank 0 begins with 0.4.0, so rank 1 with 0.5.0 sends no Hello. Then rank 0 restarts with this release."""
+    job = submit(
+        cluster,
+        train_in_any_way,
+        kind,
+        True,
+        is_old="1.0" if is_upgraded else "1.*",
+        is_too_old="0.0",
+        env={"NEXUS_TIMEOUT": "20"},
+        restart={"attempts": 3 if is_upgraded else 1, "delay": "100ms"},
+    )
+    phase = cluster.wait(job)
+    printed = cluster.logs(job, 0), cluster.logs(job, 1)
+    assert phase == ("succeeded" if is_upgraded else "failed") and "upgrade all workers" in printed[0], printed
+    if is_upgraded:
+        assert find_model(*printed) == find_model(*run_mixed(cluster, train_in_any_way, kind, False, is_old="none"))
 
 
 @pytest.mark.parametrize("kind", ["loader", "synchronous", "elastic"])
@@ -185,21 +205,21 @@ def test_a_rank_that_is_too_old_is_told_so_and_restarts(cluster, tmp_path, kind)
             learn_behind_a_frozen_layer,
             str(tmp_path),
             is_old="1.0",
-            version="0.3.0",
+            version=TOO_OLD,
             gang={"min": 2, "max": 2, "elastic": True},
             restart=ONE_RESTART,
         )
     else:
-        job = submit(cluster, train_in_any_way, kind, True, is_old="*.0", version="0.3.0", restart=ONE_RESTART)
+        job = submit(cluster, train_in_any_way, kind, True, is_old="*.0", version=TOO_OLD, restart=ONE_RESTART)
     assert cluster.wait(job) == "succeeded", cluster.logs(job, 0) + cluster.logs(job, 1)
     assert re.search(
-        "rank 1 has Nexus 0.3, which is too old for rank 0 .*: upgrade release by release, or stop all",
+        f"rank 1 has Nexus {TOO_OLD[:3]}, which is too old for rank 0 .*: upgrade release by release, or stop all",
         cluster.logs(job, 1, "--attempt", "0"),
     )
     assert find_model(cluster.logs(job, 0), cluster.logs(job, 1))
 
 
-@pytest.mark.parametrize("version", ["0.1.0", "0.3.0"])
+@pytest.mark.parametrize("version", ["0.1.0", TOO_OLD])
 def test_a_job_fails_if_a_rank_stays_too_old(cluster, version):
     job = submit(cluster, learn_behind_a_frozen_layer, "unused", is_old="1.*", version=version, restart=ONE_RESTART)
     assert cluster.wait(job) == "failed"
@@ -253,7 +273,7 @@ def learn_on_a_slow_link(folder, slow_rank):
     from nexus.torch.core import exchange
 
     nexus.Group.link_rate = 10 * (os.environ["NEXUS_RANK"] == slow_rank)
-    (getattr(exchange, "policy", None) or exchange.slow_link).ELEMENTS_MIN = 0
+    exchange.policy.ELEMENTS_MIN = 0
     learn_behind_a_frozen_layer(folder, every=None)
 
 

@@ -35,7 +35,7 @@ MODULES = [
     "loomos_sdk",
 ]
 #: The highest .since of the fields of each release.
-SINCE = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3, "0.4.0": 4}
+SINCE = {"0.1.0": 1, "0.2.0": 2, "0.3.0": 3, "0.4.0": 4, "0.5.0": 5}
 
 Sections = dict[str, str]
 
@@ -194,7 +194,7 @@ def header(build: Path) -> Iterator[str]:
 
 def arguments(owner, function) -> Iterator[str]:
     for place, one in enumerate(inspect.signature(function).parameters.values()):
-        if one.name == "self":
+        if one.name == "self" or one.name.startswith("_"):
             continue
         if one.kind in (one.VAR_POSITIONAL, one.VAR_KEYWORD):
             yield f"{owner}(): {'*' if one.kind == one.VAR_POSITIONAL else '**'}"

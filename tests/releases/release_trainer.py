@@ -6,6 +6,7 @@
 A batch is one sample, and training it raises that sample's count. With outer_lr=1 and outer_momentum=0, a count is 1 in a fixed
 job of two ranks. The weight depends on the order of the samples and on both momenta. A pause follows each step, until the file exists.
 Until then, the rank also does not train the sample $HOLD_SAMPLE or a later one.
+With $BULK, the model has so many more weights. They stay equal to each other, so they take no room in an archive.
 """
 
 import ast
@@ -33,6 +34,9 @@ model = torch.nn.ParameterDict(
 )
 counts, weight = model["counts"], model["weight"]
 optimizer = torch.optim.SGD([{"params": [counts], "lr": 2}, {"params": [weight], "momentum": 0.9}], lr=0.001)
+if "BULK" in os.environ:
+    model["bulk"] = torch.nn.Parameter(torch.ones(int(os.environ["BULK"])))
+    optimizer.add_param_group({"params": [model["bulk"]], "momentum": 0.9})
 loader = torch.utils.data.DataLoader(range(samples))
 nexus.torch.diloco(model, optimizer, loader, **options)
 library = re.search(r"libnexus\.so\.(\d+\.\d+\.\d+)", Path("/proc/self/maps").read_text())
@@ -45,8 +49,12 @@ for batch in loader:
         time.sleep(0.1)
     optimizer.zero_grad()
     ((weight - 2 - math.sin(sample)).square().sum() - counts[sample]).backward()
+    if "bulk" in model:
+        model["bulk"].grad = weight.grad.repeat(len(model["bulk"]))
     optimizer.step()
     if not hurry.exists():
         time.sleep(pause)
 print(f"end counted {counts.count_nonzero()} from {counts.min():.2f} to {counts.max():.2f} weight {weight.item():.4f}")
+if "bulk" in model:
+    print(f"end bulk from {model['bulk'].min():.4f} to {model['bulk'].max():.4f}")
 print("hash", hashlib.sha256(repr([counts.tolist(), weight.tolist()]).encode()).hexdigest())

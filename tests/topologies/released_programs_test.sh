@@ -61,10 +61,9 @@ done
 for result in printed/*; do echo "== ${result#*/}"; cat "$result"; done | diff -u "$programs/results.txt" - ||
     fail "the results differ from those of the release"
 
-programs=$root/tests/releases/6c9be5b2/programs
-PATH=$(dirname "${TORCH_PYTHON:-/usr/bin/python3}"):$PATH PYTHONPATH=$build/python "$programs/command.sh" |
-    diff -u "$programs/results.txt" - || fail "the results differ from those of 0.3.0"
-
-programs=$root/tests/releases/ffc1543a/programs
-PATH=$(dirname "${TORCH_PYTHON:-/usr/bin/python3}"):$PATH PYTHONPATH=$build/python "$programs/command.sh" "${access[@]}" |
-    diff -u "$programs/results.txt" - || fail "the results differ from those of 0.4.0"
+for release in 6c9be5b2 ffc1543a 18138b5e; do
+    programs=$root/tests/releases/$release/programs
+    [ ! -e "$programs/known.c" ] || compile known "${library[@]}" -o known
+    PATH=$(dirname "${TORCH_PYTHON:-/usr/bin/python3}"):$PATH PYTHONPATH=$build/python "$programs/command.sh" "${access[@]}" |
+        diff -u "$programs/results.txt" - || fail "the results differ from those of $release"
+done

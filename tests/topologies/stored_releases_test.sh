@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # What each release has stored opens whole, and what was written for it keeps working. tests/releases/store has made
 # the archives. Of 0.3.0 and later releases, only some trainings with PyTorch continue, unless ALL_TRAININGS is set.
+# FROM_RELEASE=COMMIT tries only that release.
 # shellcheck source=tests/topologies/lib.sh
 . "$(dirname "$0")/lib.sh"
 PATH=$build/tests:$root/tests/releases:$PATH
@@ -80,6 +81,12 @@ check_ledger() {
         "$nexus" job model $job said/now.safetensors >/dev/null
         cmp said/now.safetensors said/$job.safetensors || fail "$release: the model of $job has other bytes"
     done
+    [ -e said/models.sha256 ] || return 0
+    rm -rf models
+    mkdir models
+    for job in large-15 wide-16 folder-17; do "$nexus" job model $job models/$job/ >/dev/null; done
+    "$nexus" job model folder-17 models/average/ --average >/dev/null
+    sha256sum models/*/* | sort | diff <(sort said/models.sha256) - || fail "$release: the folders of the models differ"
 }
 
 # check_secrets JOB: it gets the secrets from before and after the rotations of the root key.
@@ -137,6 +144,17 @@ check_resume() {
     diff <(sed -n 2,3p said/resumed-13.txt) <(sed -n 2,3p said/now.txt) || fail "$release: $elastic has another position or other weights"
 }
 
+# check_large_resume JOB [OPTION...]: its checkpoint has regions. The bulk gets the gradients of the one weight, so both must end equal.
+check_large_resume() {
+    local job weight
+    if [ ! -e said/models.sha256 ] || ! python_loads_library; then return 0; fi
+    job=$("$nexus" job resume "$@")
+    await "$job"
+    check_trainer "$job" 16
+    weight=$(awk '$2 == "counted" { print $NF }' said/now.txt)
+    expect 0 "^end bulk from $weight to $weight\$" tail -1 said/now.txt
+}
+
 check_trainings() {
     local job
     check_training 20 "$saved"
@@ -168,7 +186,7 @@ check_former_names() {
     done
 }
 
-for archive in "$root"/tests/releases/*/cluster.tar.xz; do
+for archive in "$root"/tests/releases/${FROM_RELEASE:-*}/cluster.tar.xz; do
     release=$(basename "$(dirname "$archive")")
 
     echo "$release: the directories"
@@ -182,7 +200,8 @@ for archive in "$root"/tests/releases/*/cluster.tar.xz; do
     [ ! -e said/first_sample.txt ] ||
         until_true 30 "$release: the use over time" expect 0 "\"first_ms\":$(cat said/first_sample.txt)," api 'jobs/half-3/usage?history=true'
     check_trainings
-    check_resume
+    [[ -e said/models.sha256 && -z ${ALL_TRAININGS:-} ]] || check_resume
+    check_large_resume large-15
     check_former_names
     stop
 
@@ -195,6 +214,8 @@ for archive in "$root"/tests/releases/*/cluster.tar.xz; do
     check_ledger
     check_trainings
     [ -z "${ALL_TRAININGS:-}" ] || check_resume
+    # With two elastic ranks, a late contribution can count in only some chunks of the bulk.
+    [ -z "${ALL_TRAININGS:-}" ] || check_large_resume wide-16 --ranks 1:1
     stop
 
     echo "$release: the backup"
