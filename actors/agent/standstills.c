@@ -79,5 +79,5 @@ void standstills_send (standstills_t *self, context_t *ctx)
 void standstills_free (standstills_t *self)
 {
     array_free (&self->next);
-    message_release ((message_t **)&self->results);
+    message_release (&self->results);
 }

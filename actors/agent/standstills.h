@@ -14,7 +14,7 @@
 /*  All zero at first. */
 typedef struct {
     ARRAY (awaited_rank_t) next; /* for standstills_send */
-    const message_t *results;    /* the newest awaited_ranks of "inspector", retained; or NULL */
+    message_t *results;          /* the newest awaited_ranks of "inspector", retained; or NULL */
     bool is_watching;            /* the last list was not empty */
 } standstills_t;
 
