@@ -15,14 +15,14 @@ DATA = "division, fingerprints, by batch, deals, trained"
 KEYS = {
     Snapshot: f"{HELD}, {DATA}, holders, generators, own, rest, batches, since, total, pace, same rates, release, sums, given, steps, "
     "position, gradients, over, script, early, at step, ended, framework, trainer, callbacks, loop, objects, schedule",
-    SynchronousSnapshot: f"{HELD}, {DATA}, model, frozen, gradients, steps, seed, agreed, position, details, script, epochs, old, checkpoint, "
+    SynchronousSnapshot: f"{HELD}, {DATA}, model, frozen, gradients, steps, seed, agreed, position, details, script, epochs, checkpoint, "
     "schedule",
     SavedVariables: "numbers, changed, in place, first, roles, opened, devices, modules, copies, rates",
     SavedScript: "variables, idle, history, spare",
     SavedStep: "variables, generators",
-    journal.CycleResult: "base, buffers, notes, named notes, seconds, momentum",
-    journal.Mark: "number, notes, named notes",
-    checkpoints.FixedCheckpoint: "state, result, end, named end, at exit, momentum, model, batches, is changed",
+    journal.CycleResult: "base, buffers, named notes, seconds, momentum",
+    journal.Mark: "number, named notes",
+    checkpoints.FixedCheckpoint: "state, result, named end, at exit, momentum, model, batches, is changed",
     elastic_checkpoints.ElasticCheckpoint: "model, shapes, position, base, buffers, late, momentum, time, state, own, "
     "is changed",
     epoch_record.EpochRecord: "number, progress, steps, rates, variables, data, order, given, ended, rank, refusal, named, has_more, unsaved, "
