@@ -199,3 +199,23 @@ def test_a_rank_of_an_elastic_job_gets_them_when_it_joins(cluster, tmp_path, ins
     one, other = read_models(printed)
     assert one == other and one["0.weight"] == sum_first_layer_of_rank_0()
     assert "other values" not in "".join(printed)
+
+
+def change_frozen(differently):
+    model = nn.Linear(2, 1)
+    model.bias.requires_grad_(False).zero_()
+    optimizer = torch.optim.SGD([model.weight], 0.01)
+    with nexus.torch.DiLoCo(model, optimizer, every=4) as run:
+        for _ in run.batches(40):
+            optimizer.zero_grad()
+            model(torch.randn(8, 2)).square().mean().backward()
+            optimizer.step()
+            run.step()
+            model.bias.fill_(1 + run.rank * differently)
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(("is_elastic", "differently"), [(False, True), (True, True), (True, False)])
+def test_ranks_that_change_them_differently_get_one_warning(cluster, is_elastic, differently):
+    printed = cluster.run(change_frozen, differently, gang={"min": 2, "max": 2, "elastic": is_elastic})
+    assert "".join(printed).count("has changed the frozen bias") == differently, printed
