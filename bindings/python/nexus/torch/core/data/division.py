@@ -323,7 +323,9 @@ class DividedData:
 
     def _loop_divides_batches(self, can_gather: bool) -> bool:
         """Returns whether the script's loop divides a stream itself: no two ranks have trained on the same batch."""
-        rows = can_gather and replica.lead("the trained batches", lambda: self._gather_trained("trained batches"))
+        rows = (
+            replica.lead("the trained batches", lambda: self._gather_trained("trained batches")) if can_gather else []
+        )
         if not rows:
             return sum(self._was_trained) * self._group.world_size == len(self._was_trained)
         training_ranks = sum(1 for row in rows if any(row))
