@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 import torch
 
-from nexus.errors import Corrupt
+from nexus.errors import Corrupt, NotFound
 from nexus.group import Group
 from nexus.torch.core import start
 from nexus.torch.core.exchange import Fragment, first_model
@@ -84,7 +84,10 @@ class Joining:
         """Takes the first way that is open. ``compare_models`` is called only if the training begins."""
         if finished := self._load_finished_training():
             return finished
-        headers = self._header_table.read()
+        try:
+            headers = self._header_table.read()
+        except NotFound:  # The aggregators have lost the table, and rank 0, which creates it, has succeeded.
+            return self._adopt_final_checkpoint(SyncHeaders({}))
         was_cut_off = False
         if headers.is_cycle:
             self._has_base = self._base.read(headers)
