@@ -1,6 +1,6 @@
 """Frozen parameters on a real cluster: ranks begin with those of rank 0, and they may thaw.
 
-test_diloco_recovery.py lets a fixed job fail at each moment around a thaw.
+The simulated trainings also fail around a thaw.
 """
 
 import json

@@ -4,7 +4,6 @@ import random
 import struct
 from types import SimpleNamespace
 
-import fake_job
 import pytest
 import torch
 
@@ -61,17 +60,7 @@ def test_rows_survive_the_mean_of_many_ranks():
     assert table.decode(before - change, 200) == bytes(3) + b"".join(rows.values())
 
 
-def test_ranks_use_what_all_know(tmp_path):
-    later = b'{"features": ["known blocks", "named fields", "new"], "more": 1, "release": 99}'.ljust(256, b"\0")
-
-    def meet(rank):
-        if rank.rank:
-            own = table.SharedTable(rank, "hello of 2 ranks", len(later))
-            own.read()
-            return own.start_writing(later).wait()
-        return hello.negotiate(rank), hello.negotiate(rank)  # the second call is that of a restarted rank
-
-    assert fake_job.Job(tmp_path, 2, meet).run()[0] == (hello.OWN_HELLO, hello.OWN_HELLO)
+def test_ranks_use_what_all_know():
     assert hello.find_common([hello.OWN_HELLO, Hello(5, frozenset({"new"}))]) == Hello(5, frozenset())
 
 

@@ -1,5 +1,6 @@
 """The faults of scenario.py. Each runs in a thread of the cluster, and returns when it is over."""
 
+import shutil
 import signal
 
 from training import world
@@ -72,3 +73,30 @@ def fail(process, seconds):
     """The rank is killed, and has no restart left. The user resumes the job."""
     process.is_last = True
     kill(process, seconds)
+
+
+# ---- only for directed scenarios ----
+
+
+def kill_ranks(process, seconds, strike=kill):
+    """The shards go on."""
+    for worker in process.job.workers:
+        if worker.process and worker.process.status is None:
+            strike(worker.process, seconds)
+
+
+def lose_files(process, seconds):
+    """The rank starts as on another worker, and no shard moves."""
+    kill(process, seconds)
+    shutil.rmtree(process.folder)
+
+
+def lose_all_files(process, seconds):
+    kill_ranks(process, seconds, lose_files)
+
+
+def cut_journal(process, seconds):
+    """The last two results have not reached the disk whole."""
+    kill(process, seconds)
+    for path in sorted(process.folder.glob("state-*/result-*"))[-2:]:
+        path.write_bytes(path.read_bytes()[:-1])

@@ -46,6 +46,7 @@ class Fault:
     moment: str | int
     calls: int = 0
     seconds: float = 1.0
+    attempt: int = 0  # it spares the earlier ones
 
 
 @dataclass

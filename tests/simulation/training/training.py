@@ -125,7 +125,7 @@ class RankProcess(PythonProcess):
     def _reach(self, moment):
         for fault in list(self.training.faults):
             has_passed = isinstance(moment, int) and isinstance(fault.moment, int) and fault.moment < moment
-            if fault.rank == self.rank and (fault.moment == moment or has_passed):
+            if fault.rank == self.rank and fault.attempt <= self.attempt and (fault.moment == moment or has_passed):
                 self.training.faults.remove(fault)
                 self._armed.append((self._calls + fault.calls, fault))
         self.on_call(f"the moment {moment}")

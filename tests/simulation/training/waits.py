@@ -37,6 +37,13 @@ def _a_named_rank_is_delayed(training, line, cause):
     return any(_is_delayed(training, line, int(rank)) for rank in re.findall(r"\d+", numbers))
 
 
+def _a_lost_rank_has_given_up(training, line, cause):
+    """A restarted sender cannot know that, and waits for 20 s."""
+    name = re.search(r'"state after cycle \d+"', cause)[0]
+    asks_again = any("asks again" in one.text and name in one.text for one in training.lines if one.time < line.time)
+    return asks_again or _a_named_rank_is_delayed(training, line, cause)
+
+
 def _any_rank_is_delayed(training, line, cause):
     return any(_is_delayed(training, line, rank.number) for rank in line.process.job.ranks)
 
@@ -65,6 +72,7 @@ _CAUSES = {
     r"first model|has not given the model": _has_no_merged_model,
     r"does not answer|\(not serving\)": _a_machine_is_down,
     r"\(no answer\)|on (its|their) way|changes that it has missed": _data_is_slow,
+    r"no send .*state after cycle": _a_lost_rank_has_given_up,
     r"^ranks? \d": _a_named_rank_is_delayed,
     r"gang\.min|other ranks have the last batches": _any_rank_is_delayed,
 }
