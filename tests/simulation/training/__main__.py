@@ -25,7 +25,8 @@ def main():
         if is_verbose:
             print(drawn, flush=True)
         if failure := runner.run(drawn, is_verbose=is_verbose):
-            print(f"tests/simulate {arguments.engine} {seed}: {failure}", flush=True)
+            faults = [fault.kind for fault in drawn.faults]
+            print(f"tests/simulate {arguments.engine} {seed}  # {drawn.loop} {faults}: {failure}", flush=True)
             failures += 1
     print(f"{len(seeds) - failures} of {len(seeds)} seeds pass")
     return bool(failures)
