@@ -59,8 +59,19 @@ static uplink_slots_t *find_free_slots (const uplink_t *self, uint64_t ticket)
     return &self->free.items[self->slot_peers.items[ticket & UINT32_MAX]];
 }
 
+/*  What a shard has said about a transfer holds until that ends, or until a question gets no answer. */
+static void forget_cause (uplink_t *self, const transfer_t *transfer)
+{
+    uplink_peer_t *peer = transfer->peer < self->peers.count ? &self->peers.items[transfer->peer] : NULL;
+    if (peer && peer->awaited == transfer) {
+        peer->awaited = NULL;
+        peer->waiting[0] = '\0';
+    }
+}
+
 static void remove_transfer (uplink_t *self, transfer_t *transfer)
 {
+    forget_cause (self, transfer);
     size_t slot = (size_t)(transfer->push.ticket & UINT32_MAX);
     self->transfers.items[slot] = NULL;
     uplink_unreserve (self, transfer->push.ticket);
@@ -174,6 +185,8 @@ static int64_t patience_ms (const transfer_t *transfer)
 static void send_transfer (uplink_t *self, context_t *ctx, transfer_t *transfer)
 {
     int64_t wait = patience_ms (transfer);
+    if (!transfer->answered)
+        forget_cause (self, transfer);
     push (self, ctx, transfer,
           transfer->sent ? question_mode (transfer) : (push_mode_t)transfer->push.mode);
     if (transfer->tries < 10)
@@ -416,6 +429,7 @@ static void handle (uplink_t *self, context_t *ctx, transfer_t *transfer,
         break;
     case CHUNK_PENDING:
         snprintf (peer->waiting, sizeof (peer->waiting), "%s", result->text);
+        peer->awaited = transfer;
         break;
     case CHUNK_SENT: /* the result would have come before this answer */
         transfer->lost = true;

@@ -78,6 +78,7 @@ typedef struct {
     bool misses_offers; /* there was no path to it while the owner offered its results */
     int64_t avoided_until_ns; /* as a detour, because it has not answered */
     char waiting[300]; /* what it waits for, as it said last */
+    const transfer_t *awaited; /* of which it said that; or NULL */
 } uplink_peer_t;
 
 typedef ARRAY (size_t) uplink_slots_t;

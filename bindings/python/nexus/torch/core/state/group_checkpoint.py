@@ -22,7 +22,7 @@ import torch
 
 from nexus.errors import Cancelled, Corrupt
 from nexus.group import Group
-from nexus.torch.core.rank import OWN_FOLDER, log, may_have_trained_before, own_folder, patience_s
+from nexus.torch.core.rank import OWN_FOLDER, activity, log, may_have_trained_before, own_folder, patience_s
 from nexus.torch.core.state.background import SMALL_BYTES, BackgroundThread
 from nexus.torch.core.state.export import Exporter
 from nexus.torch.core.state.model_index import AggregatorParts, DescribeModel
@@ -360,6 +360,7 @@ class GroupCheckpoint:
             return "they have no room for it; raise files.checkpoints"
         return None
 
+    @activity.exchanging
     def read_newest(self) -> tuple[int, dict[str, Any]] | None:
         """Returns the progress and the state of the newest intact checkpoint of any rank, or None if there is none.
 
