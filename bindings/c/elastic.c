@@ -240,6 +240,17 @@ int nexus_elastic_state (nexus_elastic_t *elastic, void *data, size_t size, size
                    copy_out (ready->data, ready->size, data, size, ret_size, error));
 }
 
+int nexus_elastic_base_progress (nexus_elastic_t *elastic, uint64_t *ret_progress,
+                                 nexus_error_t *error)
+{
+    participant_t *participant =
+        check_pointer ("ret_progress", ret_progress, error) < 0 ? NULL : lock (elastic, error);
+    if (!participant)
+        return -1;
+    *ret_progress = participant_status (participant).base_progress;
+    return unlock (elastic->group, 0);
+}
+
 /*  ---- timelines ------------------------------------------------------------------------------ */
 
 int nexus_timeline_begin (nexus_elastic_t *elastic, const void *saved, size_t size,

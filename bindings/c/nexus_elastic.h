@@ -119,6 +119,10 @@ NEXUS_EXPORT int nexus_elastic_propose (nexus_elastic_t *elastic, const nexus_pa
     Its size is 0 if the rank has joined too recently to know one. */
 NEXUS_EXPORT int nexus_elastic_state (nexus_elastic_t *elastic, void *data, size_t size,
                                       size_t *ret_size, nexus_error_t *error);
+/*  Returns the part of status.progress that this rank's base surely contains: the progress of a model
+    that it saves. In a stream, the batches of a lost rank or of a rejected push count too. */
+NEXUS_EXPORT int nexus_elastic_base_progress (nexus_elastic_t *elastic, uint64_t *ret_progress,
+                                              nexus_error_t *error);
 
 /*  ---- timelines ------------------------------------------------------------------------- */
 
@@ -178,7 +182,7 @@ NEXUS_EXPORT int nexus_round_send (nexus_elastic_t *elastic, uint64_t round, uin
 NEXUS_EXPORT int nexus_round_sent (nexus_elastic_t *elastic, uint64_t round, int accepted, int late,
                                    nexus_error_t *error);
 /*  Opens one round of each fragment as soon as possible. status.is_merged is 0 until this rank has
-    merged them. */
+    merged them. After a pass, its closing cycle serves instead. */
 NEXUS_EXPORT int nexus_round_request_cycle (nexus_elastic_t *elastic, nexus_error_t *error);
 
 #ifdef __cplusplus

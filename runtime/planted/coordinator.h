@@ -20,5 +20,6 @@
     B (SAVE_UNMERGED,       "save-unmerged",       "a restore takes trained batches for merged ones",        "actors/aggregator/coordinator/position.c, position_save; actors/aggregator/coordinator/position.c, position_restore") \
     B (SAVE_TOO_EARLY,      "save-too-early",      "a checkpoint names batches that its base lacks",         "actors/aggregator/coordinator/restore_point.c, restore_point_cover") \
     B (FOUND_AT_ONCE,       "found-at-once",       "a timeline begins before all running ranks have reported", "actors/aggregator/coordinator/timelines.c, timelines_choose") \
+    B (ROUND_AFTER_SEAL,    "round-after-seal",    "a stalled rank changes the model that others have ended with", "actors/aggregator/coordinator/participant.c, keeps_seal") \
     B (MIN_BLOCKS_THE_END,  "min-blocks-the-end",  "the last rank waits for ranks that have finished",       "actors/aggregator/coordinator/machine.c, machine_set_view")
 /* clang-format on */

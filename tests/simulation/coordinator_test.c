@@ -193,15 +193,6 @@ static void a_repeated_closing_cycle_waits_for_the_ranks_that_were_in_time (void
     assert_true (outcome.is_complete && outcome.cycles == 2);
 }
 
-/*  Otherwise the round of a rank that restarts after the end would change the final model. */
-static void a_late_push_in_a_repeated_closing_cycle_does_not_stay_behind (void **state)
-{
-    (void)state;
-    world_t *world = repeat_closing_cycle (300000, 40);
-    assert_int_equal (world->shards[0].weight, 0);
-    assert_true (complete (world, 0).is_complete);
-}
-
 /*  Returns whether each rank has ended with the model of the shards. */
 static bool has_one_model (const world_t *world)
 {
@@ -211,6 +202,34 @@ static bool has_one_model (const world_t *world)
             is_same &= world->processes[i]->bases[fragment].version ==
                        world->shards[fragment].base.version;
     return is_same;
+}
+
+/*  The late push of rank 0 stays behind. The cycle that a restarted rank requests must not apply it. */
+static void a_late_push_in_a_repeated_closing_cycle_does_not_change_the_final_model (void **state)
+{
+    (void)state;
+    world_t *world = repeat_closing_cycle (300000, 40);
+    assert_true (has_one_model (world));
+    participant_t *late = participant_of (world->processes[0]);
+    participant_train (late, world->timeline, simulator_now (world->sim));
+    participant_request_cycle (late, simulator_now (world->sim));
+    assert_true (late->stint.wants_round <= world->shards[0].closed);
+    assert_true (complete (world, 0).is_complete);
+}
+
+static void a_rank_that_stalls_through_the_end_gets_the_final_model (void **state)
+{
+    (void)state;
+    const plan_t plan = {
+        1, 100, 2, 20, 1, .step_ms = {100, 100}, .link_ms = {40, 40}, .delay_ms = 20};
+    world_t *world = new_world (1, &plan);
+    run_for (world, SECONDS (4));
+    freeze (world, 0, true);
+    run_for (world, SECONDS (60));
+    freeze (world, 0, false);
+    run_for (world, SECONDS (60));
+    assert_true (has_one_model (world));
+    assert_true (complete (world, 0).is_complete);
 }
 
 /*  A rank that has tested its model before the closing cycle requests a cycle at its end. */
@@ -638,7 +657,8 @@ static const struct CMUnitTest tests[] = {
     cmocka_unit_test (a_first_merge_of_a_minute_is_not_rejected),
     cmocka_unit_test (a_late_push_after_the_last_pass_reaches_the_model),
     cmocka_unit_test (a_repeated_closing_cycle_waits_for_the_ranks_that_were_in_time),
-    cmocka_unit_test (a_late_push_in_a_repeated_closing_cycle_does_not_stay_behind),
+    cmocka_unit_test (a_late_push_in_a_repeated_closing_cycle_does_not_change_the_final_model),
+    cmocka_unit_test (a_rank_that_stalls_through_the_end_gets_the_final_model),
     cmocka_unit_test (a_request_during_the_closing_cycle_adds_no_cycle),
     cmocka_unit_test (all_ranks_end_with_the_same_model),
     cmocka_unit_test (steps_of_minutes_are_no_stall),

@@ -45,6 +45,7 @@ typedef struct {
     _Atomic uint64_t pushed; /* bytes; the communicator adds its own to these two */
     _Atomic uint64_t pulled;
     _Atomic uint64_t batches;    /* that this process has trained in an elastic job */
+    _Atomic uint64_t base_progress; /* of such a job: what the base of this process surely has */
     _Atomic uint64_t base_bytes; /* of its largest base */
     /*  As of the last tick: how many calls are open, and the fields of a model_transfer. */
     _Atomic uint64_t open_calls, transfer_done, transfer_total, transfer_left_ms;

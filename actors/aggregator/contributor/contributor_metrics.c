@@ -114,6 +114,15 @@ bool rank_metrics_delivered (const rank_metrics_t *self)
            self->progress_told == atomic_load (&counters->progress);
 }
 
+/*  The masters compare it with the progress of a checkpoint, so it must not be the higher estimate. */
+static uint64_t find_common_progress (const rank_metrics_t *self)
+{
+    const contributor_shared_t *shared = self->exchange->args->shared;
+    const uint64_t noted = atomic_load (&shared->steps.common);
+    const uint64_t in_base = atomic_load (&shared->base_progress);
+    return atomic_load (&shared->batches) && in_base < noted ? in_base : noted;
+}
+
 void rank_metrics_flush (rank_metrics_t *self, context_t *ctx)
 {
     const model_transfer_t transfer = transfer_watch_report (&self->transfer, ctx);
@@ -128,7 +137,7 @@ void rank_metrics_flush (rank_metrics_t *self, context_t *ctx)
                               .transfer = transfer};
     if (tells_steps)
         metrics.steps = step_meter_read (&self->steps);
-    metrics.trained.common = atomic_load (&self->exchange->args->shared->steps.common);
+    metrics.trained.common = find_common_progress (self);
     metrics.trained.progress = atomic_load (&self->exchange->args->shared->steps.progress);
     self->progress_told = metrics.trained.progress;
     for (size_t i = 0; i < self->point_count; i++)

@@ -380,6 +380,7 @@ void machine_decide (machine_t *self, int64_t now_ns, machine_send_fn *send, voi
         if (self->decides) {
             directive.serial = ++peer->serial;
             directive.fresh = peer->state.fresh;
+            directive.unmerged = self->peers.unmerged - (peer->trains ? peer->state.unmerged : 0);
             directive.is_founder = self->timelines.founder == (int)rank;
             directive.is_leader = self->peers.leader == (int)rank;
             directive.leased =

@@ -22,6 +22,44 @@ enum {
     SMALL_NOTE = 1024,
 };
 
+/*  ---- the progress --------------------------------------------------------------------------- */
+
+/*  Adds the rank's batches that the coordinator has not counted yet. */
+static uint64_t estimate_progress (const participant_t *self)
+{
+    const position_t *position = &self->position;
+    const uint64_t progress = position_progress (position) + self->fresh - self->counted;
+    return position_has_leases (position)
+               ? least_of (progress, position->counters.before + position->opening.batches)
+               : progress;
+}
+
+static uint64_t count_unmerged (const participant_t *self)
+{
+    return self->stint.trains ? self->batches - sends_lowest_ended (&self->stint.sends).batches : 0;
+}
+
+/*  Returns the part of the progress that is merged. Without leases, that has lost batches too. */
+static uint64_t count_merged (const participant_t *self)
+{
+    const position_t *position = &self->position;
+    const bool has_leases = position->opening.batches;
+    const uint64_t progress = has_leases ? position_progress (position) : estimate_progress (self);
+    const uint64_t unmerged = has_leases ? position_count_unmerged (position)
+                                         : self->stint.others_unmerged + count_unmerged (self);
+    return progress - least_of (progress, unmerged);
+}
+
+/*  Returns whether the base has the result of each round, and so of all that is merged. */
+static bool is_base_complete (const participant_t *self)
+{
+    const group_counters_t *counters = &self->position.counters;
+    const send_t lowest = sends_lowest_ended (&self->stint.sends);
+    return self->stint.trains && lowest.round + self->fragments > counters->opened &&
+           (position_is_sealed (&self->position) ||
+            (self->stint.restore.ready.size && lowest.round > counters->late));
+}
+
 /*  ---- timelines ------------------------------------------------------------------------------ */
 
 static void end_stint (participant_t *self)
@@ -159,6 +197,7 @@ int participant_publish_timeline (participant_t *self, nexus_error_t *error)
         self->founding = (position_t){0};
         end_stint (self);
         position_save (&self->position, &self->stint.restore.ready);
+        self->stint.restore.ready_merged = count_merged (self);
         self->sends_position = true;
         self->waits_for[0] = '\0';
     }
@@ -200,6 +239,8 @@ void participant_train (participant_t *self, uint64_t timeline, int64_t now_ns)
         stint->base_round = self->position.counters.opened;
     }
     sends_init (&stint->sends, trains ? self->fragments : 0, stint->base_round, self->batches);
+    if (position_is_between_passes (&self->position)) /* it may have read its base during that cycle */
+        sends_rewind (&stint->sends, self->position.counters.closing);
     self->is_due = true;
 }
 
@@ -242,6 +283,30 @@ static bool takes_leases (const participant_t *self)
     const stint_t *stint = &self->stint;
     return stint->trains && position_has_leases (&self->position) &&
            stint->pass.begun == self->position.opening.begun && stint->ends < stint->pass.begun;
+}
+
+static bool is_between_passes (const participant_t *self)
+{
+    return position_is_between_passes (&self->position) &&
+           self->stint.pass.begun <= self->position.counters.passes;
+}
+
+/*  A step may have begun before the end of a pass. A program that makes more trains on without a pass. */
+static bool keeps_seal (const participant_t *self)
+{
+    return self->stint.stray_steps <= 1 && !PLANTED (ROUND_AFTER_SEAL);
+}
+
+/*  Returns whether the rank needs no other rounds than those of the closing cycle. */
+static bool rests (const participant_t *self)
+{
+    return is_between_passes (self) && keeps_seal (self);
+}
+
+/*  Returns whether no round follows. A push is late then: it gets the final result, and counts in the next pass. */
+static bool is_sealed (const participant_t *self)
+{
+    return position_is_sealed (&self->position) && keeps_seal (self);
 }
 
 static bool is_idle (const holdings_t *holdings)
@@ -293,6 +358,7 @@ void participant_begin_pass (participant_t *self, const pass_opening_t *pass, in
     position_copy_opening (&stint->pass, pass);
     stint->holdings.issued.count = stint->holdings.queued.count = 0;
     stint->is_working = self->is_due = true;
+    stint->stray_steps = 0;
     if (pass->batches) { /* what the program does between two passes is no step */
         timing_begin_step (&self->timing, now_ns);
         wait_for_lease (self, now_ns);
@@ -366,7 +432,8 @@ int participant_trained (participant_t *self, const participant_lease_t *lease, 
     const uint64_t every = cycle_batches (self);
     /*  Rounds that could not open in time are not made up for. */
     stint->credit = least_of (stint->credit, every ? every - 1 : 0) + batches * self->fragments;
-    stint->is_working |= issued || !lease;
+    stint->stray_steps += !lease && is_between_passes (self);
+    stint->is_working |= issued || (!lease && !rests (self));
     if (issued) {
         const interval_t range =
             holdings_train (&stint->holdings, issued, batches, stint->sends.serial);
@@ -396,21 +463,21 @@ static duties_t find_duties (const participant_t *self)
 
 static bool has_unmerged (const participant_t *self)
 {
-    return self->stint.trains && sends_lowest_ended (&self->stint.sends).batches < self->batches;
+    return count_unmerged (self) > 0;
 }
 
 /*  A late push changes the parameters in the next round. After the last pass there would be none. */
 static bool is_late_at_end (const participant_t *self)
 {
-    return self->stint.lates && self->position.counters.closing &&
-           !position_is_open (&self->position);
+    return self->stint.lates && position_is_between_passes (&self->position);
 }
 
 /*  Returns whether the closing cycle may be repeated for a late rank, which may be this one. */
 static bool awaits_closing (const participant_t *self)
 {
-    return is_late_at_end (self) || (self->stint.trains && !position_is_open (&self->position) &&
-                                     self->stint.closed < self->position.counters.closing);
+    if (!self->stint.trains || !position_is_between_passes (&self->position) || is_sealed (self))
+        return false;
+    return is_late_at_end (self) || self->stint.closed < self->position.counters.closing;
 }
 
 /*  Returns whether a repeated closing cycle would get the weight of this rank again. */
@@ -475,7 +542,7 @@ static void want_cycle (participant_t *self)
 static bool owes_closing (const participant_t *self)
 {
     const uint64_t completed = sends_lowest_ended (&self->stint.sends).round;
-    return position_follows_leases (&self->position) &&
+    return position_is_between_passes (&self->position) &&
            completed + self->fragments <= self->position.counters.closing;
 }
 
@@ -483,7 +550,9 @@ void participant_request_cycle (participant_t *self, int64_t now_ns)
 {
     participant_touch (self, now_ns);
     self->stint.is_working = false;
-    if (self->stint.trains && !owes_closing (self)) /* an open closing cycle serves the request */
+    const bool closing_serves = owes_closing (self) || rests (self) ||
+                                self->stint.ends > self->position.counters.passes;
+    if (self->stint.trains && !closing_serves)
         want_cycle (self);
 }
 
@@ -502,13 +571,17 @@ static bool may_open_round (participant_t *self)
 
 static void open_rounds (participant_t *self)
 {
-    const stint_t *stint = &self->stint;
-    if (may_open_round (self)) {
+    stint_t *stint = &self->stint;
+    if (is_sealed (self) && rests (self)) {
+        if (has_unmerged (self) && !stint->sends.flying)
+            sends_rewind (&stint->sends, self->position.counters.closing);
+    } else if (may_open_round (self)) {
         self->position.counters.opened++;
         self->is_due = true;
     } else if ((!stint->is_working || stint->holdings.unmerged.count >= UNMERGED_MAX) &&
                has_unmerged (self) && !stint->sends.flying &&
-               stint->wants_round <= self->position.counters.opened) {
+               stint->wants_round <= self->position.counters.opened &&
+               stint->ends <= self->position.counters.passes) {
         want_cycle (self); /* no other round would merge these batches */
     }
 }
@@ -549,7 +622,7 @@ static uint64_t weigh (const participant_t *self, fragment_sends_t *fragment)
     const uint64_t passes = self->position.counters.passes;
     const bool closes = is_closing (self, fragment->begun.round);
     uint64_t weight = self->batches - fragment->ended.batches;
-    if (!weight && closes && fragment->passes == passes)
+    if (!weight && closes && fragment->passes == passes && !is_sealed (self))
         weight = fragment->closing_weight;
     fragment->closing_weight = closes ? weight : 0;
     fragment->passes = passes;
@@ -591,6 +664,8 @@ void participant_sent (participant_t *self, uint64_t round, bool is_accepted, bo
         stint->lates &= ~bit;
     else if (is_accepted && has_weight)
         stint->lates |= bit;
+    if (stint->lates & bit)
+        self->position.counters.late = self->position.counters.opened;
     if (is_late || !is_accepted)
         fragment->closing_weight = 0;
     timing_end_merge (&self->timing, fragment, waited_ns, now_ns);
@@ -600,25 +675,16 @@ void participant_sent (participant_t *self, uint64_t round, bool is_accepted, bo
         holdings_reject (&stint->holdings, fragment->ended.serial, fragment->begun.serial);
     fragment->ended = fragment->begun;
     stint->sends.flying--;
-    holdings_merge (&stint->holdings,
-                    PLANTED (ONE_FRAGMENT_MERGES) ? fragment->ended.serial
-                                                  : sends_lowest_ended (&stint->sends).serial,
-                    &self->position.done);
+    if (!is_late_at_end (self))
+        holdings_merge (&stint->holdings,
+                        PLANTED (ONE_FRAGMENT_MERGES) ? fragment->ended.serial
+                                                      : sends_lowest_ended (&stint->sends).serial,
+                        &self->position.done);
     advance_lap (self, now_ns);
     self->is_due = true;
 }
 
 /*  ---- the status ----------------------------------------------------------------------------- */
-
-/*  Adds the rank's batches that the coordinator has not counted yet. */
-static uint64_t estimate_progress (const participant_t *self)
-{
-    const position_t *position = &self->position;
-    const uint64_t progress = position_progress (position) + self->fresh - self->counted;
-    return position_has_leases (position)
-               ? least_of (progress, position->counters.before + position->opening.batches)
-               : progress;
-}
 
 static const char *explain_wait (const participant_t *self)
 {
@@ -639,7 +705,8 @@ participant_status_t participant_status (participant_t *self)
         .is_answered = self->answered_sequence,
         .is_founder = self->is_founder,
         .is_merged = !has_unmerged (self) && !stint->sends.flying && !awaits_closing (self) &&
-                     !sends_owes (&stint->sends, &duties) && stint->wants_round <= counters->opened,
+                     !sends_owes (&stint->sends, &duties) && stint->wants_round <= counters->opened &&
+                     (!stint->trains || stint->ends <= counters->passes),
         .waits_for = explain_wait (self)};
     if (!status.timeline)
         return status;
@@ -649,11 +716,14 @@ participant_status_t participant_status (participant_t *self)
     status.passes = counters->passes;
     status.begun = self->position.opening.begun;
     status.progress = stint->progress;
+    status.base_progress = stint->base_progress =
+        most_of (stint->base_progress,
+                 is_base_complete (self) ? count_merged (self) : stint->restore.ready_merged);
     if (position_is_open (&self->position))
         status.pass_progress = stint->progress - least_of (stint->progress, counters->before);
     status.repeated =
         counters->batches - least_of (counters->batches, position_progress (&self->position));
-    status.dropped = stint->dropped;
+    status.dropped = is_sealed (self) ? position_count_unmerged (&self->position) : stint->dropped;
     status.ranks = stint->ranks;
     status.is_leader = stint->is_leader;
     return status;
@@ -726,7 +796,9 @@ static rank_state_t describe (const participant_t *self, int64_t now_ns)
                           .proposal = self->proposal,
                           .is_late = is_late_at_end (self),
                           .round_limit = find_round_limit (self, now_ns),
-                          .transfer = self->transfer};
+                          .transfer = self->transfer,
+                          .keeps_seal = keeps_seal (self),
+                          .unmerged = least_of (count_unmerged (self), COORDINATION_COUNT_MAX)};
 }
 
 static record_ints_t encode_and_clear (intervals_t *places, arena_t *arena)
@@ -791,6 +863,7 @@ static void take_position (participant_t *self, const group_position_t *other)
     const bool closes = position->counters.closing > before.closing;
     if (position->counters.passes > before.passes) {
         stint->holdings.queued.count = stint->holdings.issued.count = 0;
+        stint->stray_steps = 0;
         self->counted = had_leases ? self->fresh : self->counted;
     }
     if (stint->pass.begun <= position->counters.passes && (closes || stint->pass.batches))
@@ -800,6 +873,21 @@ static void take_position (participant_t *self, const group_position_t *other)
         if (stint->sends.fragments[i].begun.round + self->fragments > position->counters.closing &&
             stint->sends.fragments[i].begun.round)
             want_cycle (self);
+    if (rests (self) && (is_sealed (self) || !self->batches))
+        stint->wants_round = 0;
+}
+
+/*  A coordinator that takes over has not counted the last batches of a stream. The program has seen them,
+    and may have ended its loop, so they go into the position. */
+static void restore_progress (participant_t *self)
+{
+    group_counters_t *counters = &self->position.counters;
+    const uint64_t estimate = estimate_progress (self);
+    if (self->position.opening.batches || estimate >= self->stint.progress)
+        return;
+    uint64_t *counter = position_is_open (&self->position) ? &counters->pass_progress : &counters->before;
+    *counter = least_of (*counter + self->stint.progress - estimate, COORDINATION_COUNT_MAX);
+    self->is_due = true;
 }
 
 /*  Takes what a directive says about the rank's timeline. */
@@ -826,8 +914,10 @@ static void take_orders (participant_t *self, const rank_directive_t *directive)
         return;
     stint->dropped = directive->dropped;
     self->counted = most_of (self->counted, least_of (directive->fresh, self->fresh));
+    restore_progress (self);
+    stint->others_unmerged = directive->unmerged;
     if (directive->position.has_sets)
-        restore_point_offer (&stint->restore, &self->position, &stint->sends);
+        restore_point_offer (&stint->restore, &self->position, count_merged (self), &stint->sends);
     if (takes_leases (self))
         holdings_set_queue (&stint->holdings, &directive->leased, &self->position.done);
     if (intervals_size (&stint->holdings.queued) != queued) {

@@ -30,13 +30,15 @@ typedef struct {
     uint64_t closed;   /* the last closing round of which the coordinator has said is_closed */
     uint64_t credit;   /* batches times fragments since its last sends */
     uint64_t progress; /* the highest that the program has seen */
+    uint64_t base_progress; /* the part of it that the base surely has */
+    uint64_t stray_steps;   /* without a lease, since the last pass has ended */
     holdings_t holdings;
     sends_t sends;
     lap_t lap; /* of reading, or of merges if it trains */
     restore_point_t restore;
     /*  From the last directive. */
     bool is_leader;
-    uint64_t ranks, dropped, round_limit;
+    uint64_t ranks, dropped, round_limit, others_unmerged;
     intervals_t expected[2]; /* by "is closing" */
     uint64_t grace_ns[2];
 } stint_t;
@@ -89,7 +91,7 @@ void participant_receive (participant_t *self, const rank_directive_t *directive
 
 typedef struct {
     uint64_t timeline, seed, cycle, passes, begun;
-    uint64_t progress, pass_progress, repeated, dropped, ranks;
+    uint64_t progress, pass_progress, base_progress, repeated, dropped, ranks;
     bool is_answered, is_founder, is_leader, is_merged;
     const char *waits_for;
 } participant_status_t;

@@ -126,6 +126,7 @@ static void send_report (participant_actor_t *self, context_t *ctx)
     atomic_store (&counters->catches_up, participant_catches_up (participant));
     participant->timing.fragment_bytes = atomic_load (&counters->base_bytes);
     atomic_store (&counters->batches, participant->batches);
+    atomic_store (&counters->base_progress, participant_status (participant).base_progress);
     arena_init (&arena, 0, NULL, 0);
     rank_report_t report = participant_report (participant, context_now (ctx), &arena);
     report.state.link_rate = atomic_load (&counters->link_rate);

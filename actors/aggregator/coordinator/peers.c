@@ -47,7 +47,7 @@ void peers_count (peers_t *self, const position_t *position, int64_t now_ns)
     const uint64_t timeline = position_timeline (position), passes = position->counters.passes;
     int lowest = PEER_NONE;
     self->now_ns = now_ns;
-    self->training = self->left = 0;
+    self->training = self->left = self->unmerged = 0;
     self->leader = PEER_NONE;
     for (size_t rank = self->count; rank-- > 0;) {
         peer_t *peer = &self->items[rank];
@@ -63,6 +63,7 @@ void peers_count (peers_t *self, const position_t *position, int64_t now_ns)
         peer->has_share = peer->is_in_pass ||
                           (peer->is_healthy && now_ns - peer->contributed_ns < BETWEEN_PASSES_NS);
         self->training += peer->trains;
+        self->unmerged += peer->trains ? peer->state.unmerged : 0;
         self->left += peer->state.has_left;
         if (peer->is_healthy)
             peer->healthy_ns = now_ns;

@@ -48,6 +48,7 @@ typedef struct {
     /*  Set by peers_count. */
     int64_t now_ns;
     size_t training, left; /* ranks */
+    uint64_t unmerged;     /* batches of those that train */
     int leader;            /* or PEER_NONE */
     double speed;          /* batches in a ns, of those with a share */
     double batch_ns;       /* of the fastest of them */

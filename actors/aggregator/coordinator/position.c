@@ -36,14 +36,27 @@ bool position_has_leases (const position_t *self)
     return position_is_open (self) && self->opening.batches;
 }
 
-bool position_follows_leases (const position_t *self)
+bool position_is_between_passes (const position_t *self)
 {
-    return !position_is_open (self) && self->opening.batches;
+    return !position_is_open (self) && self->counters.closing;
+}
+
+bool position_is_sealed (const position_t *self)
+{
+    return position_is_between_passes (self) && self->counters.sealed >= self->counters.closing;
 }
 
 uint64_t position_progress (const position_t *self)
 {
     return self->counters.before + self->counters.pass_progress;
+}
+
+uint64_t position_count_unmerged (const position_t *self)
+{
+    const uint64_t first = position_place (self->counters.passes, 0);
+    const uint64_t trained = first + intervals_size (&self->trained);
+    const uint64_t merged = intervals_size_within (&self->done, 0, first + COORDINATION_BATCHES_MAX);
+    return trained - least_of (trained, merged);
 }
 
 /*  ---- changes -------------------------------------------------------------------------------- */
@@ -127,6 +140,7 @@ void position_join (position_t *self, const group_position_t *other)
     if (other->has_sets)
         join_sets (self, other);
     own->batches = most_of (own->batches, new->batches);
+    own->late = most_of (own->late, new->late);
     /*  The end of a pass comes only with the sets. Without it, closing rounds would look like ordinary ones. */
     if (new->passes <= own->passes)
         own->opened = PLANTED (ROUNDS_FALL_BACK) ? new->opened : most_of (own->opened, new->opened);
@@ -134,6 +148,7 @@ void position_join (position_t *self, const group_position_t *other)
         own->before = most_of (own->before, new->before);
         own->pass_progress = most_of (own->pass_progress, new->pass_progress);
         own->closing = most_of (own->closing, least_of (new->closing, new->opened));
+        own->sealed = most_of (own->sealed, least_of (new->sealed, own->closing));
     }
     own->closing = least_of (own->closing, own->opened);
     if (other->opening.has_note && other->opening.begun > self->opening.begun &&

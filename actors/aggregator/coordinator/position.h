@@ -31,9 +31,13 @@ uint64_t position_timeline (const position_t *self);
 bool position_is_open (const position_t *self);
 /*  Returns whether that pass has leases. */
 bool position_has_leases (const position_t *self);
-/*  Returns whether a pass with leases has ended, and the next pass has not begun. */
-bool position_follows_leases (const position_t *self);
+/*  Returns whether a pass has ended with a closing cycle, and the next pass has not begun. */
+bool position_is_between_passes (const position_t *self);
+/*  Returns whether the result of that cycle is final: a rank may have ended its training with it. */
+bool position_is_sealed (const position_t *self);
 uint64_t position_progress (const position_t *self);
+/*  Returns the leased batches that count for the progress, and are not merged. */
+uint64_t position_count_unmerged (const position_t *self);
 
 /*  Adds places that a rank has trained. */
 void position_add_trained (position_t *self, const intervals_t *places);

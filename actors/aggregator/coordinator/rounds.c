@@ -14,6 +14,8 @@ enum { STEP_CYCLES_MAX = 16 };
 #define GRACE_NS_MAX        3600e9
 #define CLOSING_NS_MIN      2e9
 #define UNKNOWN_DELIVERY_NS 10e9
+/*  A closing cycle without any other work waits so long for that of a stalled rank. */
+#define STALLED_WORK_NS INT64_C (10000000000)
 
 static bool contributes (const peer_t *peer)
 {
@@ -169,7 +171,7 @@ void rounds_plan (rounds_t *self, const peers_t *peers, const position_t *positi
     another cycle for what it has trained since. If it merged alone, the others would end with another model. */
 static bool has_overrun (const peer_t *peer, const position_t *position)
 {
-    return position_follows_leases (position) && peer->state.batches &&
+    return position_is_between_passes (position) && peer->state.batches &&
            peer->state.wants_round > position->counters.closing;
 }
 
@@ -177,26 +179,66 @@ void rounds_open_requested (const rounds_t *self, const peers_t *peers, position
 {
     group_counters_t *counters = &position->counters;
     const uint64_t most = counters->opened + counters->fragments;
-    for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++)
-        if (self->may_open_cycle && peer->trains && !has_overrun (peer, position))
+    for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++) {
+        const bool takes_closing = has_overrun (peer, position) ||
+                                   (peer->state.keeps_seal && position_is_between_passes (position));
+        if (self->may_open_cycle && peer->trains && !takes_closing)
             counters->opened = most_of (counters->opened, least_of (peer->state.wants_round, most));
+    }
+}
+
+/*  ---- the closing cycle ---------------------------------------------------------------------- */
+
+/*  What the ranks say about it. Each fact holds if it holds for any rank. */
+typedef struct {
+    bool is_awaited;   /* a healthy rank has yet to send it */
+    bool is_completed; /* a rank has its result */
+    bool has_work;     /* and has contributed to it */
+    bool lacks_work;   /* a rank that has just stalled has batches that no other rank has trained */
+    bool must_repeat;
+} closing_t;
+
+static bool has_only_copy (const peer_t *peer, const position_t *position)
+{
+    uint64_t merged = 0;
+    for (size_t i = 0; i < peer->unmerged.count; i++)
+        merged += intervals_size_within (&position->done, peer->unmerged.items[i].start,
+                                         peer->unmerged.items[i].stop);
+    return merged < intervals_size (&peer->unmerged);
+}
+
+static void add_to_closing (closing_t *self, const peer_t *peer, const position_t *position,
+                            int64_t now_ns)
+{
+    const group_counters_t *counters = &position->counters;
+    const rank_state_t *state = &peer->state;
+    const bool has_sent = state->completed + counters->fragments > counters->closing;
+    const bool has_completed = has_sent && peer->passes >= counters->passes;
+    const bool is_overtaken = state->keeps_seal && counters->opened > counters->closing;
+    self->is_awaited |= !has_completed && contributes (peer);
+    self->is_completed |= has_completed && peer->is_healthy;
+    self->has_work |= has_completed && contributes (peer);
+    self->lacks_work |= now_ns - peer->healthy_ns < STALLED_WORK_NS && has_only_copy (peer, position);
+    self->must_repeat |= has_sent && (state->is_late || has_overrun (peer, position) || is_overtaken);
 }
 
 bool rounds_close (const rounds_t *self, const peers_t *peers, position_t *position)
 {
     group_counters_t *counters = &position->counters;
-    bool is_sent = true, is_late = false;
-    if (position_is_open (position)) /* its own closing cycle follows */
+    const bool is_sealed = position_is_sealed (position);
+    closing_t closing = {0};
+    if (!position_is_between_passes (position)) /* the open pass has its own closing cycle */
         return true;
-    for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++) {
-        const bool has_sent = peer->state.completed + counters->fragments > counters->closing;
-        const bool knows_end = peer->passes >= counters->passes;
-        is_sent &= (has_sent && knows_end) || !contributes (peer);
-        is_late |= has_sent && peer->trains && (peer->state.is_late || has_overrun (peer, position));
-    }
-    if (is_sent && is_late && self->may_open_cycle)
+    for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++)
+        if (peer->trains && !(is_sealed && peer->state.keeps_seal))
+            add_to_closing (&closing, peer, position, peers->now_ns);
+    if (closing.is_awaited)
+        return false;
+    if (closing.must_repeat && self->may_open_cycle)
         counters->closing = counters->opened += counters->fragments;
-    return is_sent && !is_late;
+    if (!closing.must_repeat && closing.is_completed && (closing.has_work || !closing.lacks_work))
+        counters->sealed = counters->closing;
+    return position_is_sealed (position) && !closing.must_repeat;
 }
 
 void rounds_free (rounds_t *self)

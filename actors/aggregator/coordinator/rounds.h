@@ -32,7 +32,7 @@ typedef struct {
 void rounds_plan (rounds_t *self, const peers_t *peers, const position_t *position);
 /*  Opens the cycle that a rank requests, if one may open. */
 void rounds_open_requested (const rounds_t *self, const peers_t *peers, position_t *position);
-/*  Returns whether the newest closing cycle has merged the work of all healthy ranks. If one of them was
-    late in it, or has trained on after it, opens another one. */
+/*  Returns whether the newest closing cycle has merged the work of all healthy ranks, and then seals it. If
+    one of them was late in it, or has trained on after it, opens another one. */
 bool rounds_close (const rounds_t *self, const peers_t *peers, position_t *position);
 void rounds_free (rounds_t *self);

@@ -1,11 +1,23 @@
 #include "actors/aggregator/coordinator/sends.h"
 
+#include <assert.h>
+
 void sends_init (sends_t *self, uint64_t count, uint64_t round, uint64_t batches)
 {
     *self = (sends_t){.count = count, .serial = self->serial};
     for (uint64_t i = 0; i < count; i++)
         self->fragments[i].begun = self->fragments[i].ended =
             (send_t){sends_last_round (self, i, round), self->serial, batches};
+}
+
+void sends_rewind (sends_t *self, uint64_t round)
+{
+    assert (!self->flying);
+    for (uint64_t i = 0; i < self->count; i++) {
+        fragment_sends_t *fragment = &self->fragments[i];
+        const uint64_t before = sends_last_round (self, i, round - least_of (round, self->count));
+        fragment->begun.round = fragment->ended.round = least_of (fragment->ended.round, before);
+    }
 }
 
 uint64_t sends_last_round (const sends_t *self, uint64_t fragment, uint64_t round)

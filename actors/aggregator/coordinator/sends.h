@@ -32,6 +32,9 @@ typedef struct {
 /*  Begins with a base that has all rounds up to this one. */
 void sends_init (sends_t *self, uint64_t count, uint64_t round, uint64_t batches);
 
+/*  Lets the rank owe the cycle that ends with this round again. No send may be on its way. */
+void sends_rewind (sends_t *self, uint64_t round);
+
 /*  Returns the last round of a fragment up to this one; 0: none. */
 uint64_t sends_last_round (const sends_t *self, uint64_t fragment, uint64_t round);
 fragment_sends_t *sends_of_round (sends_t *self, uint64_t round);

@@ -57,7 +57,9 @@ RECORD_DECLARE (pass_opening, PASS_OPENING)
     F (UINT,   batches,       _, .max = COORDINATION_COUNT_MAX, .doc = "All trained batches, with repeats.") \
     F (UINT,   opened,        _, .max = COORDINATION_COUNT_MAX, .doc = "The newest round. Round n has fragment (n - 1) modulo fragments.") \
     F (UINT,   closing,       _, .max = COORDINATION_COUNT_MAX, .doc = "The last round of the newest cycle that ends a pass.") \
-    F (RECORD, pace,          merge_pace, .doc = "The leader's proposal.")
+    F (RECORD, pace,          merge_pace, .doc = "The leader's proposal.") \
+    F (UINT,   sealed,        _, .since = 6, .max = COORDINATION_COUNT_MAX, .doc = "The last round of the newest closing cycle whose result a rank has taken.") \
+    F (UINT,   late,          _, .since = 6, .max = COORDINATION_COUNT_MAX, .doc = "The results of the rounds up to this one may lack a late push.")
 RECORD_DECLARE (group_counters, GROUP_COUNTERS)
 
 /*  What the group has done. A receiver takes a higher timeline only with sets and note, and more passes
@@ -98,7 +100,9 @@ RECORD_DECLARE (saved_position, SAVED_POSITION)
     F (BOOL,   is_late,     _, .doc = "No pass is open, and a late push of it may still wait for a round.") \
     F (UINT,   link_rate,   _, .since = 4, .max = COORDINATION_COUNT_MAX, .unit = "bytes", .doc = "What the slow connections of its worker carry each second; 0: none is slow.") \
     F (UINT,   round_limit, _, .since = 5, .max = COORDINATION_COUNT_MAX, .doc = "It reads the model or catches up, and the group may open rounds up to this one; 0: it sets no limit.") \
-    F (RECORD, transfer,    model_transfer, .since = 5, .doc = "Of its model.")
+    F (RECORD, transfer,    model_transfer, .since = 5, .doc = "Of its model.") \
+    F (BOOL,   keeps_seal,  _, .since = 6, .doc = "After a sealed closing cycle, it needs no further round until a pass begins.") \
+    F (UINT,   unmerged,    _, .since = 6, .max = COORDINATION_COUNT_MAX, .doc = "Its batches that a fragment has yet to merge.")
 RECORD_DECLARE (rank_state, RANK_STATE)
 
 #define RANK_REPORT(F) \
@@ -136,7 +140,8 @@ RECORD_DECLARE (round_plan, ROUND_PLAN)
     F (INTS,   leased,         _, .max = 2 * COORDINATION_RANK_RANGES_MAX, .doc = "Places that the rank must train. It gives up others that it has not handed out.") \
     F (STRING, waits_for,      _, .max = 199, .doc = "Why there are no leases, or which rank delays the rounds.") \
     F (BOOL,   is_closed,      _, .doc = "The newest closing cycle has merged the work of all healthy ranks.") \
-    F (UINT,   link_rate,      _, .since = 4, .unit = "bytes", .doc = "The usual one of the ranks.")
+    F (UINT,   link_rate,      _, .since = 4, .unit = "bytes", .doc = "The usual one of the ranks.") \
+    F (UINT,   unmerged,       _, .since = 6, .doc = "The sum of that field of the other ranks.")
 RECORD_DECLARE (rank_directive, RANK_DIRECTIVE)
 
 /* clang-format on */

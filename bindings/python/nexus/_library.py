@@ -27,8 +27,14 @@ class ErrorRecord(c.Structure):
 class Update(c.Structure):
     """``nexus_update_t``: what the aggregators do with the mean gradient."""
 
-    _fields_ = [("learning_rate", c.c_float), ("momentum", c.c_float), ("weight_decay", c.c_float),
-                ("optimizer", c.c_int), ("beta2", c.c_float), ("epsilon", c.c_float)]
+    _fields_ = [
+        ("learning_rate", c.c_float),
+        ("momentum", c.c_float),
+        ("weight_decay", c.c_float),
+        ("optimizer", c.c_int),
+        ("beta2", c.c_float),
+        ("epsilon", c.c_float),
+    ]
 
 
 class Options(c.Structure):
@@ -46,9 +52,17 @@ class Outcome(c.Structure):
 class Merge(c.Structure):
     """``nexus_merge_t``: how the aggregators merge the models of the ranks."""
 
-    _fields_ = [("learning_rate", c.c_float), ("momentum", c.c_float), ("weight", c.c_double), ("codec", c.c_int),
-                ("timeline", c.c_uint64), ("round", c.c_uint64), ("grace_s", c.c_double),
-                ("expected", c.POINTER(c.c_int)), ("expected_count", c.c_size_t)]
+    _fields_ = [
+        ("learning_rate", c.c_float),
+        ("momentum", c.c_float),
+        ("weight", c.c_double),
+        ("codec", c.c_int),
+        ("timeline", c.c_uint64),
+        ("round", c.c_uint64),
+        ("grace_s", c.c_double),
+        ("expected", c.POINTER(c.c_int)),
+        ("expected_count", c.c_size_t),
+    ]
 
 
 class MergeOutcome(c.Structure):
@@ -72,18 +86,36 @@ class Pair(c.Structure):
 class Request(c.Structure):
     """``nexus_request_t``: a request of a client to a plugin."""
 
-    _fields_ = [("method", c.c_char_p), ("path", c.c_char_p), ("operation", c.c_char_p), ("user", c.c_char_p),
-                ("role", c.c_char_p), ("address", c.c_char_p), ("query", c.POINTER(Pair)), ("query_count", c.c_size_t),
-                ("headers", c.POINTER(Pair)), ("header_count", c.c_size_t), ("body", c.c_void_p),
-                ("size", c.c_size_t)]
+    _fields_ = [
+        ("method", c.c_char_p),
+        ("path", c.c_char_p),
+        ("operation", c.c_char_p),
+        ("user", c.c_char_p),
+        ("role", c.c_char_p),
+        ("address", c.c_char_p),
+        ("query", c.POINTER(Pair)),
+        ("query_count", c.c_size_t),
+        ("headers", c.POINTER(Pair)),
+        ("header_count", c.c_size_t),
+        ("body", c.c_void_p),
+        ("size", c.c_size_t),
+    ]
 
 
 class Response(c.Structure):
     """``nexus_response_t``: the answer of a plugin."""
 
-    _fields_ = [("status", c.c_int), ("type", c.c_char_p), ("headers", c.POINTER(Pair)),
-                ("header_count", c.c_size_t), ("body", c.c_char_p), ("size", c.c_size_t),
-                ("problem", c.c_char_p), ("release", c.c_void_p), ("context", c.c_void_p)]
+    _fields_ = [
+        ("status", c.c_int),
+        ("type", c.c_char_p),
+        ("headers", c.POINTER(Pair)),
+        ("header_count", c.c_size_t),
+        ("body", c.c_char_p),
+        ("size", c.c_size_t),
+        ("problem", c.c_char_p),
+        ("release", c.c_void_p),
+        ("context", c.c_void_p),
+    ]
 
 
 _group, _tensor, _count, _step = c.c_void_p, c.c_void_p, c.c_size_t, c.c_uint64
@@ -132,10 +164,18 @@ _PLAIN: tuple[tuple[Any, ...], ...] = (
 #: Functions whose last argument is a ``nexus_error_t *``. They return 0, or a pointer.
 _FAILING: tuple[tuple[Any, ...], ...] = (
     ("nexus_join", c.c_void_p),
-    ("nexus_tensor_new", c.c_void_p, _group, c.c_char_p, c.c_int, c.POINTER(c.c_size_t), _count,
-     c.c_void_p),
-    ("nexus_tensor_new_on_gpu", c.c_void_p, _group, c.c_char_p, c.c_int, c.POINTER(c.c_size_t), _count,
-     c.c_void_p, c.c_void_p),
+    ("nexus_tensor_new", c.c_void_p, _group, c.c_char_p, c.c_int, c.POINTER(c.c_size_t), _count, c.c_void_p),
+    (
+        "nexus_tensor_new_on_gpu",
+        c.c_void_p,
+        _group,
+        c.c_char_p,
+        c.c_int,
+        c.POINTER(c.c_size_t),
+        _count,
+        c.c_void_p,
+        c.c_void_p,
+    ),
     ("nexus_gpu_copy", c.c_int, c.c_void_p, c.c_void_p, _count, c.c_void_p),
     ("nexus_start_all_reduce", c.c_void_p, _tensor, _step, c.POINTER(Options)),
     ("nexus_start_broadcast", c.c_void_p, _tensor, _step, c.c_int),
@@ -168,6 +208,7 @@ _FAILING: tuple[tuple[Any, ...], ...] = (
     ("nexus_elastic_set_width", c.c_int, _elastic, _u64),
     ("nexus_elastic_propose", c.c_int, _elastic, _struct),
     ("nexus_elastic_state", c.c_int, _elastic, _data, _count, c.POINTER(c.c_size_t)),
+    ("nexus_elastic_base_progress", c.c_int, _elastic, _out_u64),
     ("nexus_timeline_begin", c.c_int, _elastic, _data, _count, _out_u64),
     ("nexus_timeline_begin_at", c.c_int, _elastic, *[c.c_uint64] * 5, _data, _count, _out_u64),
     ("nexus_timeline_publish", c.c_int, _elastic),
@@ -220,8 +261,10 @@ def _advise(path: Path) -> str:
         except OSError:
             missing[name] = package
     if missing:
-        return (f"these libraries are missing: {' '.join(missing)}. On Debian and Ubuntu, install them: "
-                f"sudo apt-get install {' '.join(missing.values())}")
+        return (
+            f"these libraries are missing: {' '.join(missing)}. On Debian and Ubuntu, install them: "
+            f"sudo apt-get install {' '.join(missing.values())}"
+        )
     return "run pip install at the root of the repository of Nexus, or set NEXUS_LIBRARY to the path of the library"
 
 
@@ -250,8 +293,10 @@ def _load() -> c.CDLL:
         except OSError as error:
             reasons.append(error)
     if _OF_WORKER.exists():
-        raise Error("this image is too old for the worker's Nexus. The portable build needs only glibc 2.28: "
-                    f"install that on the worker ({reasons[0]})")
+        raise Error(
+            "this image is too old for the worker's Nexus. The portable build needs only glibc 2.28: "
+            f"install that on the worker ({reasons[0]})"
+        )
     raise Error(f"can't load libnexus ({reasons[0]}): {_advise(Path(candidates[0]))}")
 
 

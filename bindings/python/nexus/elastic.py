@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import ctypes as c
+import logging
 import math
 import os
 import threading
@@ -25,6 +26,8 @@ _STATE_BYTES_MAX = 2 << 20
 _SLICE = 0.1
 #: Seconds that the first answer may take.
 _PATIENCE = 600.0
+#: After so many seconds, and then at doubling times, the log says that it has not come.
+_NOTICE = 15.0
 
 
 class Pace(NamedTuple):
@@ -186,14 +189,24 @@ class Coordinator:
         )
         try:
             self._locked("nexus_elastic_set_width", _unsigned("width", width))
-            deadline = time.monotonic() + _PATIENCE
-            while not self._raw.is_answered:
-                reason = self.wait(_SLICE).waits_for
-                if not self._raw.is_answered and time.monotonic() > deadline:
-                    raise Deadline(f"rank {group.rank} has waited {_PATIENCE:.0f} s: {reason}")
+            self._wait_for_answer()
         except BaseException:
             self.close()
             raise
+
+    def _wait_for_answer(self) -> None:
+        began, notice = time.monotonic(), _NOTICE
+        while True:
+            reason = self.wait(_SLICE).waits_for
+            if self._raw.is_answered:
+                return
+            seconds = time.monotonic() - began
+            text = f"rank {self._group.rank} has waited {seconds:.0f} s: {reason}"
+            if seconds > _PATIENCE:
+                raise Deadline(text)
+            if seconds > notice:
+                notice *= 2
+                logging.getLogger("nexus").info("%s", text)
 
     def _call(self, function: str, *arguments: Any) -> None:
         if not self._handle:
@@ -370,7 +383,7 @@ class Coordinator:
 
     def request_cycle(self) -> None:
         """Opens one round of each fragment as soon as possible. ``status.merged`` is False until this rank has merged
-        them."""
+        them. After a pass, its closing cycle serves instead."""
         self._locked("nexus_round_request_cycle")
 
     def state(self) -> bytes | None:
@@ -384,6 +397,12 @@ class Coordinator:
             room = c.create_string_buffer(_STATE_BYTES_MAX)
             self._locked("nexus_elastic_state", room, len(room), c.byref(size))
         return c.string_at(room, size.value) or None
+
+    def base_progress(self) -> int:
+        """Returns the part of ``status.progress`` that this rank's base surely contains."""
+        progress = c.c_uint64()
+        self._locked("nexus_elastic_base_progress", c.byref(progress))
+        return progress.value
 
     def close(self) -> None:
         """Leaves the training. Unmerged batches become free."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
-from typing import Any, NamedTuple
+from typing import Any
 
 from nexus.elastic import Coordinator, Status
 from nexus.group import Group
@@ -90,18 +90,6 @@ class StateReader:
         return SavedTrainState.from_dict(joint_state.read())
 
 
-class _ExchangeId(NamedTuple):
-    """The fields of the coordinator's status that tell one exchange from the next."""
-
-    timeline: int
-    cycle: int
-    merged: bool
-
-    @staticmethod
-    def from_status(status: Status) -> _ExchangeId:
-        return _ExchangeId(status.timeline, status.cycle, status.merged)
-
-
 def _choose_file_progress(status: Status, is_last: bool) -> int:
     """Returns the number in the name of a checkpoint. The checkpoint with the highest number is the newest.
 
@@ -134,7 +122,7 @@ class CheckpointWriter:
         self._tensors = tensors
         self._state = state
         self.saved_progress = 0  # the number in the name of the newest checkpoint
-        self._recorded_exchange: _ExchangeId | None = None  # the last exchange of which the worker was told
+        self._recorded_exchange: tuple[int, int] | None = None  # the timeline and the progress that the worker knows
         self.checkpoint = GroupCheckpoint(group, self._make_model_index)
 
     def is_of_same_model(self, checkpoint: ElasticCheckpoint) -> bool:
@@ -156,16 +144,16 @@ class CheckpointWriter:
         return AggregatorParts(located, timeline)
 
     def _record_exchange(self, status: Status) -> None:
-        """Tells the worker which model the aggregators have, so that it can save that model if this rank is killed."""
-        self._recorded_exchange = _ExchangeId.from_status(status)
-        parts = self._locate_on_aggregators(status.timeline)
-        self.checkpoint.record_exchange(parts, status.progress, self._state.train_state.read_loss())
+        """Tells the worker which model the aggregators have, so that it can save that model if this rank is killed.
 
-    def _update_recorded_exchange(self, status: Status) -> None:
-        """Records each new exchange if this rank is the leader. A former leader withdraws its record."""
+        A former leader withdraws its record.
+        """
         if status.is_leader:
-            if self._recorded_exchange != (status.timeline, status.cycle, status.merged):
-                self._record_exchange(status)
+            progress = self._coordinator.base_progress()
+            if self._recorded_exchange != (status.timeline, progress):
+                self._recorded_exchange = (status.timeline, progress)
+                parts = self._locate_on_aggregators(status.timeline)
+                self.checkpoint.record_exchange(parts, progress, self._state.train_state.read_loss())
         elif self._recorded_exchange:
             self._recorded_exchange = None
             self.checkpoint.forget_exchange()
@@ -178,7 +166,7 @@ class CheckpointWriter:
         Args:
             is_last: The rank is about to stop, so the interval between checkpoints does not matter.
         """
-        self._update_recorded_exchange(status)
+        self._record_exchange(status)
         if not self._has_progress_to_save(status, is_last):
             return False
         return (self.checkpoint.is_due() or is_last) and bool(self._coordinator.state())
@@ -276,7 +264,7 @@ class CheckpointWriter:
             self._tensors,
             "elastic",
             max(status.ranks, 1),
-            status.progress,
+            self._coordinator.base_progress(),
             self._state.train_state.read_loss(),
             lean.to_dict(),
             AggregatorParts() if saved.is_changed else self._locate_on_aggregators(status.timeline),

@@ -24,7 +24,7 @@ from nexus.torch.elastic import conversion
 from nexus.torch.elastic.batches import LeasedBatches, StreamBatches, Unit, divide_units
 from nexus.torch.elastic.epoch_record import NO_RANK, EpochRecord
 from nexus.torch.elastic.epochs import Epoch, GroupEpoch
-from nexus.torch.elastic.learner import ElasticLearner
+from nexus.torch.elastic.learner import Cycle, ElasticLearner
 from nexus.torch.elastic.member import GroupMember
 from nexus.torch.elastic.participant import Participant
 from nexus.torch.elastic.rates import GroupLearningRates
@@ -61,6 +61,7 @@ class ElasticLoop(driver.Loop):
     """
 
     _driver: ElasticDriver
+    cycle = Cycle.REQUEST  # of ``run.merge``
 
     def start(self) -> None:
         """Lets a rank that joins a running training begin in the newest epoch of the other ranks.
@@ -358,7 +359,7 @@ class ElasticDriver(driver.JobDriver):
             self._leased_epoch.close()
         if self.is_catching_up:
             self._member.finish_catching_up(self._participant.record)
-            self._learner.merge_all(request_cycle=True)
+            self._learner.merge_all()
 
     # ---- steps ----
 
@@ -396,7 +397,7 @@ class ElasticDriver(driver.JobDriver):
             return
         if not may_lag and not self.is_finished:
             self.loop.on_merge_requested()
-        self._learner.merge(may_lag)
+        self._learner.merge(self.loop.cycle, may_lag)
 
     # ---- the end ----
 
@@ -441,7 +442,7 @@ class ElasticDriver(driver.JobDriver):
         if ends_early:
             if self.has_entered and self._participant.record:
                 self._member.load_state(self._participant.record)  # for the final checkpoint
-                self._learner.merge_all(request_cycle=True)
+                self._learner.merge_all()
             warn_of_early_end(self.rank)
         status = self._learner.stop_training()
         activity.report_end()

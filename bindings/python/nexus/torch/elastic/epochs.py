@@ -17,6 +17,7 @@ from nexus.torch.core.rank import activity, log, replica
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.elastic.batches import UNKNOWN_ORDER, LeasedBatches, LeaseQueue, StreamBatches, Unit
 from nexus.torch.elastic.epoch_record import EpochRecord
+from nexus.torch.elastic.learner import Cycle
 from nexus.torch.elastic.member import GroupMember
 
 #: A rank fills an epoch with void steps up to this number of steps, to learn how the script calls its schedulers.
@@ -267,7 +268,7 @@ class GroupEpoch:
             learner.coordinator.end_pass(self.number)
         learner.wait_until(lambda _: self.is_over, "the coordinator has not ended the epoch")
         learner.require_timeline(self._timeline)
-        learner.use_base(request_cycle=False, may_lag=True)
+        learner.use_base(Cycle.AWAIT, may_lag=True)
         self._has_merged_at_end = True
 
     @activity.exchanging

@@ -25,6 +25,7 @@ from nexus.torch.core.model import UNDONE_MESSAGE, ModelTensors, StepDetector, U
 from nexus.torch.core.model.frozen import FrozenChanges, find_unfrozen
 from nexus.torch.core.rank import activity, is_job_ending, log, replica
 from nexus.torch.core.rank.ending import has_failed
+from nexus.torch.core.rank.hello import RELEASE_0_6
 from nexus.torch.core.rank.last_model import SAVE_ERRORS
 from nexus.torch.core.rank.stop_signal import StopSignal, exit_by_stop_signal
 from nexus.torch.core.start import Options
@@ -46,6 +47,14 @@ class _Stage(Enum):
     TRAINING = auto()
     DRAINED = auto()  # the rank must stop, and sends or has sent everything; its script may still train on
     FINISHED = auto()  # the script may do anything with its model
+
+
+class Cycle(Enum):
+    """How a rank gets the cycle in which it merges everything."""
+
+    AWAIT = auto()  # an epoch with leases has ended, so its closing cycle comes
+    REQUEST = auto()  # the other ranks train on
+    CLOSE = auto()  # a loop without leases may have ended, so all ranks must get one result
 
 
 class ElasticLearnerOwner(Protocol):
@@ -117,18 +126,20 @@ class ElasticLearner:
 
     def before_step(self) -> None:
         """Prepares the model for an optimizer step, and begins to exchange parameters that the script has unfrozen."""
-        optimizers = self._train_state.optimizers
         if not self._counter.is_void:
             if self.model.has_loaded_weights and self.participant.timeline:
                 self._refuse_changed_weights()
             self.model.end_lag()
-        self._update_joined()
-        if self.participant.timeline and (unfrozen := find_unfrozen(self.model.tensors, optimizers)):
-            self.participant.call_or_switch_timeline(lambda: self.connection.merger.unfreeze(unfrozen))
-            log.info("parameters were unfrozen: rank %d exchanges %d more tensors", self._group.rank, len(unfrozen))
+        self._exchange_unfrozen()
         self._train_state.untrained.begin()
         self._undo_detector.before_step()
-        self._step_detector.begin(optimizers)
+        self._step_detector.begin(self._train_state.optimizers)
+
+    def _exchange_unfrozen(self) -> None:
+        self._update_joined()
+        if self.participant.timeline and (unfrozen := find_unfrozen(self.model.tensors, self._train_state.optimizers)):
+            self.participant.call_or_switch_timeline(lambda: self.connection.merger.unfreeze(unfrozen))
+            log.info("parameters were unfrozen: rank %d exchanges %d more tensors", self._group.rank, len(unfrozen))
 
     def after_step(self, is_last_optimizer: bool, is_known_update: bool) -> bool:
         """Counts an optimizer step, and reports its batches. Returns whether the step counts for the group's model.
@@ -143,6 +154,8 @@ class ElasticLearner:
         )
         if not is_training:
             return False
+        if not is_known_update:  # the step has begun with its batch, so the script may have unfrozen parameters since
+            self._exchange_unfrozen()
         self.report_trained()
         self.participant.read_status()
         self.model.record_step()
@@ -185,7 +198,7 @@ class ElasticLearner:
     def join_rounds_with_fresh_base(self) -> None:
         """Joins the rounds. Other ranks have trained on while this rank downloaded its base and replayed epochs."""
         if self.participant.has_stale_base():
-            self.merge_all(request_cycle=True)
+            self.merge_all()
         self.participant.join_rounds()
 
     @activity.exchanging
@@ -207,20 +220,27 @@ class ElasticLearner:
             self.serve_rounds()
             self._rounds.wait_briefly(wait)
 
-    def merge(self, may_lag: bool = False) -> None:
-        """Calls :meth:`use_base`, if this rank has unmerged batches."""
+    def merge(self, cycle: Cycle = Cycle.REQUEST, may_lag: bool = False) -> None:
+        """Calls :meth:`use_base`, if this rank has unmerged batches, or may lack the last ones of other ranks."""
         if self.model.is_lagging and self.model.has_loaded_weights and not may_lag:
             self.model.end_training_in_lag()  # the script has chosen its final model
-        if self.model.unmerged_batches and not self.is_finished:
-            self.use_base(request_cycle=True, may_lag=may_lag)
+        if not self.is_finished and (self.model.unmerged_batches or (cycle is Cycle.CLOSE and self._follows_base())):
+            self.use_base(cycle, may_lag)
+
+    def _follows_base(self) -> bool:
+        """Returns whether the model has no weights that the script has chosen."""
+        model = self.model
+        if not self.participant.is_in_rounds or model.weights is not Weights.BASE or model.has_loaded_weights:
+            return False
+        return not model.has_script_changed_base()
 
     @activity.exchanging
-    def use_base(self, request_cycle: bool, may_lag: bool) -> None:
+    def use_base(self, cycle: Cycle, may_lag: bool) -> None:
         """Gives the model the base for a test or a save: by :meth:`merge_all`, or by a lag, in which rounds wait."""
         if may_lag and not self.model.is_lagging and self.model.has_work_to_send:
             self._try_to_begin_lag()
         if not (may_lag and self.model.is_lagging):
-            self.merge_all(request_cycle)
+            self.merge_all(cycle)
         self._proposer.record_test(self.participant.status)
 
     def _try_to_begin_lag(self) -> None:
@@ -232,22 +252,20 @@ class ElasticLearner:
             self._counter.stop_clock()
 
     @activity.exchanging
-    def merge_all(self, request_cycle: bool) -> None:
-        """Merges all that this rank has trained, gives the model the base, and saves a due checkpoint.
-
-        Args:
-            request_cycle: Ask for a cycle, instead of waiting for one. A rank outside the rounds always asks.
-        """
+    def merge_all(self, cycle: Cycle = Cycle.REQUEST) -> None:
+        """Merges all that this rank has trained, gives the model the base, and saves a due checkpoint."""
         participant = self.participant
+        timeline = participant.timeline
         if self.model.has_loaded_weights and self.model.unmerged_batches:
             self._refuse_changed_weights()
         self.model.end_lag()
         if self.model.tensors.frozen:
             participant.call_or_switch_timeline(self.connection.merger.refresh_late_parameters)
-        if request_cycle or not participant.is_in_rounds:
+        if cycle is not Cycle.AWAIT or not participant.is_in_rounds:
             participant.join_rounds()
+            if cycle is Cycle.CLOSE and self._may_close():
+                participant.close_pass()
             self.coordinator.request_cycle()
-        timeline = participant.timeline
         self._rounds.serve_until_merged(timeline)
         self.reset_model_to_base()
         self.require_timeline(timeline)
@@ -261,11 +279,17 @@ class ElasticLearner:
         if self._stage is not _Stage.DRAINED and self._must_exit:
             exit_by_stop_signal()
 
+    def _may_close(self) -> bool:
+        """A rank of release 0.5.0 cannot open the pass again. A rank that stops does not end the training."""
+        is_known = replica.lead("the release", lambda: self._group.oldest_release >= RELEASE_0_6)
+        return is_known and not replica.has_to_stop()
+
     @activity.exchanging
     def reset_model_to_base(self) -> None:
         self._rounds.wait_for_merges()
         self.model.take_base()
 
+    @activity.exchanging
     def find_base(self, tensor: torch.Tensor) -> torch.Tensor | None:
         """Returns the base of a tensor of the model, or None if it has none."""
         if not self.participant.timeline:
@@ -297,7 +321,7 @@ class ElasticLearner:
         if self._stage is _Stage.TRAINING:
             self._stage = _Stage.DRAINED
         if self.model.has_work_to_send:
-            self.merge_all(request_cycle=True)
+            self.merge_all()
             log.info("rank %d stops, and has sent all that it has learned", self._group.rank)
             self.connection.checkpoints.save(self.participant.status, is_last=True)
         elif self.participant.timeline and not self.is_finished:
@@ -346,6 +370,7 @@ class ElasticLearner:
             EpochRecord.decode(status.note)  # raises if the record is a refusal
         return status
 
+    @activity.exchanging
     def leave(self, status: Status) -> bool:
         """Stops merging, and writes the final checkpoint. Returns whether this rank has the model of the group."""
         assert self.is_finished

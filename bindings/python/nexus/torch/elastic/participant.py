@@ -32,6 +32,8 @@ _BASE_AGE_MAX_CYCLES = 2
 #: A rank tries so long to tell the other ranks of its refusal.
 _REFUSAL_TIMEOUT_S = 10
 _REFUSAL_POLL_S = 0.1
+#: A rank that closes a pass also ends so many further ones, which other ranks may be offering at that moment.
+_RACING_PASSES = 8
 
 
 class _Phase(Enum):
@@ -63,6 +65,8 @@ class Participant:
         self.status = connection.coordinator.status()
         self.record: EpochRecord | None = None
         self._record_key = (0, -1)  # the timeline and the coordinator's number of ``record``
+        self._offered_pass = -1
+        self._closed_pass = -1
 
     def _check(self) -> None:
         if self._phase is _Phase.OUTSIDE:
@@ -92,6 +96,8 @@ class Participant:
         self._entry_cycle = self._connection.coordinator.status().cycle
         self._connection.merger.enter_timeline(self._connection.timeline.enter())
         self._phase = _Phase.ENTERED
+        self._offered_pass = -1
+        self._closed_pass = -1
         self.read_status()
         self._proposer.reset()
         self._counter.take_pending()
@@ -149,6 +155,34 @@ class Participant:
             self._record_key = record_key
         return status
 
+    # ---- passes without leases: the coordinator takes a record only at the beginning of a pass ----
+
+    @property
+    def next_pass(self) -> int:
+        return max(self.status.note_pass + 1, self.status.passes)
+
+    @property
+    def is_between_passes(self) -> bool:
+        """Whether the last pass has ended with a closing cycle, and this rank knows of no offer for the next one."""
+        return self.status.passes > max(self.status.note_pass, self._offered_pass, 0)
+
+    @property
+    def expects_closing(self) -> bool:
+        return self.is_between_passes or self.status.passes <= self._closed_pass
+
+    def offer_pass(self, record: bytes) -> int:
+        """Offers the next pass, and returns its number. Of simultaneous offers, the coordinator keeps one."""
+        self._offered_pass = self.next_pass
+        self._connection.coordinator.begin_pass(self._offered_pass, 0, record)
+        return self._offered_pass
+
+    def close_pass(self) -> None:
+        """Asks for a closing cycle, unless there is one. Its result stays until a rank that knows of it trains on."""
+        self.refresh_status()
+        if not self.is_between_passes:
+            self._closed_pass = self.next_pass + _RACING_PASSES
+            self._connection.coordinator.end_pass(self._closed_pass)
+
     def fail_all_ranks(self, reason: str) -> NoReturn:
         """Raises :class:`Refusal` on this rank and all others, because ranks that stay would end with a wrong model."""
         replica.lead("a refusal", lambda: self._publish_refusal(reason))
@@ -162,9 +196,9 @@ class Participant:
         deadline = time.monotonic() + _REFUSAL_TIMEOUT_S
         with suppress(Refusal):  # reading the status raises it when the group has the record
             while time.monotonic() < deadline:
+                self.refresh_status()
                 # This holds at first, and again if the record of another rank has taken the offered number.
-                if self.refresh_status().note_pass >= offered_number:
-                    offered_number = self.status.note_pass + 1
-                    coordinator.begin_pass(offered_number, 0, EpochRecord(refusal=reason).encode())
+                if self.next_pass > offered_number:
+                    offered_number = self.offer_pass(EpochRecord(refusal=reason).encode())
                 coordinator.wait(_REFUSAL_POLL_S)
         raise Refusal(reason)

@@ -52,9 +52,8 @@ class Rounds:
         send_counts_before = list(merger.send_counts)
         wait = LoggedWait(self._coordinator, self._rank, "the last changes of the model are on their way")
         while not self._participant.refresh_status().merged and self._participant.timeline == timeline:
-            is_between_epochs = 0 <= self._participant.status.note_pass < self._participant.status.passes
             has_sent_all = all(current > before for current, before in zip(merger.send_counts, send_counts_before))
-            if has_sent_all and not is_between_epochs:
+            if has_sent_all and not self._participant.expects_closing:
                 break  # other ranks may open rounds faster than this link takes them
             self._participant.call_or_switch_timeline(self._start)
             self.wait_briefly(wait)
@@ -66,10 +65,11 @@ class Rounds:
             wait.poll_coordinator()
         else:
             self._merger.wait_briefly()
-            wait.log_if_overdue(self._participant.status)
+            wait.log_if_overdue(self._coordinator.status())
 
     def wait_for_merges(self) -> None:
         """Waits for all merges in flight, and applies their results to the model."""
+        wait = LoggedWait(self._coordinator, self._rank, "its exchange is on its way")
         while not self._merger.is_idle:
-            self._merger.wait_briefly()
+            self.wait_briefly(wait)
             self._participant.call_or_switch_timeline(self._merger.collect)

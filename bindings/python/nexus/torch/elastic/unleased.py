@@ -18,6 +18,7 @@ from nexus.torch.core.rank import log, replica
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.elastic.claims import StreamClaims
 from nexus.torch.elastic.epoch_record import EpochRecord
+from nexus.torch.elastic.learner import Cycle
 from nexus.torch.elastic.member import GroupMember
 
 #: The furthest rank publishes its position at this interval.
@@ -81,7 +82,7 @@ class UnleasedEpochs:
         self._participant.enter_timeline()
         if self._participant.refresh_status().progress:
             # The loop may be over, and then the script saves this model.
-            self._learner.merge_all(request_cycle=True)
+            self._learner.merge_all()
         self._start_record = self._participant.record
         self._member.finish_catching_up(self._start_record)
 
@@ -171,8 +172,8 @@ class UnleasedEpochs:
             origin = self._rates.scheduler_progress
         self._rates.begin_epoch(origin)
 
-    def _write_record(self, batches_given: int, claims: dict[int, int] | None, has_ended: bool = False) -> None:
-        """Offers an epoch record with this rank's position. Of simultaneous offers, the coordinator keeps one."""
+    def _write_record(self, batches_given: int, claims: dict[int, int] | None, has_ended: bool = False) -> int:
+        """Offers an epoch record with this rank's position. Returns the number of its pass."""
         self._next_record_time = time.monotonic() + _RECORD_INTERVAL_S
         if self._counts_group_steps and self._rates.schedulers:
             progress = self._rates.scheduler_progress
@@ -188,18 +189,14 @@ class UnleasedEpochs:
             rank=self._member.rank,
             claims=claims,
         )
-        # The coordinator accepts a record only at the beginning of an epoch, so each record opens an empty epoch.
-        self._learner.coordinator.begin_pass(self._participant.status.note_pass + 1, 0, record.encode())
+        return self._participant.offer_pass(record.encode())
 
     def _write_record_and_wait(
         self, batches_given: int, claims: dict[int, int] | None, has_ended: bool = False
     ) -> None:
         """Publishes this rank's position with :meth:`_write_record`, and waits until it or another rank's has won."""
-        self._write_record(batches_given, claims, has_ended)
-        former_number = self._participant.status.note_pass
-        self._learner.wait_until(
-            lambda status: status.note_pass > former_number, "the coordinator has not taken a note"
-        )
+        number = self._write_record(batches_given, claims, has_ended)
+        self._learner.wait_until(lambda _: self._participant.next_pass > number, "the coordinator has not taken a note")
         self._learner.require_timeline(self._timeline)
 
     def before_step(self, has_loader: bool) -> None:
@@ -212,6 +209,7 @@ class UnleasedEpochs:
             if has_loader:
                 return
             self._counter.begin_batch(leases=None)
+        knew_of_closing = self._participant.is_between_passes  # when the loop decided on this step
         if not self.is_in_epoch:
             self._begin_epoch()
         if not has_loader and self._member.train_state.batch_checksum:
@@ -221,8 +219,21 @@ class UnleasedEpochs:
         if self._share_stream_if_equal() and record:
             self._member.load_rates(record)
             self._rates.begin_epoch(record.progress)
-        if self._has_position_to_publish and replica.lead("a note", lambda: time.monotonic() >= self._next_record_time):
+        if self._participant.is_between_passes:
+            if knew_of_closing and not self._is_epoch_over:
+                self._reopen_pass()
+        elif self._has_position_to_publish and replica.lead("a note", self._is_record_due):
             self._write_record(self._batches_given, claims=None)
+
+    def _is_record_due(self) -> bool:
+        return time.monotonic() >= self._next_record_time
+
+    def _reopen_pass(self) -> None:
+        """Tells the group that the training goes on after a closing cycle."""
+        if self._has_position_to_publish:
+            self._write_record(self._batches_given, claims=None)
+        else:
+            self._participant.offer_pass(self._participant.status.note)
 
     @property
     def _has_position_to_publish(self) -> bool:
@@ -240,6 +251,7 @@ class UnleasedEpochs:
             self.is_in_epoch
             and self._participant.refresh_status().timeline == self._timeline
             and self._has_position_to_publish
+            and not self._participant.is_between_passes
         ):
             self._write_record_and_wait(self._batches_given, claims=None)
 
@@ -306,7 +318,8 @@ class UnleasedEpochs:
             learner.reset_model_to_base()
             self._on_replayed(record)
         else:
-            learner.use_base(request_cycle=True, may_lag=True)
+            is_newest_epoch = record and record.number == self.number
+            learner.use_base(Cycle.CLOSE if is_newest_epoch else Cycle.REQUEST, may_lag=True)
         self._rates.end_epoch(self._participant.status.progress)
         self.number += 1
         self._next_record_time = 0.0
