@@ -1,35 +1,56 @@
 """Simulates trainings, and prints the seeds that fail. A single seed prints all that its ranks do."""
 
 import argparse
+import re
 import sys
 
-from training import runner, scenario
+from training import planted, runner, scenario
 
 
 def parse_seeds(text):
-    first, _, last = text.partition("..")
-    return range(int(first), int(last or first) + 1)
+    found = re.fullmatch(r"(\d+)(?:\.\.(\d+))?", text)
+    seeds = found and range(int(found[1]), int(found[2] or found[1]) + 1)
+    if not seeds:
+        raise argparse.ArgumentTypeError(f"expected a seed or a range, such as 7 or 1..200, found {text!r}")
+    return seeds
+
+
+def passes(engine, seed, is_verbose):
+    drawn = scenario.draw(engine, seed)
+    if is_verbose:
+        print(drawn, flush=True)
+    failure = runner.run(drawn, is_verbose=is_verbose)
+    if failure:
+        faults = [fault.kind for fault in drawn.faults]
+        print(f"tests/simulate {engine} {seed}  # {drawn.loop} {faults}: {failure}", flush=True)
+    return not failure
+
+
+def finds(name, plant, seeds):
+    for seed in seeds:
+        failure = runner.run(scenario.draw(plant.engine, seed), plant.apply)
+        if isinstance(failure, AssertionError) and re.search(plant.finding, str(failure)):
+            print(f"{name} is found with seed {seed}: {failure}", flush=True)
+            return True
+    print(f"no seed finds {name}", flush=True)
+    return False
 
 
 def main():
     parser = argparse.ArgumentParser("tests/simulate", description=__doc__)
     parser.add_argument("engine", choices=("fixed", "elastic"))
     parser.add_argument("seeds", type=parse_seeds, nargs="+", help="such as 7, or 1..2000")
+    parser.add_argument("--planted", action="store_true", help="search for each fault of planted.py instead")
     arguments = parser.parse_args()
     seeds = [seed for some in arguments.seeds for seed in some]
     is_verbose = len(seeds) == 1
     runner.prepare(copies=0 if is_verbose else 8)
-    failures = 0
-    for seed in seeds:
-        drawn = scenario.draw(arguments.engine, seed)
-        if is_verbose:
-            print(drawn, flush=True)
-        if failure := runner.run(drawn, is_verbose=is_verbose):
-            faults = [fault.kind for fault in drawn.faults]
-            print(f"tests/simulate {arguments.engine} {seed}  # {drawn.loop} {faults}: {failure}", flush=True)
-            failures += 1
-    print(f"{len(seeds) - failures} of {len(seeds)} seeds pass")
-    return bool(failures)
+    if arguments.planted:
+        results = [finds(name, one, seeds) for name, one in planted.PLANTS.items() if one.engine == arguments.engine]
+    else:
+        results = [passes(arguments.engine, seed, is_verbose) for seed in seeds]
+        print(f"{sum(results)} of {len(seeds)} seeds pass")
+    return not all(results)
 
 
 sys.exit(main())

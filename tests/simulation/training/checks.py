@@ -18,7 +18,8 @@ def _find_numbers(training, pattern):
 
 
 def _list_finishers(job, training):
-    return [one for one in training.processes if one.job is job and one.status == 0 and not one.is_stopped]
+    done = [(job, rank.number, rank.attempt) for rank in job.ranks if rank.is_done]
+    return [one for one in training.processes if (one.job, one.rank, one.attempt) in done]
 
 
 def _list_counted(counts):
@@ -56,10 +57,22 @@ def _count_work(scenario, model):
     return len(_list_counted(model["counts"]))
 
 
+def _counts_lost_batches(training):
+    """Without leases, no rank repeats the batches of a lost rank or a rejected push. They stay in the progress."""
+    return training.scenario.is_elastic and training.scenario.loop in ("steps", "stream")
+
+
+def _list_losses(training):
+    """Returns the times at which batches may have been lost."""
+    return [*(strike.began for strike in training.strikes), *training.rejections]
+
+
 def check_progress(training):
     skipped = 0 if training.scenario.takes_plain_means else sum(_find_numbers(training, r"lacks up to (\d+) batches"))
     for job in training.jobs:
         for copy in job.copies:
+            if _counts_lost_batches(training) and any(time < copy.time for time in _list_losses(training)):
+                continue
             work = _count_work(training.scenario, copy.model)
             assert work + skipped >= copy.progress, (
                 f"false progress: {copy.name} claims {copy.progress}, and has {work} batches"
@@ -123,10 +136,10 @@ def check_elastic_batches(training):
     counted = [training.steps[slot] for slot in _list_counted(model["counts"])]
     samples = Counter(step.sample for step in counted)
     missing = sum(max(scenario.epochs - samples[sample], 0) for sample in range(scenario.batches))
-    has_leases = scenario.loop not in ("steps", "stream")
+    has_leases = not _counts_lost_batches(training)
     if scenario.loop == "steps":
         missing = max(scenario.total - len(counted), 0)
-    if not training.strikes:
+    if not _list_losses(training):
         assert not missing, f"lost batches: {missing} without a fault"
     elif has_leases:
         told = max(_find_numbers(training, r"(\d+) were dropped"), default=0)
@@ -137,8 +150,31 @@ def check_elastic_batches(training):
         assert repeated <= told, f"repeated batches: {repeated}, and the log names {told}"
         assert len(scenario.machines) > 1 or not repeated, "repeated batches: a single rank has some"
     if scenario.thaws and not training.strikes:
-        for slot in _list_counted(model["counts"]):
-            assert not training.steps[slot].epoch or model["thawed"][slot] > _ROUNDING, f"thawed lacks counter {slot}"
+        slots = [slot for slot in _list_counted(model["counts"]) if training.steps[slot].epoch]
+        lacking = [slot for slot in slots if model["thawed"][slot] < _ROUNDING]
+        # The class sees only after a step that the script has unfrozen a parameter. That step counts for one rank.
+        most = len(scenario.machines) - 1 if scenario.loop in ("explicit", "framework") else 0
+        assert len(lacking) <= most, f"lost batches: the unfrozen parameter lacks the counters {lacking}"
+
+
+def check_elastic_state(training):
+    """Schedulers follow the batches of all ranks. A stop keeps the optimizer, and leaves no model that is behind."""
+    scenario = training.scenario
+    for process in _list_finishers(training.jobs[-1], training):
+        steps = process.result.scheduler_steps
+        is_ahead = steps > scenario.total and not _counts_lost_batches(training)
+        assert not is_ahead, f"wrong state: the scheduler of {process} has made {steps} steps"
+    stopped = training.jobs[0]
+    if [strike.kind for strike in training.strikes] != ["stop"] or stopped.phase != "cancelled":
+        return
+    common = max(process.common_progress for process in training.processes if process.job is stopped)
+    kept = stopped.newest_copy.progress if stopped.newest_copy else 0
+    assert kept >= common, f"a model is behind: the stop leaves progress {kept}, and the ranks have reported {common}"
+    if common:
+        restores = [
+            line.text for line in training.lines if line.process.job is not stopped and "has restored" in line.text
+        ]
+        assert restores and "the optimizer" in restores[0], "wrong state: the optimizer begins anew after a stop"
 
 
 def check_all(training):
@@ -150,6 +186,7 @@ def check_all(training):
         check_fixed_batches: not scenario.is_elastic,
         check_elastic_merges: scenario.is_elastic and scenario.takes_plain_means,
         check_elastic_batches: scenario.is_elastic and scenario.is_lossless,
+        check_elastic_state: scenario.is_elastic,
         check_progress: scenario.is_lossless,
         waits.check: True,
     }

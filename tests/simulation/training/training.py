@@ -144,6 +144,8 @@ class RankProcess(PythonProcess):
         kernel.handle_signals()
         if name == "nexus_set_activity":
             self.activities.append((kernel.now, arguments[1]))
+        elif name == "nexus_round_sent" and not arguments[2]:
+            self.training.rejections.append(kernel.now)
 
     # ---- for the script ----
 
@@ -187,6 +189,7 @@ class Training:
         self.scenario, self.prepare, self.is_verbose = scenario, prepare, is_verbose
         self.faults = list(scenario.faults)  # whose moment has not come
         self.jobs, self.processes, self.lines, self.steps, self.strikes = [], [], [], [], []
+        self.rejections = []  # the times at which a push was too old
         self._folder = folder
 
     def _start_process(self, job, rank):

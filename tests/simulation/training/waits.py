@@ -71,8 +71,8 @@ def _has_no_merged_model(training, line, cause):
 _CAUSES = {
     r"first model|has not given the model": _has_no_merged_model,
     r"does not answer|\(not serving\)": _a_machine_is_down,
-    r"\(no answer\)|on (its|their) way|changes that it has missed": _data_is_slow,
     r"no send .*state after cycle": _a_lost_rank_has_given_up,
+    r"\(no answer\)|second copy|new aggregator|on (its|their) way|changes that it has missed": _data_is_slow,
     r"^ranks? \d": _a_named_rank_is_delayed,
     r"gang\.min|other ranks have the last batches": _any_rank_is_delayed,
 }

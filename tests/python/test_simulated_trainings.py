@@ -1,0 +1,42 @@
+"""Seeded trainings of both engines, in the simulator (docs/internals/simulation.md)."""
+
+import os
+import subprocess
+
+from pathlib import Path
+
+import pytest
+
+ENGINES = ("fixed", "elastic")
+
+
+def simulate(*arguments):
+    done = subprocess.run(
+        [Path(__file__).parents[1] / "simulate", *arguments], capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_the_first_seeds_pass(engine):
+    assert simulate(engine, "1..150") == "150 of 150 seeds pass\n"
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("engine", ENGINES)
+def test_further_seeds_pass(engine):
+    first = 1 + 500 * int(os.environ.get("NIGHTLY_DAY", "0"))
+    assert simulate(engine, f"{first}..{first + 499}") == "500 of 500 seeds pass\n"
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_each_planted_fault_is_found(engine):
+    assert "is found" in simulate(engine, "1..150", "--planted")
+
+
+@pytest.mark.parametrize("engine", ENGINES)
+def test_a_seed_repeats_its_run(engine):
+    first = simulate(engine, "2")
+    assert "ends with 0" in first
+    assert simulate(engine, "2") == first
