@@ -249,3 +249,33 @@ def test_the_rng_history_has_the_generators_of_a_checkpoint(tmp_path):
     assert found == [{"step": 3}, None, {"step": 8}, {"step": 9}]
     (tmp_path / "generators").write_bytes(b"")  # as after a power failure
     assert diary.read(9) is None
+
+
+def train_with_break(faults, keeps_iterator):
+    """Each step takes two batches, and each epoch is left after three steps. faults: by rank and attempt, an epoch."""
+    model, optimizer, loader = make(0.0)
+    scheduler = torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.8)
+    net = nexus.torch.DistributedDataParallel(model, optimizer, loader)
+    for epoch in range(4):
+        batches = iter(loader) if keeps_iterator else loader  # a kept iterator hides the end of the epoch
+        for index, (x, y) in enumerate(batches):
+            strike("kill" if faults.get((RANK, ATTEMPT)) == epoch else "")
+            if index % 2 == 0:
+                with net.no_sync():
+                    (net(x) - y).square().mean().backward()
+                continue
+            (net(x) - y).square().mean().backward()
+            optimizer.step()
+            optimizer.zero_grad()
+            if index == 5:
+                break
+        scheduler.step()
+    show(model, *scheduler.get_last_lr())
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("keeps_iterator", [False, True])
+def test_a_loss_in_the_first_step_after_a_break_changes_no_bit(cluster, keeps_iterator):
+    job = cluster.submit(train_with_break, {(1, 0): 2}, keeps_iterator, restart=RESTART)
+    assert result(cluster, job) == result(cluster, cluster.submit(train_with_break, {}, keeps_iterator))
+    assert "rank 1 continues at step 6\n" in cluster.logs(job, 1)

@@ -24,7 +24,6 @@ class PointState(Enum):
     IN_BATCH = auto()  # After an exchange whose batch has not ended.
     AFTER_BATCH = auto()
     AFTER_EPOCH = auto()  # A restarted rank repeats the script's code after that epoch.
-    AFTER_BREAK = auto()  # The same, but the loop has left the epoch before the batch of its last exchange ended.
 
 
 class RestartPoint:
@@ -43,11 +42,11 @@ class RestartPoint:
 
     @property
     def has_open_batch(self) -> bool:
-        return self._state in (PointState.IN_BATCH, PointState.AFTER_BREAK)
+        return self._state is PointState.IN_BATCH
 
     @property
     def is_after_epoch(self) -> bool:
-        return self._state in (PointState.AFTER_EPOCH, PointState.AFTER_BREAK)
+        return self._state is PointState.AFTER_EPOCH
 
     def _enter(self, state: PointState) -> None:
         """Changes the state, and asserts the invariants."""
@@ -65,7 +64,7 @@ class RestartPoint:
 
     def move_to_batch_end(self, position: Position) -> None:
         assert self.has_open_batch
-        self._enter(PointState.AFTER_EPOCH if self.is_after_epoch else PointState.AFTER_BATCH)
+        self._enter(PointState.AFTER_BATCH)
         self.position = replace(position)
         self.keep_script_values()
         if position.pending_batches:
@@ -77,7 +76,7 @@ class RestartPoint:
         assert not self.is_after_epoch
         self.position.ended = self.position.epoch == position.epoch and position.ended
         self._train_state_at_epoch_end = self.read_train_state()
-        self._enter(PointState.AFTER_BREAK if self.has_open_batch else PointState.AFTER_EPOCH)
+        self._enter(PointState.AFTER_EPOCH)
 
     def move_to_next_epoch(self, position: Position) -> None:
         """Skips the end of an epoch that was not seen, because the script has already run its code after that epoch."""
@@ -86,6 +85,7 @@ class RestartPoint:
         self.variables = {}
         untrained_epochs = position.untrained_epochs if position.trains else position.untrained_epochs + 1
         self.position = Position(position.epoch + 1, start_generators={}, untrained_epochs=untrained_epochs)
+        self._enter(PointState.AFTER_BATCH)
 
     def move_to_saved(self, position: Position, gradients: TensorsByName) -> None:
         assert self._state is PointState.AFTER_BATCH, "a rank that catches up makes no exchange and ends no epoch"
