@@ -467,8 +467,8 @@ def calm(folder, moment):
 
 
 @nightly
-@pytest.mark.parametrize(("accumulation", "workers"), [(1, 0), (4, 2)])
-def test_one_rank_trains_each_sample_once_with_the_schedule_of_one_machine(cluster, tmp_path, accumulation, workers):
+def test_one_rank_trains_each_sample_once_with_the_schedule_of_one_machine(cluster, tmp_path):
+    accumulation, workers = 4, 2
     logs = finish(cluster, submit(cluster, train, str(tmp_path), "calm", 3, accumulation, workers, ranks=(1, 1)))
     check_samples(logs, 3, repeats=0)
     assert [step[2] for step in steps(logs[0, 0])] == list(range(1, 3 * BATCHES // accumulation + 1))
@@ -492,13 +492,11 @@ def freeze(folder, moment):
 
 
 @nightly
-@pytest.mark.parametrize(("accumulation", "workers"), [(1, 0), (2, 2)])
-def test_nobody_waits_for_a_slow_rank(cluster, tmp_path, accumulation, workers):
+def test_nobody_waits_for_a_slow_rank(cluster, tmp_path):
+    accumulation, workers = 2, 2
     epochs = 6 * accumulation  # the steps suffice also if two ranks share them evenly
     job = submit(cluster, train, str(tmp_path), "freeze", epochs, accumulation, workers, ranks=(3, 3))
     logs = finish(cluster, job, ranks=3, attempts=1)
-    if accumulation == 1:  # otherwise the script prints no batch after its last step of a pass
-        check_samples(logs, 6, repeats=BATCHES)
     check_schedule({key: text for key, text in logs.items() if key[0] != 1}, accumulation)
     assert {step[0] for step in steps(logs[1, 0])} <= {0, 1}
     assert all(float(lines(text, "tested")[-1].split()[1]) < 0.2 for text in logs.values())

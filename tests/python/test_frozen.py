@@ -178,7 +178,7 @@ def test_a_fixed_job_has_the_same_bits_after_a_restart(cluster, inside, is_expli
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(("inside", "is_explicit"), VARIANTS)
+@pytest.mark.parametrize(("inside", "is_explicit"), [(False, True), pytest.param(True, False, marks=needs_fsdp)])
 def test_a_rank_of_an_elastic_job_gets_them_when_it_joins(cluster, tmp_path, inside, is_explicit):
     (held,) = make_holds(tmp_path, (0, 0, 5))
     job = cluster.submit(

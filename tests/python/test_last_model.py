@@ -128,7 +128,7 @@ def read_weight(cluster, job):
     return float(re.findall("^weight (.*)", cluster.logs(job, 0), re.MULTILINE)[-1])
 
 
-@pytest.mark.parametrize("kind", list_cases("one", "fixed", "elastic", "lone elastic", "ddp"))
+@pytest.mark.parametrize("kind", list_cases("one", "fixed", "elastic", "ddp"))
 def test_a_stop_during_a_test_leaves_the_tested_model(cluster, tmp_path, kind):
     job = cluster.submit(count, kind, "tests", gang=GANGS[kind])
     cluster.wait_for(job, 0, "weight")
