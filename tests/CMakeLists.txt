@@ -272,6 +272,7 @@ foreach (script ${topologies})
     get_filename_component (name ${script} NAME_WE)
     nexus_cluster_test (nightly.${name} nightly ${script} ${CMAKE_BINARY_DIR})
 endforeach ()
+add_custom_target (large_models_test DEPENDS slow_links_test)
 
 # nexus_pytest (NAME CONFIGURATIONS PYTHON ARGUMENT...)
 # On busy cores, PyTorch's threads would spend two thirds of the time in spinning for each other.
