@@ -331,7 +331,7 @@ if (NOT NEXUS_SANITIZE AND NOT NEXUS_FUZZ)
             nexus_pytest (python.${name} torch1 ${python} ${usual})
         endif ()
     endforeach ()
-    nexus_pytest (torch2.without_ranks full ${torch2} -m "not nightly" ${scripts_without_ranks})
+    nexus_pytest (torch2.without_ranks "full;torch1" ${torch2} -m "not nightly" ${scripts_without_ranks})
     # Nexus hooks other functions in a PyTorch without CUDA.
     nexus_pytest (nightly.python.test_torch_gpus nightly ${python} -m nightly ${CMAKE_CURRENT_SOURCE_DIR}/python/test_torch_gpus.py)
     nexus_cluster_test (torch2.torchrun_test nightly ${torchrun_test} torch2)
