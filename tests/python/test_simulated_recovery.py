@@ -152,6 +152,14 @@ def test_the_log_says_how_many_batches_a_moved_rank_skips(moment):
     assert 0 < skipped <= sum(outcome.find(r"lacks up to (\d+)")) <= skipped + MEAN["every"], (skipped, outcome.log)
 
 
+@simulated
+def test_a_wait_for_the_second_copy_names_it():
+    """Rank 1 has that copy beside it. Its link fails when it has sent its last sync header."""
+    faults = Fault("stall", 0, "end", seconds=3), Fault("cut", 1, "end", calls=12, seconds=25)
+    log = train(make(*faults, machines=[Machine(joins_at_s=0.1), Machine()])).log
+    assert "waits for: the second copy of aggregator 0" in log, log
+
+
 # ---- all ranks are lost ----
 
 

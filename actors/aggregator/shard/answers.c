@@ -105,6 +105,9 @@ void answer_pending (part_t *self, context_t *ctx, const question_t *question, c
     const char *above = part_peer (self)->waiting;
     if (self->args->relay && place->round->state == ROUND_CLOSED && *above)
         snprintf (text, sizeof (text), "%.190s", above);
+    else if (!self->args->relay && place->round->state == ROUND_CLOSED)
+        snprintf (text, sizeof (text), "the second copy of aggregator %llu",
+                  (unsigned long long)self->number);
     else
         list_missing (self, place->round, text);
     answer_status (self, ctx, question, CHUNK_PENDING, text);

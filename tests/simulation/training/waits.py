@@ -70,7 +70,7 @@ def _has_no_merged_model(training, line, cause):
 #: What must be so if a rank names a cause. The first row that matches counts.
 _CAUSES = {
     r"first model|has not given the model": _has_no_merged_model,
-    r"does not answer|\(not serving\)": _a_machine_is_down,
+    r"does not answer|\(not serving\)|^the group$": _a_machine_is_down,
     r"no send .*state after cycle": _a_lost_rank_has_given_up,
     r"\(no answer\)|second copy|new aggregator|on (its|their) way|changes that it has missed": _data_is_slow,
     r"^ranks? \d": _a_named_rank_is_delayed,
