@@ -5,7 +5,7 @@
 set (quick "(unit|simulation|fuzz)\\..*" quick.lint python.killed_rank python.elastic_ranks
      "topology\\.(api|autoscale|communicators|enrol|failover|files|grpc|jobs|log_end|package|net_two_homes)_test"
      "python\\.test_(client|durable_file|fragments|group_checkpoint|interface|merge|needs|package|plugin|policy|private_interfaces|runner|twins)")
-set (killed_rank "test_diloco_failures.py::test_killed_ranks_return_with_the_same_bits[3]")
+set (killed_rank "test_diloco_failures.py::test_killed_ranks_return_with_the_same_bits[0]")
 set (elastic_ranks test_elastic.py::test_a_rank_joins_and_one_is_killed_and_the_last_rank_0_saves_the_final_model)
 
 # The parts of the nightly tier in the preset dev; tests/run reads their names here. A test is in the first one that matches.

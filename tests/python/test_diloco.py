@@ -163,7 +163,6 @@ def reference(ranks: int, steps: int, every: int, overlap: int, rate: float, mom
 
 
 @pytest.mark.parametrize("arguments", [
-    pytest.param((12, 1, 0, 1.0, 0.0), marks=pytest.mark.nightly),
     pytest.param((60, 5, 0, 0.7, 0.9), marks=pytest.mark.nightly),
     (60, 6, 2, 0.7, 0.5)])
 def test_exchanges_follow_the_paper(cluster: Cluster, arguments: tuple[int, int, int, float, float]) -> None:

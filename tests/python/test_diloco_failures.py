@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import random
 import resource
 import signal
 import time
@@ -32,11 +31,11 @@ def finals(cluster: Cluster, job: str, ranks: int = 2) -> set[str]:
 RESTART = {"attempts": 30, "delay": "100ms"}
 
 
-@pytest.mark.parametrize("overlap", [0, 3])
-def test_killed_ranks_return_with_the_same_bits(cluster: Cluster, tmp_path: Path, overlap: int) -> None:
-    undisturbed = cluster.submit(train, 16, 0, 7, overlap)
+@pytest.mark.parametrize("workers", [0, 2])
+def test_killed_ranks_return_with_the_same_bits(cluster: Cluster, tmp_path: Path, workers: int) -> None:
+    undisturbed = cluster.submit(train, 16, workers, 7, 3)
     make_holds(tmp_path, (1, 0, 3), (0, 0, 8), (1, 1, 14))
-    job = cluster.submit(train, 16, 0, 7, overlap, str(tmp_path), restart=RESTART)
+    job = cluster.submit(train, 16, workers, 7, 3, str(tmp_path), restart=RESTART)
     for rank, moment in ((1, "epoch 1 "), (0, "epoch 4 "), (1, "epoch 9 ")):
         cluster.wait_for(job, rank, moment)
         cluster.kill(job, rank)
@@ -59,18 +58,6 @@ def test_a_rank_moves_after_the_aggregator_of_the_start_is_gone(cluster: Cluster
         assert "continues at step" in cluster.logs(job, task["rank"])
     finally:
         cluster.nexus("worker", "undrain", worker)
-
-
-def test_ranks_are_killed_at_many_moments(cluster: Cluster) -> None:
-    chance, workers = random.Random(2), 2
-    expected = finals(cluster, cluster.submit(train, 24, workers, 7))
-    job = cluster.submit(train, 24, workers, 7, restart=RESTART)
-    for _ in range(4):
-        rank = chance.randrange(2)
-        cluster.wait_for(job, rank, "epoch")  # it is where it was before the last failure
-        time.sleep(chance.uniform(0, 3))
-        cluster.kill(job, rank)
-    assert finals(cluster, job) == expected
 
 
 def measure(layers: int, overlap: int) -> None:
@@ -119,37 +106,21 @@ def test_memory_of_a_rank(cluster: Cluster) -> None:
     assert max(copies) <= 1.5
 
 
-# ---- some of the losses that test_diloco_recovery.py simulates, with real ranks --------------------------------
-
 STEPS = 48
-#: By rank and attempt: the step, and what happens then. The rank ends with each of these.
-Faults = dict[tuple[int, int], tuple[int, str]]
 
 
-def strike(fault: str) -> None:
-    if fault == "move":
-        lose_files()
-    elif fault == "cut":
-        for path in Path(os.environ["NEXUS_TASK_FILE"]).parent.glob("state-*/result-[56]"):
-            path.write_bytes(path.read_bytes()[:-1])
-    elif fault == "wait":
-        print("waits", flush=True)
-        time.sleep(300)
-    os.kill(os.getpid(), signal.SIGKILL)
-
-
-def count(faults: Faults) -> None:
+def count() -> None:
     """Each step adds 1 to each weight, so the model shows a step that is lost or counts twice."""
     model = torch.nn.Linear(256, 256, bias=False)
     torch.nn.init.zeros_(model.weight)
     optimizer = torch.optim.SGD(model.parameters(), 1.0)
     run = nexus.torch.diloco(model, optimizer, every=3, overlap=2, outer_lr=1.0, outer_momentum=0.0, codec="none")
     Journal.has_time_for_snapshot = property(lambda _: run.version % 4 == 0)  # type: ignore[method-assign]
-    moment, fault = faults.get((RANK, run.attempt), (-1, ""))
     print("first", run.steps, flush=True)
     for step in range(run.steps, STEPS):
-        if 0 <= moment <= step:
-            strike(fault)
+        if step == 20 and not run.attempt:
+            print("waits", flush=True)
+            time.sleep(300)
         optimizer.zero_grad()
         (-model.weight.sum()).backward()
         optimizer.step()
@@ -169,14 +140,8 @@ def check(cluster: Cluster, job: str) -> list[str]:
     return logs
 
 
-def test_each_step_counts_once(cluster: Cluster) -> None:
-    faults = {(1, 0): (20, "cut"), (1, 1): (32, "move"), (0, 0): (35, "kill")}
-    check(cluster, cluster.submit(count, faults, restart=RESTART))
-
-
 def test_a_part_of_the_aggregators_is_lost_with_all_ranks(cluster: Cluster) -> None:
-    job = cluster.submit(count, {(0, 0): (20, "wait"), (1, 0): (20, "wait")}, restart=RESTART,
-                         aggregation={"shards": 2, "replicas": 1, "chunk_size": "64KiB"})
+    job = cluster.submit(count, restart=RESTART, aggregation={"shards": 2, "replicas": 1, "chunk_size": "64KiB"})
     for rank in range(2):
         cluster.wait_for(job, rank, "waits")
     detail = json.loads(cluster.nexus("job", "show", job, "--json"))

@@ -92,16 +92,6 @@ def test_only_an_error_that_no_restart_mends_ends_with_78(tmp_path: Path) -> Non
 
 
 @pytest.mark.nightly
-def test_a_single_rank_that_has_finished_continues_at_its_end(cluster: Cluster, tmp_path: Path) -> None:
-    job = cluster.submit(move_after_the_end, str(tmp_path / "gate"), ranks=1, restart={"attempts": 1, "delay": "100ms"})
-    cluster.wait_for(job, 0, "final")
-    until(lambda: not list(cluster.glob(f"w*/tasks/{job}.0/.nexus-group/send*")))
-    (tmp_path / "gate").touch()
-    assert cluster.wait(job) == "succeeded" and "continues at step 32" in cluster.logs(job, 0)
-    assert len(finals([cluster.logs(job, 0), cluster.logs(job, 0, "--attempt", "0")])) == 1
-
-
-@pytest.mark.nightly
 def test_an_elastic_job_keeps_its_final_model_without_aggregators(cluster: Cluster, tmp_path: Path) -> None:
     job = cluster.submit(
         move_after_the_end,

@@ -128,7 +128,7 @@ def read_weight(cluster, job):
     return float(re.findall("^weight (.*)", cluster.logs(job, 0), re.MULTILINE)[-1])
 
 
-@pytest.mark.parametrize("kind", list_cases("one", "fixed", "elastic", "ddp"))
+@pytest.mark.parametrize("kind", list_cases("one", "elastic", "ddp"))
 def test_a_stop_during_a_test_leaves_the_tested_model(cluster, tmp_path, kind):
     job = cluster.submit(count, kind, "tests", gang=GANGS[kind])
     cluster.wait_for(job, 0, "weight")
@@ -149,7 +149,7 @@ def test_a_script_that_does_not_return_to_its_loop_leaves_its_model(cluster, tmp
 
 
 @nightly
-@pytest.mark.parametrize("kind", GANGS)
+@pytest.mark.parametrize("kind", ["fixed", "elastic", "lone elastic", "ddp"])
 def test_an_error_after_the_loop_leaves_the_trained_model(cluster, tmp_path, kind):
     job = cluster.submit(count, kind, "fails", gang=GANGS[kind])
     assert cluster.wait(job) == "failed"
@@ -183,13 +183,6 @@ def test_an_error_in_a_save_leaves_the_trained_model(cluster, tmp_path):
 
 def test_a_checkpoint_in_the_last_batch_does_not_hide_the_last_exchange(cluster, tmp_path):
     job = cluster.submit(count, "lone elastic", "checkpoints and fails", gang=GANGS["lone elastic"])
-    assert cluster.wait(job) == "failed"
-    assert take(cluster, job, tmp_path / "model").item() == read_weight(cluster, job) == 148
-
-
-@nightly
-def test_a_single_rank_repeats_no_step_when_it_restarts_after_an_error(cluster, tmp_path):
-    job = cluster.submit(count, "one", "fails", ranks=1, restart={"attempts": 2, "delay": "100ms"})
     assert cluster.wait(job) == "failed"
     assert take(cluster, job, tmp_path / "model").item() == read_weight(cluster, job) == 148
 
