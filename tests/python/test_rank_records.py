@@ -70,7 +70,7 @@ def test_a_timeout_names_ranks_without_a_hello_only_if_the_job_can_have_them(old
         raise Deadline("rank 0 is missing")
 
     with pytest.raises(Deadline, match="rank 0 is missing") as raised:
-        hello.negotiate(SimpleNamespace(rank=1, world_size=2, base=base, oldest_release=oldest_release))
+        hello.negotiate(SimpleNamespace(rank=1, world_size=2, attempt=1, base=base, oldest_release=oldest_release))
     assert ("upgrade all workers" in str(raised.value)) == (oldest_release == 4)
 
 

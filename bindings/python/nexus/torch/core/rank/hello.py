@@ -88,7 +88,8 @@ def negotiate(group: Group) -> Hello:
     if group.oldest_release >= RELEASE_0_5:
         return _exchange_hellos(group)
     # In this job a rank of 0.5.0 sends no Hello, so it cannot be told from a rank that starts late.
-    log.warning("rank %d waits for the other ranks: %s", group.rank, _OLD_JOB_ADVICE)
+    if group.attempt:  # A new job without aggregators has that oldest_release, too.
+        log.warning("rank %d waits for the other ranks: %s", group.rank, _OLD_JOB_ADVICE)
     try:
         return _exchange_hellos(group)
     except Deadline as error:
