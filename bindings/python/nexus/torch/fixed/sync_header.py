@@ -266,8 +266,9 @@ class RecordWithHeaders(Record):
 class HeaderTable:
     """The table on the aggregators in which the ranks gather their sync headers. ``last`` has the last whole set."""
 
-    def __init__(self, group: Group):
+    def __init__(self, group: Group, began_under_0_4: bool):
         self._group = group
+        self._began_under_0_4 = began_under_0_4
         self._table = SharedTable(group, "named notes", ROW_BYTES)
         self._version = 0
         self._sent_header = SyncHeader(_ABSENT)
@@ -278,7 +279,16 @@ class HeaderTable:
         """Reads the last headers from the aggregators. At the beginning of a job they are empty."""
         self._version = self._table.read()
         self.last = SyncHeaders.decode(self._table.rows)
+        if self._began_under_0_4 and not self._version:
+            self.last = self._read_legacy_cycle()
         return self.last
+
+    def _read_legacy_cycle(self) -> SyncHeaders:
+        """Returns the headers of the last cycle before an upgrade, so that the training keeps its outer momentum."""
+        table = SharedTable(self._group, legacy_header.TABLE_NAME, legacy_header.ROW.size)
+        table.read()
+        headers = SyncHeaders.decode_legacy(table.rows)
+        return headers if headers.is_cycle else SyncHeaders({})
 
     def start(self, header: SyncHeader) -> None:
         """Starts to send this rank's header. ``wait`` then returns the headers of all ranks."""

@@ -15,6 +15,8 @@ FINISHED = 2
 LOST = 3
 OFFER = 4
 
+#: The name of the table in saved aggregators.
+TABLE_NAME = "notes"
 ROW = struct.Struct("<B???BB6I5f")
 #: The field "seed" has the seed in its low SEED_BITS bits, then the level, and at the top the bit GROWS.
 SEED_BITS = 24

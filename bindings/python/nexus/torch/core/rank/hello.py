@@ -61,17 +61,17 @@ def find_common(hellos: Sequence[Hello]) -> Hello:
     return Hello(oldest_release, common_features)
 
 
-def _exchange_hellos(group: Group) -> Hello:
+def _exchange_hellos(group: Group, own: Hello) -> Hello:
     # The name includes the number of ranks, because a job may restart with another size.
     table = SharedTable(group, f"hello of {group.world_size} ranks", _ROW_BYTES)
     try:
         is_written = table.read() != 0  # A restarted rank finds the table written.
         if not is_written:
-            table.start_writing(OWN_HELLO.encode()).wait()
+            table.start_writing(own.encode()).wait()
     except NotFound:  # The training is over, and rank 0 has left.
         if not group.attempt:
             raise
-        return OWN_HELLO
+        return own
     content = table.rows
     rows = [content[start : start + _ROW_BYTES] for start in range(0, len(content), _ROW_BYTES)]
     # The row of a rank that has ended has only zeros.
@@ -81,16 +81,17 @@ def _exchange_hellos(group: Group) -> Hello:
 def negotiate(group: Group) -> Hello:
     """Negotiates the release and the protocol features that all ranks support, and returns them.
 
-    At the first start this waits for all ranks; a restarted rank reads the same result again.
+    At the first start this waits for all ranks; a restarted rank reads the same result again. The release is
+    ``RELEASE_0_4`` if the aggregators may have stored a training in the form of that release.
     """
     if group.world_size == 1:
         return OWN_HELLO
     if group.oldest_release >= RELEASE_0_5:
-        return _exchange_hellos(group)
+        return _exchange_hellos(group, OWN_HELLO)
     # In this job a rank of 0.5.0 sends no Hello, so it cannot be told from a rank that starts late.
     if group.attempt:  # A new job without aggregators has that oldest_release, too.
         log.warning("rank %d waits for the other ranks: %s", group.rank, _OLD_JOB_ADVICE)
     try:
-        return _exchange_hellos(group)
+        return _exchange_hellos(group, Hello(RELEASE_0_4, OWN_HELLO.features))
     except Deadline as error:
         raise Deadline(f"{error}; {_OLD_JOB_ADVICE}") from None
