@@ -101,9 +101,13 @@ def _list_waits(training, process, counts=lambda time: True):
 def _check_process(training, process):
     said = [line.time for line in training.lines if line.process is process]
     first_step = min((step.time for step in training.steps if step.process is process), default=process.ended)
-    # A start has a dozen short calls with tables, which are large for links that are slow for a tiny model.
-    quiet_until = first_step if _has_slow_link(training) else 0
-    for start, end in _list_waits(training, process, lambda time: time >= quiet_until):
+
+    def needs_words(time):
+        """On a slow link, short calls add up: at the start, and in a fixed job, whose real masters say Transfer."""
+        has_fault = any(one.began <= time <= one.ended for one in training.strikes)
+        return not _has_slow_link(training) or (time >= first_step and (has_fault or training.scenario.is_elastic))
+
+    for start, end in _list_waits(training, process, needs_words):
         is_silent = end - start > _SILENCE_MAX_S and not any(start <= time <= end for time in said)
         assert not is_silent, f"silent wait: {process} from {start:.0f} to {end:.0f} s"
 
