@@ -153,6 +153,14 @@ def test_the_log_says_how_many_batches_a_moved_rank_skips(moment):
 
 
 @simulated
+def test_the_log_counts_a_cycle_whose_sync_header_outlives_its_rank():
+    """The sync headers wait for the second copy, beside rank 1, while rank 0 moves."""
+    faults = Fault("cut", 1, 10, calls=30, seconds=20), Fault("lose_files", 0, 12, calls=30)
+    outcome = train(make(*faults, machines=[Machine(2, joins_at_s=0.1), Machine()], options={**MEAN, "overlap": 0}))
+    assert outcome.find(r"lacks up to (\d+)") == [6], outcome.log
+
+
+@simulated
 def test_a_wait_for_the_second_copy_names_it():
     """Rank 1 has that copy beside it. Its link fails when it has sent its last sync header."""
     faults = Fault("stall", 0, "end", seconds=3), Fault("cut", 1, "end", calls=12, seconds=25)

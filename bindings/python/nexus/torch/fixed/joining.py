@@ -105,6 +105,8 @@ class Joining:
             all_are_lost = bool(headers.lost) and not headers.is_cycle
             own_header = self._make_offer(headers) if all_are_lost else self._make_lost_header()
             headers = self._header_table.all_gather(own_header)
+            # The header of an earlier attempt may have counted in place of this one.
+            was_cut_off |= self._rank in headers.training
             others_have_left = len(headers.ranks) < self._group.world_size and not headers.is_cycle
             if headers.is_end or others_have_left:
                 return self._adopt_final_checkpoint(headers)
