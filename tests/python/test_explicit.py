@@ -411,8 +411,7 @@ def test_ranks_of_an_elastic_job_begin_in_the_open_epoch_with_the_named_state(cl
     # The other rank trains on after the step of the scheduler, even into later epochs. An epoch has 32 batches.
     for (epoch, before, *_), (_, progress, steps, *_) in [*pairwise(batches[0]), *pairwise(batches[1][2:])]:
         assert min(before, 32 * (epoch + 1)) - 8 <= steps <= progress + 8, first + again
-    # The bits may differ: a rank that stalls in the last epoch merges its batches after the other one has finished.
-    assert {line.split(maxsplit=2)[2] for line in finals([again, late])} == {"5 160"}, again + late
+    assert [line.split(maxsplit=2)[2] for line in finals([again, late])] == ["5 160"], again + late
     assert max(map(float, re.findall(r"^loss (.*)$", again + late, re.MULTILINE))) < 0.5, again + late
 
 

@@ -256,6 +256,26 @@ def test_an_elastic_job_trains_each_sample_with_a_killed_follower(cluster, tmp_p
     assert re.findall("end 0 (.*)", printed[0]) == [f"2 {EPOCHS * SAMPLES} {SAMPLES // 2} {EPOCHS * SAMPLES}"] * 2
 
 
+def train_without_leases(folder):
+    model, optimizer, loader = make("ddp")
+    meet(folder)
+    run = nexus.torch.diloco(model, optimizer, every=4)
+    while run.progress < 200:
+        step(model, optimizer, loader.dataset[torch.randint(SAMPLES, (4,))])
+        time.sleep(0.02)
+        if RANK == 0 and run.steps % 10 == 0 and run.progress < 150:
+            run.merge()
+    run.merge()
+    show_model(run, model.eval(), loader)
+
+
+@pytest.mark.nightly
+def test_a_loop_without_leases_trains_on_after_a_merge_of_one_rank_and_ends_with_one_model(cluster, tmp_path):
+    printed = cluster.run(train_without_leases, str(tmp_path), processes=2, gang={"min": 2, "max": 2, "elastic": True})
+    first, second = map(read_model, printed)
+    assert first == second and first["loss"] < LOSS_MAX
+
+
 # ---- what is refused -----------------------------------------------------------------------------------------
 
 
