@@ -33,7 +33,6 @@ from nexus.torch.core.state import SavedVariables
 from nexus.torch.elastic.driver import ElasticDriver, ElasticLoop
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.epochs import GroupEpoch
-from nexus.torch.elastic.learner import Cycle
 from nexus.torch.elastic.rates import GroupLearningRates
 from nexus.torch.explicit import DiLoCo
 
@@ -380,7 +379,7 @@ class UnleasedLoop(_ElasticScriptLoop):
     Its batches have no leases: see elastic/unleased.py.
     """
 
-    cycle = Cycle.CLOSE
+    has_leases = False
 
     def __init__(self, loader: Any, run: DiLoCo, driver: ElasticDriver):
         """Hooks into the iteration of a loader whose batches cannot be leased, such as a stream, if there is one."""

@@ -61,7 +61,7 @@ class ElasticLoop(driver.Loop):
     """
 
     _driver: ElasticDriver
-    cycle = Cycle.REQUEST  # of ``run.merge``
+    has_leases = True  # without them, any ``run.merge`` may be the end of the training
 
     def start(self) -> None:
         """Lets a rank that joins a running training begin in the newest epoch of the other ranks.
@@ -397,7 +397,7 @@ class ElasticDriver(driver.JobDriver):
             return
         if not may_lag and not self.is_finished:
             self.loop.on_merge_requested()
-        self._learner.merge(self.loop.cycle, may_lag)
+        self._learner.merge(Cycle.REQUEST if self.loop.has_leases else Cycle.CLOSE, may_lag)
 
     # ---- the end ----
 
