@@ -286,6 +286,7 @@ def test_ranks_use_what_all_know():
         def negotiate(real, group):
             common = real(group)
             kernel.process.log(f"all know {sorted(common.features)} of {common.release}")
+            return common
 
         wrap(nexus.torch.core.rank.hello.Hello, "encode", lambda real, own: later if kernel.process.rank else real(own))
         wrap(nexus.torch.fixed.streaming, "negotiate", negotiate)
@@ -377,5 +378,7 @@ def test_a_framework_without_further_steps_gets_its_state():
 
 @simulated
 def test_a_last_model_with_an_older_snapshot_causes_a_warning():
-    log = train(make(Fault("fail", 1, 22)), rare_snapshots).log
+    """Rank 0 waits in an exchange when the job ends."""
+    faults = Fault("stall", 1, 19, seconds=1), Fault("fail", 1, 19, calls=1)
+    log = train(make(*faults, options={**MEAN, "overlap": 0}), rare_snapshots).log
     assert "so the ranks repeat some steps" in log, log

@@ -94,7 +94,10 @@ def _list_announced_repeats(training):
         done = torch.full((scenario.fragments + scenario.thaws,), step * len(scenario.machines))
         done[scenario.fragments :].clamp_(min=scenario.batches)
         for copy in (copy for job in training.jobs for copy in job.copies):
-            yield (_list_fixed_counts(scenario, copy.model).sum(1) - done).clamp(min=0).round().tolist()
+            work = _list_fixed_counts(scenario, copy.model).sum(1)
+            if copy.progress <= scenario.batches:  # the base lacks the thawed parameter, so the file has that of rank 0
+                work[scenario.fragments :] = 0
+            yield (work - done).clamp(min=0).round().tolist()
 
 
 def check_fixed_batches(training):
