@@ -60,6 +60,25 @@ static bool is_base_complete (const participant_t *self)
             (self->stint.restore.ready.size && lowest.round > counters->late));
 }
 
+static void note_merged (participant_t *self)
+{
+    self->stint.merged.progress = count_merged (self);
+    self->stint.merged.opened = self->position.counters.opened;
+}
+
+static uint64_t update_base_progress (participant_t *self)
+{
+    stint_t *stint = &self->stint;
+    const bool has_noted = stint->trains && sends_lowest_ended (&stint->sends).round > stint->merged.opened;
+    if (has_noted)
+        stint->base_progress = most_of (stint->base_progress, stint->merged.progress);
+    if (is_base_complete (self))
+        stint->base_progress = most_of (stint->base_progress, count_merged (self));
+    if (has_noted || stint->merged.opened == self->position.counters.opened)
+        note_merged (self);
+    return stint->base_progress;
+}
+
 /*  ---- timelines ------------------------------------------------------------------------------ */
 
 static void end_stint (participant_t *self)
@@ -197,7 +216,7 @@ int participant_publish_timeline (participant_t *self, nexus_error_t *error)
         self->founding = (position_t){0};
         end_stint (self);
         position_save (&self->position, &self->stint.restore.ready);
-        self->stint.restore.ready_merged = count_merged (self);
+        self->stint.base_progress = count_merged (self);
         self->sends_position = true;
         self->waits_for[0] = '\0';
     }
@@ -534,6 +553,7 @@ static void advance_lap (participant_t *self, int64_t now_ns)
 
 static void want_cycle (participant_t *self)
 {
+    note_merged (self);
     self->stint.wants_round =
         least_of (self->position.counters.opened + self->fragments, COORDINATION_COUNT_MAX);
     self->is_due = true;
@@ -716,9 +736,7 @@ participant_status_t participant_status (participant_t *self)
     status.passes = counters->passes;
     status.begun = self->position.opening.begun;
     status.progress = stint->progress;
-    status.base_progress = stint->base_progress =
-        most_of (stint->base_progress,
-                 is_base_complete (self) ? count_merged (self) : stint->restore.ready_merged);
+    status.base_progress = update_base_progress (self);
     if (position_is_open (&self->position))
         status.pass_progress = stint->progress - least_of (stint->progress, counters->before);
     status.repeated =
@@ -917,7 +935,7 @@ static void take_orders (participant_t *self, const rank_directive_t *directive)
     restore_progress (self);
     stint->others_unmerged = directive->unmerged;
     if (directive->position.has_sets)
-        restore_point_offer (&stint->restore, &self->position, count_merged (self), &stint->sends);
+        restore_point_offer (&stint->restore, &self->position, &stint->sends);
     if (takes_leases (self))
         holdings_set_queue (&stint->holdings, &directive->leased, &self->position.done);
     if (intervals_size (&stint->holdings.queued) != queued) {

@@ -31,6 +31,9 @@ typedef struct {
     uint64_t credit;   /* batches times fragments since its last sends */
     uint64_t progress; /* the highest that the program has seen */
     uint64_t base_progress; /* the part of it that the base surely has */
+    struct {
+        uint64_t progress, opened;
+    } merged; /* at some moment. The base has it with the result of a later round of each fragment */
     uint64_t stray_steps;   /* without a lease, since the last pass has ended */
     holdings_t holdings;
     sends_t sends;

@@ -8,13 +8,11 @@ void restore_point_free (restore_point_t *self)
     buffer_free (&self->waiting);
 }
 
-void restore_point_offer (restore_point_t *self, const position_t *position, uint64_t merged,
-                          const sends_t *sends)
+void restore_point_offer (restore_point_t *self, const position_t *position, const sends_t *sends)
 {
     if (self->waiting.size && self->serial != sends->serial)
         return;
     position_save (position, &self->waiting);
-    self->waiting_merged = merged;
     self->serial = sends->serial;
     self->opened = position->counters.opened;
     self->covered = 0;
@@ -32,7 +30,6 @@ void restore_point_cover (restore_point_t *self, const send_t *send, uint64_t fr
         (self->covered == UINT64_MAX >> (64 - fragments) || PLANTED (SAVE_TOO_EARLY))) {
         buffer_free (&self->ready);
         self->ready = self->waiting;
-        self->ready_merged = self->waiting_merged;
         self->waiting = (buffer_t){0};
     }
 }

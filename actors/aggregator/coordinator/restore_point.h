@@ -12,15 +12,13 @@
 typedef struct {
     buffer_t ready; /* from position_save; empty: none yet */
     buffer_t waiting;
-    uint64_t ready_merged, waiting_merged; /* the merged progress of these two */
     uint64_t serial, opened; /* the last send and round when waiting was taken */
     uint64_t covered;        /* a bit for each fragment whose base has caught up since */
 } restore_point_t;
 
 void restore_point_free (restore_point_t *self);
 /*  Lets this position wait, unless an older one will be ready sooner. */
-void restore_point_offer (restore_point_t *self, const position_t *position, uint64_t merged,
-                          const sends_t *sends);
+void restore_point_offer (restore_point_t *self, const position_t *position, const sends_t *sends);
 /*  Notes that the base has the result of an accepted send. */
 void restore_point_cover (restore_point_t *self, const send_t *send, uint64_t fragments,
                           bool is_late);
