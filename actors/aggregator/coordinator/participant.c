@@ -310,10 +310,11 @@ static bool is_between_passes (const participant_t *self)
            self->stint.pass.begun <= self->position.counters.passes;
 }
 
-/*  A step may have begun before the end of a pass. A program that makes more trains on without a pass. */
+/*  A step may have begun before the end of a stream. A program that makes more trains on without a pass. */
 static bool keeps_seal (const participant_t *self)
 {
-    return self->stint.stray_steps <= 1 && !PLANTED (ROUND_AFTER_SEAL);
+    const uint64_t steps_max = self->position.opening.batches ? 0 : 1;
+    return self->stint.stray_steps <= steps_max && !PLANTED (ROUND_AFTER_SEAL);
 }
 
 /*  Returns whether the rank needs no other rounds than those of the closing cycle. */
