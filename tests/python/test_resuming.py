@@ -311,7 +311,8 @@ def test_a_stopped_training_continues_at_another_size(cluster, tmp_path, how, be
     print(how, before, after, "batches off:", wrong, "loss:", result, expected)
     assert result < (1.05 if "x" in after else 1.02) * expected  # more processes make fewer steps
     if before == "1:2" or how == "trainer":
-        assert result < 1.01 * read_result(cluster, submit(cluster, before, train, str(tmp_path), how))  # undisturbed
+        size = after if "x" in after else before
+        assert result < 1.01 * read_result(cluster, submit(cluster, size, train, str(tmp_path), how))  # undisturbed
 
 
 @nightly
