@@ -50,32 +50,32 @@ static uint64_t count_merged (const participant_t *self)
     return progress - least_of (progress, unmerged);
 }
 
-/*  Returns whether the base has the result of each round, and so of all that is merged. */
-static bool is_base_complete (const participant_t *self)
+static merged_work_t find_merged_work (const participant_t *self)
 {
     const group_counters_t *counters = &self->position.counters;
-    const send_t lowest = sends_lowest_ended (&self->stint.sends);
-    return self->stint.trains && lowest.round + self->fragments > counters->opened &&
-           (position_is_sealed (&self->position) ||
-            (self->stint.restore.ready.size && lowest.round > counters->late));
+    /*  A push that is late for a sealed cycle does not count as merged. */
+    const uint64_t late = position_is_sealed (&self->position) ? 0 : counters->late;
+    return (merged_work_t){count_merged (self), counters->opened, late};
 }
 
-static void note_merged (participant_t *self)
+/*  Returns whether the base has the results of all rounds of that work. A base that was only read may lack one. */
+static bool base_has (const participant_t *self, const merged_work_t *work)
 {
-    self->stint.merged.progress = count_merged (self);
-    self->stint.merged.opened = self->position.counters.opened;
+    const send_t lowest = sends_lowest_ended (&self->stint.sends);
+    return self->stint.trains && lowest.serial && lowest.round + self->fragments > work->opened &&
+           lowest.round > work->late;
 }
 
 static uint64_t update_base_progress (participant_t *self)
 {
     stint_t *stint = &self->stint;
-    const bool has_noted = stint->trains && sends_lowest_ended (&stint->sends).round > stint->merged.opened;
-    if (has_noted)
-        stint->base_progress = most_of (stint->base_progress, stint->merged.progress);
-    if (is_base_complete (self))
-        stint->base_progress = most_of (stint->base_progress, count_merged (self));
-    if (has_noted || stint->merged.opened == self->position.counters.opened)
-        note_merged (self);
+    const merged_work_t now = find_merged_work (self);
+    const merged_work_t *const works[] = {&stint->awaited, &stint->requested, &now};
+    for (size_t i = 0; i < sizeof (works) / sizeof (works[0]); i++)
+        if (base_has (self, works[i]))
+            stint->base_progress = most_of (stint->base_progress, works[i]->progress);
+    if (stint->awaited.progress <= stint->base_progress)
+        stint->awaited = now;
     return stint->base_progress;
 }
 
@@ -554,7 +554,7 @@ static void advance_lap (participant_t *self, int64_t now_ns)
 
 static void want_cycle (participant_t *self)
 {
-    note_merged (self);
+    self->stint.requested = find_merged_work (self);
     self->stint.wants_round =
         least_of (self->position.counters.opened + self->fragments, COORDINATION_COUNT_MAX);
     self->is_due = true;

@@ -19,6 +19,11 @@
 #include "actors/aggregator/coordinator/restore_point.h"
 #include "actors/aggregator/coordinator/timing.h"
 
+/*  What the group had merged at some moment, and the counters of its position then. */
+typedef struct {
+    uint64_t progress, opened, late;
+} merged_work_t;
+
 /*  What a rank forgets when the timeline changes. */
 typedef struct {
     bool trains;
@@ -31,9 +36,7 @@ typedef struct {
     uint64_t credit;   /* batches times fragments since its last sends */
     uint64_t progress; /* the highest that the program has seen */
     uint64_t base_progress; /* the part of it that the base surely has */
-    struct {
-        uint64_t progress, opened;
-    } merged; /* at some moment. The base has it with the result of a later round of each fragment */
+    merged_work_t awaited, requested; /* the oldest that the base lacks; that of its last request */
     uint64_t stray_steps;   /* without a lease, since the last pass has ended */
     holdings_t holdings;
     sends_t sends;
