@@ -235,9 +235,9 @@ int nexus_elastic_state (nexus_elastic_t *elastic, void *data, size_t size, size
     participant_t *participant = lock (elastic, error);
     if (!participant)
         return -1;
-    const buffer_t *ready = &participant->stint.restore.ready;
+    const record_bytes_t state = participant_state (participant);
     return unlock (elastic->group,
-                   copy_out (ready->data, ready->size, data, size, ret_size, error));
+                   copy_out (state.data, state.size, data, size, ret_size, error));
 }
 
 int nexus_elastic_base_progress (nexus_elastic_t *elastic, uint64_t *ret_progress,

@@ -116,7 +116,8 @@ NEXUS_EXPORT int nexus_elastic_propose (nexus_elastic_t *elastic, const nexus_pa
                                         nexus_error_t *error);
 /*  Copies up to size bytes of the position for a checkpoint; *ret_size gets its whole size, at most 2 MiB.
     The position is a few cycles old, so that this rank's base contains all batches that it calls done.
-    Its size is 0 if the rank has joined too recently to know one. */
+    Its size is 0 if the rank has joined too recently to know one, or trains a stream on after rank 0 has
+    stopped to take part. */
 NEXUS_EXPORT int nexus_elastic_state (nexus_elastic_t *elastic, void *data, size_t size,
                                       size_t *ret_size, nexus_error_t *error);
 /*  Returns the part of status.progress that this rank's base surely contains: the progress of a model

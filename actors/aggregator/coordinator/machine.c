@@ -51,6 +51,8 @@ void machine_set_view (machine_t *self, const group_view_t *view, bool decides)
         peer_t *peer = &self->peers.items[rank];
         if (is_first || !record_key_equal (&peer->key, &key)) {
             peer_reset (peer);
+            if (rank == 0) /* its last report may not have come here */
+                self->ended_at = member->done ? most_of (self->ended_at, 1) : 0;
             peer->key = key;
             peer->is_old = is_first && !record_key_is_zero (&key);
             peer->serial = self->serial += UINT32_MAX; /* a process may return to the view */
@@ -153,6 +155,7 @@ bool machine_receive (machine_t *self, const record_key_t *sender, const rank_re
         take_offer (self, &report->offer);
     }
     peer->state = report->state;
+    self->ended_at = report->rank == 0 ? report->state.ended_at : self->ended_at;
     peer->heard_ns = now_ns;
     peer->is_due = true;
     return true;
@@ -339,7 +342,8 @@ static rank_directive_t make_common_directive (const machine_t *self, arena_t *a
                               .closing_plan = encode_plan (&self->rounds.closing, arena),
                               .waits_for = self->waits_for,
                               .is_closed = self->is_closed,
-                              .link_rate = self->rounds.link_rate};
+                              .link_rate = self->rounds.link_rate,
+                              .ended_at = self->ended_at};
 }
 
 /*  Decides, and returns whether all ranks must learn the result now. */

@@ -41,6 +41,7 @@ typedef struct {
     bool is_first_start;
     bool is_closed; /* as in a directive */
     char waits_for[200];
+    uint64_t ended_at; /* as in a directive */
 } machine_t;
 
 void machine_init (machine_t *self, uint64_t random, int64_t now_ns);

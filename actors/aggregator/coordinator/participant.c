@@ -46,7 +46,8 @@ static uint64_t count_merged (const participant_t *self)
     const bool has_leases = position->opening.batches;
     const uint64_t progress = has_leases ? position_progress (position) : estimate_progress (self);
     const uint64_t unmerged = has_leases ? position_count_unmerged (position)
-                                         : self->stint.others_unmerged + count_unmerged (self);
+                                         : self->stint.others_unmerged + count_unmerged (self) +
+                                               self->stint.late_batches;
     return progress - least_of (progress, unmerged);
 }
 
@@ -147,7 +148,9 @@ void participant_open (participant_t *self, uint64_t model, uint64_t seed, uint6
 
 void participant_close (participant_t *self)
 {
+    const uint64_t ended_at = self->stint.ended_at; /* a rank that is stopped has not ended the training */
     participant_train (self, 0, 0);
+    self->stint.ended_at = ended_at;
     position_free (&self->founding);
     self->is_open = false;
     self->has_left = self->is_due = true;
@@ -246,6 +249,7 @@ void participant_train (participant_t *self, uint64_t timeline, int64_t now_ns)
         !position_is_open (&self->position))
         position_save (&self->position, &stint->restore.ready);
     stint->trains = trains;
+    stint->ended_at = !trains && self->position.counters.closing ? stint->progress : 0;
     stint->is_working = stint->is_leader = false;
     stint->credit = stint->wants_round = stint->lates = 0;
     stint->holdings.queued.count = stint->holdings.issued.count = 0;
@@ -694,7 +698,9 @@ void participant_sent (participant_t *self, uint64_t round, bool is_accepted, bo
         restore_point_cover (&stint->restore, &fragment->begun, self->fragments, is_late);
     else if (!PLANTED (REJECTED_IS_MERGED))
         holdings_reject (&stint->holdings, fragment->ended.serial, fragment->begun.serial);
+    const uint64_t unmerged = count_unmerged (self);
     fragment->ended = fragment->begun;
+    stint->late_batches = is_late_at_end (self) ? stint->late_batches + unmerged - count_unmerged (self) : 0;
     stint->sends.flying--;
     if (!is_late_at_end (self))
         holdings_merge (&stint->holdings,
@@ -746,6 +752,15 @@ participant_status_t participant_status (participant_t *self)
     status.ranks = stint->ranks;
     status.is_leader = stint->is_leader;
     return status;
+}
+
+/*  Without leases, a rank may train on after rank 0 has ended. Its checkpoints would replace the final model. */
+record_bytes_t participant_state (const participant_t *self)
+{
+    const stint_t *stint = &self->stint;
+    const bool is_past_end = self->rank && !self->position.opening.batches && stint->rank_0_ended_at &&
+                             stint->progress > stint->rank_0_ended_at;
+    return (record_bytes_t){stint->restore.ready.data, is_past_end ? 0 : stint->restore.ready.size};
 }
 
 /*  ---- reports -------------------------------------------------------------------------------- */
@@ -817,7 +832,9 @@ static rank_state_t describe (const participant_t *self, int64_t now_ns)
                           .round_limit = find_round_limit (self, now_ns),
                           .transfer = self->transfer,
                           .keeps_seal = keeps_seal (self),
-                          .unmerged = least_of (count_unmerged (self), COORDINATION_COUNT_MAX)};
+                          .unmerged = least_of (count_unmerged (self) + stint->late_batches,
+                                                COORDINATION_COUNT_MAX),
+                          .ended_at = least_of (stint->ended_at, COORDINATION_COUNT_MAX)};
 }
 
 static record_ints_t encode_and_clear (intervals_t *places, arena_t *arena)
@@ -926,6 +943,7 @@ static void take_orders (participant_t *self, const rank_directive_t *directive)
     stint->round_limit = directive->round_limit;
     stint->is_leader = directive->is_leader && stint->trains;
     stint->ranks = directive->ranks;
+    stint->rank_0_ended_at = directive->ended_at;
     if (directive->is_closed)
         stint->closed = most_of (stint->closed, directive->position.counters.closing);
     holdings_confirm (&stint->holdings, directive->sequence);

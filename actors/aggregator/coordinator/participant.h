@@ -38,13 +38,15 @@ typedef struct {
     uint64_t base_progress; /* the part of it that the base surely has */
     merged_work_t awaited, requested; /* the oldest that the base lacks; that of its last request */
     uint64_t stray_steps;   /* without a lease, since the last pass has ended */
+    uint64_t late_batches;  /* in its late pushes to a closing cycle */
+    uint64_t ended_at;      /* as in its reports */
     holdings_t holdings;
     sends_t sends;
     lap_t lap; /* of reading, or of merges if it trains */
     restore_point_t restore;
     /*  From the last directive. */
     bool is_leader;
-    uint64_t ranks, dropped, round_limit, others_unmerged;
+    uint64_t ranks, dropped, round_limit, others_unmerged, rank_0_ended_at;
     intervals_t expected[2]; /* by "is closing" */
     uint64_t grace_ns[2];
 } stint_t;
@@ -119,6 +121,8 @@ void participant_close (participant_t *self);
 /*  Notes that the program is not stalled. The calls below that take a time do so, too. */
 void participant_touch (participant_t *self, int64_t now_ns);
 participant_status_t participant_status (participant_t *self);
+/*  Returns the position for a checkpoint. It is empty if the rank should write none. */
+record_bytes_t participant_state (const participant_t *self);
 
 int participant_begin_timeline (participant_t *self, const void *saved, size_t size,
                                 uint64_t *ret_timeline, nexus_error_t *error);

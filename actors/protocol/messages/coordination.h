@@ -102,7 +102,8 @@ RECORD_DECLARE (saved_position, SAVED_POSITION)
     F (UINT,   round_limit, _, .since = 5, .max = COORDINATION_COUNT_MAX, .doc = "It reads the model or catches up, and the group may open rounds up to this one; 0: it sets no limit.") \
     F (RECORD, transfer,    model_transfer, .since = 5, .doc = "Of its model.") \
     F (BOOL,   keeps_seal,  _, .since = 6, .doc = "After a sealed closing cycle, it needs no further round until a pass begins.") \
-    F (UINT,   unmerged,    _, .since = 6, .max = COORDINATION_COUNT_MAX, .doc = "Its batches that a fragment has yet to merge.")
+    F (UINT,   unmerged,    _, .since = 6, .max = COORDINATION_COUNT_MAX, .doc = "Its batches that a fragment has yet to merge.") \
+    F (UINT,   ended_at,    _, .since = 6, .max = COORDINATION_COUNT_MAX, .doc = "The progress at which its program has ended its training after a closing cycle; 0: it has not.")
 RECORD_DECLARE (rank_state, RANK_STATE)
 
 #define RANK_REPORT(F) \
@@ -141,7 +142,8 @@ RECORD_DECLARE (round_plan, ROUND_PLAN)
     F (STRING, waits_for,      _, .max = 199, .doc = "Why there are no leases, or which rank delays the rounds.") \
     F (BOOL,   is_closed,      _, .doc = "The newest closing cycle has merged the work of all healthy ranks.") \
     F (UINT,   link_rate,      _, .since = 4, .unit = "bytes", .doc = "The usual one of the ranks.") \
-    F (UINT,   unmerged,       _, .since = 6, .doc = "The sum of that field of the other ranks.")
+    F (UINT,   unmerged,       _, .since = 6, .doc = "The sum of that field of the other ranks.") \
+    F (UINT,   ended_at,       _, .since = 6, .doc = "That field of rank 0, whose model is the result of the job.")
 RECORD_DECLARE (rank_directive, RANK_DIRECTIVE)
 
 /* clang-format on */

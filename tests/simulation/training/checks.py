@@ -41,6 +41,8 @@ def check_one_model(training):
     job = training.jobs[-1]
     finishers = _list_finishers(job, training)
     first = [process for process in finishers if process.rank == 0][-1]
+    if training.scenario.is_elastic and training.scenario.counts_own_steps:
+        finishers = [first]  # each rank ends at its own time
     models = {str(process): process.result.model for process in finishers}
     models |= {name: torch.load(first.folder / name) for name in ("model.pt", "common.pt")}
     assert job.newest_copy, "the job has left no model"
@@ -141,7 +143,7 @@ def check_elastic_batches(training):
     missing = sum(max(scenario.epochs - samples[sample], 0) for sample in range(scenario.batches))
     has_leases = not _counts_lost_batches(training)
     if scenario.loop == "steps":
-        missing = max(scenario.total - len(counted), 0)
+        missing = 0 if scenario.counts_own_steps else max(scenario.total - len(counted), 0)
     if not _list_losses(training):
         assert not missing, f"lost batches: {missing} without a fault"
     elif has_leases:

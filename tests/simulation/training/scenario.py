@@ -71,6 +71,11 @@ class Scenario:
         return self.epochs * self.batches
 
     @property
+    def counts_own_steps(self):
+        """Whether the loop "steps" is one over ``range(run.steps, N)``. Otherwise it follows ``run.progress``."""
+        return self.loop == "steps" and (not self.is_elastic or self.seed % 4 == 1)
+
+    @property
     def is_lossless(self):
         return self.options.get("codec") == "none"
 

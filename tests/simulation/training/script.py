@@ -119,7 +119,7 @@ class Script:
 
     def steps(self):
         run = nexus.torch.diloco(self.model, self.optimizer, **self.scenario.options)
-        if run.is_elastic:
+        if not self.scenario.counts_own_steps:
             while run.progress < self.scenario.total:
                 self.train(*divmod(run.progress, self.scenario.batches))
         else:

@@ -29,6 +29,8 @@ from nexus.torch.elastic.late_parameters import LateParameters, SavedLots
 _FINAL_WRITERS = 3
 #: These ranks wait at most so long for the copy of the checkpoint. A minute after the end of rank 0, they are stopped.
 _FINAL_COPY_WAIT_S = 30.0
+#: In this time a due report leaves for the coordinator.
+_REPORT_S = 0.01
 
 
 @dataclass
@@ -212,6 +214,7 @@ class CheckpointWriter:
         """
         rank = self._group.rank
         self._coordinator.train(on=False)
+        time.sleep(_REPORT_S)  # ranks that train on must learn that rank 0 has the final model
         is_writer = rank < _FINAL_WRITERS or status.is_leader
         if not is_writer or not status.progress:
             return
@@ -221,22 +224,23 @@ class CheckpointWriter:
         final = self._make_checkpoint(position, with_optimizers=True)  # a later job may train on
         # A checkpoint from the last cycle has the same progress, but an older position.
         progress = status.progress + 1
-        if rank == 0 and has_final_weights and self._add_script_weights(final):
+        if rank == 0:
             progress += 1  # so this file takes precedence over the files of other ranks
+            if has_final_weights:
+                self._add_script_weights(final)
         wait_seconds = 0 if rank == 0 else _FINAL_COPY_WAIT_S
         self.checkpoint.write_final(progress, final.to_dict(), wait_seconds)
 
-    def _add_script_weights(self, final: ElasticCheckpoint) -> bool:
-        """Puts the weights that the script has set into the final checkpoint. Returns whether there are any."""
+    def _add_script_weights(self, final: ElasticCheckpoint) -> None:
+        """Puts the weights that the script has set, if any, into the final checkpoint."""
         lots = self._late.lots
         changed = final_weights.read_changed([self._fragments, *lots.values()])
         if not changed:
-            return False
+            return
         main_weights, *lot_weights = changed
         final.base, final.buffers = main_weights
         final.late.lots = {number: weights.parameters for number, weights in zip(lots, lot_weights)}
         final.is_changed = True
-        return True
 
     def _make_checkpoint(self, position: bytes, with_optimizers: bool, outer_momentum: Any = None) -> ElasticCheckpoint:
         """Collects a checkpoint's content, without copying weights. ``position`` is the group's place in the data."""
