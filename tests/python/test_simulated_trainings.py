@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import sys
 
 from pathlib import Path
 
@@ -11,9 +12,9 @@ ENGINES = ("fixed", "elastic")
 
 
 def simulate(*arguments):
-    done = subprocess.run(
-        [Path(__file__).parents[1] / "simulate", *arguments], capture_output=True, text=True, check=False
-    )
+    command = [Path(__file__).parents[1] / "simulate", *arguments]
+    environment = {**os.environ, "TORCH_PYTHON": sys.executable}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -32,7 +33,7 @@ def test_further_seeds_pass(engine):
 
 @pytest.mark.parametrize("engine", ENGINES)
 def test_each_planted_fault_is_found(engine):
-    assert "is found" in simulate(engine, "1..150", "--planted")
+    assert "is found" in simulate(engine, "1..600", "--planted")
 
 
 @pytest.mark.parametrize("engine", ENGINES)

@@ -32,7 +32,7 @@ def finds(name, plant, seeds):
         if isinstance(failure, AssertionError) and re.search(plant.finding, str(failure)):
             print(f"{name} is found with seed {seed}: {failure}", flush=True)
             return True
-    print(f"no seed finds {name}", flush=True)
+    print(f"no seed finds {name}; the last one gives: {failure}", flush=True)
     return False
 
 

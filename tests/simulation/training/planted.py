@@ -1,18 +1,19 @@
 """Faults that the engines once had. The simulation must find each, or its checks are too weak."""
 
 from collections.abc import Callable
+from operator import attrgetter
 from typing import NamedTuple
 
 
 class Plant(NamedTuple):
     engine: str
     finding: str  # a pattern for the check that must fail
-    place: str  # of a method, below nexus
-    change: Callable  # gets that method, and returns the wrong one
+    place: str  # of a function, below nexus
+    change: Callable  # gets that function, and returns the wrong one
 
     def apply(self, modules):
-        module, owner, name = f"nexus.{self.place}".rsplit(".", 2)
-        owner = getattr(modules[module], owner)
+        path, _, name = self.place.rpartition(".")
+        owner = attrgetter(path)(modules["nexus"])
         setattr(owner, name, self.change(getattr(owner, name)))
 
 
@@ -52,6 +53,6 @@ PLANTS = {
     ),
     # as in 6e49d9eb
     "thawed-parameters-train-alone": Plant(
-        "fixed", "differ in thawed", "torch.core.model.tensors.ModelTensors.find_unfrozen", _returns([])
+        "fixed", "differ in thawed", "torch.fixed.frozen.find_unfrozen", _returns([])
     ),
 }
