@@ -24,6 +24,10 @@ def test_the_first_seeds_pass(engine):
     assert simulate(engine, "1..150") == "150 of 150 seeds pass\n"
 
 
+def test_seeds_that_have_found_rare_faults_pass():
+    assert simulate("elastic", "325", "340", "532", "598", "739", "917", "1229", "1236") == "8 of 8 seeds pass\n"
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize("engine", ENGINES)
 def test_further_seeds_pass(engine):

@@ -167,6 +167,8 @@ class ElasticDriver(driver.JobDriver):
             return True
         if self._learner.model.unmerged_batches:
             return False
+        if self._learner.is_leaving:  # a job that resumes this job needs the final checkpoint
+            return not is_job_ending()
         if not self._participant.status.is_leader or self.is_finished:
             return True
         if activity.is_exchanging or replica.size > 1:

@@ -2,7 +2,9 @@
 
     TRAINING ---- the rank must stop ----> DRAINED
         |                                     |
-        +-------------> FINISHED <------------+
+        +-------------> LEAVING <-------------+
+                           |
+                        FINISHED
 
 docs/internals/elastic.md lists the parts that it calls.
 """
@@ -46,6 +48,7 @@ from nexus.torch.elastic.timeline import LoggedWait
 class _Stage(Enum):
     TRAINING = auto()
     DRAINED = auto()  # the rank must stop, and sends or has sent everything; its script may still train on
+    LEAVING = auto()  # the training is over, and the rank writes the final checkpoint
     FINISHED = auto()  # the script may do anything with its model
 
 
@@ -120,7 +123,11 @@ class ElasticLearner:
 
     @property
     def is_finished(self) -> bool:
-        return self._stage is _Stage.FINISHED
+        return self._stage in (_Stage.LEAVING, _Stage.FINISHED)
+
+    @property
+    def is_leaving(self) -> bool:
+        return self._stage is _Stage.LEAVING
 
     # ---- steps ----
 
@@ -365,7 +372,7 @@ class ElasticLearner:
     def stop_training(self) -> Status:
         """Finishes the training, and returns the last status for :meth:`leave`. Raises another rank's refusal."""
         status = self.participant.read_status()
-        self._stage = _Stage.FINISHED
+        self._stage = _Stage.LEAVING
         if status.note:
             EpochRecord.decode(status.note)  # raises if the record is a refusal
         return status
@@ -373,7 +380,7 @@ class ElasticLearner:
     @activity.exchanging
     def leave(self, status: Status) -> bool:
         """Stops merging, and writes the final checkpoint. Returns whether this rank has the model of the group."""
-        assert self.is_finished
+        assert self.is_leaving
         self._rounds.wait_for_merges()
         has_group_model = status.timeline != 0 and self.participant.timeline == status.timeline
         if has_group_model:
@@ -389,4 +396,7 @@ class ElasticLearner:
             status.repeated,
             status.dropped,
         )
+        self._stage = _Stage.FINISHED
+        if self._must_exit:
+            exit_by_stop_signal()
         return has_group_model
