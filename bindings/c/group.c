@@ -487,6 +487,11 @@ uint64_t nexus_link_rate (const nexus_group_t *group)
     return usual ? usual : atomic_load (&group->shared.link_rate);
 }
 
+double nexus_served_share (const nexus_group_t *group)
+{
+    return atomic_load (&group->shared.served_share);
+}
+
 int nexus_require_release (nexus_group_t *group, int release)
 {
     atomic_store (&group->shared.required_release, release);
@@ -531,6 +536,7 @@ int nexus_announce_model (nexus_group_t *group, uint64_t parameters, int merges,
                                 "a model has at most 999,000 million parameters");
     if (!atomic_load (&group->shared.has_aggregators))
         return 0;
+    atomic_store (&group->shared.steps.merges, merges != 0);
     const contributor_join_t join = {group->join_ms, {parameters, merges != 0}};
     if (parameters >= SIZING_PARAMETERS_MIN &&
         group_ask (group, "contributor", &contributor_join_record, &join, NULL, error) < 0)

@@ -149,6 +149,8 @@ NEXUS_EXPORT int nexus_has_old_worker (const nexus_group_t *group);
 /*  Returns the bytes a second that this worker can send to others, or 0 if tensors have not waited for the
     network. In an elastic job it is the usual rate of the ranks, if that is known. */
 NEXUS_EXPORT uint64_t nexus_link_rate (const nexus_group_t *group);
+/*  Returns the share of the parameters whose aggregators serve on the worker of this rank, from 0 to 1. */
+NEXUS_EXPORT double nexus_served_share (const nexus_group_t *group);
 /*  Returns the id of the job. The text belongs to the group. */
 NEXUS_EXPORT const char *nexus_job (const nexus_group_t *group);
 
@@ -496,6 +498,15 @@ NEXUS_EXPORT void nexus_count_steps (nexus_group_t *group, uint64_t steps, uint6
     exchange has at least this progress; 0: not known. Then Nexus warns of a model that is further
     behind. Does not block. */
 NEXUS_EXPORT void nexus_note_progress (nexus_group_t *group, uint64_t progress, uint64_t common);
+
+/*  Says which share of this rank's recent steps reaches the common model, from 0 to 1. At first it is
+    1. With an uplink of needed_rate bytes a second, all of them would; 0: they do, or it is not known.
+    `nexus job show` counts only that share. Does not block. */
+NEXUS_EXPORT void nexus_note_merged (nexus_group_t *group, double share, uint64_t needed_rate);
+
+/*  Says how many times sooner than one machine the job will probably be done on its slow links; 0
+    withdraws the estimate. While it is below 1, `nexus job show` warns. Does not block. */
+NEXUS_EXPORT void nexus_note_speed_up (nexus_group_t *group, double speed_up);
 
 /*  Waits for at most a second until the worker has all values and counts of this rank. Call it
     before the process ends without nexus_leave. */

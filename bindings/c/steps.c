@@ -1,6 +1,9 @@
 /*  steps - a program tells how it spends its time, and how far it is */
+#include "actors/protocol/messages/step_figures.h"
 #include "bindings/c/group_private.h"
 #include "runtime/clock.h"
+
+#include <math.h>
 
 void nexus_set_activity (nexus_group_t *group, nexus_activity_t activity)
 {
@@ -24,6 +27,19 @@ void nexus_note_progress (nexus_group_t *group, uint64_t progress, uint64_t comm
     step_counters_t *counters = &group->shared.steps;
     atomic_store (&counters->progress, progress < TRAINED_MAX ? progress : TRAINED_MAX);
     atomic_store (&counters->common, common < TRAINED_MAX ? common : TRAINED_MAX);
+}
+
+void nexus_note_merged (nexus_group_t *group, double share, uint64_t needed_rate)
+{
+    step_counters_t *counters = &group->shared.steps;
+    atomic_store (&counters->needed_rate,
+                  needed_rate < STEP_COUNT_MAX ? needed_rate : STEP_COUNT_MAX);
+    atomic_store (&counters->unmerged_percent, 100 * (1 - fmax (fmin (share, 1), 0)));
+}
+
+void nexus_note_speed_up (nexus_group_t *group, double speed_up)
+{
+    atomic_store (&group->shared.steps.speed_up, fmin (fmax (speed_up, 0), STEP_SPEED_UP_MAX));
 }
 
 void nexus_deliver_reports (nexus_group_t *group)

@@ -53,6 +53,15 @@ def test_only_the_outer_call_of_an_exchange_counts():
     assert told == [(0,), IN_EXCHANGE, BETWEEN_STEPS, IN_STEPS, (4, 3, 10)]
 
 
+def test_a_step_counts_by_its_size():
+    activity, told = Activity(), []
+    activity.start(SimpleNamespace(count_steps=lambda steps, *_: told.append(steps)), 1)
+    activity.set_step_size(0.75)
+    for _ in range(8):
+        activity.count_step()
+    assert told == [0, 0, 1, 1, 1, 0, 1, 1, 1]
+
+
 def test_a_model_is_sure_to_have_the_steps_before_the_former_exchange():
     activity, told = Activity(), {}
     activity.start(SimpleNamespace(count_steps=lambda *_: None, note_progress=told.__setitem__), 1)
@@ -216,6 +225,10 @@ def test_a_job_says_whether_further_machines_help(cluster, program, gang):
     )
     for view in ("show", "top"):
         until(lambda view=view: re.search(lines, cluster.nexus("job", view, job), re.MULTILINE))
+    if gang is FIXED and program is not synchronous:
+        until(lambda: "With --ranks MIN:MAX" in read(cluster, job)["throughput"]["statement"])
+    else:
+        assert "--ranks" not in read(cluster, job)["throughput"]["statement"]
     if gang is ELASTIC:
         cluster.kill(job, 1)
         alone = r"One rank does [.\d]+ steps a second; [^.]*\.$"

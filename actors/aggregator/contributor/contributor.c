@@ -76,6 +76,16 @@ static uint64_t find_site_rate (const contributor_t *self)
     return 0;
 }
 
+static double find_served_share (const contributor_t *self)
+{
+    const group_view_t *view = &self->exchange.view;
+    size_t served = 0;
+    for (size_t part = 0; part < view->aggregation.shards; part++)
+        served += record_key_equal (&view->shards.items[level_copy_in_use (view, part)].node,
+                                    &self->exchange.args->agent);
+    return served ? (double)served / (double)view->aggregation.shards : 0;
+}
+
 static bool is_used (const contributor_t *self, const record_key_t *node)
 {
     for (size_t i = 0; i < self->exchange.up.peers.count; i++)
@@ -256,6 +266,7 @@ static void receive_view (contributor_t *self, context_t *ctx, const group_view_
     atomic_store (&self->exchange.args->shared->oldest_release, (int)copy.oldest_release);
     atomic_store (&self->exchange.args->shared->has_aggregators, copy.aggregation.shards > 0);
     atomic_store (&self->exchange.args->shared->site_rate, find_site_rate (self));
+    atomic_store (&self->exchange.args->shared->served_share, find_served_share (self));
     for (size_t i = 0; new_epoch && i < self->exchange.open.count; i++)
         self->exchange.open.items[i]->progress_ns = context_now (ctx);
     if (is_in_view (self))

@@ -55,6 +55,7 @@ typedef struct {
     /*  What slow connections carry each second: of this worker, and the usual one of an elastic job. 0: none. */
     _Atomic uint64_t link_rate, usual_link_rate;
     _Atomic uint64_t site_rate; /* of the tested uplink, if tensors leave the site; else 0 */
+    _Atomic double served_share; /* of the parts, those that this worker serves */
     _Atomic int stopping;
     _Atomic int quorum;    /* aggregation.quorum of the job */
     _Atomic int codec;     /* aggregation.codec of the job */

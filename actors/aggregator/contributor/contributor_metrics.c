@@ -100,6 +100,18 @@ void rank_metrics_measure_steps (rank_metrics_t *self, const context_t *ctx)
     step_meter_tick (&self->steps, &mark);
 }
 
+/*  Adds what the program has said to what the meter has measured. */
+static step_figures_t read_steps (const rank_metrics_t *self)
+{
+    const step_counters_t *counters = &self->exchange->args->shared->steps;
+    step_figures_t figures = step_meter_read (&self->steps);
+    figures.merges = atomic_load (&counters->merges);
+    figures.unmerged_percent = atomic_load (&counters->unmerged_percent);
+    figures.needed_rate = atomic_load (&counters->needed_rate);
+    figures.speed_up = atomic_load (&counters->speed_up);
+    return figures;
+}
+
 static uint64_t traffic (const rank_metrics_t *self)
 {
     return atomic_load (&self->exchange->args->shared->pushed) +
@@ -136,7 +148,7 @@ void rank_metrics_flush (rank_metrics_t *self, context_t *ctx)
                               .bytes_pulled = atomic_load (&self->exchange->args->shared->pulled),
                               .transfer = transfer};
     if (tells_steps)
-        metrics.steps = step_meter_read (&self->steps);
+        metrics.steps = read_steps (self);
     metrics.trained.common = find_common_progress (self);
     metrics.trained.progress = atomic_load (&self->exchange->args->shared->steps.progress);
     self->progress_told = metrics.trained.progress;

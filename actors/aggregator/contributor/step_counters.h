@@ -28,4 +28,8 @@ typedef struct {
     _Atomic uint64_t progress, common; /* as in a trained_t */
     stopwatch_t between_ns, exchange_ns;
     _Atomic int64_t coordinator_ns;
+    /*  As in a step_figures_t. */
+    _Atomic bool merges;
+    _Atomic double unmerged_percent, speed_up;
+    _Atomic uint64_t needed_rate;
 } step_counters_t;

@@ -12,14 +12,18 @@
 #include <string.h>
 
 enum { STATEMENT_MAX = 600, PROGRESS_MAX = 100 };
-#define PERCENT_MIN 0.5 /* less is not worth a word */
-#define SLOWER_MAX  0.9 /* a slower rank has at most this part of the speed of the fastest one */
+#define PERCENT_MIN     0.5 /* less is not worth a word */
+#define SLOWER_MAX      0.9 /* a slower rank has at most this part of the speed of the fastest one */
+#define ADVICE_PERCENT  15  /* a smaller loss gets no advice */
+#define FACTOR_GAIN_MIN 1.05
 
 /*  Sums over the ranks that run. */
 typedef struct {
     size_t running, counting;
     uint64_t idle_ms;               /* the least of the measured ranks */
     const step_figures_t *furthest; /* of those that know the length; or NULL */
+    bool merges;                    /* a rank does */
+    double speed_up;                /* the highest estimate of a rank; 0: there is none */
 } survey_t;
 
 static void append (char *text, size_t size, const char *format, ...)
@@ -69,6 +73,8 @@ static rank_throughput_t describe_rank (const throughput_report_t *report)
     rank.work_percent = take_percent (figures->work_us, figures, &left);
     rank.between_percent = take_percent (figures->between_us, figures, &left);
     rank.alone_steps_per_s = rank.steps_per_s * 100 / fmax (left, 1e-3);
+    rank.unmerged_percent = figures->unmerged_percent;
+    rank.needed_rate = figures->needed_rate;
     return rank;
 }
 
@@ -90,6 +96,8 @@ static survey_t list_ranks (const throughput_facts_t *facts, job_throughput_t *o
             continue;
         is_listed[report->steps->rank] = true;
         survey.counting++;
+        survey.merges |= figures->merges;
+        survey.speed_up = fmax (survey.speed_up, figures->speed_up);
         /*  A rank without a measurement is hardly further, and does not know the time that is left. */
         const step_figures_t *best = survey.furthest;
         if (figures->total &&
@@ -120,7 +128,7 @@ static double add_up_machines (job_throughput_t *out)
     for (size_t i = 0; i < out->ranks.count; i++) {
         const bool is_next = !i || strcmp (ranks[i].worker, ranks[i - 1].worker) != 0;
         out->machines += is_next;
-        out->steps_per_s += ranks[i].steps_per_s;
+        out->steps_per_s += ranks[i].steps_per_s * (1 - ranks[i].unmerged_percent / 100);
         machine = (is_next ? 0 : machine) + ranks[i].alone_steps_per_s;
         fastest = fmax (fastest, machine);
     }
@@ -151,8 +159,10 @@ static double find_stepping_percent (const rank_throughput_t *rank)
 
 /*  A rank that waits for others does not know why. It waits for the slowest rank as far as that is
     longer in its steps, and for the network as far as the data of another rank takes longer. */
-static causes_t find_causes (const job_throughput_t *all, bool has_network)
+static causes_t find_causes (const job_throughput_t *all, const job_profile_t *profile)
 {
+    /*  Paths appear only after some rounds. The workers include those of the aggregators. */
+    const bool has_network = profile->workers.count > 1;
     const rank_throughput_t *ranks = all->ranks.items;
     const double count = (double)all->ranks.count;
     causes_t out = {.slower = ranks};
@@ -222,8 +232,7 @@ static cause_t find_largest (const causes_t *causes, cause_t apart)
 /*  Names the largest cause, and the next one if that is at least a quarter of it. */
 static void append_causes (const job_throughput_t *all, const job_profile_t *profile, char *text)
 {
-    /*  Paths appear only after some rounds. The workers include those of the aggregators. */
-    const causes_t causes = find_causes (all, profile->workers.count > 1);
+    const causes_t causes = find_causes (all, profile);
     const cause_t first = find_largest (&causes, CAUSES);
     const cause_t second = find_largest (&causes, first);
     const char *whose = all->ranks.count > 1 ? "their" : "its";
@@ -239,6 +248,66 @@ static void append_causes (const job_throughput_t *all, const job_profile_t *pro
         append_cause (&causes, second, profile, text);
     }
     append (text, STATEMENT_MAX, ".");
+}
+
+/*  ---- what helps ----------------------------------------------------------------------------- */
+
+/*  Names the machine that loses most of its steps. A machine's ranks share its uplink. */
+static void append_unmerged (const job_throughput_t *all, char *text)
+{
+    const rank_throughput_t *ranks = all->ranks.items, *worst = NULL, *last = NULL;
+    size_t machines = 0;
+    for (const rank_throughput_t *rank = ranks; rank < ranks + all->ranks.count; rank++) {
+        if (rank->unmerged_percent < ADVICE_PERCENT)
+            continue;
+        machines += !last || strcmp (last->worker, rank->worker) != 0;
+        last = rank;
+        if (!worst || rank->unmerged_percent > worst->unmerged_percent)
+            worst = rank;
+    }
+    if (!worst)
+        return;
+    const double merged_percent = round (100 - worst->unmerged_percent);
+    if (merged_percent > 0)
+        append (text, STATEMENT_MAX, " Only %.0f %% of the steps of %s count", merged_percent,
+                worst->worker);
+    else
+        append (text, STATEMENT_MAX, " The machine %s adds nothing", worst->worker);
+    append (text, STATEMENT_MAX, ", because its link is too slow");
+    if (worst->needed_rate) {
+        const double mbit = ceil ((double)worst->needed_rate * 8 / 1e5) / 10;
+        append (text, STATEMENT_MAX, ": it needs an uplink of %.*f Mbit/s", mbit < 10 ? 1 : 0,
+                mbit < 10 ? mbit : ceil (mbit));
+    }
+    append (text, STATEMENT_MAX, ".");
+    if (machines > 1)
+        append (text, STATEMENT_MAX, " %zu more %s too slow a link.", machines - 1,
+                machines == 2 ? "machine has" : "machines have");
+}
+
+/*  Returns whether the ranks lose much time to one rank, or to the link of one machine. */
+static bool are_unequal (const job_throughput_t *all, const job_profile_t *profile)
+{
+    const causes_t causes = find_causes (all, profile);
+    const double for_link = diagnosis_find_slow_link (profile) ? causes.percent[CAUSE_NETWORK] : 0;
+    return causes.percent[CAUSE_RANK] + for_link >= ADVICE_PERCENT;
+}
+
+/*  Appends at most one advice. */
+static void append_advice (const throughput_facts_t *facts, const survey_t *survey,
+                           const job_throughput_t *all, char *text)
+{
+    const bool has_spare_worker = facts->profile->workers.count > all->machines;
+    if (survey->merges && !job_is_elastic (facts->job) && are_unequal (all, facts->profile))
+        append (text, STATEMENT_MAX,
+                " With --ranks MIN:MAX, the job is elastic, and no rank waits for a slower one.");
+    else if (survey->speed_up > 0 && survey->speed_up < 1)
+        append (text, STATEMENT_MAX,
+                " On these links, one machine would probably be done sooner. What helps: %sa "
+                "smaller trained part (LoRA), more accumulation, or a longer training.",
+                has_spare_worker ? "" : "a worker beside the master on a fast link, ");
+    else if (all->factor >= FACTOR_GAIN_MIN)
+        append (text, STATEMENT_MAX, " The gain in time is usually smaller.");
 }
 
 /*  ---- the sentences -------------------------------------------------------------------------- */
@@ -301,6 +370,8 @@ static bool write_statement (const throughput_facts_t *facts, const survey_t *su
     if (unmeasured)
         append (text, STATEMENT_MAX, " %zu more %s not measured.", unmeasured,
                 unmeasured == 1 ? "rank is" : "ranks are");
+    append_unmerged (out, text);
+    append_advice (facts, survey, out, text);
     return true;
 }
 

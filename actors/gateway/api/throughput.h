@@ -1,7 +1,8 @@
 /*  throughput - says in a sentence whether further machines help, and how far a training is
 
-    The sentence compares the steps that all ranks make with those that the fastest machine makes in
-    the time of its steps alone. Then it names what takes the rest of the time.
+    The sentence compares the steps that reach the common model with those that the fastest machine
+    makes in the time of its steps alone. Then it names what takes the rest of the time. Further
+    sentences name a machine whose steps are lost, and say what helps.
 
     Pure functions.
 */

@@ -3,8 +3,9 @@
 
 #include "runtime/record/record.h"
 
-#define STEP_COUNT_MAX   UINT64_C (1000000000000000)
-#define STEP_LEFT_MS_MAX UINT64_C (315360000000) /* ten years */
+#define STEP_COUNT_MAX    UINT64_C (1000000000000000)
+#define STEP_LEFT_MS_MAX  UINT64_C (315360000000) /* ten years */
+#define STEP_SPEED_UP_MAX 4096
 
 /* clang-format off */
 #define STEP_FIGURES(F) \
@@ -20,7 +21,11 @@
     F (UINT, total, _, .since = 5, .max = STEP_COUNT_MAX, .doc = "Its length in that unit; 0: not known.") \
     F (UINT, left_ms, _, .since = 5, .unit = "ms", .max = STEP_LEFT_MS_MAX, .doc = "The time for the rest, at the measured speed; 0: not known.") \
     F (REAL, recent_steps_per_s, _, .since = 5, .min = 0, .max = 1e9, .doc = "With time_us: its speed in the last 5 to 10 seconds.") \
-    F (REAL, recent_exchange_percent, _, .since = 5, .min = 0, .max = 100, .unit = "%", .doc = "With time_us: waiting, transfer and work in these seconds.")
+    F (REAL, recent_exchange_percent, _, .since = 5, .min = 0, .max = 100, .unit = "%", .doc = "With time_us: waiting, transfer and work in these seconds.") \
+    F (BOOL, merges, _, .since = 6, .doc = "Its program merges models, as DiLoCo does.") \
+    F (REAL, unmerged_percent, _, .since = 6, .min = 0, .max = 100, .unit = "%", .doc = "The part of its recent steps that does not reach the common model.") \
+    F (UINT, needed_rate, _, .since = 6, .max = STEP_COUNT_MAX, .unit = "bytes", .doc = "With an uplink of so many bytes a second, all its steps would count; 0: they do, or it is not known.") \
+    F (REAL, speed_up, _, .since = 6, .min = 0, .max = STEP_SPEED_UP_MAX, .doc = "How many times sooner than one machine the job will probably be done on its slow links; 0: the rank has no estimate.")
 RECORD_DECLARE (step_figures, STEP_FIGURES)
 
 #define RANK_STEPS(F) \

@@ -140,10 +140,13 @@ _PLAIN: tuple[tuple[Any, ...], ...] = (
     ("nexus_oldest_release", c.c_int, _group),
     ("nexus_has_old_worker", c.c_int, _group),
     ("nexus_link_rate", c.c_uint64, _group),
+    ("nexus_served_share", c.c_double, _group),
     ("nexus_measure_link", c.c_uint64, _group, c.c_uint64),
     ("nexus_stopping", c.c_int, _group),
     ("nexus_count_steps", None, _group, c.c_uint64, c.c_uint64, c.c_uint64),
     ("nexus_note_progress", None, _group, c.c_uint64, c.c_uint64),
+    ("nexus_note_merged", None, _group, c.c_double, c.c_uint64),
+    ("nexus_note_speed_up", None, _group, c.c_double),
     ("nexus_deliver_reports", None, _group),
     ("nexus_set_activity", None, _group, c.c_int),
     ("nexus_traffic", None, _group, _out_u64, _out_u64),
@@ -233,7 +236,7 @@ _FAILING: tuple[tuple[Any, ...], ...] = (
     ("nexus_plugin_answer", c.c_int, c.c_void_p, c.POINTER(c.c_void_p), c.POINTER(Response)),
 )
 #: These keep the lock of the interpreter. To get it back from another thread can take milliseconds.
-_OF_EACH_STEP = ("nexus_count_steps", "nexus_note_progress", "nexus_set_activity")
+_OF_EACH_STEP = ("nexus_count_steps", "nexus_note_merged", "nexus_note_progress", "nexus_set_activity")
 
 _OF_WORKER = Path("/.nexus/host")
 

@@ -1862,6 +1862,12 @@ class RankThroughput(Record):
     """It copies, checks and saves for Nexus. (%)"""
     between_percent: float = 0.0
     """Its script does other things than steps, such as tests between epochs. (%)"""
+    unmerged_percent: float = 0.0
+    """The part of its steps that does not reach the common model, because its link is too slow.
+    (%)"""
+    needed_rate: int = 0
+    """With an uplink of so many bytes a second, all its steps would count; 0: they do, or it is
+    not known. (bytes)"""
 
 
 @dataclass
@@ -1876,7 +1882,7 @@ class JobThroughput(Record):
     machines: int = 0
     """Workers with measured ranks."""
     steps_per_s: float = 0.0
-    """Of all measured ranks."""
+    """Of all measured ranks, without the steps that do not reach the common model."""
     factor: float = 0.0
     """These steps, divided by alone_steps_per_s of the ranks of the fastest machine; 0: the
     statement has none."""

@@ -437,6 +437,18 @@ class Group:
         if self._handle is not None:
             _library.library.nexus_note_progress(self._handle, progress, common)
 
+    def note_merged(self, share: float, needed_rate: int = 0) -> None:
+        """Says which share of this rank's recent steps reaches the common model, and with which uplink, in bytes a
+        second, all of them would. ``nexus job show`` counts only that share. ``nexus.torch`` calls it."""
+        if self._handle is not None:
+            _library.library.nexus_note_merged(self._handle, share, needed_rate)
+
+    def note_speed_up(self, speed_up: float) -> None:
+        """Says how many times sooner than one machine the job will probably be done on its slow links; 0 withdraws the
+        estimate. While it is below 1, ``nexus job show`` warns. ``nexus.torch`` calls it."""
+        if self._handle is not None:
+            _library.library.nexus_note_speed_up(self._handle, speed_up)
+
     def deliver_reports(self) -> None:
         """Waits for at most a second until the worker has all values and counts of this rank. Call it before the
         process ends without :meth:`leave`."""
@@ -492,6 +504,11 @@ class Group:
         """The bytes a second that this worker can send to others; 0 if tensors have not waited for the network. In an elastic
         job it is the usual rate of the ranks, if that is known."""
         return int(_library.library.nexus_link_rate(self._live()))
+
+    @property
+    def served_share(self) -> float:
+        """The share of the parameters whose aggregators serve on the worker of this rank, from 0 to 1."""
+        return float(_library.library.nexus_served_share(self._live()))
 
     @property
     def has_old_worker(self) -> bool:

@@ -8,6 +8,7 @@
 
 enum { RANKS = 4, NOW_MS = 5000 };
 #define SECOND_US UINT64_C (1000000)
+#define SMALLER   " The gain in time is usually smaller."
 
 static job_t job;
 static task_t tasks[RANKS];
@@ -67,10 +68,10 @@ static void test_a_slow_uplink_is_named (void **state)
     for (size_t i = 0; i < 4; i++)
         spend (i, i == 1 ? 0 : 6, i == 1 ? 7 : 1, 1);
     assert_string_equal (say (), "4 machines do 3.7 times the steps of the fastest one; "
-                                 "7 % of their time goes to waiting for the network.");
+                                 "7 % of their time goes to waiting for the network." SMALLER);
     paths[1].transfer_ms = 50;
     assert_string_equal (say (), "4 machines do 3.7 times the steps of the fastest one; "
-                                 "7 % of their time goes to waiting for the uplink of home-2.");
+                                 "7 % of their time goes to waiting for the uplink of home-2." SMALLER);
     assert_float_equal (out.factor, 3.68, 1e-6);
     assert_float_equal (out.steps_per_s, 40, 1e-6);
 }
@@ -97,7 +98,7 @@ static void test_a_fixed_job_waits_for_its_slowest_rank (void **state)
     assert_string_equal (say (),
                          "4 machines do 2.0 times the steps of the fastest one; 30 % of their "
                          "time goes to waiting for the slower rank 2 on home-3, and 10 % to "
-                         "copying and saving the model.");
+                         "copying and saving the model." SMALLER);
     spend (2, 39, 0, 10);
     assert_non_null (strstr (say (), "40 % of their time goes to waiting for each other"));
 }
@@ -109,7 +110,77 @@ static void test_a_slow_rank_of_an_elastic_job_only_adds_less (void **state)
     job.spec.gang.elastic = true;
     steps[1].figures.steps = 300;
     assert_string_equal (say (), "2 machines do 1.3 times the steps of the faster one; "
-                                 "exchanges take hardly any of their time.");
+                                 "exchanges take hardly any of their time." SMALLER);
+}
+
+static void test_only_steps_that_reach_the_model_count (void **state)
+{
+    (void)state;
+    begin (4);
+    job.spec.gang.elastic = true;
+    steps[3].figures.unmerged_percent = 100;
+    steps[3].figures.needed_rate = 420000;
+    assert_string_equal (say (), "4 machines do 3.0 times the steps of the fastest one; exchanges "
+                                 "take hardly any of their time. The machine home-4 adds nothing, "
+                                 "because its link is too slow: it needs an uplink of 3.4 "
+                                 "Mbit/s." SMALLER);
+    assert_float_equal (out.steps_per_s, 30, 1e-6);
+    assert_float_equal (out.ranks.items[3].steps_per_s, 10, 1e-6);
+    assert_float_equal (out.ranks.items[3].unmerged_percent, 100, 1e-6);
+    assert_int_equal (out.ranks.items[3].needed_rate, 420000);
+
+    steps[3].figures.unmerged_percent = 60;
+    steps[3].figures.needed_rate = 12510000;
+    steps[1].figures.unmerged_percent = 40;
+    assert_non_null (strstr (say (), " 3.0 times "));
+    assert_non_null (strstr (say (), ". Only 40 % of the steps of home-4 count, because its link "
+                                     "is too slow: it needs an uplink of 101 Mbit/s. 1 more "
+                                     "machine has too slow a link."));
+    reports[1].worker = "home-4";
+    steps[3].figures.needed_rate = 0;
+    assert_non_null (strstr (say (), " count, because its link is too slow." SMALLER));
+
+    steps[1].figures.unmerged_percent = steps[3].figures.unmerged_percent = 10;
+    assert_null (strstr (say (), "too slow"));
+    assert_float_equal (out.steps_per_s, 38, 1e-6);
+}
+
+static void test_links_on_which_one_machine_is_sooner_get_advice (void **state)
+{
+    (void)state;
+    begin (4);
+    steps[2].figures.speed_up = 0.8;
+    assert_non_null (strstr (say (), " time. On these links, one machine would probably be done "
+                                     "sooner. What helps: a smaller trained part (LoRA), more "
+                                     "accumulation, or a longer training."));
+    profile.workers.count = RANKS;
+    assert_non_null (strstr (say (), "helps: a worker beside the master on a fast link, a "));
+    steps[2].figures.speed_up = 1.4;
+    assert_null (strstr (say (), "sooner"));
+}
+
+static void test_a_fixed_job_with_unequal_ranks_is_pointed_to_a_range (void **state)
+{
+    const char *const range = ". With --ranks MIN:MAX, the job is elastic, and no rank waits";
+    (void)state;
+    for (int is_link = 0; is_link < 2; is_link++) {
+        begin (4);
+        for (size_t i = 0; i < 4; i++)
+            spend (i, i == 2 ? 0 : 40, i == 2 && is_link ? 40 : 0, 0);
+        paths[2].transfer_ms = is_link ? 50 : 10;
+        assert_null (strstr (say (), range)); /* only a program that merges can be elastic */
+        steps[0].figures.merges = true;
+        assert_non_null (strstr (say (), range));
+        job.spec.gang.elastic = true;
+        assert_null (strstr (say (), range));
+    }
+    job.spec.gang.elastic = false;
+    paths[2].transfer_ms = 10; /* all links are slow */
+    assert_null (strstr (say (), range));
+    for (size_t i = 0; i < 4; i++)
+        spend (i, i == 2 ? 0 : 15, 0, 0);
+    assert_non_null (strstr (say (), "11 % of their time goes to waiting for the slower rank 2"));
+    assert_null (strstr (say (), range));
 }
 
 static void test_tests_between_epochs_are_no_gain (void **state)
@@ -120,7 +191,7 @@ static void test_tests_between_epochs_are_no_gain (void **state)
         steps[i].figures.between_us = 25 * SECOND_US;
     assert_string_equal (say (),
                          "4 machines do 3.0 times the steps of the fastest one; "
-                         "25 % of their time goes to what the script does between its steps.");
+                         "25 % of their time goes to what the script does between its steps." SMALLER);
 }
 
 static void test_one_machine_has_no_factor (void **state)
@@ -258,6 +329,9 @@ int main (void)
         cmocka_unit_test (test_one_path_does_not_tell_the_slow_end),
         cmocka_unit_test (test_a_fixed_job_waits_for_its_slowest_rank),
         cmocka_unit_test (test_a_slow_rank_of_an_elastic_job_only_adds_less),
+        cmocka_unit_test (test_only_steps_that_reach_the_model_count),
+        cmocka_unit_test (test_links_on_which_one_machine_is_sooner_get_advice),
+        cmocka_unit_test (test_a_fixed_job_with_unequal_ranks_is_pointed_to_a_range),
         cmocka_unit_test (test_tests_between_epochs_are_no_gain),
         cmocka_unit_test (test_one_machine_has_no_factor),
         cmocka_unit_test (test_the_ranks_of_a_machine_count_together),

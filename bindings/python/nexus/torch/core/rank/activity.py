@@ -23,6 +23,8 @@ class Activity:
     def __init__(self) -> None:
         self._group: Group | None = None
         self._processes = 1
+        self._step_size = 1.0
+        self._unreported_steps = 0.0  # Less than one.
         self._is_exchanging = False
         self._script_activity = IN_STEPS  # What the thread does outside an exchange.
         self._done = 0  # The batches so far.
@@ -37,6 +39,10 @@ class Activity:
         self._group = group
         self._processes = processes
         group.count_steps(0)
+
+    def set_step_size(self, size: float) -> None:
+        """Lets each further step count as ``size`` steps, so that ranks with different batches can be compared."""
+        self._step_size = size
 
     @property
     def is_exchanging(self) -> bool:
@@ -98,6 +104,14 @@ class Activity:
         if self._group:
             self._group.note_progress(progress, min(self._progress_in_base, progress))
 
+    def report_merged(self, share: float, needed_rate: int) -> None:
+        """Reports the share of this rank's recent steps that reaches the common model. It holds until the next report.
+
+        With an uplink of ``needed_rate`` bytes a second, all steps would count. It is 0 if they do.
+        """
+        if self._group:
+            self._group.note_merged(share, needed_rate)
+
     def flush_reports(self) -> None:
         """Waits briefly until the worker has all reports of this rank. Call it before a signal ends the process."""
         if self._group:
@@ -111,7 +125,8 @@ class Activity:
     def count_step(self) -> None:
         """Reports one step for each process of this rank, together with the last recorded progress."""
         if self._group:
-            self._group.count_steps(self._processes, self._done, self._total)
+            steps, self._unreported_steps = divmod(self._unreported_steps + self._processes * self._step_size, 1)
+            self._group.count_steps(int(steps), self._done, self._total)
 
 
 #: The reporter of this process.
