@@ -9,7 +9,7 @@
 #include <string.h>
 
 enum {
-    STEPS_MS = 5000,        /* older steps of a rank say nothing about the present */
+    CURRENT_MS = 5000,      /* see is_current */
     EARLY_JOINS_MAX = 1024, /* further tasks ask again */
 };
 
@@ -27,7 +27,7 @@ void local_rank_take_metrics (local_rank_t *local, const task_metrics_t *metrics
     local->pulled = metrics->bytes_pulled;
     local->transfer = metrics->transfer;
     local->steps = metrics->steps;
-    local->steps_ns = now_ns;
+    local->metrics_ns = now_ns;
     if (metrics->trained.progress != local->trained.progress)
         local->trained_ns = now_ns;
     local->trained = metrics->trained;
@@ -39,16 +39,33 @@ void local_rank_take_profile (local_rank_t *local, const message_t *message, int
     rank_progress_take_profile (&local->progress, message->body, now_ns);
 }
 
+/*  A rank repeats each second what it says about the present. It cannot withdraw that when its process
+    ends or stands still, and its run can last for minutes after that. */
+static bool is_current (int64_t heard_ns, int64_t now_ns)
+{
+    return now_ns - heard_ns < MS_TO_NS (CURRENT_MS);
+}
+
 bool local_rank_has_steps (const local_rank_t *local, int64_t now_ns)
 {
-    return local->steps.counts && now_ns - local->steps_ns < MS_TO_NS (STEPS_MS);
+    return local->steps.counts && is_current (local->metrics_ns, now_ns);
+}
+
+exchange_profile_t local_rank_read_profile (const local_rank_t *local, int64_t now_ns)
+{
+    exchange_profile_t profile = *(const exchange_profile_t *)local->profile->body;
+    if (!is_current (local->progress.heard_ns, now_ns)) {
+        profile.stalled_ms = 0;
+        profile.waits_for = "";
+    }
+    return profile;
 }
 
 void local_rank_report (const local_rank_t *local, int64_t now_ns, task_state_t *task)
 {
     task->bytes_pushed = local->pushed;
     task->bytes_pulled = local->pulled;
-    task->transfer = local->transfer;
+    task->transfer = is_current (local->metrics_ns, now_ns) ? local->transfer : (model_transfer_t){0};
     task->trained = local->trained;
     task->trained.step_ms = local->trained.progress ? NS_TO_MS (now_ns - local->trained_ns) : 0;
     task->model = local->model;

@@ -25,7 +25,7 @@ typedef struct {
     uint64_t pushed, pulled;
     model_transfer_t transfer;
     step_figures_t steps;
-    int64_t steps_ns; /* when they came */
+    int64_t metrics_ns; /* when they came */
     trained_t trained;
     int64_t trained_ns; /* when its progress changed last */
     message_t *profile; /* its newest exchange_profile; or NULL */
@@ -47,6 +47,8 @@ void local_rank_take_metrics (local_rank_t *local, const task_metrics_t *metrics
 void local_rank_take_profile (local_rank_t *local, const message_t *message, int64_t now_ns);
 /*  Returns true if its steps are recent enough to describe the present. */
 bool local_rank_has_steps (const local_rank_t *local, int64_t now_ns);
+/*  Returns its newest profile, without a wait that it has not confirmed lately. It must have one. */
+exchange_profile_t local_rank_read_profile (const local_rank_t *local, int64_t now_ns);
 /*  Adds what the rank has told to the executor's state of its run. */
 void local_rank_report (const local_rank_t *local, int64_t now_ns, task_state_t *task);
 

@@ -45,7 +45,7 @@ void worker_profiles_reply (worker_profiles_t *self, context_t *ctx, const local
         if (!local->profile || strcmp (local->job_id, job_id) != 0)
             continue;
         exchange_profile_t *profile = &out.profiles.items[out.profiles.count++];
-        *profile = *(const exchange_profile_t *)local->profile->body;
+        *profile = local_rank_read_profile (local, context_now (ctx));
         profile->job_id = local->job_id; /* a task can send anything */
         profile->rank = local->rank;
         profile->aggregator = false;

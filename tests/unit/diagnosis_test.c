@@ -57,6 +57,20 @@ static void test_one_rank_computes_longer (void **state)
     expect ("Ranks 1 and 3 are the slowest: the other ranks wait 420 ms of each 1000 ms round.");
 }
 
+static void test_old_rounds_do_not_explain_the_copy_of_the_results (void **state)
+{
+    (void)state;
+    for (size_t i = 0; i < 4; i++) {
+        spend (i, i == 3 ? 2 : 420, 30);
+        tasks[i].finishing = i != 3;
+    }
+    expect ("Rank 3 is the slowest: the other ranks wait 420 ms of each 1000 ms round.");
+    tasks[3].phase = TASK_SUCCEEDED;
+    expect ("The programs have ended, and the workers send their files to the masters.");
+    job.spec.gang.elastic = true;
+    expect ("The programs have ended, and the workers send their files to the masters.");
+}
+
 static void test_a_whole_worker_is_slow (void **state)
 {
     (void)state;
@@ -239,6 +253,7 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup (test_one_rank_computes_longer, setup),
+        cmocka_unit_test_setup (test_old_rounds_do_not_explain_the_copy_of_the_results, setup),
         cmocka_unit_test_setup (test_a_whole_worker_is_slow, setup),
         cmocka_unit_test_setup (test_a_link_is_slow, setup),
         cmocka_unit_test_setup (test_no_rank_is_the_slowest, setup),

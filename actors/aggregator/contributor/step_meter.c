@@ -20,37 +20,51 @@ static bool is_overdue (const step_meter_t *self, int64_t now_ns, int64_t least_
     return self->gap_ns && since_ns > 2 * self->gap_ns && since_ns >= MS_TO_NS (least_ms);
 }
 
+static void remove_oldest_mark (step_meter_t *self)
+{
+    self->count--;
+    memmove (self->marks, self->marks + 1, self->count * sizeof (*self->marks));
+}
+
 static void add_mark (step_meter_t *self, const step_mark_t *mark)
 {
-    if (self->count == STEP_MARKS) {
-        self->count--;
-        memmove (self->marks, self->marks + 1, self->count * sizeof (*mark));
-    }
+    if (self->count == STEP_MARKS)
+        remove_oldest_mark (self);
     self->marks[self->count++] = *mark;
 }
 
 void step_meter_tick (step_meter_t *self, const step_mark_t *now)
 {
     const bool has_stepped = now->steps != self->steps;
-    if (self->count && now->epoch != self->end.epoch) {
-        self->count = 0;
+    const bool is_late = is_overdue (self, now->now_ns, OVERDUE_MIN_MS);
+    if (self->count && now->epoch != self->epoch) {
+        self->begins_anew = true;
         self->settled_ns = now->now_ns + MS_TO_NS (SETTLING_MS);
     }
-    const bool is_settling = self->count && self->stepped_ns < self->settled_ns;
-    if (has_stepped && is_settling && is_overdue (self, now->now_ns, OVERDUE_MIN_MS)) {
-        self->count = 0;
+    self->epoch = now->epoch;
+    if (has_stepped && is_late && !self->begins_anew && self->stepped_ns < self->settled_ns) {
+        self->begins_anew = true;
         self->settled_ns = 0;
     }
+    if (!has_stepped && !is_late)
+        return;
+    const bool begins = has_stepped && (self->begins_anew || !self->count);
+    if (begins) {
+        self->begins_anew = false;
+        self->begun_ns = now->now_ns;
+    } else if (has_stepped) {
+        self->gap_ns = now->now_ns - self->stepped_ns;
+    }
     if (has_stepped) {
-        self->gap_ns = self->count ? now->now_ns - self->stepped_ns : 0;
         self->stepped_ns = now->now_ns;
         self->steps = now->steps;
-    } else if (!self->count || !is_overdue (self, now->now_ns, OVERDUE_MIN_MS)) {
-        return;
     }
     self->end = *now;
-    if (!self->count || now->now_ns - self->marks[self->count - 1].now_ns >= MS_TO_NS (MARK_MS))
+    if (begins || now->now_ns - self->marks[self->count - 1].now_ns >= MS_TO_NS (MARK_MS))
         add_mark (self, now);
+    if (now->now_ns - self->begun_ns >= MS_TO_NS (MEASUREMENT_MIN_MS))
+        while (self->marks[0].now_ns < self->begun_ns)
+            remove_oldest_mark (self);
 }
 
 static double clamp (double value, double most)
@@ -91,13 +105,17 @@ static void describe_recent (const step_meter_t *self, step_figures_t *out)
     out->recent_exchange_percent = clamp (100 * exchange / time, 100);
 }
 
-static uint64_t estimate_left_ms (const step_mark_t *from, const step_mark_t *to)
+/*  While a step is overdue, the rest takes at least as long as that pause. */
+static uint64_t estimate_left_ms (const step_meter_t *self)
 {
+    const step_mark_t *from = &self->marks[0], *to = &self->end;
     if (to->done <= from->done || to->done >= to->total)
         return 0;
     const double each_ms =
         (double)(to->now_ns - from->now_ns) / 1e6 / (double)(to->done - from->done);
-    return (uint64_t)clamp (ceil (each_ms * (double)(to->total - to->done)), STEP_LEFT_MS_MAX);
+    const double rest_ms = each_ms * (double)(to->total - to->done);
+    const double pause_ms = (double)(to->now_ns - self->stepped_ns) / 1e6;
+    return (uint64_t)clamp (ceil (fmax (rest_ms, pause_ms)), STEP_LEFT_MS_MAX);
 }
 
 step_figures_t step_meter_read (const step_meter_t *self)
@@ -112,7 +130,7 @@ step_figures_t step_meter_read (const step_meter_t *self)
     if (to->now_ns - from->now_ns < MS_TO_NS (MEASUREMENT_MIN_MS))
         return out;
     out.steps = limit_count (to->steps - from->steps);
-    out.left_ms = estimate_left_ms (from, to);
+    out.left_ms = estimate_left_ms (self);
     if (is_overdue (self, to->now_ns, IDLE_MIN_MS))
         out.idle_ms = (uint64_t)NS_TO_MS (to->now_ns - self->stepped_ns);
     divide_time (from, to, &out);

@@ -4,6 +4,8 @@
     It begins and ends with a step, so long steps count whole. If the next step is overdue, it ends
     now. A change of the group begins a new measurement, because the old one describes other ranks.
     So does the first pause after that change, in which the rank has waited for a restarted one.
+    The old measurement goes on until the new one is long enough, so a rank that has trained always
+    has figures.
 
     No I/O, no clock.
 */
@@ -32,10 +34,13 @@ typedef struct {
     step_mark_t marks[STEP_MARKS]; /* some seconds apart, oldest first */
     size_t count;
     step_mark_t end;    /* of the measurement */
-    uint64_t steps;     /* at the last tick */
+    uint64_t epoch;     /* at the last tick */
+    uint64_t steps;     /* the same */
     int64_t stepped_ns; /* the last tick with a new step */
     int64_t gap_ns;     /* between the last two such ticks; 0: not known */
     int64_t settled_ns; /* a pause that begins earlier is due to a change of the group */
+    bool begins_anew;   /* with the next step */
+    int64_t begun_ns;   /* the newest measurement; older marks go when it is long enough */
 } step_meter_t;
 
 /*  Takes the counters. Call it several times a second. */

@@ -18,8 +18,9 @@ static uint64_t estimate_left_ms (const transfer_meter_t *self, int64_t now_ns)
         return 0;
     const double byte_ms =
         (double)(now_ns - self->marked_ns) / 1e6 / (double)(transfer->bytes_done - self->mark);
-    return (uint64_t)fmin (ceil (byte_ms * (double)(transfer->bytes_total - transfer->bytes_done)),
-                           (double)MODEL_TRANSFER_LEFT_MS_MAX);
+    const double rest_ms = byte_ms * (double)(transfer->bytes_total - transfer->bytes_done);
+    const double silent_ms = (double)(now_ns - self->arrived_ns) / 1e6;
+    return (uint64_t)fmin (ceil (fmax (rest_ms, silent_ms)), (double)MODEL_TRANSFER_LEFT_MS_MAX);
 }
 
 void transfer_meter_take (transfer_meter_t *self, const transfer_sample_t *sample, int64_t now_ns)
@@ -41,6 +42,8 @@ void transfer_meter_take (transfer_meter_t *self, const transfer_sample_t *sampl
     if (self->started < sample->missing) /* the call has begun in the transfer before */
         self->started = sample->missing;
     transfer->bytes_total = self->started > self->expected ? self->started : self->expected;
+    if (transfer->bytes_done < self->started - sample->missing)
+        self->arrived_ns = now_ns;
     transfer->bytes_done = self->started - sample->missing;
     if (!self->marked_ns && now_ns - self->begun_ns >= SECOND_NS) {
         self->marked_ns = now_ns;

@@ -1,7 +1,8 @@
 /*  transfer_meter - joins the calls that move a rank's model into one transfer, and estimates its end
 
     Its owner looks at the open calls several times a second, and reports those that move the model. A
-    transfer ends when there has been none for a second. Pure functions; times are positive.
+    transfer ends when there has been none for a second. While nothing arrives, the rest is expected to
+    take at least as long as that silence. Pure functions; times are positive.
 */
 #pragma once
 
@@ -17,6 +18,7 @@ typedef struct {
     uint64_t expected; /* it has at least so many */
     uint64_t mark;     /* bytes_done after its first second, in which the near parts arrive */
     int64_t begun_ns, active_ns, marked_ns;
+    int64_t arrived_ns; /* when bytes_done grew last */
 } transfer_meter_t;
 
 /*  In bytes without encoding. */

@@ -90,6 +90,20 @@ static bool explain_too_few (const job_t *job, const task_t *tasks, size_t count
     return true;
 }
 
+/*  Returns whether only files are left to do. The last figures of the ranks then describe the past. */
+static bool is_finishing (const task_t *tasks, size_t count)
+{
+    bool finishes = false;
+    for (const task_t *task = tasks; task < tasks + count; task++) {
+        if (task->phase != TASK_RUNNING || task->lost)
+            continue;
+        if (!task->finishing)
+            return false;
+        finishes = true;
+    }
+    return finishes;
+}
+
 static bool explain_phase (const job_t *job, const task_t *tasks, size_t count,
                            const job_profile_t *profile, char text[DIAGNOSIS_MAX])
 {
@@ -108,6 +122,8 @@ static bool explain_phase (const job_t *job, const task_t *tasks, size_t count,
              job->stall.reason);
     else if (preparation_find (tasks, count) && preparation_delays (job, tasks, count))
         explain_preparation (tasks, count, text);
+    else if (job->phase == JOB_RUNNING && is_finishing (tasks, count))
+        say (text, "The programs have ended, and the workers send their files to the masters.");
     else if (job_is_elastic (job))
         return explain_too_few (job, tasks, count, text);
     else if (!job->spec.aggregation.shards && !profile->ranks.count)

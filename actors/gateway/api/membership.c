@@ -32,7 +32,7 @@ int membership_count (const job_t *job, const task_t *tasks, size_t count,
     }
     for (size_t i = 0; i < points->speed_count; i++) {
         size_t rank = find_rank (&points->speeds[i], count);
-        if (rank < count && runs (&tasks[rank]) &&
+        if (rank < count && runs (&tasks[rank]) && !tasks[rank].finishing &&
             points->speeds[i].step == batch_count_step (rank, tasks[rank].attempt))
             shares[rank].batches_per_s = points->speeds[i].value;
     }

@@ -134,10 +134,36 @@ static void test_another_group_gets_another_measurement (void **state)
     step (&rank, 10, 1000);
     rank.now.epoch++;
     pass (&rank, 60000, &rank.now.exchange_ns, NULL);
-    assert_int_equal (step_meter_read (&rank.meter).time_us, 0);
+    assert_int_equal (step_meter_read (&rank.meter).idle_ms, 59900);
     step (&rank, 41, 100);
     assert_int_equal (step_meter_read (&rank.meter).steps, 40);
     assert_int_equal (step_meter_read (&rank.meter).time_us, 4000000);
+}
+
+static void test_a_rank_that_has_trained_always_has_figures (void **state)
+{
+    rank_t rank = {0};
+    (void)state;
+    step (&rank, 20, 200);
+    for (int change = 0; change < 100; change++) {
+        rank.now.epoch++;
+        for (int i = 0; i < change % 20; i++) {
+            step (&rank, 1, 200);
+            assert_true (step_meter_read (&rank.meter).time_us >= 3000000);
+        }
+        pass (&rank, change % 3 * INT64_C (2000), &rank.now.exchange_ns, NULL);
+        assert_true (step_meter_read (&rank.meter).time_us >= 3000000);
+    }
+}
+
+static void test_the_time_that_is_left_ages_while_no_step_comes (void **state)
+{
+    rank_t rank = {.now.total = 1010};
+    (void)state;
+    step (&rank, 1000, 100);
+    assert_int_equal (step_meter_read (&rank.meter).left_ms, 1000);
+    pass (&rank, 20100, &rank.now.exchange_ns, NULL);
+    assert_int_equal (step_meter_read (&rank.meter).left_ms, 20000);
 }
 
 static void test_the_wait_for_a_restarted_rank_is_not_measured (void **state)
@@ -190,6 +216,8 @@ int main (void)
         cmocka_unit_test (test_old_steps_are_forgotten),
         cmocka_unit_test (test_a_rank_that_stands_still_loses_its_speed),
         cmocka_unit_test (test_another_group_gets_another_measurement),
+        cmocka_unit_test (test_a_rank_that_has_trained_always_has_figures),
+        cmocka_unit_test (test_the_time_that_is_left_ages_while_no_step_comes),
         cmocka_unit_test (test_the_wait_for_a_restarted_rank_is_not_measured),
         cmocka_unit_test (test_a_training_beyond_its_length_has_none),
         cmocka_unit_test (test_a_stopwatch_can_be_read_while_it_runs),

@@ -30,6 +30,19 @@ static void the_parts_that_arrive_at_once_do_not_count_for_the_rate (void **stat
     assert_string_equal (take (&meter, 25, (transfer_sample_t){0}), "none");
 }
 
+static void the_estimate_ages_while_nothing_arrives (void **state)
+{
+    (void)state;
+    transfer_meter_t meter = {0};
+    const transfer_sample_t rest = {.missing = 5 * MIB};
+    take (&meter, 1, (transfer_sample_t){.started = 105 * MIB, .missing = 105 * MIB});
+    take (&meter, 2, (transfer_sample_t){.missing = 105 * MIB});
+    assert_string_equal (take (&meter, 102, rest), "100 MiB of 105 MiB, 5s left");
+    assert_string_equal (take (&meter, 153, rest), "100 MiB of 105 MiB, 51s left");
+    assert_string_equal (take (&meter, 154, (transfer_sample_t){.missing = MIB}),
+                         "104 MiB of 105 MiB, 2s left");
+}
+
 static void calls_that_follow_each_other_are_one_transfer_of_the_model (void **state)
 {
     (void)state;
@@ -51,6 +64,7 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (the_parts_that_arrive_at_once_do_not_count_for_the_rate),
+        cmocka_unit_test (the_estimate_ages_while_nothing_arrives),
         cmocka_unit_test (calls_that_follow_each_other_are_one_transfer_of_the_model),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);

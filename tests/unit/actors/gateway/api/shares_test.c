@@ -46,6 +46,11 @@ static void test_ranks_keep_their_shares_and_only_running_ones_have_a_speed (voi
         assert_string_equal (out.shares.items[i].worker, expected[i].worker);
         assert_float_equal (out.shares.items[i].percent, expected[i].percent, 0.001);
     }
+    tasks[0].finishing = true; /* its program has ended, and could not report that it is idle */
+    assert_int_equal (
+        membership_count (&job, tasks, 5, &(batch_points_t){batches, speeds, 8, 4}, &arena, &out),
+        0);
+    assert_float_equal (out.batches_per_s, 0, 0);
     arena_reset (&arena);
 }
 
