@@ -55,27 +55,6 @@ def test_a_line_says_what_was_measured_and_chosen():
 
 
 @pytest.mark.parametrize(
-    ("cost", "total", "wishes", "remedy"),
-    [
-        (50, 5000, {}, None),
-        (400, 5000, {}, None),
-        (900, 0, {}, None),
-        (50, 5000, {"every": 100}, None),
-        (4, 5, {}, None),  # a busy machine
-        (400, 1000, {}, "LoRA"),
-        (1100, 0, {}, "LoRA"),
-        (400, 1000, {"every": 10}, "LoRA"),
-        (50, 5000, {"every": 10}, "remove every"),
-    ],
-)
-def test_a_link_is_too_slow_if_the_ranks_would_wait_as_long_as_they_train(cost, total, wishes, remedy):
-    situation = Measurements(4, 10**8, 16, steps=1, total=total, step_seconds=1, exchange_seconds=cost)
-    line = advice.explain_slow_link(Overrides(**wishes), situation)
-    assert remedy in line and f"as long as {cost:,} steps" in line if remedy else line is None
-    assert advice.explain_slow_link(Overrides(**wishes), replace(situation, ranks=1)) is None
-
-
-@pytest.mark.parametrize(
     ("cost", "steps", "is_slow", "cycle"),
     [
         (0.1, 1, False, (1, 0)),

@@ -100,8 +100,9 @@ class ElasticLearner:
         self._step_detector = StepDetector()
 
         self.state = StateReader(train_state, before_read=self._update_joined)
-        # The watch gets no overrides: with ``every`` the ranks do not wait, and exchange as often as the link permits.
-        link_watch = LinkWatch(Overrides(), self._get_leader_measurements)
+        # The watch gets no cycle: with ``every`` the ranks do not wait, and exchange as often as the link permits.
+        codecs = Overrides(codec=overrides.codec, job_codec=overrides.job_codec)
+        link_watch = LinkWatch(group, codecs, self._get_leader_measurements)
         connection = connect(group, tensors, self.state, overrides, link_watch, owner.seed, owner.convert_snapshot)
         self.connection = connection
         self.coordinator = connection.coordinator

@@ -34,7 +34,7 @@ class Reporter:
         self._interval = interval
         self.link_rate = 0
         self.exchange_seconds = 0.0
-        self.link_watch = LinkWatch(interval.overrides, lambda: self._reported)
+        self.link_watch = LinkWatch(group, interval.overrides, lambda: self._reported)
         # Only on rank 0, which warns of a slow link: the measurements of its last sync header.
         self._reported: Measurements | None = None
         # The batches that this process had trained when the last exchange began.

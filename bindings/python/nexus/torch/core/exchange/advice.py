@@ -5,7 +5,6 @@ On such a link one exchange can take an hour. So the estimate comes from the fir
 
 from __future__ import annotations
 
-import math
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -29,12 +28,16 @@ from nexus.torch.core.rank import log
 
 _RECENT_FRAGMENTS = 6  # An estimate uses the times of so many fragments.
 _NOTICE_S = 20.0  # The user gets an estimate if the first model travels for longer than this.
-_EXCHANGES_MIN = 3  # A training that is shorter than so many exchanges gains nothing.
+# With many exchanges, N ranks learn as much from a step as one machine from N ** _GAIN_EXPONENT steps. A training with
+# _HALF_GAIN_EXCHANGES gets half of that gain. Both values are fitted to tests/bench/speedup/published.csv.
+_GAIN_EXPONENT = 0.6
+_HALF_GAIN_EXCHANGES = 13
+_ASSUMED_EXCHANGES = 20  # A training of unknown length has time for so many.
 _SLOW_SECONDS = 5  # A shorter exchange may be due to a busy machine, and gets no warning.
 _SIMILAR_INTERVAL_FACTOR = 4  # A smaller change of the sync interval is not logged.
 _REMEDIES = (
     "train fewer parameters, as with LoRA; make longer steps, with larger batches or accumulated gradients; "
-    "or use machines with a faster uplink"
+    "train for longer; or use machines with a faster uplink"
 )
 
 
@@ -106,31 +109,56 @@ def log_lagging_end() -> None:
     )
 
 
-def explain_slow_link(overrides: Overrides, measurements: Measurements) -> str | None:
-    """Returns a warning if the link is too slow to gain from further machines, or else None.
+def _with_automatic_cycle(overrides: Overrides) -> Overrides:
+    return replace(overrides, every=None, overlap=None)
 
-    That is so if exchanges delay the training by as much time as its steps take. One machine would then make twice the
-    steps, and that is about what rare exchanges gain.
+
+def estimate_speed_up(overrides: Overrides, measurements: Measurements, served_share: float) -> float:
+    """Returns how many times sooner than one machine the ranks will probably reach a loss, or 0 if that is not known.
+
+    ``served_share`` is the share of the model that the aggregators on this rank's worker serve. The ranks learn more
+    from a step than one machine does, but only if the training has time for many exchanges. They also wait: for late
+    exchanges, for the last one, and for the upload of the final model.
     """
-    if measurements.ranks < 2 or not measurements.step_seconds or measurements.exchange_seconds < _SLOW_SECONDS:
+    if measurements.ranks < 2 or not measurements.step_seconds:
+        return 0
+    # If one worker serves the whole model, it has the best link, and the final model crosses no slow uplink.
+    home_share = served_share if served_share < 1 else 0
+    sent_models = CODEC_SHARES[choose(overrides, measurements).codec] * (MODEL_COPIES if home_share else 1)
+    seconds = measurements.exchange_seconds
+    if measurements.link_rate and served_share < 1:  # The measured time may include the first model, or a late rank.
+        seconds = min(seconds, sent_models * measurements.float32_seconds)
+    cost = seconds / measurements.step_seconds
+    if not cost:
+        return 0
+
+    total = measurements.total or _ASSUMED_EXCHANGES * cost
+    exchanges = total / cost
+    full_gain: float = measurements.ranks**_GAIN_EXPONENT
+    gain = 1 + (full_gain - 1) * exchanges**2 / (exchanges**2 + _HALF_GAIN_EXCHANGES**2)
+
+    steady = replace(measurements, steps=cost, total=0, epoch_end=0, link_rate=0, exchange_seconds=seconds)
+    choice = choose(overrides, steady)
+    waiting_steps = total / choice.every * max(cost - choice.overlap, 0)
+    ending_steps = cost + home_share * cost / sent_models
+    return gain * total / (total + waiting_steps + ending_steps)
+
+
+def explain_slow_link(overrides: Overrides, measurements: Measurements, served_share: float) -> str | None:
+    """Returns a warning if one machine would probably be done sooner, or else None."""
+    if not 0 < estimate_speed_up(overrides, measurements, served_share) < 1:
         return None
+    if estimate_speed_up(_with_automatic_cycle(overrides), measurements, served_share) >= 1:
+        remedy = "remove every and overlap from the call of diloco"
+    elif 0 < served_share < 1:
+        remedy = f"start a worker beside the master, on a fast link; {_REMEDIES}"
+    else:
+        remedy = _REMEDIES
     exchange_steps = measurements.exchange_seconds / measurements.step_seconds
-
-    def estimate_delay(tried_overrides: Overrides) -> float:
-        """Returns the time that the ranks would wait for exchanges, as a multiple of the time of their steps."""
-        choice = choose(tried_overrides, replace(measurements, steps=exchange_steps, total=0, epoch_end=0, link_rate=0))
-        delay_in_cycles = max(exchange_steps - choice.overlap, 0) / choice.every
-        fixed_delay = _EXCHANGES_MIN * exchange_steps / (measurements.total or math.inf)
-        return delay_in_cycles + fixed_delay
-
-    if estimate_delay(overrides) < 1:
-        return None
-    is_slow_with_defaults = estimate_delay(Overrides()) >= 1
-    remedy = _REMEDIES if is_slow_with_defaults else "remove every and overlap from the call of diloco"
     length = f", and the training has {measurements.total:,.0f}" if measurements.total else ""
     return (
-        "the link is too slow to gain from further machines: an exchange takes "
-        f"{format_duration(measurements.exchange_seconds)}, as long as {exchange_steps:,.0f} steps{length}. "
+        "the link is too slow to gain from further machines: one machine would probably be done sooner. An exchange "
+        f"takes {format_duration(measurements.exchange_seconds)}, as long as {exchange_steps:,.0f} steps{length}. "
         f"What helps: {remedy}"
     )
 
@@ -172,27 +200,40 @@ def warn_if_first_model_is_slow(group: Group, elements: int) -> Iterator[None]:
 
 
 class LinkWatch:
-    """A monitor of the fragments' round trips, which warns once if the link is too slow for further machines."""
+    """A monitor of the fragments' round trips, which finds out whether the link is too slow for further machines.
 
-    def __init__(self, overrides: Overrides, read_measurements: Callable[[], Measurements | None]):
+    The log gets one warning. ``nexus job show`` gets each estimate, so its warning ends when the link has recovered.
+    """
+
+    def __init__(self, group: Group, overrides: Overrides, read_measurements: Callable[[], Measurements | None]):
         """``read_measurements`` returns None if another rank gives the warning."""
+        self._group = group
         self._overrides = overrides
         self._read_measurements = read_measurements
         self._round_trips_s: deque[float] = deque(maxlen=_RECENT_FRAGMENTS)
         self._has_warned = False
 
+    def _measure_slow_exchange(self) -> Measurements | None:
+        """Returns the measurements with the present time of an exchange, or None if that is short or not known."""
+        measurements = self._read_measurements() if len(self._round_trips_s) > 1 else None
+        if not measurements or len(self._round_trips_s) < min(measurements.fragments, _RECENT_FRAGMENTS):
+            return None
+        # Slower fragments have opened connections, were not encoded yet, or have waited for a rank.
+        seconds = min(self._round_trips_s) * max(measurements.fragments / FRAGMENTS_IN_FLIGHT, 1)
+        if seconds < _SLOW_SECONDS:
+            return None
+        link_rate = self._group.link_rate or measurements.link_rate
+        return replace(measurements, exchange_seconds=seconds, link_rate=link_rate)
+
     def record_round_trip(self, seconds: float) -> None:
         """Records how long a fragment took to be merged and return."""
         self._round_trips_s.append(seconds)
-        if len(self._round_trips_s) < 2 or self._has_warned:
+        measurements = self._measure_slow_exchange()
+        if not measurements:
+            self._group.note_speed_up(0)
             return
-        measurements = self._read_measurements()
-        if not measurements or len(self._round_trips_s) < min(measurements.fragments, _RECENT_FRAGMENTS):
-            return
-        # Slower fragments have opened connections, were not encoded yet, or have waited for a rank.
-        fastest_s = min(self._round_trips_s)
-        exchange_seconds = fastest_s * max(measurements.fragments / FRAGMENTS_IN_FLIGHT, 1)
-        warning = explain_slow_link(self._overrides, replace(measurements, exchange_seconds=exchange_seconds))
-        if warning:
+        served_share = self._group.served_share
+        self._group.note_speed_up(estimate_speed_up(_with_automatic_cycle(self._overrides), measurements, served_share))
+        if not self._has_warned and (warning := explain_slow_link(self._overrides, measurements, served_share)):
             self._has_warned = True
             log.warning("%s", warning)
