@@ -111,7 +111,7 @@ expect 0 ' disk=ssd ' "$nexus" worker list
 
 echo "idle machines are drained and removed"
 touch end
-until_true 90 "the gang succeeds" has_phase "$gang" succeeded
+until_succeeded 90 "$gang"
 logged 'good-.* removed: '
 until_true 90 "no workers" has_workers 0
 until_true 60 "no machines" sh -c "! '$nexus' autoscale quick.yaml --dry-run | grep good-"

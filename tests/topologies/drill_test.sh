@@ -11,7 +11,6 @@ submit() {
         "resources: {cpu: 2}" "placement: spread" "aggregation: {shards: 2, codec: none, exact: true}" >"$work/job.yaml"
     "$nexus" job submit "$work/job.yaml" --json | field id
 }
-has_output() { grep -q "^$2" <<<"$("$nexus" job logs "$1" --rank "$3")"; }
 hash_of() { "$nexus" job logs "$1" --rank 0 | grep '^hash'; }
 report() { "$nexus" drill show "$1" --json || true; }
 # Prints how many cuts a node has begun, or ended.
@@ -20,7 +19,7 @@ has_begun() { [ "$(cuts "$1" "a drill cuts")" = "$2" ]; }
 at_least() { [ "$2" -ge "$3" ] || fail "$1 is $2, expected at least $3: $("$nexus" drill show)"; }
 
 job=$(submit drilled)
-for rank in 0 1 2; do until_true 60 "rank $rank" has_output "$job" version $rank; done
+for rank in 0 1 2; do until_logged 60 ^version "$job" --rank $rank; done
 
 # Refusals change nothing.
 expect 66 "paris.*site-1" "$nexus" drill cut paris

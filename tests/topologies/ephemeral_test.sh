@@ -13,7 +13,6 @@ at_exit 'kill -9 $(jobs -p) 2>/dev/null; wait'
 
 start() { "$nexus" worker --dir "$pool" --cpu 1 "$@" >>"$dir/ephemeral/node.log" 2>&1 & }
 has_workers() { [ "$("$nexus" worker list 2>/dev/null | grep -c "${2:- active  *yes }")" = "$1" ]; }
-has_logged() { "$nexus" job logs "$1" | grep -q "$2"; }
 expect_no_trace() {
     expect 0 "has no workers" "$nexus" worker list
     [ "$(ls -A "$pool")" = foreign ] || fail "left over: $(ls -A "$pool")"
@@ -39,7 +38,7 @@ echo "== a rank moves without an attempt, and its last words stay"
 start --ephemeral --name first
 first=$!
 job=$(submit moves "trap \"echo last words | tee rest; exit 1\" TERM; echo runs; until [ -e $work/end ]; do sleep 0.1; done; echo 42 >result")
-until_true 60 "the rank" has_logged "$job" runs
+until_logged 60 runs "$job"
 "$nexus" worker restart first
 kill $first
 wait $first
@@ -59,7 +58,7 @@ expect 0 '^last words$' cat "$work/$job/rank-0/rest"
 echo "== a rank that is signalled before its worker has not succeeded; a terminal closes"
 start --ephemeral
 job=$(submit signalled "trap \"exit 0\" TERM; echo \$PPID \$\$ >$work/pids; echo runs; while :; do sleep 0.1; done")
-until_true 60 "the rank" has_logged "$job" runs
+until_logged 60 runs "$job"
 read -r shim rank <"$work/pids"
 kill "$shim" "$rank"
 until_true 60 "the end of the rank" test ! -e "/proc/$rank"

@@ -43,12 +43,12 @@ expect 0 "$sum" "$nexus" job logs second-2
 
 # A worker is killed while it runs the job. It returns, and the rank finds its own changes.
 submit --name third --env WAIT=100 >/dev/null
-until_true 40 "third-3 runs" expect 0 "$sum" "$nexus" job logs third-3
+until_logged 40 "$sum" third-3
 worker=$("$nexus" job show third-3 --json | field worker_name)
 other=w1; [ "$worker" = w1 ] && other=w2
 "$nexus" worker drain $other >/dev/null
 kill -9 "$(pid_of "$worker")"
-until_true 90 "third-3 runs again" expect 0 "again, with my changes" "$nexus" job logs third-3
+until_logged 90 "again, with my changes" third-3
 "$nexus" job stop third-3 >/dev/null
 "$nexus" worker undrain $other >/dev/null
 

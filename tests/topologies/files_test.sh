@@ -87,7 +87,7 @@ SH
 until_logged 60 "^ready$" slow-5
 expect 66 "rank 0 of slow-5 has no outputs yet" "$nexus" job fetch slow-5
 "$nexus" job stop slow-5 >/dev/null
-until_true 60 "slow-5 is stopped" expect 0 "cancelled" "$nexus" job show slow-5
+until_ended 60 slow-5 cancelled
 "$nexus" job fetch slow-5 --rank 0 >/dev/null
 [ "$(cat slow-5/state)" = half ] || fail "slow-5 has no outputs"
 

@@ -38,7 +38,7 @@ max_gpus: 8
 processes: gpu
 YAML
 id=$("$nexus" job submit "$work/range.yaml" --json | field id)
-until_true 30 "the last process" expect 0 "rank 1 . .process 1. =2,3 1/2" "$nexus" job logs "$id"
+until_logged 30 "rank 1 . .process 1. =2,3 1/2" "$id"
 "$nexus" job stop "$id" >/dev/null
 
 echo lost ok ok ok >"$work/gpus.new"

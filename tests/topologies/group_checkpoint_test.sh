@@ -41,7 +41,6 @@ checkpoint: {copy: [notes.txt]}
 stop: {grace: 1s}
 YAML
 shows() { "$nexus" job show "$job" | grep -qE "$1"; }
-printed() { "$nexus" job logs "$job" --rank "$1" --attempt "$2" | grep -qF "$3"; }
 
 "$nexus" worker drain w2 >/dev/null
 cat >busy.sh <<'SH'
@@ -65,11 +64,11 @@ for move in "w1 w2 1" "w2 w1 2"; do
     "$nexus" worker undrain "$to" >/dev/null
     "$nexus" worker drain "$from" >/dev/null
     for rank in 0 1; do
-        until_true 120 "rank $rank starts on $to without the file" printed "$rank" "$attempt" "has []"
+        until_logged 120 "has \[\]" "$job" --rank "$rank" --attempt "$attempt"
     done
     rm -rf "$dir/$from/tasks/$job".*
 done
-until_true 120 "rank 0 gets the file of rank 1" printed 0 2 "found 10 True"
+until_logged 120 "found 10 True" "$job" --rank 0 --attempt 2
 
 until_true 120 "the full masters say so" shows "^Not copied +rank 0: .*no room.*files.checkpoints"
 until_true 60 "other checkpoints are still copied" shows "^Checkpoint .* of 2 ranks on the masters"

@@ -184,11 +184,12 @@ start_worker() {
     token=$(admin worker token ${2:+--site "$2"} 2>/dev/null)
     start_at "$1" "$1" "$nexus" worker --master "$url" --token "$token" --name "$1" --dir "$dir/$1" --cpu 1 "${@:3}"
 }
-is_active() { admin worker list | grep -E "^$1 .* active "; }
-await_workers() {
-    local name
-    for name; do until_true 60 "$name joins" is_active "$name"; done
+are_active() {
+    local name list
+    list=$(admin worker list) || return 1
+    for name; do grep -E "^$name .* active " <<<"$list" || return 1; done
 }
+await_workers() { until_true $((60 * $#)) "the workers $*" are_active "$@"; }
 
 # start_training RANKS [FLOATS [LINE OF YAML...]]: submits steady_rank.py, with one core for each rank. Sets $job.
 start_training() {

@@ -52,7 +52,7 @@ YAML
 "$nexus" job submit "$work/long.yaml" >/dev/null
 until_logged 60 "^rank 1 \| started$" long-5
 "$nexus" job stop long-5 >/dev/null
-until_true 60 "long-5 is cancelled" sh -c "'$nexus' job show long-5 --json | grep -q '\"phase\": *\"cancelled\"'"
+until_ended 60 long-5 cancelled
 left_on() { [ -n "$(grep -sl "NEXUS_TASK_FILE=$dir/$1/" /proc/[0-9]*/environ)" ]; }
 none_left_on() { ! left_on "$1"; }
 until_true 60 "the end of all processes of long-5" none_left_on 'w[123]'

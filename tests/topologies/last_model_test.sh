@@ -54,7 +54,6 @@ submit() {
         resources: {cpu: 0.1}, aggregation: {shards: 1}, stop: {grace: 100ms}, restart: {$2}}"
 }
 shows() { "$nexus" job show "$1" | grep -E "$2"; }
-says() { "$nexus" job logs "$1" | grep -F "$2"; }
 lacks="progress 50, so the model at 10 lacks at least 40 batches"
 
 killed=$(submit is-killed "attempts: 0")
@@ -62,7 +61,7 @@ waits=$(submit fails "attempts: 1, delay: 5m")
 expect 1 "warning: job raises-3 has no newer model: .*$lacks; rank 0 has ended .*a typo" submit raises "attempts: 0" --wait
 expect 0 "not finite.*metric=loss" "$nexus" job logs raises-3
 
-until_true 60 "the rank has trained" says "$killed" trained
+until_logged 60 trained "$killed"
 "$nexus" job stop "$killed" >/dev/null
 until_true 60 "job show warns" shows "$killed" "^Warning .*$lacks; rank 0 was killed .*stop.grace"
 expect 0 "warning: .*$lacks" "$nexus" job model "$killed" model.safetensors
@@ -80,7 +79,7 @@ expect 0 "^Model +progress 50" "$nexus" job show succeeds-5
 lost=$(submit is-lost "attempts: 0")
 until_true 60 "the first progress" shows "$lost" "training is at 11"
 touch "$dir/w1/tasks/$lost.0/go"
-until_true 60 "the rank has trained" says "$lost" trained
+until_logged 60 trained "$lost"
 submit reported "attempts: 0" --wait >/dev/null # so the worker has reported since
 supervisor=$(cat "$dir/supervisor.pid")
 at_exit "kill -CONT $supervisor"

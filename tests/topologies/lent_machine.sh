@@ -42,4 +42,4 @@ write_job() {
 }
 job() { write_job "$2" && run "$1" job.yaml "${@:3}"; }
 begin() { write_job "$1" && id=$("$nexus" job submit job.yaml "${@:2}"); }
-await_log() { until_true 60 "job $1 prints $2" expect 0 "$2" "$nexus" job logs "$1"; }
+await_log() { until_logged 60 "$2" "$1"; }

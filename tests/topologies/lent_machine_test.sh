@@ -29,7 +29,7 @@ check_session() {
         ": </proc/$(awk '/^NSpid/ { print $NF }' "/proc/$pid/status")/mem; echo \$(cat notes ../../node.key 2>/dev/null) \$MARKER"
     /usr/bin/python3 -IS "$root/tests/topologies/session_checks.py" "$nexus" "$neighbour" terminal
 }
-stop_neighbour() { "$nexus" job stop "$neighbour" && until_true 60 "its end" expect 0 cancelled phase "$neighbour"; }
+stop_neighbour() { "$nexus" job stop "$neighbour" && until_ended 60 "$neighbour" cancelled; }
 has_no_homes() { ! compgen -G "$home/.local/share/nexus/$name/environments/*/home-*"; }
 
 check_isolation() {

@@ -50,7 +50,7 @@ expect() {
 # until_true SECONDS WHAT COMMAND...: repeats the command until it succeeds. It runs in a subshell: a
 # failed expect must not end the test. The last try shows its output.
 until_true() {
-    local end=$((SECONDS + $1)) what=$2 quick_tries=5
+    local end=$((SECONDS + $1)) what=$2 tries=0
     shift 2
     until ("$@") >/dev/null 2>&1; do
         if [ $SECONDS -ge $end ]; then
@@ -58,24 +58,45 @@ until_true() {
             return 0
         fi
         # Twelve tests wait at once, and each call of nexus takes 10 to 30 ms of processor time, most of it to load libraries.
-        if ((quick_tries-- > 0)); then sleep 0.1; else sleep 0.4; fi
+        if ((++tries <= 5)); then sleep 0.1; elif ((tries <= 20)); then sleep 0.4; else sleep 1; fi
     done
 }
 
-# until_succeeded SECONDS JOB: waits with one process. It fails at once if the job ends in another way.
-until_succeeded() { expect 0 "" "$nexus" job watch "$2" --timeout "$1"; }
+# The next waits start nexus once. With `nexus_as=WORD` before them, they run that program or function instead of $nexus.
 
-# until_logged SECONDS TEXT JOB [OPTION...]: waits with one process until a line of the job's output matches the text.
-until_logged() {
-    local output follower result=0
-    output=$(mktemp "$work/output-XXXXXX")
-    "$nexus" job logs --follow "${@:3}" >"$output" &
-    follower=$!
-    (until_true "$1" "$3 prints \"$2\"" grep -qE -- "$2" "$output") || { result=1; tail "$output" >&2; }
-    kill $follower 2>/dev/null || true
-    wait $follower || true
-    rm "$output"
-    return $result
+# until_ended SECONDS JOB succeeded|failed|cancelled: fails at once if the job ends in another way.
+until_ended() {
+    local -A statuses=([succeeded]=0 [failed]=1 [cancelled]=3)
+    expect "${statuses[$3]}" "" "${nexus_as:-$nexus}" job watch "$2" --timeout "$1"
+}
+until_succeeded() { until_ended "$1" "$2" succeeded; }
+
+# until_logged SECONDS TEXT JOB [OPTION...]: a line of the job's output matches the text.
+until_logged() { until_followed "$1" "$2" job logs "${@:3}"; }
+# until_event SECONDS TEXT: one of the last 20 events, or a later one, matches the text.
+until_event() { until_followed "$1" "$2" events; }
+
+# until_followed SECONDS TEXT ARGUMENT...: runs nexus with these arguments and --follow, until a line matches the text.
+# If nexus ends before, as it may during an election, it starts again. The subshell keeps the test's $!.
+until_followed() (
+    local end=$((SECONDS + $1)) left=$1 lines follower found=no
+    while [ "$left" -gt 0 ]; do
+        exec {lines}< <("${nexus_as:-$nexus}" "${@:3}" --follow 2>/dev/null </dev/null || true)
+        follower=$!
+        if timeout --foreground "$left" grep -qaE -- "$2" <&"$lines"; then found=yes; fi
+        kill_tree "$follower"
+        exec {lines}<&-
+        [ $found = no ] || return 0
+        sleep 0.4
+        left=$((end - SECONDS))
+    done
+    expect 0 "$2" "${nexus_as:-$nexus}" "${@:3}" # The last try shows its output.
+)
+# kill_tree PID: a function in the background is a shell, and its programs would outlive it.
+kill_tree() {
+    local child
+    for child in $(pgrep --parent "$1" || true); do kill_tree "$child"; done
+    kill "$1" 2>/dev/null || true
 }
 
 # Python cannot load a library that was built with a sanitizer.

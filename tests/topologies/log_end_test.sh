@@ -33,10 +33,10 @@ flock "$dir/w1/node.lock" true
 "$nexus" worker --config "$dir/w1/worker.yaml" >"$work/w1.log" 2>&1 &
 at_exit "kill -KILL $! 2>/dev/null"
 disown
-until_true 60 "the second attempt of $id" expect 0 succeeded phase "$id"
+until_succeeded 60 "$id"
 
 submit drained w1 'seq 130000; echo accuracy 0.93'
-until_true 30 "the end of $id" expect 0 succeeded phase "$id"
+until_succeeded 30 "$id"
 expect 0 "w1 is drained" "$nexus" worker drain w1 --wait
 end KILL w1
 "$nexus" job logs "$id" >"$work/log" 2>&1
@@ -46,7 +46,7 @@ seq 130000 | cmp - "$work/log" || fail "a log from before the crash is not whole
 
 # This log is longer than the copy.
 submit stopped w2 'trap "seq 400000; echo saved; exit" TERM; echo ready; sleep 600 & wait'
-until_true 30 "the start of $id" expect 0 ready "$nexus" job logs "$id"
+until_logged 30 ready "$id"
 end TERM w2
 "$nexus" job logs "$id" --attempt 0 >"$work/log" 2>"$work/said"
 [ "$(tail -1 "$work/log")" = saved ] || fail "the log of a stopped worker ends with $(tail -1 "$work/log")"

@@ -67,7 +67,7 @@ placement: spread
 restart: {replace_lost: false}
 YAML
 "$nexus" job submit "$work/gone.yaml" >/dev/null
-until_true 60 "gone-4 writes" expect 0 "^step 50$" "$nexus" job logs gone-4 --rank 1
+until_logged 60 "^step 50$" gone-4 --rank 1
 on=$("$nexus" job show gone-4 | awk '$1 == 1 { for (i = 1; i <= NF; i++) if ($i ~ /^w[123]$/) print $i }' | head -1)
 copied() { for m in m1 m2 m3; do grep -rqx "step 25" "$dir/$m/logs/gone-4/1.0" || return 1; done; }
 until_true 10 "the masters' copies" copied

@@ -28,7 +28,6 @@ END
     "$nexus" job submit "$work/$1.yaml"
 }
 shows() { expect 0 "$2" "$nexus" job show "$1"; }
-has_phase() { [ "$(phase "$1")" = "$2" ]; }
 
 # The first job of a new cluster is over at once, and has its reason and its peak, too.
 first=$(submit first 16MiB 1 40)
@@ -41,7 +40,7 @@ unlimited=$(submit unlimited 0 1 115)
 until_true 60 "the peak of a job that runs" shows "$neighbour" "^Memory +[56][0-9.]+ MiB at the peak, 128"
 until_true 60 "the peak of a job without a limit" shows "$unlimited" "^Memory +1[0-9.]+ MiB at the peak$"
 greedy=$(submit greedy 100MiB 3 40) # no process is above the limit by itself
-until_true 60 "the end of the greedy job" has_phase "$greedy" failed
+until_ended 60 "$greedy" failed
 shows "$greedy" "OutOfMemory: rank 0: out of memory: (used 1.* MiB, but asked for 100|needed more than the 100)"
 shows "$greedy" "^Memory +1[0-9.]+ MiB at the peak, 100(\.0)? MiB asked for"
 touch "$work/neighbour.end" "$work/unlimited.end"

@@ -36,11 +36,11 @@ for n in 2 3; do
     continues $((n - 1))
 done
 until_true 60 "the second copy" expect 0 "ready, .*on 2 workers" admin job show "$job"
-until_true 60 "the event of rank 2" expect 0 "rank 2 +joined +worker w3; 3 ranks run" admin events
+nexus_as="admin" until_event 60 "rank 2 +joined +worker w3; 3 ranks run"
 
 before=$(tail -n 1 "$work/steps/0")
 cut_off home1
-until_true 90 "the loss of rank 0" expect 0 "rank 0 +lost +worker w1: .*; 2 ranks run" admin events
+nexus_as="admin" until_event 90 "rank 0 +lost +worker w1: .*; 2 ranks run"
 continues 1
 continues 2
 until_true 60 "the job runs" expect 0 "^Phase +running" admin job show "$job"

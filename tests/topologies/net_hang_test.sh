@@ -34,16 +34,16 @@ expect 77 "only its owner and admins" as_bob job stack "$job"
 until_true 30 "the audit" expect 0 "readJobStacks +$job +done" admin audit list
 
 echo "== a busy rank stays"
-until_true 90 "a wait of 15 s" expect 0 "this rank waits.*BusyRank" admin job logs "$job" --rank 0
+nexus_as="admin" until_logged 90 "this rank waits.*BusyRank" "$job" --rank 0
 ! admin events | grep hangs || fail "a busy rank was named"
 
 echo "== a deadlock ends"
 touch "$work/steps/go"
-until_true 60 "the event" expect 0 "hangs .*rank 2 on worker w.*deadlock \(.*hanging_rank.py:" as_bob events
+nexus_as=as_bob until_event 60 "hangs .*rank 2 on worker w.*deadlock \(.*hanging_rank.py:"
 save_leader() { admin status --json | field leader | grep . >"$work/leader"; }
 until_true 60 "a leader" save_leader
 stop_process KILL "$(master_pid "$(cat "$work/leader")")"
-until_true 120 "the end" expect 0 "^Phase +succeeded" admin job show "$job"
+nexus_as="admin" until_succeeded 120 "$job"
 admin job show "$job" | tee "$work/shown"
 expect 0 "killed because it hung: deadlock" cat "$work/shown"
 expect 0 "pid [0-9]+, sleeping" cat "$work/shown"

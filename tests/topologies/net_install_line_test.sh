@@ -102,7 +102,8 @@ worker=$!
 until_true 60 "the worker" sees_worker server pc
 echo "{name: stays, command: [sh, -c, 'echo \$\$; until [ -e $work/shared/end ]; do sleep 0.1; done']}" >"$work/job.yaml"
 on server nexus job submit "$work/job.yaml"
-until_true 60 "the rank" expect 0 '^[0-9]+$' on server nexus job logs stays-1
+on_server() { on server nexus "$@"; }
+nexus_as=on_server until_logged 60 '^[0-9]+$' stays-1
 
 echo "== again, and with a new build"
 before=$(ls -liA "$home/.local/lib/nexus")

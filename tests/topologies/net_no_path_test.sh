@@ -28,12 +28,12 @@ expect 0 "waits for the network" admin job top "$job"
 until_true 60 "the missing path" expect 0 "^w[12] +w[12] +none" admin worker paths
 until_true 60 "its reason" expect 0 "w[12] to w[12], no path for .*:7500: .*timed out" admin worker paths w2
 expect 66 'there is no worker "w3"' admin worker paths w3
-until_true 30 "a rank says why it waits" expect 0 "this rank waits.*NoPath" admin job logs "$job"
+nexus_as="admin" until_logged 30 "this rank waits.*NoPath" "$job"
 
 for worker in w1 w2; do open_firewall "$worker"; done
 advances 60
-until_true 60 "the job runs" expect 0 "running .*no longer waits" admin events
+nexus_as="admin" until_event 60 "running .*no longer waits"
 until_true 60 "a path" expect 0 "^w[12] +w[12] +(direct|dialled_back) " admin worker paths --job "$job"
-until_true 60 "the job without aggregators ends" expect 0 "^Phase +succeeded" admin job show "$talking"
+nexus_as="admin" until_succeeded 60 "$talking"
 [ "$(admin events | grep -c recovering)" = 2 ] || fail "more than one stall of a job: $(admin events)"
 expect_same_processes

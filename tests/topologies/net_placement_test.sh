@@ -32,14 +32,13 @@ until_true 90 "the round trips" is_measured
 cd "$work"
 printf '%s\n' "name: hold" "command: [sleep, '600']" "resources: {cpu: 0.5}" "gang: {min: 2}" >hold.yaml
 is_placed() { [ "$(phase "$1")" = running ]; }
-has_ended() { [ "$(phase "$1")" = cancelled ]; }
 start() {
     job=$("$nexus" job submit "$@")
     until_true 60 "the start of $*" is_placed "$job"
 }
 stop() {
     "$nexus" job stop "$1" >/dev/null
-    until_true 60 "the end of $1" has_ended "$1"
+    until_ended 60 "$1" cancelled
 }
 
 # check "SITE OF EACH RANK" COST FILE OPTION...

@@ -24,7 +24,7 @@ PYTHON
 printf '%s\n' "name: training" "command: [/usr/bin/python3, $work/train.py]" "gang: {min: 2}" \
     "aggregation: {shards: 1}" "restart: {attempts: 0}" "env: {NEXUS_TIMEOUT: '10'}" >"$work/training.yaml"
 job=$(admin job submit "$work/training.yaml")
-until_true 60 "the training" expect 0 "attempt 0 has made a step" admin job logs "$job"
+nexus_as="admin" until_logged 60 "attempt 0 has made a step" "$job"
 
 until_true 60 "the report of w1" expect 0 "^ +[01] +running +0 +0 +w1" admin job show "$job"
 healthy=$(admin job show "$job" | awk '$2 == "running" && / w1 / { print $1 }')
@@ -33,8 +33,7 @@ until_true 90 "the healthy rank starts again" expect 0 "^ +$healthy +running +1 
 expect 0 "recovering \(WorkerLost: worker w2" admin job show "$job"
 expect 0 "^Lost +w2 \(1 of 2 workers\)" admin job show "$job"
 expect 0 "which uses no attempt" admin events
-until_true 60 "the last words of the rank" \
-    expect 0 "NEXUS_TIMEOUT has ended the wait.*WorkerLost" admin job logs "$job" --rank "$healthy" --attempt 0
+nexus_as="admin" until_logged 60 "NEXUS_TIMEOUT has ended the wait.*WorkerLost" "$job" --rank "$healthy" --attempt 0
 
 start_worker w3 cloud
-until_true 60 "the training continues" expect 0 "attempt 1 has made a step" admin job logs "$job" --rank $((1 - healthy))
+nexus_as="admin" until_logged 60 "attempt 1 has made a step" "$job" --rank $((1 - healthy))

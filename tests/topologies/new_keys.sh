@@ -21,11 +21,10 @@ start_sums() {
     job=$(admin job submit "$work/sums.yaml" --json | field id)
     advances 60
 }
-has_ended() { admin job show "$job" --json | field phase | grep -E 'stopped|cancelled|succeeded|failed'; }
 stop_sums() {
     expect_same_processes
     admin job stop "$job" >/dev/null
-    until_true 60 "the end of $job" has_ended
+    nexus_as="admin" until_ended 60 "$job" cancelled
 }
 # rotate NAME|--all: the training must go on afterwards.
 rotate() {

@@ -114,7 +114,7 @@ sizes=(sizes.sh --ranks 3:8 --gpus 1:3 --processes gpu)
 expect 0 "g3 +[^ ]+ +1 +3$" "$nexus" job submit "${sizes[@]}" --dry-run
 id=$("$nexus" job submit "${sizes[@]}" --json | field id)
 for last in "0 of 1 on 0" "1 of 2 on 0,1" "2 of 3 on 0,1,2"; do
-    until_true 30 "$last" expect 0 "$last$" "$nexus" job logs "$id"
+    until_logged 30 "$last$" "$id"
 done
 expect 0 "1 to 3 GPUs" "$nexus" job show "$id"
 expect 0 " g2 +2 " "$nexus" job show "$id"

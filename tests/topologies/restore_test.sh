@@ -38,10 +38,10 @@ touch ids
 # A job runs through all restores. After the backup its rank fails once: the worker is an attempt ahead.
 waits=$(printf 'name: waits\nresources: {cpu: 0.1}\nrestart: {attempts: 3}\ncommand: [sh, -c, "%s"]\n' \
     'echo started; while [ ! -e finish ]; do rm fail 2>/dev/null && exit 1; sleep 0.1; done' | "$nexus" job submit -)
-until_true 60 "the job runs" expect 0 started "$nexus" job logs "$waits"
+until_logged 60 started "$waits"
 "$nexus" backup backup >/dev/null
 touch "$dir/w1/tasks/$waits.0/fail"
-until_true 60 "the second attempt" expect 0 started "$nexus" job logs "$waits" --attempt 1
+until_logged 60 started "$waits" --attempt 1
 run_script forgotten
 
 lose_masters

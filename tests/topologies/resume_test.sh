@@ -68,9 +68,7 @@ echo first >a.txt && echo first >b.txt
 echo '{name: train, command: [/usr/bin/python3, rank.py], files: [rank.py, a.txt, b.txt], env: {WORD: kept, MARKS: '"$work"'},
        resources: {cpu: 0.1}, aggregation: {shards: 0}}' >job.yaml
 shows() { "$nexus" job show "$1" | grep -E "$2"; }
-says() { "$nexus" job logs "$1" --rank "$2" | grep -F "$3"; }
-has_ended() { [[ $(phase "$1") == @(cancelled|failed) ]]; }
-stop() { "$nexus" job stop "$1" >/dev/null && until_true 60 "$1 ends" has_ended "$1"; }
+stop() { "$nexus" job stop "$1" >/dev/null && until_ended 60 "$1" cancelled; }
 python() { /usr/bin/python3 -c "import nexus; client = nexus.Client(); $1"; }
 # Of two values within a second, only the later one may be stored. So the test waits for each.
 has_curve() { [ "$(python "print(*(int(p.value) for p in client.read_job_metrics('$1').points))")" = "$2" ]; }
@@ -104,19 +102,19 @@ earlier=$(python "print(client.resume('$first', at=20, files='b.txt', cpu=0.2, e
 "$nexus" job purge "$first" >/dev/null
 expect 66 "was purged" "$nexus" job resume "$first"
 "$nexus" worker undrain w1 >/dev/null
-until_true 60 "a new rank has all" says "$second" 1 "resumes $first at 30 ['after-30'] kept first second --more"
-until_true 60 "an earlier model comes alone" says "$earlier" 0 "resumes $first at 20 [] kept first third"
+until_logged 60 "resumes $first at 30 \['after-30'\] kept first second --more" "$second" --rank 1 # a new rank has all
+until_logged 60 "resumes $first at 20 \[\] kept first third" "$earlier" --rank 0 # an earlier model comes alone
 until_true 60 "the curve goes on from the chosen model" has_curve "$earlier" "10 20 1030"
 
 # A rank that fails for good leaves its last file, too.
 touch "$dir/w1/tasks/$earlier.0/fail"
-until_true 60 "the job fails" has_ended "$earlier"
+until_ended 60 "$earlier" failed
 expect 0 "^Model +progress 40," "$nexus" job show "$earlier"
 expect 75 "synchronously, so it cannot become elastic" "$nexus" job resume "$earlier" --ranks 1:2
 until_true 60 "rank 0 has resumed, too" shows "$second" "^Model +progress 40,"
 stop "$second"
 third=$(python "print(client.resume_job('$second', ranks=1).id)")
-until_true 60 "checkpoints of two jobs arrive" says "$third" 0 "resumes $second at 50 ['after-30', 'after-50']"
+until_logged 60 "resumes $second at 50 \['after-30', 'after-50'\]" "$third" --rank 0 # checkpoints of two jobs arrive
 stop "$third"
 
 idle=$("$nexus" job submit --cpu 0.1 -- sleep 1000)

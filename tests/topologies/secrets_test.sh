@@ -66,7 +66,7 @@ expect 0 "HF_TOKEN +alice" "$nexus" secret list --user alice
 submit "$alice" 'printf "token %.9s" "$HF_TOKEN"; sleep 0.2; echo "${HF_TOKEN#?????????}."
     printf "{\"message\": \"denied: %s\"}" "$HF_TOKEN" >"$TORCHELASTIC_ERROR_FILE"; exit 1' --launch torchrun
 until_true 30 "the rank fails" expect 0 'denied: \*\*\*' "$nexus" job show job-3 --json
-until_true 30 "its output" expect 0 'token \*\*\*\.' "$nexus" job logs job-3 --attempt 0
+until_logged 30 'token \*\*\*\.' job-3 --attempt 0
 
 # A job that waits fails when its secret is removed.
 as "$bob" job submit "$work/job.sh" --secret HF_TOKEN --name waits --cpu 4000 || [ $? = 2 ]
@@ -81,9 +81,9 @@ gets "$alice" "$value"
 
 # No command line, file or answer has the value while a rank and a set-up have it.
 submit "$alice" 'echo "has $HF_TOKEN"; exec sleep 600' --name holds
-until_true 30 "the rank runs" expect 0 'has \*\*\*' "$nexus" job logs holds-6
+until_logged 30 'has \*\*\*' holds-6
 submit "$alice" true --name prepares --setup "sh -c 'echo gets \$HF_TOKEN; exec sleep 600'"
-until_true 30 "the set-up runs" expect 0 'gets \*\*\*' "$nexus" job logs prepares-7
+until_logged 30 'gets \*\*\*' prepares-7
 "$nexus" backup "$work/backup"
 {
     as "$alice" secret list --json

@@ -30,6 +30,6 @@ until_true 60 "the worker" grep -q "ready for work" "$work/pc.log"
 cd "$work" || exit
 echo '{name: job, command: [printenv, HF_HOME, PIP_INDEX_URL]}' >job.yaml
 id=$("$nexus" job submit job.yaml)
-until_true 60 "the setting" expect 0 '^odd "\$ `value$' "$nexus" job logs "$id"
+until_logged 60 '^odd "\$ `value$' "$id"
 expect 0 '^/own$' "$nexus" job logs "$id"
 grep -qx OWN=1 "$work/pc/service.env"

@@ -19,7 +19,7 @@ expect_runs() { ran "$1" || fail "the set-up ran $(wc -l <"$work/runs") times, n
 # Phase and output are shown while it runs. A cancelled run does not count, nor one whose worker is killed.
 "$nexus" job submit "${job[@]}" --name slow >/dev/null
 until_true 30 "the phase" expect 0 "runs its setup command" "$nexus" job show slow-1
-until_true 30 "the output" expect 0 "downloading" "$nexus" job logs slow-1
+until_logged 30 "downloading" slow-1
 "$nexus" job stop slow-1 >/dev/null
 until_true 30 "the removal of the cancelled entry" has_entries 0
 
@@ -28,7 +28,7 @@ until_true 30 "the second run" ran 2
 kill -9 "$(pid_of w1)"
 until_true 60 "the run after the worker's restart" ran 3
 for rank in 0 1; do
-    until_true 30 "the output of rank $rank" expect 0 "rank $rank . downloading" "$nexus" job logs slow-2
+    until_logged 30 "rank $rank . downloading" slow-2
 done
 until_true 30 "the phase of the other rank" expect 0 "waits for the same set-up" "$nexus" job show slow-2
 touch "$work/go"

@@ -31,7 +31,7 @@ nothing_left() { ! pgrep -f "[s]h $work/save.sh|daemon\\.\\$\\$" >/dev/null; }
 
 begin
 "$nexus" job stop "$job" >/dev/null
-until_true 20 "$job is cancelled" is "$job" cancelled
+until_ended 20 "$job" cancelled
 expect_saved "job stop"
 
 # A worker that is terminated waits for its tasks. What it ran goes on elsewhere.
@@ -51,7 +51,7 @@ expect_saved "nexus down"
 start_cluster >/dev/null
 until_true 20 "$job runs again" is "$job" running
 "$nexus" job stop "$job" >/dev/null
-until_true 20 "$job is cancelled" is "$job" cancelled
+until_ended 20 "$job" cancelled
 begin
 ! nothing_left || fail "this test does not find the processes of a task"
 kill -STOP "$(cat "$dir/supervisor.pid")"

@@ -234,7 +234,7 @@ rm -r cluster
 start_cluster --masters 1 --workers 1 >/dev/null
 printf 'name: half\ncommand: [release_rank, "40", "20", "0"]\naggregation: {shards: 1}\ncheckpoint: {dir: %s}\n' "$work/shared" |
     "$nexus" job submit - >/dev/null
-until_true 60 "the job holds" expect 0 holds "$nexus" job logs half-1
+until_logged 60 holds half-1
 stop
 mv shared/half-1/* shared
 start_cluster >/dev/null

@@ -16,7 +16,6 @@ job() {
         "$1" "$2" "${3:-4}" >"$work/$1.yaml"
     "$nexus" job submit "$work/$1.yaml"
 }
-ended() { [[ $(phase "$1") =~ ^(succeeded|failed)$ ]]; }
 script=$root/docs/examples/torchrun/train.py
 # On PyTorch 2, a thread of gloo can abort the process while the interpreter ends.
 cat >"$work/run.py" <<PYTHON
@@ -55,15 +54,12 @@ until_true 60 "all ranks of $killed have started again" restarted
 "$nexus" job show "$other" --json | grep '"attempt": *[1-9]' && fail "$other was restarted, too"
 
 touch "$work/end"
-for id in "$killed" "$other"; do
-    until_true 300 "$id ends" ended "$id"
-    [ "$(phase "$id")" = succeeded ] || fail "$id: $("$nexus" job show "$id")"
-done
+for id in "$killed" "$other"; do until_succeeded 300 "$id"; done
 expect 0 "epoch 2: test accuracy 8" "$nexus" job logs "$killed"
 
 # torchrun itself as the command: each rank is an agent, which starts processes of its own.
 agents=$(job agents "torchrun, --nproc_per_node=1, $script, '1'" 2)
-until_true 120 "$agents ends" ended "$agents"
+until_succeeded 120 "$agents"
 expect 0 "epoch 0: test accuracy [78]" "$nexus" job logs "$agents"
 
 # An exception of the program is shown with the job.
@@ -75,5 +71,5 @@ def main():
 main()
 PYTHON
 raised=$(job raised "$python, $work/raise.py" 1)
-until_true 120 "$raised fails" ended "$raised"
+until_ended 120 "$raised" failed
 expect 0 "exited with code 1: ValueError: no data in /data" "$nexus" job show "$raised"

@@ -9,11 +9,10 @@ until_true 60 "w1 offers the GPUs" expect 0 "16 cores, .* 8 GPUs" "$nexus" worke
 
 # submit COMMAND FIELDS: prints the job's id.
 submit() { printf 'name: job\ncommand: %s\n%b\n' "$1" "$2" | "$nexus" job submit -; }
-succeeds() { [ "$(phase "$1")" = succeeded ]; }
 # seen RANKS GPUS: prints the GPUs of all ranks.
 seen() {
     job=$(submit '[printenv, CUDA_VISIBLE_DEVICES]' "gang: {min: $1}\nresources: {gpus: $2}")
-    until_true 60 "$1 ranks with $2 GPUs" succeeds "$job"
+    until_succeeded 60 "$job"
     for rank in $(seq 0 $(($1 - 1))); do "$nexus" job logs "$job" --rank "$rank"; done | sort | xargs
 }
 got=$(seen 1 8); [ "$got" = 0,1,2,3,4,5,6,7 ] || fail "one rank: $got"
@@ -26,10 +25,10 @@ waits="-c, 'until [ -e $work/end ]; do sleep 0.1; done'"
 other=$(submit "[sh, $waits]" "")
 torch=$(submit "[$work/libtorch_cpu.so, $waits]" "gang: {min: 2}\nplacement: spread")
 for rank in 0 1; do
-    until_true 60 "the note of rank $rank" expect 0 '^\[nexus: this rank .* --gpus 1' "$nexus" job logs "$torch" --rank $rank
+    until_logged 60 '^\[nexus: this rank .* --gpus 1' "$torch" --rank $rank
 done
 touch "$work/end"
-for job in "$torch" "$other"; do until_true 60 "$job succeeds" succeeds "$job"; done
+for job in "$torch" "$other"; do until_succeeded 60 "$job"; done
 expect 0 "w[2-4]" "$nexus" job show "$torch"
 expect 0 "^Note +rank 0 runs PyTorch without a GPU" "$nexus" job show "$torch"
 said=$("$nexus" job show "$other" && "$nexus" job logs "$other")

@@ -28,7 +28,7 @@ check() {
 expect_release() {
     local number
     number=$("$3/nexus" version | cut -d' ' -f2)
-    until_true 120 "rank $2 of $1 has $number" expect 0 "package $number library $number\$" "$nexus" job logs "$1" --rank "$2"
+    until_logged 120 "package $number library $number\$" "$1" --rank "$2"
 }
 
 start_release 18138b5e
@@ -56,7 +56,7 @@ until [ -e "$1" ]; do i=$((i + 1)); echo "$i $PASSWORD"; sleep 0.1; done
 echo $i >last.txt
 SH
 counter=$("$old/nexus" job submit count.sh "$work/end" --ranks 2 --cpu 0.1 --secret PASSWORD --outputs '*.txt')
-for rank in 0 1; do until_true 60 "rank $rank counts" expect 0 '^1 ' "$old/nexus" job logs "$counter" --rank $rank; done
+for rank in 0 1; do nexus_as=$old/nexus until_logged 60 '^1 ' "$counter" --rank $rank; done
 
 for master in "${masters[@]}"; do
     stop "$master"

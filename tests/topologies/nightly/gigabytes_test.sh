@@ -50,8 +50,7 @@ if [ "$masters" = 1 ]; then
     fi
 fi
 kill -9 "$(pid_of m1)"
-has_succeeded() { [ "$(phase turn-1)" = succeeded ]; }
-until_true 900 "the job succeeds" has_succeeded
+until_succeeded 900 turn-1
 expect 0 "$sum" "$nexus" job logs turn-1
 has_part "$dir/m1/chunks" 20 || [ "$masters" != 1 ] || fail "the master does not have the result"
 rm -rf "$dir"/w1/tasks/*

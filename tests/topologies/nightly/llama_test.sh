@@ -18,8 +18,7 @@ await_workers w1 w2
 
 # train NAME LOSS: waits for $job, fetches its model, and tests it without Nexus.
 train() {
-    until_true 1500 "the end of $1" has_ended
-    admin job show "$job" | grep -q '^Phase *succeeded' || fail "$1: $(admin job logs "$job")"
+    (nexus_as="admin" until_succeeded 1500 "$job") || fail "$1: $(admin job logs "$job")"
     [ "$(admin job logs "$job" | grep -cE 'has trained [1-9][0-9]* since it started')" = 2 ] || fail "$1: a rank has not trained"
     admin job fetch "$job" "$work/$1"
     "$python" - "$work/$1/rank-0/model" "$2" <<'P' || fail "$1: the model has not learned"
@@ -31,7 +30,6 @@ print("loss", loss)
 sys.exit(not loss < float(sys.argv[2]))
 P
 }
-has_ended() { sleep 1; admin job show "$job" | grep -qE '^Phase *(succeeded|failed)'; }
 
 job=$(admin job submit "$example/train.py" --ranks 2:16 --cpu 1 --processes 2 --outputs model -- --width 32 --layers 2 --steps 1200)
 train processors 2.8 # 5.6 without training

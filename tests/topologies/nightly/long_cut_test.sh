@@ -33,8 +33,7 @@ until_true 60 "the job runs" expect 0 "^Phase +running" admin job show "$job"
 expect_same_processes
 [ "$(admin events | grep -c recovering)" = 1 ] || fail "more than one stall: $(admin events)"
 for rank in 0 1 2; do
-    until_true 30 "rank $rank says why it has waited" \
-        expect 0 "this rank waits.*(NoMaster|NoPath|WorkerUnreachable)" admin job logs "$job" --rank $rank
+    nexus_as="admin" until_logged 30 "this rank waits.*(NoMaster|NoPath|WorkerUnreachable)" "$job" --rank $rank
 done
 admin events
 admin job logs "$job"

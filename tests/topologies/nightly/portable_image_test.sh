@@ -46,7 +46,7 @@ says "its image: .* so far"
 calm=$(grep -m1 -o 'result: glibc 2.31 .*' "$work/said")
 
 id=$("$nexus" job submit "${training[@]}" -- "$home/data/go")
-until_true 300 "the first steps" expect 0 waits "$nexus" job logs "$id"
+until_logged 300 waits "$id"
 "$nexus" worker restart "$name"
 touch "$home/data/go"
 expect 0 succeeded timeout 600 "$nexus" job watch "$id"

@@ -25,7 +25,7 @@ runs() { cat "$dir"/w?/node.log | grep -c "task is running" || true; }
 before=$(ends)
 submit --name calm >/dev/null || fail "the files could not be sent"
 [ "$(ends)" = "$before" ] || fail "workers have lost their connections while files were sent"
-until_true 120 "calm-1 succeeds" expect 0 "succeeded" "$nexus" job show calm-1
+until_succeeded 120 calm-1
 
 # cut: the link is down for 15 seconds.
 cut() { cut_site home; sleep 15; mend_site; }
@@ -38,7 +38,7 @@ sleep 5 # the worker fetches them now
 cut
 until_true 120 "cut-2 has written its result" eval '[ "$("$nexus" job logs cut-2 | wc -l)" = 2 ]'
 cut
-until_true 120 "cut-2 succeeds" expect 0 "succeeded" "$nexus" job show cut-2
+until_succeeded 120 cut-2
 [ "$(runs)" = 2 ] || fail "a rank was started again"
 "$nexus" job fetch cut-2 --rank 0 "$work/fetched" >/dev/null
 expected=$(sha256sum <data && sha256sum <"$work/fetched/result")

@@ -45,8 +45,7 @@ YAML
     until_true 120 "both ranks" have_joined
     for way in up down; do set_link home $way rate_kbit=1000 queue_kib=16 delay_ms=10; done
     touch "$work/slow"
-    until_true 120 "the warning" expect 0 "link is too slow to gain from further machines: .* has 100\. What helps: .*train fewer" \
-        "$nexus" job logs "$job"
+    until_logged 120 "link is too slow to gain from further machines: .* has 100\. What helps: .*train fewer" "$job"
     last_step=$("$nexus" job logs "$job" --rank 0 | grep "before step" | tail -1)
     [[ $first = 1 || $last_step = "0 exchanges "* ]] || fail "the warning came late: $last_step"
     for way in up down; do set_link home $way; done

@@ -29,7 +29,7 @@ for release in ff1c2ee2 6c9be5b2; do
     until_true 60 "the old cluster answers" "$old/nexus" status
     echo swordfish | "$old/nexus" secret set PASSWORD >/dev/null
     job=$("$old/nexus" job submit count.sh "$work/end" --cpu 0.1 --secret PASSWORD --outputs last.txt)
-    until_true 60 "the rank counts" expect 0 '^1 ' "$old/nexus" job logs "$job"
+    nexus_as=$old/nexus until_logged 60 '^1 ' "$job"
 
     stop m1
     start "$build" master m1

@@ -30,7 +30,7 @@ command: [sh, -c, "echo started; until [ -e $work/end ]; do sleep 0.2; done"]
 resources: {cpu: 0.1}
 YAML
 )
-until_true 60 "the job runs" expect 0 started "$old/nexus" job logs "$job"
+nexus_as=$old/nexus until_logged 60 started "$job"
 
 echo "== a new worker takes no work from old masters"
 start "$build" worker w2

@@ -16,8 +16,7 @@ reached() { [ "$(epochs)" -ge "$1" ]; }
 until_true 120 "the first epoch" reached 1
 kill -9 "$(pid_of "$(leader)")"
 kill -9 "$(pid_of w2)"
-has_succeeded() { [ "$(phase "$job")" = succeeded ]; }
-until_true 200 "the job's end" has_succeeded
+until_succeeded 200 "$job"
 
 accuracy=$("$nexus" job metrics "$job" --name test_accuracy --json | field value)
 awk -v a="$accuracy" 'BEGIN { exit !(a >= 0.85) }' || fail "test accuracy $accuracy after four epochs, expected at least 0.85"
