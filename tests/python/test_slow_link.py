@@ -6,7 +6,6 @@ import re
 import signal
 import threading
 import time
-from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
