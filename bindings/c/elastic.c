@@ -210,6 +210,17 @@ int nexus_elastic_set_width (nexus_elastic_t *elastic, uint64_t width, nexus_err
     return unlock (elastic->group, 0);
 }
 
+int nexus_elastic_set_step (nexus_elastic_t *elastic, uint64_t batches, nexus_error_t *error)
+{
+    if (check_number ("batches", batches, 1, COORDINATION_BATCHES_MAX, error) < 0)
+        return -1;
+    participant_t *participant = lock (elastic, error);
+    if (!participant)
+        return -1;
+    participant_set_step (participant, batches);
+    return unlock (elastic->group, 0);
+}
+
 int nexus_elastic_propose (nexus_elastic_t *elastic, const nexus_pace_t *pace, nexus_error_t *error)
 {
     if (check_pointer ("pace", pace, error) < 0 ||

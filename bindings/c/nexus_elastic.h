@@ -111,6 +111,12 @@ NEXUS_EXPORT int nexus_elastic_train (nexus_elastic_t *elastic, uint64_t timelin
     count as one for the pace. The default is 1. */
 NEXUS_EXPORT int nexus_elastic_set_width (nexus_elastic_t *elastic, uint64_t width,
                                           nexus_error_t *error);
+/*  Says that this rank cuts steps of its own size out of its leases, and that a step takes up to so many
+    batches of the group. Ranks may then begin a pass with different lengths. The first one counts, so
+    its note must say what a batch is. After a step that leaves a batch unfinished, the rank also calls
+    nexus_lease_trained with 0 batches. */
+NEXUS_EXPORT int nexus_elastic_set_step (nexus_elastic_t *elastic, uint64_t batches,
+                                         nexus_error_t *error);
 /*  Proposes how to merge. The proposal of the leader counts. */
 NEXUS_EXPORT int nexus_elastic_propose (nexus_elastic_t *elastic, const nexus_pace_t *pace,
                                         nexus_error_t *error);

@@ -280,7 +280,8 @@ def test_an_order_in_blocks_is_the_whole_order(small_blocks):
         assert seen == [item for place in range(rank, 63, 3) for item in whole[16 * place:16 * place + 16]]
     leased = LeasedBatches(make(sampler=sampler), 2)
     leased.seed = 7
-    for (_, _, index), ((batch,),) in leased.load((None, 0, index) for index in (3, 60, 59, 0, 62)):
+    for index in (3, 60, 59, 0, 62):
+        (((batch,),),) = leased.load([[leased.steps.find_span(0, index)]])
         assert batch.tolist() == whole[16 * index:16 * index + 16]
 
 
@@ -322,7 +323,7 @@ def test_memory_does_not_grow_with_the_position(small_blocks, name):
     loader = DataLoader(range(10**6), **{name: Long()})
     leased = LeasedBatches(loader, 10**4)
     divide(loader, 1, 2, Division(7)).skipped = 3000
-    assert next(iter(loader))[0] == 6001 and next(leased.load([(None, 0, 3000)]))[1][0][0] == 3000
+    assert next(iter(loader))[0] == 6001 and next(leased.load([[leased.steps.find_span(0, 3000)]]))[0][0] == 3000
     assert alive["most"] < 1500
 
 
@@ -360,8 +361,9 @@ def test_wrappers_and_lists_of_batches_are_divided(wrap):
         observe(own, rank, 2)
         assert (len(own), len(loader)) == (2, 4)
         seen += itertools.chain(*first(own, 9))
-    leased = LeasedBatches(loader, 2).load((None, 0, index) for index in range(4))
-    assert sorted(seen) == sorted(int(x) for _, ((batch,),) in leased for x in batch) == list(range(64))
+    batches = LeasedBatches(loader, 2)
+    leased = batches.load([batches.steps.find_span(0, index)] for index in range(4))
+    assert sorted(seen) == sorted(int(x) for ((batch,),) in leased for x in batch) == list(range(64))
 
 
 def test_what_would_not_follow_a_share_is_a_stream():

@@ -25,7 +25,9 @@ from nexus.elastic import Lease
 from nexus.torch.auto import steps as auto_steps
 from nexus.torch.core.model import StepDetector
 from nexus.torch.core.rank.replica import replica
-from nexus.torch.elastic.batches import LeasedBatches, LeaseQueue, StreamBatches
+from nexus.torch.elastic.batches import LeasedBatches, StreamBatches
+from nexus.torch.elastic.leases import LeaseQueue
+from nexus.torch.elastic.units import Grid
 from nexus.torch.trainers.common import find_next_step
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.auto.elastic_loops import intercept_steps
@@ -69,13 +71,14 @@ class Coordinator:
 def test_the_leases_of_a_pass_give_each_batch_of_the_loader_once(options):
     loader = DataLoader(range(30), shuffle="batch_sampler" not in options, **options)
     coordinator, found = Coordinator(), []
-    batches, leases = LeasedBatches(loader, 4), LeaseQueue(coordinator, 2, lambda unit: False)
+    batches = LeasedBatches(loader, 4)
+    leases = LeaseQueue(coordinator, 2, batches.steps, batches.steps.size, print)
     assert len(batches) == len(loader)
     for start, stop in ((3, len(loader)), (0, 1), (1, 3)):  # the sampler ends each time, and does not wait
         coordinator.leases += [Lease(1, 1, 0, 2), Lease(2, 2, start, stop)]
         loaded = list(batches.load(leases))
-        assert [unit[2] for unit, _ in loaded] == list(range(start, stop))
-        found += [torch.as_tensor(batch).reshape(-1).tolist() for _, (batch,) in loaded]
+        assert list(leases.steps) == [[[(Lease(2, 2, start, stop), 1, 1, False)]]] * (stop - start)
+        found += [torch.as_tensor(batch).reshape(-1).tolist() for (batch,) in loaded]
     assert sorted(map(len, found)) == sorted(torch.as_tensor(batch).numel() for batch in loader)
     assert max(Counter(sample for batch in found for sample in batch).values()) == 1
 
@@ -85,11 +88,11 @@ def test_a_step_of_a_replica_has_a_unit_for_each_process(monkeypatch, process, e
     monkeypatch.setattr(replica, "size", 3)
     monkeypatch.setattr(replica, "process", process)
     coordinator = Coordinator()
-    coordinator.leases, leases = (
-        [Lease(2, 2, 0, 2), Lease(2, 2, 2, 9)],
-        LeaseQueue(coordinator, 2, lambda unit: not unit[2]),
-    )
-    assert [[unit[2] for unit in leases] for _ in range(2)] == expected
+    coordinator.leases, skipped = [Lease(2, 2, 0, 2), Lease(2, 2, 2, 9)], []
+    leases = LeaseQueue(coordinator, 2, Grid(1, 9), 1, skipped.append)
+    leases.fill()
+    leases.skip_first_steps(1)
+    assert [[span.start for (span,) in leases] for _ in range(2)] == expected and len(skipped) == 1
     assert [len(step) for step in leases.steps] == [2]  # the repeated unit does not count
 
 
@@ -112,7 +115,8 @@ def test_all_ranks_draw_the_same_order_and_each_pass_another():
 
 def test_a_trainer_leases_whole_steps_of_a_loader_or_a_stream():
     def load(batches, *indices):
-        return [[int(batch) for batch in whole] for _, whole in batches.load((None, 0, index) for index in indices)]
+        steps = ([batches.steps.find_span(0, index)] for index in indices)
+        return [[int(batch) for batch in whole] for whole in batches.load(steps)]
 
     assert load(LeasedBatches(DataLoader(range(8)), 2, size=3), 2, 0) == [[6, 7], [0, 1, 2]]
     assert load(StreamBatches(range(9), 2, 20), 1, 3, 0, 5) == [[2, 3], [6, 7], [0, 1], [1, 2]]

@@ -26,11 +26,11 @@ def show_release():
     print("package", nexus.__version__, "library", library)
 
 
-def learn_behind_a_frozen_layer(folder, every=4):
+def learn_behind_a_frozen_layer(folder, every=4, batch_size=BATCH):
     torch.manual_seed(0)
     model = torch.nn.Sequential(torch.nn.Linear(4, 16).requires_grad_(False), torch.nn.Linear(16, 1))
     inputs = torch.randn(SAMPLES, 4)
-    optimizer, loader = torch.optim.SGD(model[1].parameters(), lr=0.03), DataLoader(inputs, BATCH)
+    optimizer, loader = torch.optim.SGD(model[1].parameters(), lr=0.03), DataLoader(inputs, batch_size)
     run = nexus.torch.diloco(model, optimizer, loader, every=every)
     show_release()
     for _ in range(20):
@@ -267,6 +267,23 @@ def test_an_elastic_job_with_a_frozen_layer_ends_with_one_model(cluster, tmp_pat
     )
     assert sorted(os.listdir(tmp_path)) == ["0", "1"] and find_model(old, new)
     assert float(re.search("^loss (.*)", new, re.MULTILINE)[1]) < 0.01, new
+
+
+def learn_with_different_batches(folder, first_rank):
+    rank = os.environ["NEXUS_RANK"]
+    while rank != first_rank and not Path(folder, first_rank).exists():
+        time.sleep(0.05)
+    learn_behind_a_frozen_layer(folder, batch_size=BATCH + int(rank))
+
+
+@pytest.mark.parametrize("first_rank", ["0", "1"])
+def test_a_rank_of_the_last_release_never_trains_beside_other_batches(cluster, tmp_path, first_rank):
+    gang = {"min": 1, "max": 2, "elastic": True}
+    job = submit(
+        cluster, learn_with_different_batches, str(tmp_path), first_rank, is_old="0.*", gang=gang, restart=ONE_RESTART
+    )
+    assert cluster.wait(job) == "failed"
+    assert re.search("same (data and )?batch size|has other data", cluster.logs(job, 0) + cluster.logs(job, 1))
 
 
 def learn_on_a_slow_link(folder, slow_rank):

@@ -147,5 +147,5 @@ def test_the_ranks_of_an_elastic_job_read_a_stream_in_one_order():
         random.seed(rank)
         batches = StreamBatches(DataLoader(Shuffled(96), 16), 1, 6)
         orders.append(batches.identify_order(1))
-        seen += [batch for _, (batch,) in batches.load((None, 1, index) for index in units)]
+        seen += [batch for (batch,) in batches.load([batches.steps.find_span(1, index)] for index in units)]
     assert sorted(torch.cat(seen).tolist()) == list(range(96)) and orders[0] == orders[1] != []

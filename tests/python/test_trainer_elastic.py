@@ -1,6 +1,7 @@
 """Trainers in elastic jobs: their steps, schedules, tests and checkpoints follow the progress of the group."""
 
 import json
+import math
 import time
 from collections import Counter
 from pathlib import Path
@@ -8,6 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 import torch
+from conftest import until
 from test_assumptions import INPUTS, RANK, loss, make, show
 from test_elastic import ATTEMPT, NUMBERED, TARGETS, die, finish, linear, lines, mark, submit, wait_for
 from test_trainers import needs
@@ -17,6 +19,19 @@ import nexus.torch
 
 EPOCHS, ACCUMULATION = 4, 3
 STEPS = 22  # of an epoch: 64 batches
+SAMPLES = 960  # of a training with max_steps
+
+
+def choose_batches(how):
+    """Returns the batch size and the accumulation. With "unequal", rank 1 has steps of 10 samples instead of 12."""
+    return (5, 2) if "unequal" in how and RANK else (4, ACCUMULATION)
+
+
+def choose_max_steps(how):
+    batch_size, accumulation = choose_batches(how)
+    if how in ("stream", "steps", "unequal, equal steps"):
+        return 80
+    return SAMPLES // (batch_size * accumulation) if how == "unequal steps" else -1
 
 
 class Story:
@@ -83,13 +98,14 @@ def hugging_face(folder, how):
             story.step(state.global_step, next(model.parameters()).grad is not None, optimizer.param_groups[0]["lr"])
 
     samples = [{"x": x, "labels": y, "numbers": number} for x, y, number in NUMBERED]
+    batch_size, accumulation = choose_batches(how)
     arguments = transformers.TrainingArguments(
         f"{folder}/trainer",
-        per_device_train_batch_size=4,
-        gradient_accumulation_steps=ACCUMULATION,
+        per_device_train_batch_size=batch_size,
+        gradient_accumulation_steps=accumulation,
         learning_rate=0.01,
         num_train_epochs=EPOCHS,
-        max_steps={"stream": 80, "steps": 80}.get(how, -1),
+        max_steps=choose_max_steps(how),
         logging_steps=5,
         save_steps=20,
         eval_strategy="steps" if how == "steps" else "epoch",
@@ -150,11 +166,12 @@ def lightning(folder, how):
     saver = lightning.pytorch.callbacks.ModelCheckpoint(
         f"{folder}/lightning", "{step}", save_top_k=-1, every_n_train_steps=20
     )
-    limits = {"max_steps": 80} if how in ("stream", "steps") else {"max_epochs": EPOCHS}
+    (batch_size, accumulation), max_steps = choose_batches(how), choose_max_steps(how)
+    limits = {"max_steps": max_steps} if max_steps > 0 else {"max_epochs": EPOCHS}
     module = Module()
     trainer = lightning.Trainer(
         **limits,
-        accumulate_grad_batches=ACCUMULATION,
+        accumulate_grad_batches=accumulation,
         accelerator="cpu",
         logger=False,
         enable_progress_bar=False,
@@ -163,9 +180,9 @@ def lightning(folder, how):
     )
     story.begin()
     nexus.torch.diloco(trainer, every=4)
-    loader = DataLoader(Stream(NUMBERED), 4) if how == "stream" else DataLoader(NUMBERED, 4, shuffle=True)
+    loader = DataLoader(Stream(NUMBERED), 4) if how == "stream" else DataLoader(NUMBERED, batch_size, shuffle=True)
     trainer.fit(module, loader, DataLoader(NUMBERED, 256))
-    assert how in ("stream", "steps") or module.lr_schedulers()[1].last_epoch == trainer.current_epoch == EPOCHS
+    assert max_steps > 0 or module.lr_schedulers()[1].last_epoch == trainer.current_epoch == EPOCHS
     saved = {int(path.stem.split("=")[1].split("-")[0]) for path in Path(folder).glob("lightning/*")}
     story.end(module.net, trainer.global_step, tested, sorted(saved))
 
@@ -173,12 +190,13 @@ def lightning(folder, how):
 def accelerate(folder, how):
     import accelerate
 
-    story, accelerator = Story(folder, how), accelerate.Accelerator(cpu=True, gradient_accumulation_steps=ACCUMULATION)
+    batch_size, accumulation = choose_batches(how)
+    story, accelerator = Story(folder, how), accelerate.Accelerator(cpu=True, gradient_accumulation_steps=accumulation)
     model, optimizer, _ = make()
-    model, optimizer, loader = accelerator.prepare(model, optimizer, DataLoader(NUMBERED, 4, shuffle=True))
+    model, optimizer, loader = accelerator.prepare(model, optimizer, DataLoader(NUMBERED, batch_size, shuffle=True))
     story.begin()
     nexus.torch.diloco(model, optimizer, loader, every=12)
-    scheduler = accelerator.prepare(linear(optimizer, EPOCHS * STEPS))
+    scheduler = accelerator.prepare(linear(optimizer, EPOCHS * math.ceil(len(loader) / accumulation)))
     for _ in range(EPOCHS):
         for x, y, numbers in loader:
             with accelerator.accumulate(model):
@@ -245,6 +263,39 @@ def test_ranks_with_accelerate_join_and_leave(cluster, tmp_path):
     assert lines(logs[0, 1], "final") == lines(logs[1, 0], "final")
     error, step, *_ = read(logs[1, 0], "result")[0]
     assert error < 0.2 and abs(step - EPOCHS * STEPS) <= EPOCHS, logs
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("how", ["unequal epochs", "unequal steps"])
+@pytest.mark.parametrize("function", TRAINERS)
+def test_trainers_with_different_steps_share_the_samples(cluster, tmp_path, function, how):
+    logs = finish(cluster, submit(cluster, function, str(tmp_path), how))
+    totals, samples = ((88, 104), EPOCHS * len(INPUTS)) if how == "unequal epochs" else ((80, 96), SAMPLES)
+    steps = [read(logs[rank, 0], "step") for rank in range(2)]
+    counts = Counter(sample for own in steps for *_, trained in own for sample in trained)
+    assert min(counts.values()) >= samples // len(INPUTS) and len(counts) == len(INPUTS), logs
+    assert 0.95 * samples <= sum(counts.values()) <= samples + len(INPUTS), logs
+    assert all(abs(rate - 0.01 * (1 - step / totals[1])) < 0.001 for step, rate, _ in steps[1][-15:]), steps
+    assert [read(logs[key], "result")[0][1] for key in ((0, 1), (1, 0))] == list(totals)
+    assert lines(logs[0, 1], "final") == lines(logs[1, 0], "final") and read(logs[1, 0], "result")[0][0] < 0.2
+
+
+@pytest.mark.nightly
+@needs("transformers")
+def test_one_max_steps_for_different_steps_is_refused(cluster, tmp_path):
+    job = submit(cluster, hugging_face, str(tmp_path), "unequal, equal steps")
+    until(lambda: "max_steps counts" in cluster.nexus("job", "logs", job, check=False))
+    mark(tmp_path, "joined")
+    assert "which is 10 samples here and 12 there" in finish(cluster, job, "failed")[1, 0]
+
+
+@pytest.mark.nightly
+@needs("accelerate")
+def test_ranks_with_accelerate_have_different_batches(cluster, tmp_path):
+    logs = finish(cluster, submit(cluster, accelerate, str(tmp_path), "unequal epochs"))
+    assert lines(logs[0, 1], "final") == lines(logs[1, 0], "final")
+    error, step, *_ = read(logs[1, 0], "result")[0]
+    assert error < 0.2 and abs(step - EPOCHS * 26) <= EPOCHS, logs
 
 
 @needs("lightning")

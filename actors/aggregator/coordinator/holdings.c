@@ -46,34 +46,51 @@ interval_t holdings_train (holdings_t *self, issued_t *issued, uint64_t batches,
     const interval_t range = {issued->next, issued->next + batches};
     const size_t count = self->unmerged.count;
     unmerged_t *items = self->unmerged.items;
-    if (count && items[count - 1].sends == sends && items[count - 1].range.stop == range.start)
+    const uint64_t first_sends = self->part.is_begun ? self->part.sends : sends;
+    const bool continues =
+        count && items[count - 1].sends == sends && items[count - 1].range.stop == range.start;
+    if (!self->part.is_rejected && continues)
         items[count - 1].range.stop = range.stop;
-    else
-        *array_add (&self->unmerged) = (unmerged_t){range, sends};
+    else if (!self->part.is_rejected)
+        *array_add (&self->unmerged) = (unmerged_t){range, sends, first_sends};
+    self->part.is_begun = self->part.is_rejected = false;
     issued->next = range.stop;
     if (issued->next == issued->range.stop)
         array_remove (&self->issued, (size_t)(issued - self->issued.items));
     return range;
 }
 
+void holdings_train_part (holdings_t *self, uint64_t sends)
+{
+    if (!self->part.is_begun)
+        self->part.sends = sends;
+    self->part.is_begun = true;
+}
+
 void holdings_reject (holdings_t *self, uint64_t first, uint64_t end)
 {
     size_t kept = 0;
     for (size_t i = 0; i < self->unmerged.count; i++)
-        if (self->unmerged.items[i].sends < first || self->unmerged.items[i].sends >= end)
+        if (self->unmerged.items[i].sends < first || self->unmerged.items[i].first_sends >= end)
             self->unmerged.items[kept++] = self->unmerged.items[i];
     self->unmerged.count = kept;
+    self->part.is_rejected |= self->part.is_begun && self->part.sends < end;
 }
 
 void holdings_merge (holdings_t *self, uint64_t end, intervals_t *done)
 {
-    for (size_t i = 0; i < self->unmerged.count && self->unmerged.items[i].sends < end; i++) {
-        const interval_t range = self->unmerged.items[i].range;
-        intervals_add (&self->news, range.start, range.stop);
-        intervals_add (done, range.start, range.stop);
+    size_t kept = 0;
+    for (size_t i = 0; i < self->unmerged.count; i++) {
+        const unmerged_t item = self->unmerged.items[i];
+        if (item.sends >= end) {
+            self->unmerged.items[kept++] = item;
+            continue;
+        }
+        intervals_add (&self->news, item.range.start, item.range.stop);
+        intervals_add (done, item.range.start, item.range.stop);
     }
+    self->unmerged.count = kept;
     done->count = least_of (done->count, COORDINATION_GROUP_RANGES_MAX);
-    holdings_reject (self, 0, end);
 }
 
 void holdings_list_leased (const holdings_t *self, intervals_t *places)

@@ -17,6 +17,7 @@ typedef struct {
 typedef struct {
     interval_t range;
     uint64_t sends; /* how many sends had begun when it was trained; later ones contain it */
+    uint64_t first_sends; /* the same for its first samples */
 } unmerged_t;
 
 typedef struct {
@@ -25,6 +26,10 @@ typedef struct {
     ARRAY (unmerged_t) unmerged;
     intervals_t news, told;
     uint64_t told_sequence; /* the first report with all of told */
+    struct {
+        bool is_begun, is_rejected;
+        uint64_t sends;
+    } part; /* of the next batch, if the program trains it in several steps */
 } holdings_t;
 
 void holdings_free (holdings_t *self);
@@ -37,6 +42,8 @@ interval_t holdings_issue (holdings_t *self, uint64_t size);
 issued_t *holdings_find_issued (const holdings_t *self, interval_t range);
 /*  Marks its next batches as trained, and returns them. It must have so many. */
 interval_t holdings_train (holdings_t *self, issued_t *issued, uint64_t batches, uint64_t sends);
+/*  Notes that the model has a part of the next batch. A rejected send of that part drops the batch. */
+void holdings_train_part (holdings_t *self, uint64_t sends);
 /*  Drops what was trained while the count of sends was from first to below end. */
 void holdings_reject (holdings_t *self, uint64_t first, uint64_t end);
 /*  Marks as merged what was trained while that count was below end, also in done. */

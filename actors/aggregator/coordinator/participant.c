@@ -128,7 +128,7 @@ static void check_fit (participant_t *self)
     if (!position_timeline (&self->position) ||
         check_model (self, &self->position.counters, "the other ranks", &self->failure) < 0)
         return;
-    if (own->begun == agreed->begun && own->batches != agreed->batches)
+    if (own->begun == agreed->begun && own->batches != agreed->batches && !self->step_batches)
         nexus_error_set (&self->failure, NEXUS_INVALID,
                          "epoch %" PRIu64 " has %" PRIu64 " batches on rank %" PRIu64 " and %" PRIu64
                          " on another rank: all ranks must have the same data and batch size",
@@ -142,6 +142,7 @@ void participant_open (participant_t *self, uint64_t model, uint64_t seed, uint6
     self->model = model;
     self->seed = seed;
     self->fragments = fragments;
+    self->step_batches = 0;
     self->failure = (nexus_error_t){0};
     check_fit (self);
 }
@@ -272,6 +273,11 @@ void participant_set_width (participant_t *self, uint64_t width)
     self->width = width;
 }
 
+void participant_set_step (participant_t *self, uint64_t batches)
+{
+    self->step_batches = batches;
+}
+
 void participant_propose (participant_t *self, const merge_pace_t *pace)
 {
     self->is_due |= !record_equal (&merge_pace_record, pace, &self->proposal);
@@ -354,13 +360,14 @@ static bool is_stale (const participant_t *self)
 static bool wants_lease (const participant_t *self)
 {
     const holdings_t *holdings = &self->stint.holdings;
+    const uint64_t step = most_of (self->width, self->step_batches);
     const uint64_t ahead_ns = QUEUE_NS_MIN + timing_request_ns (&self->timing);
     const uint64_t ahead = self->timing.steps.unit_ns ? ahead_ns / self->timing.steps.unit_ns : 0;
     return self->stint.trains && self->stint.pass.batches &&
            self->stint.pass.begun > most_of (self->position.counters.passes, self->stint.ends) &&
            holdings->unmerged.count < UNMERGED_MAX && !is_stale (self) &&
            intervals_size (&holdings->queued) <
-               most_of (most_of (QUEUE_BATCHES_MIN, 2 * self->width), ahead);
+               most_of (most_of (QUEUE_BATCHES_MIN, 2 * step), ahead);
 }
 
 static participant_lease_t wait_for_lease (participant_t *self, int64_t now_ns)
@@ -448,6 +455,10 @@ int participant_trained (participant_t *self, const participant_lease_t *lease, 
                                 " batches are reported as trained: expected at most %" PRIu64,
                                 batches, most);
     participant_touch (self, now_ns);
+    if (issued && !batches && self->step_batches) {
+        holdings_train_part (&stint->holdings, stint->sends.serial);
+        timing_cancel_wait (&self->timing);
+    }
     if (!stint->trains || !batches)
         return 0;
     timing_end_step (&self->timing, batches, now_ns);

@@ -53,6 +53,7 @@ typedef struct {
 
 typedef struct {
     uint64_t rank, world, width;
+    uint64_t step_batches;   /* of the group, in a step; 0: the program has the group's batch size */
     uint64_t epoch, running; /* as in the view; the actor sets them */
 
     /*  The program. */
@@ -136,6 +137,8 @@ void participant_lose_timeline (participant_t *self, uint64_t timeline);
 void participant_train (participant_t *self, uint64_t timeline, int64_t now_ns);
 /*  Says how many batches the rank trains side by side. They count as one for the pace. */
 void participant_set_width (participant_t *self, uint64_t width);
+/*  Says that the rank cuts its own steps out of its leases. It then accepts any length of a pass. */
+void participant_set_step (participant_t *self, uint64_t batches);
 void participant_propose (participant_t *self, const merge_pace_t *pace);
 
 void participant_begin_pass (participant_t *self, const pass_opening_t *pass, int64_t now_ns);

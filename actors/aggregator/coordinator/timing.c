@@ -47,6 +47,11 @@ void timing_end_wait (timing_t *self, int64_t now_ns)
     self->wait_ns = now_ns; /* it may wait for more */
 }
 
+void timing_cancel_wait (timing_t *self)
+{
+    self->wait_ns = 0;
+}
+
 void timing_begin_step (timing_t *self, int64_t now_ns)
 {
     self->step_ns = now_ns;

@@ -32,6 +32,8 @@ typedef struct {
     its waits for a lease or a merge do not count. The program is ready for them when it asks for either. */
 void timing_begin_wait (timing_t *self, int64_t now_ns);
 void timing_end_wait (timing_t *self, int64_t now_ns);
+/*  Notes that the program has worked since it was ready to wait. */
+void timing_cancel_wait (timing_t *self);
 void timing_begin_step (timing_t *self, int64_t now_ns);
 void timing_end_step (timing_t *self, uint64_t batches, int64_t now_ns);
 void timing_end_merge (timing_t *self, const fragment_sends_t *fragment, int64_t waited_ns,

@@ -209,6 +209,7 @@ _FAILING: tuple[tuple[Any, ...], ...] = (
     ("nexus_elastic_wait", c.c_int, _group, _u64, c.c_int64, c.POINTER(c.c_int)),
     ("nexus_elastic_train", c.c_int, _elastic, _u64),
     ("nexus_elastic_set_width", c.c_int, _elastic, _u64),
+    ("nexus_elastic_set_step", c.c_int, _elastic, _u64),
     ("nexus_elastic_propose", c.c_int, _elastic, _struct),
     ("nexus_elastic_state", c.c_int, _elastic, _data, _count, c.POINTER(c.c_size_t)),
     ("nexus_elastic_base_progress", c.c_int, _elastic, _out_u64),

@@ -314,6 +314,13 @@ class Coordinator:
 
     # ---- passes and leases -----------------------------------------------------------------------------
 
+    def set_step(self, batches: int) -> None:
+        """Says that this rank cuts steps of its own size out of its leases, each of up to so many batches of the group.
+
+        Ranks may then begin a pass with different lengths. The first one counts, so its note must say what a batch is.
+        After a step that leaves a batch unfinished, also call :meth:`trained` with 0 batches."""
+        self._locked("nexus_elastic_set_step", _unsigned("batches", batches))
+
     def begin_pass(self, number: int, batches: int, note: bytes) -> None:
         """Enters a pass; the first is 0. This ends all earlier passes for all ranks. Call it after :meth:`train`.
         It does nothing if the pass has ended.

@@ -1,5 +1,6 @@
 """What must hold after each training. An exception needs a sentence of the manual, or a line in the job's log."""
 
+import math
 import re
 from collections import Counter
 
@@ -52,11 +53,30 @@ def check_one_model(training):
             assert torch.equal(model[name], values), f"two models: {owner} and {first} differ in {name}"
 
 
-def _count_work(scenario, model):
-    """Returns the batches that a model has in all its fragments."""
+def _find_unit(training):
+    """Returns the samples of the batches in which an elastic job counts: those of the rank that has begun it."""
+    scenario = training.scenario
+    if scenario.batch_sizes == [1]:
+        return 1
+    units = _find_numbers(training, r"the group has trained (\d+) batches")[-1] / scenario.epochs
+    return min(scenario.batch_sizes, key=lambda size: abs(math.ceil(scenario.batches / size) - units))
+
+
+def _count_own_batches(process):
+    scenario = process.job.scenario
+    return scenario.epochs * math.ceil(scenario.batches / process.batch_size)
+
+
+def _count_work(training, model):
+    """Returns the batches that a model has in all its fragments. The last one of each epoch may be short."""
+    scenario = training.scenario
     if not scenario.is_elastic and scenario.takes_plain_means:
         return round(float(model["counts"].sum(1).min()) * len(scenario.machines) / UNIT)
-    return len(_list_counted(model["counts"]))
+    if scenario.batch_sizes == [1]:
+        return len(_list_counted(model["counts"]))
+    unit = _find_unit(training)
+    samples = sum(len(training.steps[slot].samples) for slot in _list_counted(model["counts"]))
+    return (samples + scenario.epochs * (-scenario.batches % unit)) // unit
 
 
 def _counts_lost_batches(training):
@@ -75,7 +95,7 @@ def check_progress(training):
         for copy in job.copies:
             if _counts_lost_batches(training) and any(time < copy.time for time in _list_losses(training)):
                 continue
-            work = _count_work(training.scenario, copy.model)
+            work = _count_work(training, copy.model)
             assert work + skipped >= copy.progress, (
                 f"false progress: {copy.name} claims {copy.progress}, and has {work} batches"
             )
@@ -135,11 +155,12 @@ def check_elastic_merges(training):
 
 
 def check_elastic_batches(training):
-    """Each batch counts at least once, unless the log calls it dropped. Only a fault drops batches."""
+    """Each sample counts at least once, unless the log calls its batch dropped. Only a fault drops batches."""
     scenario = training.scenario
     model = training.jobs[-1].newest_copy.model
     counted = [training.steps[slot] for slot in _list_counted(model["counts"])]
-    samples = Counter(step.sample for step in counted)
+    samples = Counter(sample for step in counted for sample in step.samples)
+    unit = _find_unit(training)
     missing = sum(max(scenario.epochs - samples[sample], 0) for sample in range(scenario.batches))
     has_leases = not _counts_lost_batches(training)
     if scenario.loop == "steps":
@@ -148,11 +169,16 @@ def check_elastic_batches(training):
         assert not missing, f"lost batches: {missing} without a fault"
     elif has_leases:
         told = max(_find_numbers(training, r"(\d+) were dropped"), default=0)
-        assert missing <= told, f"lost batches: {missing}, and the log names {told}"
+        assert missing <= told * unit, f"lost batches: {missing} samples, and the log names {told} batches of {unit}"
     if has_leases and not training.strikes:
         told = max(_find_numbers(training, r"(\d+) batches were trained twice"))
-        repeated = len(counted) - scenario.total
-        assert repeated <= told, f"repeated batches: {repeated}, and the log names {told}"
+        # A rank with other batches fills its last steps of an epoch, and may leave a unit unfinished.
+        others = [process.batch_size for process in training.processes if process.batch_size != unit]
+        spare = scenario.epochs * sum(unit + 3 * size for size in others)
+        repeated = sum(samples.values()) - scenario.total
+        assert repeated <= told * unit + spare, (
+            f"repeated batches: {repeated} samples, and the log names {told} of {unit}"
+        )
         assert len(scenario.machines) > 1 or not repeated, "repeated batches: a single rank has some"
     if scenario.thaws and not training.strikes:
         slots = [slot for slot in _list_counted(model["counts"]) if training.steps[slot].epoch]
@@ -163,12 +189,14 @@ def check_elastic_batches(training):
 
 
 def check_elastic_state(training):
-    """Schedulers follow the batches of all ranks. A stop keeps the optimizer, and leaves no model that is behind."""
-    scenario = training.scenario
+    """Schedulers follow the samples of all ranks. A stop keeps the optimizer, and leaves no model that is behind."""
     for process in _list_finishers(training.jobs[-1], training):
         steps = process.result.scheduler_steps
-        is_ahead = steps > scenario.total and not _counts_lost_batches(training)
-        assert not is_ahead, f"wrong state: the scheduler of {process} has made {steps} steps"
+        total = _count_own_batches(process)
+        is_wrong = steps > total or (steps < total and not training.strikes)
+        assert _counts_lost_batches(training) or not is_wrong, (
+            f"wrong state: the scheduler of {process} has made {steps} of {total} steps"
+        )
     stopped = training.jobs[0]
     if [strike.kind for strike in training.strikes] != ["stop"] or stopped.phase != "cancelled":
         return

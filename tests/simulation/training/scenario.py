@@ -32,6 +32,7 @@ class Machine:
     bytes_per_s: int = 0  # of its uplink; 0: no limit
     delay_s: float = 0.001
     joins_at_s: float = 0.0
+    batch_sizes: tuple[int, ...] = (1,)  # its starts take them in turn, as on other cards
 
 
 @dataclass
@@ -56,7 +57,7 @@ class Scenario:
     machines: list[Machine]
     loop: str = "two lines"
     epochs: int = 2
-    batches: int = 24  # of an epoch
+    batches: int = 24  # of an epoch, if each has one sample
     fragments: int = 2
     test_s: float = 0.0  # after each epoch
     thaws: bool = False  # a frozen parameter trains from the second epoch on
@@ -69,6 +70,10 @@ class Scenario:
     @property
     def total(self):
         return self.epochs * self.batches
+
+    @property
+    def batch_sizes(self):
+        return sorted({size for machine in self.machines for size in machine.batch_sizes})
 
     @property
     def counts_own_steps(self):
@@ -104,6 +109,13 @@ def _draw_fault(chance, scenario):
     )
 
 
+def _draw_batch_sizes(chance, scenario):
+    """With these lengths, the batches of an epoch tell their size."""
+    scenario.batches = chance.choice([25, 48, 70])
+    for machine in scenario.machines:
+        machine.batch_sizes = tuple(chance.choices([1, 2, 3, 4, 6], k=chance.choice([1, 2])))
+
+
 def draw(engine, seed):
     chance = random.Random(f"{engine} {seed}")
     is_elastic = engine == "elastic"
@@ -133,4 +145,6 @@ def draw(engine, seed):
         min_ranks=min(chance.choice([1, 1, 2]), len(machines)),
     )
     scenario.faults = [_draw_fault(chance, scenario) for _ in range(chance.choice([0, 1, 1, 1, 2, 2, 3]))]
+    if is_elastic and scenario.loop not in ("steps", "stream") and seed % 3 == 0:
+        _draw_batch_sizes(random.Random(f"batches {seed}"), scenario)
     return scenario

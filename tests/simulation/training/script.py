@@ -60,13 +60,17 @@ class Script:
         samples = list(range(scenario.batches))
         if scenario.is_elastic and scenario.loop == "stream" and scenario.seed % 3:
             samples = [torch.full((16,), sample) for sample in samples]  # enough to see that the streams are equal
-        self.loader = DataLoader(Stream(samples)) if scenario.loop == "stream" else DataLoader(samples, shuffle=True)
+        if scenario.loop == "stream":
+            self.loader = DataLoader(Stream(samples))
+        else:
+            self.loader = DataLoader(samples, observer().batch_size, shuffle=True)
 
-    def train(self, epoch, sample):
+    def train(self, epoch, batch):
         if self.scenario.thaws and epoch >= 1:
             self.model.thawed.requires_grad_()
         self.optimizer.zero_grad(set_to_none=True)
-        self.model(self.observer().step(self.model, epoch, int(torch.as_tensor(sample).max()))).backward()
+        samples = torch.as_tensor(batch).unique().tolist()
+        self.model(self.observer().step(self.model, epoch, samples)).backward()
         self.optimizer.step()
         self.schedule.step()
 

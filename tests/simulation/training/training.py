@@ -29,7 +29,7 @@ class Step(NamedTuple):
     time: float
     process: "RankProcess"
     epoch: int
-    sample: int
+    samples: list
     counts: object  # of the model before this step
 
 
@@ -56,6 +56,8 @@ class RankProcess(PythonProcess):
     def __init__(self, training, job, rank):
         self.training, self.job, self.worker = training, job, rank.worker
         self.rank, self.attempt = rank.number, rank.attempt
+        sizes = job.scenario.machines[self.rank].batch_sizes
+        self.batch_size = sizes[sum(other.rank == self.rank for other in training.processes) % len(sizes)]
         self.is_stopped = self.is_last = False
         self.began, self.ended = kernel.now, math.inf
         self.result = None
@@ -153,13 +155,13 @@ class RankProcess(PythonProcess):
         self.work.append((kernel.now, kernel.now + seconds))
         kernel.sleep(seconds)
 
-    def step(self, model, epoch, sample):
+    def step(self, model, epoch, samples):
         """Returns the counter of a step: in a fixed job that of its batch, and in an elastic job a new one."""
         scenario, steps = self.job.scenario, self.training.steps
-        slot = len(steps) if scenario.is_elastic else epoch * scenario.batches + sample
+        slot = len(steps) if scenario.is_elastic else epoch * scenario.batches + samples[0]
         assert slot < SLOTS, "the job makes far too many steps"
-        steps.append(Step(kernel.now, self, epoch, sample, model.counts.detach().clone()))
-        self.trace(f"-- counter {slot}: epoch {epoch}, sample {sample}")
+        steps.append(Step(kernel.now, self, epoch, samples, model.counts.detach().clone()))
+        self.trace(f"-- counter {slot}: epoch {epoch}, samples {samples}")
         self._reach(len(steps))
         self._compute(self.worker.machine.step_s * kernel.chance.uniform(0.9, 1.1))
         return slot

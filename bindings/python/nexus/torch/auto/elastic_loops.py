@@ -342,8 +342,8 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
                 epoch, _ = self._begin_epoch(variables)
             else:
                 next_number = self._latest_epoch.number + 1 if self._latest_epoch else 0
-                with closing(driver.preview(self._batches, next_number)) as units:
-                    for _, (batch,) in units:
+                with closing(driver.preview(self._batches, next_number)) as steps:
+                    for (batch,) in steps:
                         self._on_step = turn_preview_into_epoch
                         previewed_batches += 1
                         yield batch
@@ -385,6 +385,7 @@ class UnleasedLoop(_ElasticScriptLoop):
         """Hooks into the iteration of a loader whose batches cannot be leased, such as a stream, if there is one."""
         super().__init__(run, driver)
         self._has_loader = loader is not None
+        self._stream = driver.describe_stream(loader)
         # A loop without a loader may wrongly begin at step 0, unless it has got its position from ``run.steps``.
         self._may_begin_anew = loader is None
         self._raised_integers: dict[str, RestoredInteger] = {}  # The variables that joining the group has raised.
@@ -397,7 +398,9 @@ class UnleasedLoop(_ElasticScriptLoop):
         """Guards a late script's files, records its settings, and makes the object that follows the ranks' epochs."""
         super().join()
         self._driver.revision.record_settings()
-        self._epochs = self._driver.make_unleased_epochs(self._replay.read_changed, self._end_replayed_epoch)
+        self._epochs = self._driver.make_unleased_epochs(
+            self._stream, self._replay.read_changed, self._end_replayed_epoch
+        )
 
     def read_progress(self) -> int:
         """Returns ``run.progress``. If the script asks before its first step, its schedulers follow that count too."""

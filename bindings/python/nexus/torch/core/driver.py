@@ -278,13 +278,15 @@ class JobDriver(Driver):
         """Joins the training of the other ranks. Each kind of job implements this; the first ``attach`` calls it."""
         raise NotImplementedError
 
+    def _estimate_length(self, done: int) -> float:
+        """Returns the batches of the whole training, or 0 if they are not known. ``done`` of them are trained."""
+        return self._total_steps or self._expected_batches or self._length_estimator.estimate(done)
+
     def _report_step(self, done: int) -> None:
         """Reports a step for ``nexus job show``. ``done`` counts batches, in the unit of the training's length."""
-        length = self._total_steps or self._expected_batches or self._length_estimator.estimate(done)
-        activity.record_progress(done, length)
+        activity.record_progress(done, self._estimate_length(done))
         # With a single rank, each step gives a new common model.
-        is_single_rank = self.world == 1 and not self.is_elastic
-        activity.report_model_progress(self.progress, done if is_single_rank else self.version)
+        activity.report_model_progress(self.progress, done if self.world == 1 else self.version)
         activity.count_step()
 
     @property

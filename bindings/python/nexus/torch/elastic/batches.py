@@ -15,9 +15,8 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from functools import cached_property
 from itertools import chain, count, islice, repeat
-from typing import Any, NamedTuple
+from typing import Any
 
-from nexus.elastic import Coordinator, Lease
 from nexus.errors import Invalid
 from nexus.torch.core.data import (
     Difference,
@@ -33,19 +32,12 @@ from nexus.torch.core.data import (
 )
 from nexus.torch.core.rank import RESUMED, replica
 from nexus.torch.core.state import generators
+from nexus.torch.elastic.units import Batching, Grid, Span
 
 #: The order checksum of an epoch record, if the order of the epoch is not known.
 UNKNOWN_ORDER = zlib.crc32(b"[]")
 #: A rank reads a stream again for at most this time, to reach the batches of a lost rank.
 _REREAD_MAX_S = 20.0
-
-
-class Unit(NamedTuple):
-    """The smallest piece of data that the coordinator leases: one batch, or all batches of one step of a trainer."""
-
-    lease: Lease | None
-    epoch: int  # whose order of the data the unit belongs to
-    position: int  # in that order
 
 
 class _ReplaceableSampler:
@@ -63,18 +55,22 @@ class _ReplaceableSampler:
 
 
 class LeasedBatches:
-    """The data of a loader with a sampler, from which a rank can load any unit of any epoch.
+    """The data of a loader with a sampler, from which a rank can load any samples of any epoch.
+
+    The batches of a batch sampler stay whole. Each of them counts as one sample here.
 
     Attributes:
         seed: The seed of the order of the data, which is the same on all ranks.
-        fingerprint: The number of units, followed by the encoded fingerprint of the data.
+        has_order_by_batch: The sampler knows a batch size, so its order may depend on that.
+        steps: The steps of this rank in an epoch.
+        batching: The same for the other ranks.
+        fingerprint: The number of steps, followed by the encoded fingerprint of the data.
         identity: A checksum of the data. A checkpoint of release 0.2.0 has it instead of a fingerprint.
     """
 
     def __init__(self, loader: Any, world: int, size: int = 1, limit: int | None = None):
-        """Copies the loader. A unit has ``size`` batches, and an epoch has at most ``limit`` batches."""
-        self._unit_size = size
-        self._limit = limit
+        """Copies the loader. A step has ``size`` batches, and an epoch has at most ``limit`` batches."""
+        self._batches_per_step = size
         self._world = world
         # A reference would keep the script's loader and its workers alive.
         self._loader = loaders.copy_loader(loader)
@@ -82,26 +78,30 @@ class LeasedBatches:
         self._idle_loader: Any = None  # a copy of the loader with running workers, and its sampler
         base_loader = loaders.base_loader(self._loader)
         self._share = share.Share(base_loader, 0, 1, share.Division(0))  # the share of a single rank: all the data
+        sampler, yields_samples = loaders.find_item_sampler(base_loader)
+        self._batch_size = base_loader.batch_sampler.batch_size if yields_samples else 1
+        self._needs_full_batches = replica.size > 1 or (yields_samples and base_loader.batch_sampler.drop_last)
+        self.has_order_by_batch = yields_samples and hasattr(sampler, "batch_size")
+        batch_count = min(len(self._share), limit or len(self._share))
+        self.steps = Grid(size * self._batch_size, min(batch_count * self._batch_size, len(sampler)))
+        self.batching = Batching(self.steps.size, self.steps.size, self.steps.samples, len(sampler))
         description = describe_loader(base_loader, world)
         self.seed = 0
         self.identity = checksum([len(self), description.checksum])
         self.fingerprint = [len(self), *take_fingerprint(base_loader, world, description).encode()]
 
     def __len__(self) -> int:
-        """Returns the number of units in an epoch."""
-        batch_count = len(self._share)
-        if self._limit:
-            batch_count = min(batch_count, self._limit)
-        return math.ceil(batch_count / self._unit_size)
+        """Returns the number of steps in an epoch."""
+        return self.steps.pieces
 
     @property
-    def prefetched_units(self) -> int:
-        """How many units the loader requests ahead for its workers."""
+    def prefetched_steps(self) -> int:
+        """How many steps the loader requests ahead for its workers."""
         base_loader = loaders.base_loader(self._loader)
         if not base_loader.num_workers:
             return 0
         prefetched_batches: int = base_loader.num_workers * base_loader.prefetch_factor
-        return math.ceil(prefetched_batches / self._unit_size)
+        return math.ceil(prefetched_batches / self._batches_per_step)
 
     @cached_property
     def _fingerprint_at_other_world_size(self) -> Fingerprint:
@@ -160,24 +160,41 @@ class LeasedBatches:
         )
         return loader, sampler
 
-    def load(self, units: Iterable[Unit]) -> Generator[tuple[Unit, list[Any]], None, None]:
-        """Loads the requested batches through a copy of the script's loader, and yields each unit with its batches."""
-        # The units that the loader has requested and not delivered yet, each with its number of batches.
-        requested: deque[tuple[Unit, int]] = deque()
+    def _take_samples(self, spans: list[Span]) -> list[Any]:
+        """Returns what the sampler has given for the samples of a step, and fills the step if it has too few.
+
+        Only the last step of the script's loader may be short: a model may fail on other sizes, such as one sample.
+        """
+        items = [item for epoch, start, stop in spans for item in self._get_order(epoch).take(start, stop)]
+        epoch, start, stop = spans[-1]
+        order = self._get_order(epoch)
+        if not items:  # the sampler has ended before its length, so an earlier sample stands in
+            start = stop = start % order.drawn
+        is_last_of_loader = items and spans == [self.steps.find_span(epoch, len(self) - 1)]
+        if is_last_of_loader:
+            missing = -len(items) % self._batch_size if self._needs_full_batches else 0
+            first = 0
+        else:
+            missing = self.steps.size - len(items)
+            first = start - missing if start >= missing else stop
+        return items + order.take(first, first + missing) if missing else items
+
+    def load(self, steps: Iterable[list[Span]]) -> Generator[list[Any], None, None]:
+        """Loads the samples of each step through a copy of the script's loader, and yields the batches of each step."""
+        # For each step that the loader has requested and not delivered yet: its batches, and whether it ends the data.
+        requested: deque[tuple[int, bool]] = deque()
 
         def sample_batches() -> Iterator[Any]:
-            """Yields what the sampler gives the loader for each batch of each unit."""
-            for unit in units:
-                _, epoch, position = unit
-                order = self._get_order(epoch)
-                start = position * self._unit_size
-                stop = (position + 1) * self._unit_size
-                end = min(self._share.count(order, start, stop), self._limit or stop)
-                # If the order ends before the unit begins, an earlier batch stands in.
-                batch_indices = range(start, end) or [position % end]
-                requested.append((unit, len(batch_indices)))
-                for batch_index in batch_indices:
-                    yield self._share.batch(order, batch_index, hash((self.seed, epoch, batch_index)))
+            """Yields what the sampler gives the loader for each batch of each step."""
+            size = self._batch_size
+            for spans in steps:
+                items = self._take_samples(spans)
+                offsets = range(0, len(items), size)
+                requested.append((len(offsets), spans[-1].stop >= self.steps.samples))
+                epoch, start, _ = spans[0]
+                for offset in offsets:
+                    worker_seed = hash((self.seed, epoch, (start + offset) // size))
+                    yield self._share.pack_for_loader(items[offset : offset + size], worker_seed)
 
         loader, sampler = self._idle_loader or self._copy_loader()
         self._idle_loader = None
@@ -187,16 +204,15 @@ class LeasedBatches:
         try:
             for batch in loader:
                 collected.append(batch)
-                unit, batch_count = requested[0]
+                batch_count, is_end_of_data = requested[0]
                 if len(collected) < batch_count:
                     continue
                 requested.popleft()
-                unit_batches = collected
+                step_batches = collected
                 collected = []
                 if is_accelerate_loader:  # Accelerate makes a step at the end of the data
-                    _, _, position = unit
-                    loader.end_of_dataloader = position == len(self) - 1
-                yield unit, unit_batches
+                    loader.end_of_dataloader = is_end_of_data
+                yield step_batches
         except GeneratorExit:
             if is_accelerate_loader:
                 loader.end()
@@ -213,28 +229,32 @@ class LeasedBatches:
 class StreamBatches:
     """The data of a stream of known length, with the same interface as :class:`LeasedBatches`.
 
-    Each rank reads the whole stream, with random generators that are equal on all ranks, and skips the units of other
-    ranks. For an earlier unit the stream begins again. If that would take long, the next unit stands in.
+    Each rank reads the whole stream, with random generators that are equal on all ranks, and skips the steps of other
+    ranks. For an earlier step the stream begins again. If that would take long, the next step stands in.
+
+    Nexus cannot cut the batches of a stream, so each step counts as one sample in ``steps``.
     """
 
-    prefetched_units = 0
+    prefetched_steps = 0
+    has_order_by_batch = False
 
     def __init__(self, loader: Any, size: int, batches: int):
-        """A unit has ``size`` batches, and an epoch has ``batches``. The stream begins again if it has fewer."""
+        """A step has ``size`` batches, and an epoch has ``batches``. The stream begins again if it has fewer."""
         self._loader = loader
-        self._unit_size = size
-        self._batches_per_epoch = batches
+        self._batches_per_step = size
+        self.steps = Grid(1, loaders.divide_rounding_up(batches, size))
+        self.batching = describe_stream(loader, size)
         self._stream: Iterator[Any] | None = None
         self._stream_generators: AbstractContextManager[None] = nullcontext()  # the RNG states that the stream sees
         self._stream_epoch = 0  # the epoch whose order the open stream has
-        self._next_position = 0  # the unit that the open stream gives next
-        self._read_seconds = 0.0  # the time spent on reading up to that unit
+        self._next_position = 0  # the step that the open stream gives next
+        self._read_seconds = 0.0  # the time spent on reading up to that step
         self.seed = 0
         self.identity = len(self)
         self.fingerprint: list[int] = []
 
     def __len__(self) -> int:
-        return math.ceil(self._batches_per_epoch / self._unit_size)
+        return self.steps.pieces
 
     def compare(self, identity: int, fingerprint: list[int]) -> Difference | None:
         """Returns a difference if another rank's stream has another length. A stream has no fingerprint."""
@@ -277,72 +297,38 @@ class StreamBatches:
                     "and be able to read it again"
                 )
 
-    def load(self, units: Iterable[Unit]) -> Generator[tuple[Unit, list[Any]], None, None]:
-        """Reads the requested batches from the stream, skips those between, and yields each unit with its batches."""
-        for unit in units:
-            _, epoch, position = unit
+    def load(self, steps: Iterable[list[Span]]) -> Generator[list[Any], None, None]:
+        """Reads the requested steps from the stream, skips those between, and yields the batches of each step."""
+        size = self._batches_per_step
+        for ((epoch, position, _),) in steps:
             stream = self._stream
             is_ahead = epoch == self._stream_epoch and position >= self._next_position
             if stream is None or (not is_ahead and self._read_seconds < _REREAD_MAX_S):
                 stream = self._open(epoch)
-            skipped_units = max(position - self._next_position, 0) if epoch == self._stream_epoch else 0
+            skipped = max(position - self._next_position, 0) if epoch == self._stream_epoch else 0
             began = time.monotonic()
             with self._stream_generators:
-                batches = list(islice(stream, skipped_units * self._unit_size, (skipped_units + 1) * self._unit_size))
-            self._next_position += skipped_units + 1
+                batches = list(islice(stream, skipped * size, (skipped + 1) * size))
+            self._next_position += skipped + 1
             self._read_seconds = self._read_seconds + time.monotonic() - began
-            yield unit, batches
+            yield batches
 
     def end_epoch(self) -> None:
         """Drops the open stream, so that the next epoch begins it anew."""
         self._stream = None
 
 
-def divide_units(epoch: int, unit_count: int) -> Iterator[Unit]:
-    """Yields this process's units of a whole epoch, without leases.
+def describe_stream(loader: Any, batches_per_step: int = 1) -> Batching:
+    """Returns the batching of data whose samples are not leased. Its step is known if the loader has a batch size."""
+    batch_size = getattr(loaders.base_loader(loader), "batch_size", None)
+    step = batch_size * batches_per_step if isinstance(batch_size, int) else 0
+    return Batching(step, unit=step)
 
-    The processes of the rank take turns. The last step wraps around, so that all of them get equally many units.
+
+def divide_steps(epoch: int, steps: Grid) -> Iterator[list[Span]]:
+    """Yields this process's steps of a whole epoch, without leases.
+
+    The processes of the rank take turns. The last turn wraps around, so that all of them get equally many steps.
     """
-    step_starts = range(0, unit_count, replica.size)
-    return (Unit(lease=None, epoch=epoch, position=(start + replica.process) % unit_count) for start in step_starts)
-
-
-class LeaseQueue:
-    """The queue of units that this rank has leased in an epoch. A step takes one unit for each process.
-
-    Attributes:
-        units: The leased units that no loader has taken yet.
-        steps: The leases of each step whose unit a loader has taken, and not given to the loop yet.
-    """
-
-    def __init__(self, coordinator: Coordinator, epoch: int, skip: Callable[[Unit], bool]):
-        """Leases of other epochs are dropped. ``skip`` returns whether the loop has trained a unit already."""
-        self._coordinator = coordinator
-        self._epoch = epoch
-        self._skip = skip
-        self.units: deque[Unit] = deque()
-        self.steps: deque[list[Lease]] = deque()
-
-    def fill(self, wanted: int = 1) -> bool:
-        """Asks the coordinator for batches until ``wanted`` units are queued. Returns whether any is queued."""
-        while len(self.units) < wanted and (lease := self._coordinator.next_lease()):
-            if lease.number == self._epoch:
-                self.units.extend(Unit(lease, lease.origin, position) for position in range(lease.start, lease.stop))
-        return bool(self.units)
-
-    def __iter__(self) -> Iterator[Unit]:
-        """Yields the unit that this process must load for each step. Ends when no more are leased.
-
-        If there are fewer units than processes, they wait for the next iterator, because more may come meanwhile. Only
-        the first step of an iterator accepts too few units: then some processes repeat the units of others.
-        """
-        self.steps.clear()
-        required_units = 1
-        while self.fill(replica.size) and len(self.units) >= required_units:
-            if self._skip(self.units[0]):
-                self.units.popleft()
-                continue
-            step_units = [self.units.popleft() for _ in range(min(len(self.units), replica.size))]
-            required_units = replica.size
-            self.steps.append([unit.lease for unit in step_units if unit.lease])
-            yield step_units[replica.process % len(step_units)]
+    for first in range(0, steps.pieces, replica.size):
+        yield [steps.find_span(epoch, (first + replica.process) % steps.pieces)]

@@ -7,7 +7,6 @@ from collections.abc import Callable
 from functools import cache
 from typing import NamedTuple
 
-from nexus.elastic import Coordinator
 from nexus.errors import Invalid, NoAggregators
 from nexus.group import Group
 from nexus.torch.core.exchange import BufferLayout, LinkWatch, Overrides
@@ -20,13 +19,14 @@ from nexus.torch.elastic.first_upload import FirstModelUpload
 from nexus.torch.elastic.late_parameters import LateParameters, agree_on_checksum
 from nexus.torch.elastic.merger import MIRRORED_ATTRIBUTES, Merger
 from nexus.torch.elastic.timeline import Timeline
+from nexus.torch.elastic.weights import WeighingCoordinator
 
 #: The calls of the coordinator that have no result. Only the leader of a replica makes them.
-_LEADER_ONLY_CALLS = ("train", "propose", "begin_pass", "end_pass", "trained", "request_cycle", "close")
+_LEADER_ONLY_CALLS = ("train", "propose", "begin_pass", "end_pass", "report", "request_cycle", "close")
 
 
 class Connection(NamedTuple):
-    coordinator: Coordinator
+    coordinator: WeighingCoordinator
     merger: Merger
     checkpoints: CheckpointWriter
     timeline: Timeline
@@ -36,9 +36,9 @@ def _hash_to_64_bits(numbers: list[int]) -> int:
     return int.from_bytes(hashlib.sha256(repr(numbers).encode()).digest()[:8], "little")
 
 
-def _open_coordinator(group: Group, model_hash: int, seed: int, fragments: int) -> Coordinator:
+def _open_coordinator(group: Group, model_hash: int, seed: int, fragments: int) -> WeighingCoordinator:
     try:
-        return Coordinator(group, model=model_hash, seed=seed, fragments=fragments, width=replica.size)
+        return WeighingCoordinator(group, model=model_hash, seed=seed, fragments=fragments, width=replica.size)
     except NoAggregators:
         raise
     except Invalid as error:

@@ -147,6 +147,7 @@ def convert(
         settings=settings,
     )
     if batches:
+        record.batching = batches.batching
         record.data_checksum = batches.identity
         record.fingerprint = batches.fingerprint
         if batches.fingerprint and saved.fingerprints:  # the ranks compare their data with that of the fixed job

@@ -21,7 +21,7 @@ from nexus.torch.core.rank.stop_signal import StopSignal, exit_by_stop_signal
 from nexus.torch.core.state import SavedVariables, Snapshot, TrainState
 from nexus.torch.core.state.revision import warn_of_early_end
 from nexus.torch.elastic import conversion
-from nexus.torch.elastic.batches import LeasedBatches, StreamBatches, Unit, divide_units
+from nexus.torch.elastic.batches import LeasedBatches, StreamBatches, describe_stream, divide_steps
 from nexus.torch.elastic.epoch_record import NO_RANK, EpochRecord
 from nexus.torch.elastic.epochs import Epoch, GroupEpoch
 from nexus.torch.elastic.learner import Cycle, ElasticLearner
@@ -29,6 +29,7 @@ from nexus.torch.elastic.member import GroupMember
 from nexus.torch.elastic.participant import Participant
 from nexus.torch.elastic.rates import GroupLearningRates
 from nexus.torch.elastic.step_counter import StepCounter
+from nexus.torch.elastic.units import Batching
 from nexus.torch.elastic.unleased import UnleasedEpochs
 
 _STDERR_DESCRIPTOR = 2
@@ -118,7 +119,7 @@ class ElasticDriver(driver.JobDriver):
         self._step_context = ExitStack()  # closing it ends the current step of a framework
         super().__init__(group, options, train_state, make_loop)
         self.rates = GroupLearningRates(
-            train_state, self.counter, lambda: self._participant.status.progress, self.loop.on_scheduler_found
+            train_state, self.counter, lambda: self._member.progress, self.loop.on_scheduler_found
         )
         # The rank notices the signal in any case: a ``break`` of the script after it must not end the epoch for all.
         self.stop_signal = StopSignal(self._on_stop_signal, wraps_script=True)
@@ -212,8 +213,15 @@ class ElasticDriver(driver.JobDriver):
 
     @property
     def progress(self) -> int:
-        """The batches that all ranks together have trained."""
-        return self._participant.status.progress if self.has_entered else 0
+        """The samples that all ranks together have trained, in batches of this rank."""
+        return self._member.progress if self.has_entered else 0
+
+    def _report_step(self, done: int) -> None:
+        """Reports a step for ``nexus job show``, in units, so that all ranks tell the same progress."""
+        progress = self._participant.status.progress
+        activity.record_progress(progress, self.counter.scale.to_units(self._estimate_length(done)))
+        activity.report_model_progress(progress, self.version)
+        activity.count_step()
 
     @property
     def script_progress(self) -> int:
@@ -245,7 +253,7 @@ class ElasticDriver(driver.JobDriver):
         # A framework also tests the model in a void batch, and these results count.
         is_ignored = self.is_catching_up if self.loop.is_framework else self.is_void
         if not is_ignored:
-            self.group.report(self.progress, **values)
+            self.group.report(self._participant.status.progress if self.has_entered else 0, **values)
 
     def find_common_values(self, tensor: torch.Tensor) -> torch.Tensor | None:
         return self._learner.find_base(tensor)
@@ -264,11 +272,11 @@ class ElasticDriver(driver.JobDriver):
     def prepare_batches(
         self, loader: Any, size: int = 1, limit: int | None = None
     ) -> LeasedBatches | StreamBatches | None:
-        """Wraps a loader so that this rank can load any unit. Returns None for a stream without a known end.
+        """Wraps a loader so that this rank can load any step. Returns None for a stream without a known end.
 
         Args:
             loader: A loader, or the number of batches of a loop that draws its batches itself.
-            size: The batches of a unit, such as those of one optimizer step.
+            size: The batches of a step, if a trainer accumulates them.
             limit: The most batches that an epoch may have.
         """
         if isinstance(loader, int):
@@ -283,7 +291,13 @@ class ElasticDriver(driver.JobDriver):
             self._epoch_batches = StreamBatches(loader, size, length)
         else:
             self._epoch_batches = None
+        self._adopt_newest_batching()
         return self._epoch_batches
+
+    def _adopt_newest_batching(self) -> None:
+        """Lets ``progress`` count the batches of this rank already before the rank enters its first epoch."""
+        if self.is_catching_up and self._epoch_batches and self._participant.record:
+            self.counter.scale.adopt(self._epoch_batches.batching, self._participant.record.batching)
 
     def convert_snapshot(self, saved: Snapshot) -> conversion.Conversion:
         return conversion.convert(saved, self.train_state, self._epoch_batches, self._total_steps, self.revision)
@@ -310,7 +324,9 @@ class ElasticDriver(driver.JobDriver):
         if self._leased_epoch is not None:
             self._leased_epoch.close()
         self.rates.find_schedulers()
-        self._leased_epoch = Epoch(self._member, self._prepared_loader.batches, epoch, size, self._step_context)
+        self._leased_epoch = Epoch(
+            self._member, self._prepared_loader.batches, epoch, size, self._total_steps, self._step_context
+        )
         self.epoch = epoch
         return self._leased_epoch
 
@@ -326,18 +342,22 @@ class ElasticDriver(driver.JobDriver):
     def make_duplicate_check(self) -> DuplicateBatchCheck:
         return DuplicateBatchCheck(self.group, self.train_state, lambda: self._participant.timeline)
 
-    def make_unleased_epochs(
-        self, read_variables: Callable[[], SavedVariables], on_replayed: Callable[[EpochRecord], None]
-    ) -> UnleasedEpochs:
-        return UnleasedEpochs(self._member, self.make_duplicate_check(), read_variables, on_replayed)
+    def describe_stream(self, loader: Any) -> Batching:
+        return describe_stream(loader)
 
-    def preview(
-        self, batches: LeasedBatches | StreamBatches, epoch: int
-    ) -> Generator[tuple[Unit, list[Any]], None, None]:
-        """Yields all units of an epoch without leases, for an iteration that may only test the model."""
+    def make_unleased_epochs(
+        self,
+        batching: Batching,
+        read_variables: Callable[[], SavedVariables],
+        on_replayed: Callable[[EpochRecord], None],
+    ) -> UnleasedEpochs:
+        return UnleasedEpochs(self._member, batching, self.make_duplicate_check(), read_variables, on_replayed)
+
+    def preview(self, batches: LeasedBatches | StreamBatches, epoch: int) -> Generator[list[Any], None, None]:
+        """Yields all steps of an epoch without leases, for an iteration that may only test the model."""
         status = self._participant.status
         batches.seed = status.seed if status.timeline else self.seed
-        return batches.load(divide_units(epoch, len(batches)))
+        return batches.load(divide_steps(epoch, batches.steps))
 
     def enter_timeline(self) -> GroupEntry:
         """Gives the model the base, and returns where the group is."""
@@ -354,6 +374,7 @@ class ElasticDriver(driver.JobDriver):
             self.epoch = conversion.find_first_epoch(fixed_snapshot, self._total_steps)
         else:
             self.epoch = self._member.skip_to_newest_epoch()
+            self._adopt_newest_batching()
 
     def skip_to_end(self) -> None:
         """Closes the last epoch. If the training was over before this rank came, the rank gets the final state."""
@@ -431,7 +452,7 @@ class ElasticDriver(driver.JobDriver):
             return False
         self._participant.refresh_status()
         record = self._participant.record
-        return not record or record.rank == NO_RANK or self.revision.is_of_former_job(record.settings)
+        return not record or record.rank == NO_RANK or self._member.is_of_former_job(record)
 
     def _leave_group(self) -> None:
         """Ends this rank's part in the training, unless it has ended already or the rank is being stopped.

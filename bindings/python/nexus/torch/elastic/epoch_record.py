@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from nexus.torch.core.rank import Refusal
 from nexus.torch.core.state import Record, SavedRates, SavedUnfrozen, SavedVariables, State, pack, unpack
 from nexus.torch.core.state.snapshots import Settings
+from nexus.torch.elastic.units import Batching
 
 _BYTES_MAX = 64 << 10
 #: The ``rank`` of a record that was converted from the snapshot of a fixed job.
@@ -38,6 +39,7 @@ class EpochRecord(Record):
         unfrozen: The parameters that the script has unfrozen.
         claims: If the ranks share a stream, the first batch of the latest claim of each rank.
         settings: The settings with which the script that has made ``rates`` has begun.
+        batching: The size of the writer's steps, and the unit in which ``progress`` counts.
     """
 
     KEYS = {
@@ -68,6 +70,7 @@ class EpochRecord(Record):
     unfrozen: SavedUnfrozen | None = None
     claims: dict[int, int] | None = None
     settings: Settings | None = None
+    batching: Batching | None = None
 
     def is_past(self, epoch: int) -> bool:
         """Returns whether the writer of this record has finished the given epoch."""

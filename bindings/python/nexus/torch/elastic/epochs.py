@@ -9,21 +9,23 @@ from __future__ import annotations
 import zlib
 from collections.abc import Callable, Generator
 from contextlib import ExitStack, closing
+from dataclasses import replace
 from typing import Any
 
-from nexus.torch.core.data import GIVE_ALL_DATA_ADVICE, DifferenceKind
+from nexus.torch.core.data import loaders
 from nexus.torch.core.model import drop_gradients
 from nexus.torch.core.rank import activity, log, replica
 from nexus.torch.core.state import SavedVariables
-from nexus.torch.elastic.batches import UNKNOWN_ORDER, LeasedBatches, LeaseQueue, StreamBatches, Unit
+from nexus.torch.elastic.batches import LeasedBatches, StreamBatches
+from nexus.torch.elastic.data_check import DataCheck
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.learner import Cycle
+from nexus.torch.elastic.leases import LeaseQueue
 from nexus.torch.elastic.member import GroupMember
+from nexus.torch.elastic.units import Batching, Credit, Grid
 
 #: A rank fills an epoch with void steps up to this number of steps, to learn how the script calls its schedulers.
 _VOID_STEPS_MAX = 3
-#: A rank warns of a different order of the data only in so many first epochs.
-_ORDER_WARNING_EPOCHS = 2
 
 
 class GroupEpoch:
@@ -36,12 +38,14 @@ class GroupEpoch:
         number: int,
         variables: SavedVariables | None = None,
         on_replayed: Callable[[EpochRecord], None] = lambda _: None,
+        total_steps: float = 0,
     ):
         """Prepares the epoch. :meth:`open` enters it.
 
         Args:
             variables: The variables of the script at the beginning of the epoch.
             on_replayed: Is called with the newest epoch record if the script ends this epoch while it is catching up.
+            total_steps: Of the whole training, if a trainer tells them.
         """
         self._member = member
         self._learner = member.learner
@@ -52,11 +56,11 @@ class GroupEpoch:
         self.number = number
         self._variables = variables
         self._on_replayed = on_replayed
-        self._leases = LeaseQueue(member.learner.coordinator, number, self._count_if_trained)
+        self._planned_epochs = total_steps / len(batches)
+        self._leases = self._make_queue(batches.steps)
         self._timeline = 0  # the timeline in which the epoch was opened
-        self._trained_before_lease: set[int] = set()  # the positions of units that the loop has trained in advance
         self._steps_made = 0  # by this rank in this epoch, void steps included
-        self.origin = 0  # the progress of the group at the beginning of the epoch
+        self.origin = 0  # the progress of the group at the beginning of the epoch, in steps of this rank
         self._proposed_record: EpochRecord | None = None  # it counts only if this rank is the first in the epoch
         self._has_merged_at_end = False
         self.is_closed = False  # this rank has ended the epoch
@@ -69,10 +73,22 @@ class GroupEpoch:
 
     @property
     def progress(self) -> int:
-        """The batches that all ranks together have trained, up to the end of this epoch at most."""
+        """What all ranks together have trained, in steps of this rank, and up to the end of this epoch at most."""
         if self._participant.record and self._participant.record.number == self.number + 1:
-            return self._participant.record.progress
-        return min(self._participant.status.progress, self.origin + len(self._batches))
+            return self._counter.scale.to_own(self._participant.record.progress)
+        return min(self._member.progress, self.origin + len(self._batches))
+
+    def _make_queue(self, units: Grid) -> LeaseQueue:
+        return LeaseQueue(self._learner.coordinator, self.number, units, self._batches.steps.size, self._count_trained)
+
+    def _use_units(self, batching: Batching | None) -> Grid:
+        """Returns the units of an epoch record, and tells the coordinator how many of them a step takes."""
+        steps = self._batches.steps
+        units = (
+            Grid(batching.unit, batching.samples) if batching and self._batches.batching.can_cut(batching) else steps
+        )
+        self._learner.coordinator.set_step(loaders.divide_rounding_up(steps.size * replica.size, units.size))
+        return units
 
     @activity.exchanging
     def open(self) -> bool:
@@ -90,8 +106,7 @@ class GroupEpoch:
             if batches.seed != status.seed:
                 has_changed = True
             batches.seed = status.seed
-            self._leases = LeaseQueue(learner.coordinator, self.number, self._count_if_trained)
-            self._trained_before_lease = set()
+            self._leases = self._make_queue(batches.steps)
             self._has_merged_at_end = False
             if status.note_pass <= self.number:
                 self._begin_at_coordinator()
@@ -99,7 +114,10 @@ class GroupEpoch:
         if self._participant.record and self._participant.record.number == self.number:
             self._adopt_record(self._participant.record)
         elif self._member.is_catching_up:
-            recorded_progress = self._participant.record.progress if self._participant.record else 0
+            recorded_progress = 0
+            if newest := self._participant.record:
+                self._counter.scale.adopt(batches.batching, newest.batching)
+                recorded_progress = self._counter.scale.to_own(newest.progress)
             self._member.replay_epoch(min(self.origin, recorded_progress))
         return has_changed
 
@@ -123,6 +141,7 @@ class GroupEpoch:
             data_checksum=batches.identity,
             fingerprint=batches.fingerprint,
             order_checksum=order_checksum,
+            batching=replace(self._member.propose_batching(batches.batching), epochs=self._planned_epochs),
         )
 
     def _begin_at_coordinator(self) -> None:
@@ -133,45 +152,26 @@ class GroupEpoch:
         if self.is_over:
             return
         learner.join_rounds_with_fresh_base()
-        learner.coordinator.begin_pass(self.number, len(self._batches), self._proposed_record.encode())
+        units = self._use_units(self._proposed_record.batching)
+        learner.coordinator.begin_pass(self.number, units.pieces, self._proposed_record.encode())
         learner.wait_until(lambda status: status.note_pass >= self.number, "the coordinator has not begun the epoch")
-
-    def _check_same_data(self, record: EpochRecord) -> None:
-        """Fails on all ranks if this rank has other data than the record describes. Another order gives a warning."""
-        difference = self._batches.compare(record.data_checksum, record.fingerprint)
-        if not difference:
-            return
-        text = difference.explain(f"rank {self._member.rank}", "the ranks before it")
-        if difference.kind is DifferenceKind.OTHER:
-            self._participant.fail_all_ranks(
-                f"{text}. With gang.elastic any rank must be able to train any batch: {GIVE_ALL_DATA_ADVICE}"
-            )
-        elif difference.kind is not DifferenceKind.ORDER:
-            self._participant.fail_all_ranks(text)
-        elif self.number < _ORDER_WARNING_EPOCHS or self._member.is_catching_up:
-            log.warning("%s", text)
 
     def _adopt_record(self, record: EpochRecord) -> None:
         """Takes the progress and the learning rates from the group's record of this epoch, and checks the data.
 
         A rank that was catching up has reached the group here, and also gets the script's state from the record.
         """
-        self.origin = record.progress
-        self._check_same_data(record)
-        self._member.finish_catching_up(record if self._member.is_catching_up else None)
-        self._member.load_rates(record)
-        self._rates.begin_epoch(record.progress)
-        proposed = self._proposed_record
-        if not proposed or record.order_checksum == UNKNOWN_ORDER:
-            return
-        if proposed.order_checksum != record.order_checksum and self.number < _ORDER_WARNING_EPOCHS:
-            log.warning(
-                "the %s gives rank %d another order than other ranks, so an epoch repeats some samples and "
-                "misses others: let it draw from the generators of torch, numpy or random, and not keep what it has "
-                "shuffled",
-                "sampler" if isinstance(self._batches, LeasedBatches) else "stream",
-                self._member.rank,
-            )
+        member = self._member
+        check = DataCheck(member, self._batches, record)
+        check.compare_data()
+        if self._proposed_record:
+            check.compare_plans(self._proposed_record)
+        member.adopt_batching(self._batches.batching, record)
+        self._leases = self._make_queue(self._use_units(record.batching))
+        self.origin = self._counter.scale.to_own(record.progress)
+        member.finish_catching_up(record if member.is_catching_up else None)
+        member.recorded_rates.load(record, check.step_ratio)
+        self._rates.begin_epoch(self.origin, len(self._batches))
 
     def count_unleased_step(self, batches_given: int, is_unchanged: bool) -> None:
         """Accounts for a step that the loop makes with the epoch's first batches, before any were leased to it.
@@ -184,19 +184,12 @@ class GroupEpoch:
         """
         self._counter.begin_batch(leases=None, void=True)
         if is_unchanged and self._wait_for_lease():
-            first_unit = self._leases.units[0]
-            if first_unit.epoch == self.number and first_unit.position == 0:
-                self._trained_before_lease = set(range(batches_given * replica.size))
-                while self._leases.fill() and self._count_if_trained(self._leases.units[0]):
-                    self._leases.units.popleft()
+            self._leases.skip_first_steps(batches_given * replica.size)
         self._steps_made += 1
 
-    def _count_if_trained(self, unit: Unit) -> bool:
-        """Returns whether the loop has trained these batches before they were leased to it. If so, they count."""
-        is_trained = unit.epoch == self.number and unit.position in self._trained_before_lease
-        if is_trained:
-            self._counter.make_valid([unit.lease])
-        return is_trained
+    def _count_trained(self, credits: list[Credit]) -> None:
+        """Counts a batch that the loop has trained before it was leased."""
+        self._counter.make_valid([credits])
 
     def _wait_for_lease(self) -> bool:
         """Waits until the coordinator has leased batches to this rank. Returns False if the epoch is over instead."""
@@ -216,25 +209,25 @@ class GroupEpoch:
         while self._wait_for_lease():
             activity.begin_steps()
             with closing(batches.load(self._leases)) as loaded:
-                for _, unit_batches in loaded:
+                for step_batches in loaded:
                     self._counter.begin_batch(self._leases.steps.popleft())
-                    yield unit_batches
+                    yield step_batches
                     self._end_batch()
                     if self.is_over or self._timeline != self._participant.timeline:
                         break
-                    # If the sampler has ended, the next sampler begins with enough units for the loader's workers.
-                    self._leases.fill(batches.prefetched_units * replica.size)
+                    # If the sampler has ended, the next sampler begins with enough steps for the loader's workers.
+                    self._leases.fill(batches.prefetched_steps * replica.size)
             if self._timeline != self._participant.timeline:
                 self.open()
         if not self._member.is_catching_up:
             self._end_at_coordinator_and_merge()
 
         if self._needs_void_batch():
-            void_units = (Unit(lease=None, epoch=self.number, position=position) for position in range(len(batches)))
-            with closing(batches.load(void_units)) as loaded:
-                for _, unit_batches in loaded:
+            void_steps = ([batches.steps.find_span(self.number, position)] for position in range(len(batches)))
+            with closing(batches.load(void_steps)) as loaded:
+                for step_batches in loaded:
                     self._counter.begin_batch(leases=None, void=True)
-                    yield unit_batches
+                    yield step_batches
                     self._end_batch()
                     if self._member.is_catching_up or not self._needs_void_batch():
                         break
@@ -283,6 +276,7 @@ class GroupEpoch:
             drop_gradients(self._member.train_state.optimizers)
         else:
             self._end_at_coordinator_and_merge()
+            self._member.recorded_rates.end_epoch()
         self._learner.reset_model_to_base()
         self._rates.end_epoch(self.progress)
         if self._member.is_catching_up and self._participant.record:
@@ -292,7 +286,7 @@ class GroupEpoch:
 class Epoch(GroupEpoch):
     """The steps of one rank in an epoch of the group, for a framework. ``len`` counts the steps of all ranks.
 
-    A lease counts steps here, so the progress is the step of the framework.
+    The progress counts steps of the size that this rank makes, so it is the step of the framework.
 
     Attributes:
         origin: The progress at the beginning of the epoch.
@@ -307,10 +301,11 @@ class Epoch(GroupEpoch):
         batches: LeasedBatches | StreamBatches,
         number: int,
         batches_per_step: int,
+        total_steps: float,
         step_context: ExitStack,
     ):
         """Enters the epoch. Closing ``step_context`` ends the trainer's current step, and advances the schedulers."""
-        super().__init__(member, batches, number)
+        super().__init__(member, batches, number, total_steps=total_steps)
         self._batches_per_step = batches_per_step
         self._length = len(batches)
         self._step_context = step_context
@@ -318,7 +313,7 @@ class Epoch(GroupEpoch):
         is_new_rank = member.is_catching_up or not member.counter.batches
         self.open()
         joins_here = is_new_rank and not member.is_catching_up
-        self.joined = self._participant.status.progress if joins_here else None
+        self.joined = member.progress if joins_here else None
         self._step_batches = self.iterate_batches()
 
     def __len__(self) -> int:

@@ -55,7 +55,7 @@ class IntervalProposer:
 
     def _count_remaining_batches(self, status: Status) -> int:
         """Returns the batches until the end of the training. An unknown length counts as 0."""
-        return (self._get_total() or 0) - status.progress
+        return (self._get_total() or 0) - self._counter.scale.to_own(status.progress)
 
     def _is_near_end(self, status: Status) -> bool:
         """Returns whether the training ends so soon that the policy skips the exchanges before the final one."""
@@ -66,7 +66,7 @@ class IntervalProposer:
         counts = zip(self._merger.send_counts, self._send_counts_at_last_test)
         is_new_model = all(current > at_last_test for current, at_last_test in counts)
         remaining_batches = self._count_remaining_batches(status)
-        batches_since_test = status.progress - self._progress_at_last_test
+        batches_since_test = self._counter.scale.to_own(status.progress - self._progress_at_last_test)
         return is_new_model and policy.may_lag(self._max_lag_batches, batches_since_test, remaining_batches)
 
     def record_test(self, status: Status) -> None:
@@ -83,7 +83,7 @@ class IntervalProposer:
             0,  # the merger adds the size of the model
             len(self._merger.send_counts),
             is_elastic=True,
-            steps=status.progress / processes,
+            steps=self._counter.scale.to_own(status.progress) / processes,
             total=(self._get_total() or 0) / processes,
             step_seconds=statistics.median(self._counter.batch_seconds or [_UNKNOWN_STEP_S]),
             rate_share=self._train_state.read_rate_share(),
@@ -114,7 +114,8 @@ class IntervalProposer:
         self._max_lag_batches = choice.lag_steps * measurements.ranks * replica.size
         # In longer cycles, a result that is one step late costs less than the wait for a slower rank.
         ranks_wait = self._overrides.every is None and not choice.overlap and choice.every < STEADY_STEPS
-        self._coordinator.propose(elastic.Pace(choice.every, ranks_wait, choice.outer_lr, choice.outer_momentum))
+        every = self._counter.scale.to_units(choice.every)
+        self._coordinator.propose(elastic.Pace(every, ranks_wait, choice.outer_lr, choice.outer_momentum))
 
         if status.is_leader and len(self._counter.batch_seconds) >= policy.WARM_UP_STEPS:
             effective_choice = replace(choice, overlap=0 if ranks_wait else 1)

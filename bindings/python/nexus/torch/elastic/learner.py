@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum, auto
-from itertools import groupby
+from itertools import chain
 from typing import NoReturn, Protocol
 
 import torch
@@ -185,8 +185,7 @@ class ElasticLearner:
     def report_trained(self) -> None:
         """Tells the coordinator which of its assigned batches this rank has trained since its last report."""
         pending = self._counter.take_pending()
-        for lease, batches in groupby(pending):
-            self.coordinator.trained(lease, len(list(batches)))
+        self.coordinator.report(list(chain.from_iterable(pending)), self._counter.scale.stream_weight)
         self.model.record_batches(len(pending))
 
     def check_weights_unchanged(self) -> None:

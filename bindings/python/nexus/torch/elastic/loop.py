@@ -55,8 +55,8 @@ class ElasticEpochLoop(ElasticLoop, EpochLoop):
         driver.rates.find_schedulers()
         self._group_epoch = driver.make_epoch(batches, self.epoch)
         self._group_epoch.open()
-        with closing(self._group_epoch.iterate_batches()) as units:
-            for (batch,) in units:
+        with closing(self._group_epoch.iterate_batches()) as steps:
+            for (batch,) in steps:
                 if self._duplicate_check:
                     self._duplicate_check.before_batch()
                 driver.begin_step()

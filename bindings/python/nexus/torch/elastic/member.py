@@ -15,8 +15,10 @@ from nexus.torch.elastic.conversion import CheckpointToConvert
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.learner import ElasticLearner
 from nexus.torch.elastic.rates import GroupLearningRates
+from nexus.torch.elastic.recorded_rates import RecordedRates
 from nexus.torch.elastic.step_counter import StepCounter
 from nexus.torch.elastic.timeline import is_fixed_checkpoint
+from nexus.torch.elastic.units import Batching
 
 #: A value of the named state goes into an epoch record only up to this size.
 _RECORDED_VALUE_BYTES_MAX = 16 << 10
@@ -34,7 +36,7 @@ class GroupMember:
 
     Attributes:
         is_catching_up: True until the script is where the group is.
-        replayed_progress: While the script catches up, the progress at the epoch that it replays.
+        replayed_progress: While the script catches up, the progress at the epoch that it replays, in its own batches.
     """
 
     def __init__(
@@ -52,6 +54,7 @@ class GroupMember:
         self._participant = learner.participant
         self.counter = counter
         self.rates = rates
+        self.recorded_rates = RecordedRates(rates, train_state, revision)
         self.train_state = train_state
         self.rank = rank
         self._attempt = attempt  # in this job
@@ -59,9 +62,38 @@ class GroupMember:
         self.replayed_progress = 0
         self._on_caught_up = on_caught_up
         self._revision = revision
+        self._has_warned_of_stream = False
         # The state in the checkpoint is fetched at most once while the rank catches up.
         self._has_fetched_state = False
         self._checkpoint_state: SavedTrainState | None = None
+
+    @property
+    def progress(self) -> int:
+        """The progress of the group, in the batches of this rank."""
+        return self.counter.scale.to_own(self._participant.status.progress)
+
+    def propose_batching(self, own: Batching) -> Batching:
+        """Returns the batching that an epoch record of this rank would have. ``own`` is that of its data."""
+        newest = self._participant.record
+        return replace(self.counter.scale.propose(own, newest.batching if newest else None), periods=self.rates.periods)
+
+    def adopt_batching(self, own: Batching, record: EpochRecord) -> None:
+        """Counts the steps of this rank in the unit of a record from now on."""
+        scale = self.counter.scale
+        scale.adopt(own, record.batching)
+        if scale.stream_weight != 1 and not self._has_warned_of_stream:
+            self._has_warned_of_stream = True
+            log.warning(
+                "rank %d has steps of %d samples, and another rank of %d. Its changes count by their samples, but the "
+                "progress of a stream counts steps. If the ranks read the stream in the same order, they repeat some "
+                "samples and miss others: give them steps of equal size, or a dataset with an index",
+                self.rank,
+                own.step,
+                round(own.step / scale.stream_weight),
+            )
+
+    def is_of_former_job(self, record: EpochRecord) -> bool:
+        return self._revision.is_of_former_job(record.settings)
 
     def make_record(self, epoch: int, progress: int, **fields: Any) -> EpochRecord:
         """Returns what a joining rank needs to continue here: this rank's steps, learning rates and small state."""
@@ -79,13 +111,6 @@ class GroupMember:
             settings=self.train_state.settings,
             **fields,
         )
-
-    def load_rates(self, record: EpochRecord) -> None:
-        """Gives the optimizers and schedulers the learning rates and states of an epoch record.
-
-        If the record is of a former job, the changes that the script has made since are applied to them first.
-        """
-        self.rates.write(self._revision.revise(record.settings, record.rates))
 
     def _may_lack_state(self, record: EpochRecord) -> bool:
         """Returns whether a joining rank may need the checkpoint, because the small ``record`` lacks some state."""
@@ -137,14 +162,14 @@ class GroupMember:
         self.is_catching_up = True
         # The state is loaded again at the first batch, because the record was made after the epoch had begun.
         self.load_state(record)
-        self.load_rates(record)
+        self.recorded_rates.load(record)
         return record.number
 
     def replay_epoch(self, progress: int) -> None:
         """Records that the script replays a finished epoch, which began at this progress of the group."""
         self.replayed_progress = progress
         # Counted from the group's current progress, the schedulers have nothing to make up for in this epoch.
-        self.rates.begin_epoch(self._participant.status.progress)
+        self.rates.begin_epoch(self.progress)
 
     def finish_catching_up(self, record: EpochRecord | None) -> None:
         """Marks the script as being where the group is, and gives it the state of the record, without the rates."""

@@ -103,6 +103,7 @@ class GroupLearningRates:
         self._on_found = on_found
         self._calls: WeakKeyDictionary[Any, _SchedulerCalls] = WeakKeyDictionary()
         self._epoch_origin: int | None = None  # the progress at which the epoch began; None between epochs
+        self._epoch_end: int | None = None  # the progress at which it ends, if that is known
         self._is_advancing = False  # this object steps a scheduler, and not the script
         self._has_warned_of_end = False
         self._has_compared_metrics = False
@@ -111,6 +112,7 @@ class GroupLearningRates:
         self._framework_total = 0  # the batches of the whole training, if a framework tells them
         self._lowered_rates: list[_LoweredRate] = []
         self.scheduler_progress = 0
+        self._on_new_period: Callable[[], None] | None = None
 
     # ---- schedulers ----
 
@@ -123,6 +125,11 @@ class GroupLearningRates:
         """The batches of the whole training, if a scheduler that steps within epochs tells them."""
         totals = [(last_step(scheduler) or 0) * (calls.period or 0) for scheduler, calls in self._calls.items()]
         return max(totals, default=0) or None
+
+    @property
+    def periods(self) -> list[int]:
+        """For each scheduler, the batches between two calls within an epoch, or 0 if there were no such calls."""
+        return [self._calls.get(scheduler, _SchedulerCalls()).period or 0 for scheduler in self.schedulers]
 
     @property
     def knows_periods(self) -> bool:
@@ -150,9 +157,13 @@ class GroupLearningRates:
         new_batches = 1  # The first call of an epoch follows at least one batch.
         if calls.batches_at_last_call is not None:
             new_batches = batches - calls.batches_at_last_call
+            former_period = calls.period
             if new_batches:
                 calls.gaps[new_batches] += 1
+            if self._on_new_period and calls.period != former_period:
+                self._on_new_period()
         progress = self._get_progress()
+        progress = min(progress, self._epoch_end or progress)  # the group may be in the next epoch already
         # Each batch adds to the progress only once. So if the progress grows by less, some batches were repeated.
         is_repeat = progress - calls.progress_at_last_call < new_batches
         calls.batches_at_last_call = batches
@@ -160,6 +171,24 @@ class GroupLearningRates:
         if not self._counter.is_void and not is_repeat:
             calls.counted_calls += 1
         self._advance(scheduler, calls, progress)
+
+    @contextmanager
+    def step_freely(self) -> Iterator[None]:
+        """Lets each call of a scheduler's ``step()`` run as it is written."""
+        self._is_advancing = True
+        try:
+            yield
+        finally:
+            self._is_advancing = False
+
+    def watch_periods(self, on_new_period: Callable[[], None] | None) -> None:
+        """Calls a function whenever a call of ``step()`` has changed ``periods``, before the scheduler advances."""
+        self._on_new_period = on_new_period
+
+    def forget_steps(self) -> None:
+        """Records that the schedulers have got their states from the beginning of the epoch again."""
+        for calls in self._calls.values():
+            calls.steps_done = 0
 
     def _advance(self, scheduler: Any, calls: _SchedulerCalls, progress: int) -> None:
         """Steps a scheduler as often as one machine would have done up to this progress of the group.
@@ -171,8 +200,7 @@ class GroupLearningRates:
         group_steps = (progress - self._epoch_origin) // calls.period if calls.period else 0
         target_steps = max(calls.counted_calls, group_steps)
         end_step = last_step(scheduler)
-        self._is_advancing = True  # the scheduler may step other schedulers
-        try:
+        with self.step_freely():  # the scheduler may step other schedulers
             while calls.steps_done < target_steps:
                 if end_step is not None and getattr(scheduler, "last_epoch", 0) >= end_step:
                     has_made_script_steps = calls.steps_done >= calls.counted_calls
@@ -182,9 +210,7 @@ class GroupLearningRates:
                         break
                 scheduler.step()
                 calls.steps_done += 1
-        finally:
-            self._is_advancing = False
-            self.scheduler_progress = self._epoch_origin + calls.steps_done * (calls.period or 1)
+        self.scheduler_progress = self._epoch_origin + calls.steps_done * (calls.period or 1)
 
     def _warn_if_far_past_end(self, scheduler: Any, extra_steps: int, end_step: int) -> None:
         """Warns once if the group has trained many more steps than the schedule has."""
@@ -198,9 +224,10 @@ class GroupLearningRates:
                 type(scheduler).__name__,
             )
 
-    def begin_epoch(self, origin: int) -> None:
+    def begin_epoch(self, origin: int, length: int | None = None) -> None:
         """Begins an epoch. ``origin`` is the progress to which the current state of the schedulers belongs."""
         self._epoch_origin = origin
+        self._epoch_end = origin + length if length else None
         self.scheduler_progress = origin
         for calls in self._calls.values():
             calls.batches_at_last_call = None

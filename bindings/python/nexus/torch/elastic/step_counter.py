@@ -7,8 +7,8 @@ from collections import deque
 from collections.abc import Sequence
 from enum import Enum, auto
 
-from nexus.elastic import Lease
 from nexus.torch.core.rank import replica
+from nexus.torch.elastic.units import Credit, Scale
 
 _TIMED_BATCHES = 15
 
@@ -41,6 +41,7 @@ class StepCounter:
 
     Attributes:
         batches: The batches that the loop of this process has got.
+        scale: Converts them to the units of the coordinator.
         steps: The steps of the rank, as in ``run.steps``.
         steps_without_batch: The steps that were made outside a batch, since the last batch.
         batch_seconds: The durations of the last batches.
@@ -50,6 +51,7 @@ class StepCounter:
 
     def __init__(self) -> None:
         self.batches = 0
+        self.scale = Scale()
         self.steps = 0
         self.steps_without_batch = 0
         self._phase = _BatchPhase.OUTSIDE
@@ -57,7 +59,7 @@ class StepCounter:
         self.batch_seconds: deque[float] = deque(maxlen=_TIMED_BATCHES)
         self.batches_per_update = 1
         self._batches_since_update = 0
-        self._pending: list[Lease | None] = []  # the lease of each pending batch of each process
+        self._pending: list[list[Credit]] = []  # the credits of each pending batch of each process
         self._clock_start: float | None = None  # None: the rank has done other things since its last batch
 
     @property
@@ -75,16 +77,16 @@ class StepCounter:
         """Whether the latest batch, or the latest step outside a batch, does not count. This outlasts the batch."""
         return self._is_void
 
-    def begin_batch(self, leases: Sequence[Lease | None] | None, void: bool = False) -> None:
-        """Records that the loop of each process gets a batch. ``leases`` has the lease of each, if there are leases."""
+    def begin_batch(self, leases: Sequence[list[Credit]] | None, void: bool = False) -> None:
+        """Records that the loop of each process gets a batch. ``leases`` has the credits of each, if it is leased."""
         self.batches += 1
         self.steps_without_batch = 0
         self._is_void = void
         self._phase = _BatchPhase.IN_BATCH
         if not void:
-            self._pending += leases or [None] * replica.size
+            self._pending += leases or [[Credit(lease=None, units=1, weight=1)]] * replica.size
 
-    def make_valid(self, leases: Sequence[Lease | None]) -> None:
+    def make_valid(self, leases: Sequence[list[Credit]]) -> None:
         """Lets the current batch count as training after all."""
         self._is_void = False
         self._pending += leases
@@ -93,8 +95,8 @@ class StepCounter:
         """Makes the current batch void. Outside a batch, it clears the mark of the former batch or step instead."""
         self._is_void = self.has_batch
 
-    def take_pending(self) -> list[Lease | None]:
-        """Returns the lease of each pending batch, and forgets these batches."""
+    def take_pending(self) -> list[list[Credit]]:
+        """Returns the credits of each pending batch, and forgets these batches."""
         pending = self._pending
         self._pending = []
         return pending

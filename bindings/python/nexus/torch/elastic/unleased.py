@@ -20,6 +20,7 @@ from nexus.torch.elastic.claims import StreamClaims
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.learner import Cycle
 from nexus.torch.elastic.member import GroupMember
+from nexus.torch.elastic.units import Batching
 
 #: The furthest rank publishes its position at this interval.
 _RECORD_INTERVAL_S = 1.0
@@ -39,12 +40,14 @@ class UnleasedEpochs:
     def __init__(
         self,
         member: GroupMember,
+        batching: Batching,
         duplicate_check: DuplicateBatchCheck,
         read_variables: Callable[[], SavedVariables],
         on_replayed: Callable[[EpochRecord], None],
     ):
         """``on_replayed`` gets the newest epoch record if the script ends an epoch while it is catching up."""
         self._member = member
+        self._batching = batching
         self._learner = member.learner
         self._participant = member.learner.participant
         self._counter = member.counter
@@ -154,7 +157,7 @@ class UnleasedEpochs:
         is_joining = is_first_epoch or self._member.is_catching_up
         self._rates.find_schedulers()
         if record:
-            self._member.load_rates(record)
+            self._member.recorded_rates.load(record)
             repeats_own_stream = record.rank == self._member.rank and self._has_same_first_batch(record)
             if is_joining and not self._claims and repeats_own_stream:
                 # An earlier attempt of this rank has trained these batches.
@@ -188,6 +191,7 @@ class UnleasedEpochs:
             batches_given=batches_given,
             rank=self._member.rank,
             claims=claims,
+            batching=self._member.propose_batching(self._batching),
         )
         return self._participant.offer_pass(record.encode())
 
@@ -216,8 +220,10 @@ class UnleasedEpochs:
             self._duplicate_check.compare(batch_checksum=self._member.train_state.batch_checksum)
         self._learner.require_timeline(self._timeline)
         record = self._participant.record
+        if record:
+            self._member.adopt_batching(self._batching, record)
         if self._share_stream_if_equal() and record:
-            self._member.load_rates(record)
+            self._member.recorded_rates.load(record)
             self._rates.begin_epoch(record.progress)
         if self._participant.is_between_passes:
             if knew_of_closing and not self._is_epoch_over:

@@ -674,7 +674,9 @@ def _refuse_unsupported_trainer(run: DiLoCo, trainer: Any) -> None:
             "trainer use_cpu=True"
         )
     if trainer.args.auto_find_batch_size:
-        raise Refusal("with auto_find_batch_size the ranks may choose different sizes: set per_device_train_batch_size")
+        raise Refusal(
+            "auto_find_batch_size begins the training again when memory runs out: set per_device_train_batch_size"
+        )
 
 
 def connect(run: DiLoCo, trainer: Any) -> None:

@@ -187,6 +187,39 @@ static void another_model_or_length_is_an_error (void **state)
     free_job (job);
 }
 
+static void a_rank_that_cuts_its_own_steps_takes_the_first_length (void **state)
+{
+    (void)state;
+    job_model_t *job = new_job (2);
+    participant_set_step (&job->ranks[1], 1);
+    begin (job, 0, 0, 100, "");
+    begin (job, 1, 0, 400, "");
+    exchange (job, 1);
+    assert_int_equal (job->ranks[1].failure.code, NEXUS_OK);
+    assert_int_equal (job->ranks[1].position.opening.batches, 100);
+    assert_true (train (job, 1).stop <= 100);
+    free_job (job);
+}
+
+static void a_batch_is_not_merged_if_a_part_of_it_was_rejected (void **state)
+{
+    (void)state;
+    for (int is_accepted = 0; is_accepted < 2; is_accepted++) {
+        job_model_t *job = new_job (1);
+        participant_t *rank = job->ranks;
+        participant_set_step (rank, 1);
+        begin (job, 0, 0, 100, "");
+        exchange (job, 1);
+        const participant_lease_t lease = participant_next_lease (rank, job->now_ns);
+        assert_int_equal (participant_trained (rank, &lease, 0, job->now_ns, NULL), 0);
+        merge_cycle (job, 0, is_accepted);
+        assert_int_equal (participant_trained (rank, &lease, 1, job->now_ns, NULL), 0);
+        merge_cycle (job, 0, true);
+        assert_int_equal (intervals_size (&rank->position.done), is_accepted);
+        free_job (job);
+    }
+}
+
 static void a_break_skips_the_rest_but_not_what_a_lost_rank_has_trained (void **state)
 {
     (void)state;
@@ -412,6 +445,8 @@ int main (void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (the_seed_and_pace_of_the_lowest_rank_and_the_first_note_count),
         cmocka_unit_test (another_model_or_length_is_an_error),
+        cmocka_unit_test (a_rank_that_cuts_its_own_steps_takes_the_first_length),
+        cmocka_unit_test (a_batch_is_not_merged_if_a_part_of_it_was_rejected),
         cmocka_unit_test (a_break_skips_the_rest_but_not_what_a_lost_rank_has_trained),
         cmocka_unit_test (rejected_batches_are_leased_again),
         cmocka_unit_test (a_stream_gets_new_notes_without_a_closing_cycle),

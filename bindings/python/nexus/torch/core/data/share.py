@@ -176,20 +176,12 @@ class Share:
             return items + order.take(0, size - len(items))
         return items
 
-    def _pack_for_loader(self, items: list[Any], worker_seed: int | None) -> Any:
+    def pack_for_loader(self, items: list[Any], worker_seed: int | None) -> Any:
         """Returns the items of a batch as the loader expects them from its sampler, with a seed if it has workers."""
         batch = items if self._items_are_samples else items[0]
         if self._has_workers and worker_seed is not None:
             return _SeededBatch(batch, worker_seed)
         return batch
-
-    def batch(self, order: Order, place: int, seed: int | None) -> Any:
-        """Returns the indices with which the loader loads one batch, out of the indices of a whole epoch (``order``).
-
-        Args:
-            seed: The seed for the worker process that loads the batch, or None to leave its generators alone.
-        """
-        return self._pack_for_loader(self._take_items(order, place), seed)
 
     def _take_own_items(self, order: Order, index: int) -> list[Any]:
         """Returns the items of the batch that this process gets as its batch number ``index`` of the epoch."""
@@ -211,7 +203,7 @@ class Share:
             items = self._take_own_items(order, index)
             # The only process of a job has the same random numbers as without Nexus.
             worker_seed = None if self._is_only_process else hash((self._seed, self._process_id, self.number, index))
-            yield self._pack_for_loader(items, worker_seed)
+            yield self.pack_for_loader(items, worker_seed)
 
 
 class _SampleShare(Share):
