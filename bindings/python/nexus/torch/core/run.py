@@ -59,7 +59,10 @@ class Run:
 
     @property
     def progress(self) -> int:
-        """How many batches all ranks have trained together; without a loader or with a trainer, how many steps."""
+        """How many batches all ranks have trained together; without a loader or with a trainer, how many steps.
+
+        If the ranks of an elastic job have different batch sizes, each counts the samples of all in its own batches.
+        """
         self._driver.on_loop_start()  # A script that reads this value may be asking where its loop must begin.
         return self._driver.loop.read_progress()
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from nexus.torch.core.model import shards
-from nexus.torch.core.rank import RESUMED, log
+from nexus.torch.core.rank import RESUMED, activity, log
 from nexus.torch.core.state import SavedTrainState, TrainState, count_bytes, flatten, loading, log_restored
 from nexus.torch.core.state.revision import Revision
 from nexus.torch.elastic.checkpoints import ElasticCheckpoint
@@ -81,6 +81,8 @@ class GroupMember:
         """Counts the steps of this rank in the unit of a record from now on."""
         scale = self.counter.scale
         scale.adopt(own, record.batching)
+        unit = record.batching.unit if record.batching else 0
+        activity.set_step_size(own.step / unit if own.step and unit else 1)
         if scale.stream_weight != 1 and not self._has_warned_of_stream:
             self._has_warned_of_stream = True
             log.warning(
