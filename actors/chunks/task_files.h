@@ -21,8 +21,8 @@
     checkpoints are brought up to date (restore.h).
 
     Receives: bundle_unpack, bundle_pack; kept_chunk_get from masters; peer_event from "link";
-    part_save and part_saved from workers; part_holders from "aggregator". The disk can be slow, so the
-    actor has its own thread. Its code is in worker/.
+    link_load from "lane"; part_save and part_saved from workers; part_holders from "aggregator". The
+    disk can be slow, so the actor has its own thread. Its code is in worker/.
 */
 #pragma once
 

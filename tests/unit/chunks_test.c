@@ -145,6 +145,25 @@ static void expect_failure (uint64_t id, nexus_code_t code, const char *text)
 
 /*  ---- tests ----------------------------------------------------------------------------- */
 
+/*  The other masters may be of a release that does not know is_padded. */
+static void test_a_padded_chunk_is_stored_and_copied_whole (void **state)
+{
+    (void)state;
+    static const uint8_t whole[CHUNK_BYTES_MAX] = "start";
+    const record_key_t name = chunk_name (whole, sizeof (whole));
+    begin (3);
+    harness_ask (harness, NULL, &file_chunk_put_record,
+                 &(file_chunk_put_t){.data = {whole, 5}, .is_padded = true});
+    const file_chunk_put_t *copy = harness_expect (harness, file_chunk_put);
+    assert_true (copy && !copy->is_padded && copy->data.size == sizeof (whole));
+    assert_memory_equal (copy->data.data, whole, sizeof (whole));
+    const uint64_t id =
+        harness_ask (harness, NULL, &file_chunk_get_record, &(file_chunk_get_t){.name = name});
+    assert_non_null (harness_expect (harness, file_chunk_put));
+    const file_chunk_t *chunk = harness_expect_reply (harness, id, file_chunk);
+    assert_true (chunk && chunk_name_matches (&name, chunk->data.data, chunk->data.size));
+}
+
 /*  The sender waits until two of three masters have the chunk. */
 static void test_majority (void **state)
 {
@@ -840,6 +859,7 @@ int main (void)
         TEST (test_large_bundle),
         TEST (test_long_lists_share_a_budget),
         TEST (test_majority),
+        TEST (test_a_padded_chunk_is_stored_and_copied_whole),
         TEST (test_alone),
         TEST (test_find),
         TEST (test_check),

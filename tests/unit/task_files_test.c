@@ -48,7 +48,8 @@ static void restart (void)
     harness_destroy (&harness);
     harness = harness_new (&task_files_behaviour, &args, NULL, NULL);
     assert_non_null (harness);
-    assert_non_null (harness_expect (harness, link_subscribe));
+    for (unsigned i = 0; i < 2; i++) /* "link" and "lane" */
+        assert_non_null (harness_expect (harness, link_subscribe));
     for (unsigned i = 0; i < 2; i++) {
         masters[i] = key_of (201 + i);
         peer_event_t event = {

@@ -9,6 +9,16 @@ enum {
     PAUSE_MS = 5000 /* after a comparison that has made too little room */
 };
 
+/*  Returns the whole chunk of a request. Its bytes belong to the request, or are in self->data. */
+static record_bytes_t read_put (chunks_t *self, const file_chunk_put_t *put)
+{
+    if (!put->is_padded)
+        return put->data;
+    memcpy (self->data, put->data.data, put->data.size);
+    memset (self->data + put->data.size, 0, CHUNK_BYTES_MAX - put->data.size);
+    return (record_bytes_t){self->data, CHUNK_BYTES_MAX};
+}
+
 /*  ---- waiting senders ----------------------------------------------------------------------- */
 
 static void end_put (chunks_t *self, size_t i)
@@ -105,7 +115,7 @@ static int load_copy (chunks_t *self, const record_key_t *name, file_chunk_put_t
 {
     const message_t *request = find_request (self, name);
     if (request) {
-        put->data = ((const file_chunk_put_t *)request->body)->data;
+        put->data = read_put (self, request->body);
         if (request->role == ROLE_WORKER)
             put->worker = request->from.node;
         return 0;
@@ -197,14 +207,15 @@ static const record_key_t *find_worker (const message_t *message)
 static void store (chunks_t *self, context_t *ctx, const message_t *message, bool may_wait)
 {
     const file_chunk_put_t *chunk = message->body;
+    const record_bytes_t data = read_put (self, chunk);
     nexus_error_t error = {.code = NEXUS_OK};
     record_key_t name = message->role == ROLE_LOCAL && !record_key_is_zero (&chunk->name)
                             ? chunk->name
-                            : chunk_name (chunk->data.data, chunk->data.size);
+                            : chunk_name (data.data, data.size);
     const record_key_t *worker = find_worker (message);
     bool known = chunk_store_has (self->store, &name);
-    bool allowed = known || budget_find_left (self, worker) >= chunk->data.size;
-    bool room = known || (allowed && room_allows (self, chunk->data.size, worker != NULL));
+    bool allowed = known || budget_find_left (self, worker) >= data.size;
+    bool room = known || (allowed && room_allows (self, data.size, worker != NULL));
     if (allowed && !room && may_wait) {
         *array_add (&self->parked) = message_retain ((message_t *)message);
         collect_make_room (self, ctx);
@@ -217,10 +228,9 @@ static void store (chunks_t *self, context_t *ctx, const message_t *message, boo
         if (context_now (ctx) >= self->room.pause_ns)
             self->room.pause_ns = context_now (ctx) + MS_TO_NS (PAUSE_MS);
     }
-    bool written =
-        room && !chunk_store_put (self->store, &name, chunk->data.data, chunk->data.size, &error);
+    bool written = room && !chunk_store_put (self->store, &name, data.data, data.size, &error);
     if (written && worker && !known)
-        budget_spend (self, ctx, worker, chunk->data.size);
+        budget_spend (self, ctx, worker, data.size);
     if (!written && (error.code != NEXUS_EXHAUSTED || chunk->local))
         context_reply_failure (ctx, message, error.code, "%s", error.text);
     else if (chunk->local)

@@ -101,7 +101,8 @@ static void reply (chunks_t *self, context_t *ctx, search_t *search)
             budget_find_left (self, request->role == ROLE_WORKER ? &request->from.node : NULL);
         file_chunks_t chunks = {{search->names->bytes, missing * sizeof (record_key_t)},
                                 room_for_job (self),
-                                (int64_t)(left < room ? left : room)};
+                                (int64_t)(left < room ? left : room),
+                                .pads = true};
         context_reply (ctx, search->request, &file_chunks_record, &chunks);
     } else if (missing && message_body (search->request, run_files))
         context_reply_failure (ctx, search->request, NEXUS_UNAVAILABLE,

@@ -61,8 +61,7 @@ static save_look_t make_look (checkpoints_t *self, int64_t now_ms)
 {
     upload_t *upload = &self->upload;
     const bundle_pack_t *request = upload->order;
-    const workspace_t *space = upload->space;
-    int64_t rate = space->sent_bytes * 1000 / (NS_TO_MS (space->sent_ns) + 1);
+    int64_t rate = (int64_t)workspace_find_rate (upload->space);
     if (upload->bytes_per_second && upload->bytes_per_second < rate)
         rate = upload->bytes_per_second;
     return (save_look_t){.dir = upload->outgoing.dir,
@@ -129,6 +128,7 @@ static int open_group_file (checkpoints_t *self, const save_look_t *look, nexus_
         view->gap_offset = self->plan.optional_offset;
         view->gap_bytes = self->plan.optional_bytes;
         file->size -= view->gap_bytes;
+        upload->later_bytes = look->is_last ? view->gap_bytes : 0;
     }
     describe_model (self, &self->plan.model);
     if (self->plan.source != BASE_FROM_RANK)
@@ -193,7 +193,7 @@ static void add_optional (checkpoints_t *self)
     view->names = (const record_key_t *)self->group_file->chunks.data;
     view->name_count = (size_t)(view->gap_offset / CHUNK_BYTES_MAX);
     upload->run.model.stored_bytes = self->group_file->size += view->gap_bytes;
-    view->gap_bytes = 0;
+    view->gap_bytes = upload->later_bytes = 0;
     self->has_model = upload->begins_again = true;
 }
 

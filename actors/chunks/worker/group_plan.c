@@ -9,7 +9,8 @@
 
 enum {
     PAUSE_MS = 600000,     /* longer only if the copies would take over a tenth of the time */
-    SHARED_BYTES = 4 << 20 /* a smaller base is not worth the messages */
+    SHARED_BYTES = 4 << 20, /* a smaller base is not worth the messages, ... */
+    SHARED_MS = 2000        /* ... unless the uplink needs so long for it */
 };
 
 /*  The content of GROUP_EXCHANGE: four numbers of 8 bytes, little-endian. */
@@ -90,12 +91,18 @@ static void take_newer (group_plan_t *self, const exchange_t *exchange, int64_t 
     self->newer.loss = self->newer.has_loss ? exchange->loss : 0;
 }
 
+static bool is_worth_sharing (const group_plan_t *self, const save_look_t *look)
+{
+    return self->base_bytes >= SHARED_BYTES ||
+           (look->bytes_per_second && group_plan_estimate_ms (look, self->base_bytes) >= SHARED_MS);
+}
+
 /*  The aggregators of a fixed job keep two versions. A rank that was stopped for a restart does not wait
     for them, because their workers may be stopping too. In an elastic job, the others train on after a failure. */
 static void choose_source (group_plan_t *self, const save_look_t *look)
 {
     exchange_t exchange;
-    const bool is_large = self->base_bytes >= SHARED_BYTES, is_elastic = self->base.timeline;
+    const bool is_large = is_worth_sharing (self, look), is_elastic = self->base.timeline;
     const bool is_last = look->is_last || (look->has_failed && !is_elastic);
     if (!self->base.count || (look->ended && !look->awaited && !is_last))
         return;

@@ -10,7 +10,7 @@
         outgoing merge_saves tree_writer   cut files into chunks; join copies; write files
         choose_saves stage                 choose the next copy; collect the content of files
         group_files origins                the checkpoints of a training; the ages of files
-        group_plan part_orders             what travels of one; ask the aggregators to send it
+        group_plan lean_file part_orders   what travels of one; ask the aggregators to send it
         saves sources kept_files           group files; find them here; serve outputs
         listing file_formats task_memory   read a directory, and remember it
         workspace progress                 what all parts share
@@ -84,7 +84,7 @@ static void schedule_expire (const task_files_t *self, context_t *ctx)
 static int task_files_start (void *state, context_t *ctx, const void *args, nexus_error_t *error)
 {
     task_files_t *self = state;
-    address_t link = address_local ("link", 0);
+    address_t link = address_local ("link", 0), lane = address_local ("lane", 0);
     self->space.args = args;
     self->unpacker.space = &self->space;
     self->group = (group_fetcher_t){.space = &self->space, .uploads = &self->uploads};
@@ -99,6 +99,7 @@ static int task_files_start (void *state, context_t *ctx, const void *args, nexu
     fetcher_init (&self->space.fetcher, self->space.store, "chunks", false, ctx);
     fetcher_init (&self->space.checkpoints, self->space.store, "checkpoints", false, ctx);
     context_send (ctx, &link, &link_subscribe_record, &(link_subscribe_t){0});
+    context_send (ctx, &lane, &link_subscribe_record, &(link_subscribe_t){0});
     context_after (ctx, MS_TO_NS (POLL_MS), TIMER_POLL);
     schedule_expire (self, ctx);
     return 0;
@@ -184,6 +185,8 @@ static void task_files_receive (void *state, context_t *ctx, const message_t *me
     task_files_t *self = state;
     const peer_event_t *event = message_body (message, peer_event);
     const bundle_unpack_t *unpack = message_body (message, bundle_unpack);
+    const link_load_t *load = message_body (message, link_load);
+    const address_t lane = address_local ("lane", 0);
     const bool is_worker = message->role == ROLE_WORKER || message->role == ROLE_LOCAL;
     if (message->flags & MESSAGE_REPLY)
         take_reply (self, ctx, message);
@@ -195,7 +198,9 @@ static void task_files_receive (void *state, context_t *ctx, const message_t *me
         serve_kept (self, ctx, message);
     else if (message->role != ROLE_LOCAL)
         return;
-    else if (event && event->role == ROLE_MASTER)
+    else if (load)
+        self->space.lane_rate = load->bytes_per_s;
+    else if (event && event->role == ROLE_MASTER && !address_equal (&message->from, &lane))
         take_peer (self, ctx, event);
     else if (unpack) {
         upload_queue_cancel (&self->uploads, ctx, &checkpoints_policy, unpack->job_id,

@@ -13,7 +13,8 @@ enum {
     READ_AHEAD = 256, /* chunks that are named and not sent yet: the page cache should have them */
     HELD_MS = 50,
     RATE_BYTES = 64 << 20, /* over which the rate of the uplink is measured */
-    REPORTED_BYTES = 16 << 20
+    REPORTED_BYTES = 16 << 20,
+    SLOW_RATE = 4 << 20 /* bytes a second; a faster uplink needs under 0.1 s for a chunk */
 };
 
 /*  ---- life ---------------------------------------------------------------------------------- */
@@ -175,6 +176,20 @@ static void record_run (upload_t *self, context_t *ctx)
 
 /*  ---- sending ------------------------------------------------------------------------------- */
 
+/*  A file may be filled with zeros up to a whole chunk in many places, and a slow uplink needs seconds for them.
+    They travel if no rank waits, because only whole chunks measure the uplink. */
+static void trim_zeros (const upload_t *self, file_chunk_put_t *put)
+{
+    const uint64_t rate = workspace_find_rate (self->space);
+    size_t size = put->data.size;
+    if (!self->may_pad || !self->urgent || !rate || rate > SLOW_RATE || size < CHUNK_BYTES_MAX)
+        return;
+    while (size > 1 && !put->data.data[size - 1])
+        size--;
+    put->is_padded = size < CHUNK_BYTES_MAX - CHUNK_BYTES_MAX / 16;
+    put->data.size = put->is_padded ? size : put->data.size;
+}
+
 static int send_chunk (upload_t *self, context_t *ctx, nexus_error_t *error)
 {
     const piece_t *piece = &self->outgoing.pieces.items[self->next];
@@ -185,7 +200,9 @@ static int send_chunk (upload_t *self, context_t *ctx, nexus_error_t *error)
     file_chunk_put_t put = {.data = {self->space->data, piece->size},
                             .total = self->total,
                             .left = self->total > passed ? self->total - passed : 0};
+    trim_zeros (self, &put);
     upload_question_t *question = ask (self, ctx, &self->master, &file_chunk_put_record, &put);
+    question->is_padded = put.is_padded;
     question->first = self->next;
     /*  The zeros of a sparse file travel once. */
     while (++self->next < self->found &&
@@ -395,6 +412,7 @@ static void take_missing (upload_t *self, context_t *ctx, const upload_question_
         k += missing;
     }
     self->found = question->end;
+    self->may_pad = chunks->pads;
     self->failures = count ? self->failures : 0;
     go_on (self, ctx, false);
 }
@@ -418,7 +436,7 @@ static void take_stored (upload_t *self, context_t *ctx, const upload_question_t
     /*  Chunks travel side by side, and no time counts twice. */
     const int64_t sent_ns =
         now_ns - (question->asked_ns > self->stored_ns ? question->asked_ns : self->stored_ns);
-    if (piece->size == CHUNK_BYTES_MAX) {
+    if (piece->size == CHUNK_BYTES_MAX && !question->is_padded) {
         window_note (&self->window, now_ns - question->asked_ns);
         note_rate (self->space, sent_ns);
     }
@@ -499,7 +517,7 @@ void upload_poll (upload_t *self, context_t *ctx)
     bool reads = !self->failures && !outgoing_is_read (outgoing) && stored == travel;
     const char *doing = reads ? self->policy->reading : self->policy->sending;
     progress_report (&self->progress, ctx, self->request, self->failures ? PACK_WAITS : doing,
-                     reads ? outgoing->read_bytes : stored, reads ? all : travel);
+                     reads ? outgoing->read_bytes : stored, reads ? all : travel + self->later_bytes);
 }
 
 const char *upload_check (const upload_t *self)

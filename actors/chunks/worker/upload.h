@@ -75,6 +75,7 @@ typedef struct {
     record_key_t master;
     int64_t asked_ns;
     size_t first, end; /* the pieces that it is about */
+    bool is_padded;    /* its chunk has travelled without the zeros at its end */
 } upload_question_t;
 
 struct upload {
@@ -92,6 +93,7 @@ struct upload {
     bool begins_again;
     int64_t bytes_per_second; /* 0: no limit */
     uint64_t helped_bytes;    /* that other nodes have sent while it is not ready */
+    uint64_t later_bytes;     /* that follow when it begins again; its progress counts them */
     bundle_entries_t entries;
     outgoing_t outgoing;
     bundle_packed_t result;
@@ -110,6 +112,7 @@ struct upload {
     ARRAY (uint64_t) rooms; /* the free bytes of each master that has answered, largest first */
     size_t rooms_asked;
     record_key_t master; /* that gets the chunks */
+    bool may_pad;        /* it knows file_chunk_put.is_padded */
     size_t choice;       /* which master is tried */
     ARRAY (upload_question_t) open;
     size_t found; /* the masters were asked for the pieces before this one */

@@ -155,7 +155,8 @@ RECORD_DECLARE (file_chunk, FILE_CHUNK)
     F (KEY, worker, _, .doc = "With local: the worker that has sent the chunk. Zero: a user.") \
     F (KEY, name, _, .since = 2, .doc = "The chunk's name, if an actor of the same master has checked it. Ignored from other nodes.") \
     F (UINT, total, _, .since = 4, .unit = "bytes", .doc = "Size of the files that the worker sends with it; 0: unknown. No model gives way to what can never fit.") \
-    F (UINT, left, _, .since = 4, .unit = "bytes", .doc = "About how much of that is still to come.")
+    F (UINT, left, _, .since = 4, .unit = "bytes", .doc = "About how much of that is still to come.") \
+    F (BOOL, is_padded, _, .since = 6, .doc = "The chunk has 256 KiB: zeros follow the data.")
 RECORD_DECLARE (file_chunk_put, FILE_CHUNK_PUT)
 
 /*  Asks which of these chunks must be sent. The reply is a file_chunks with their names. The other
@@ -171,7 +172,8 @@ RECORD_DECLARE (file_chunks_find, FILE_CHUNKS_FIND)
     F (BYTES, names, _, .max = 1048576, .doc = "Names of the chunks that are missing, 32 bytes each, in the order of the question.") \
     F (UINT, job_bytes, _, .unit = "bytes", .doc = "Limit for the files that travel with one job.") \
     F (INT, room, _, .since = 2, .def = "-1", .unit = "bytes", .doc = "What this master can hold of the files of one run at most, including chunks that it has already. A put may still be refused. -1: it does not tell.") \
-    F (UINT, ahead, _, .since = 2, .doc = "Unused.")
+    F (UINT, ahead, _, .since = 2, .doc = "Unused.") \
+    F (BOOL, pads, _, .since = 6, .doc = "This master knows is_padded of a file_chunk_put.")
 RECORD_DECLARE (file_chunks, FILE_CHUNKS)
 
 /*  Checks that the masters have all files of a bundle, and that a job may have as many. A request

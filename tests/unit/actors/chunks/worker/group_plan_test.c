@@ -81,6 +81,7 @@ static void test_the_source_of_the_base (void **state)
 {
     (void)state;
     static const char elastic[] = ",\"timeline\":3", final[] = ",\"final\":true";
+    const save_look_t slow = {.bytes_per_second = 125000}, quick = {.bytes_per_second = 1250000};
     const save_look_t runs = {0}, restarts = {.ended = true},
                       fails = {.ended = true, .has_failed = true},
                       ends = {.ended = true, .awaited = true, .is_last = true};
@@ -97,6 +98,9 @@ static void test_the_source_of_the_base (void **state)
         {&runs, "", SERIES, 0, SMALL, BASE_FROM_RANK},
         {&runs, elastic, SERIES, 0, LARGE, BASE_NEWER},
         {&runs, elastic, SERIES, 2, SMALL, BASE_FROM_RANK},
+        {&slow, elastic, SERIES, 2, SMALL, BASE_NEWER}, /* the rank's uplink would need 2 s */
+        {&slow, final, SERIES, 2, SMALL, BASE_SAME},
+        {&quick, final, SERIES, 2, SMALL, BASE_FROM_RANK},
         {&restarts, "", SERIES, 0, LARGE, BASE_FROM_RANK},
         {&fails, "", SERIES, 9, SMALL, BASE_NEWER},
         {&fails, elastic, SERIES, 9, SMALL, BASE_FROM_RANK}, /* the other ranks train on */

@@ -45,7 +45,8 @@ static void restart (void)
 {
     harness_destroy (&harness);
     harness = harness_new (&task_files_behaviour, &args, NULL, NULL);
-    assert_non_null (harness_expect (harness, link_subscribe));
+    for (unsigned i = 0; i < 2; i++) /* "link" and "lane" */
+        assert_non_null (harness_expect (harness, link_subscribe));
     peer_event_t event = {.node = {{1}}, .role = ROLE_MASTER, .up = true, .channels = true};
     harness_deliver (harness, NULL, &peer_event_record, &event);
 }
