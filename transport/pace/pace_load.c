@@ -130,6 +130,9 @@ double pace_load_step (pace_load_t *self)
         add_estimate (self, take_rate (&self->waiting));
     if (self->passing.steps == PACE_STEPS)
         raise_to (self, take_rate (&self->passing));
+    /*  No router lets so much pass in a burst. An exchange on such a link may end before any other estimate. */
+    if (self->carries > 0 && step.bytes >= FAST_BYTES && step.bytes * PACE_STEPS > 2 * self->carries)
+        raise_to (self, step.bytes * PACE_STEPS);
     self->age_steps += self->age_steps <= OUTDATED_STEPS;
     self->step = (pace_span_t){0};
     self->limited = false;

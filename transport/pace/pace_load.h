@@ -9,7 +9,8 @@
     The rate of slow connections is what has arrived, divided by the time for which it was on its
     way, over at least half a second of waiting. The two highest of the last estimates count, so
     the rate follows a link that has become slower after three seconds of waiting. It also rises if
-    large amounts pass more quickly, many times and without waiting.
+    large amounts pass more quickly, many times and without waiting, or if a single step carries a MiB at
+    twice the rate.
 
         pace_load_add (&load, &speed, &sample);     for each connection with tensors
         pace_load_step (&load);                     every PACE_STEP_MS

@@ -19,20 +19,18 @@ torch.manual_seed(0)
 target = torch.randn(1 << 22)
 model = torch.nn.ParameterList([torch.randn(1 << 22)])
 optimizer = torch.optim.SGD(model.parameters(), 0.05)
-loader = torch.utils.data.DataLoader(range(200))
+loader = torch.utils.data.DataLoader(range(400))
 run = nexus.torch.diloco(model, optimizer, loader)
-# Each epoch ends with an exchange. A single exchange with 2 bits would leave an error of 0.23.
-for epoch in range(2):
-    for step, _ in enumerate(loader):
-        model[0].grad = model[0].detach() - target
-        time.sleep(0.1)
-        optimizer.step()
-        if step == 30:
-            (folder / f"trains-{run.rank}").touch()
-            while not (folder / "seen").exists():
-                time.sleep(0.1)
-            if (run.rank, run.attempt) == (1, 0):
-                os.kill(os.getpid(), 9)
+for step, _ in enumerate(loader):
+    model[0].grad = model[0].detach() - target
+    time.sleep(0.1)
+    optimizer.step()
+    if step == 30:
+        (folder / f"trains-{run.rank}").touch()
+        while not (folder / "seen").exists():
+            time.sleep(0.1)
+        if (run.rank, run.attempt) == (1, 0):
+            os.kill(os.getpid(), 9)
 error = (model[0] - target).square().mean().item()
 assert error < 0.2, error  # it has begun at 2
 END

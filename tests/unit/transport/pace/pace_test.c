@@ -606,6 +606,19 @@ static void the_rate_counts_only_the_time_of_sending (void **state)
     assert_false (speed.slow);
 }
 
+static void a_short_transfer_shows_that_a_link_has_become_fast (void **state)
+{
+    (void)state;
+    pace_load_t load = {0};
+    pace_speed_t speed = {0};
+    pace_sample_t waits = {.bytes_per_s = MBIT, .sending_percent = 100, .limited = true};
+    assert_between (carry (&load, &speed, 40, waits), MBIT, MBIT);
+    waits.bytes_per_s = 50 * MBIT; /* a router may let this pass in a burst */
+    assert_between (carry (&load, &speed, 1, waits), MBIT, MBIT);
+    waits.bytes_per_s = 200 * MBIT;
+    assert_between (carry (&load, &speed, 1, waits), 200 * MBIT, 200 * MBIT);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -621,6 +634,7 @@ int main (void)
         cmocka_unit_test (bursts_to_several_peers_fill_a_slow_link),
         cmocka_unit_test (many_flows_count_as_one_connection),
         cmocka_unit_test (the_rate_counts_only_the_time_of_sending),
+        cmocka_unit_test (a_short_transfer_shows_that_a_link_has_become_fast),
     };
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
