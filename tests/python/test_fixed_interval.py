@@ -17,3 +17,14 @@ def test_no_exchange_begins_while_another_rank_may_be_in_the_former_one(timing, 
     )
     pace.choose(SyncHeaders({0: note, 1: note}), (1, 0.9), timing)
     assert pace.every == every
+
+
+@pytest.mark.parametrize(
+    ("elements", "affordable", "codec"),
+    [(10**6, (0, 2), "int2"), (10**6, (2, 1), "int4"), (10**6, (2, 2), "int8"), (1000, (2, 2), "none")],
+)
+def test_a_closing_exchange_has_the_finest_codec_that_all_links_carry(elements, affordable, codec):
+    pace = SyncInterval(Overrides(), lambda: Measurements(2, elements))
+    note = SyncHeader(RankStatus.TRAINING, batches=10, step_seconds=0.1, link_rate=1e6, release=RELEASE_0_5)
+    headers = SyncHeaders({rank: note._replace(fine_codec=count) for rank, count in enumerate(affordable)})
+    assert pace.find_codec(headers) == codec

@@ -290,3 +290,22 @@ def test_a_short_cycle_moves_the_model_less_and_keeps_the_speed_of_the_training(
 )
 def test_usual_cycles_plain_means_and_the_choice_of_the_script_stay(wishes, momentum, steps, recent):
     assert policy.fit_to_cycle(Overrides(**wishes), 0.8, momentum, steps, recent) == (0.8, momentum)
+
+
+@pytest.mark.parametrize(
+    ("mbit", "codec", "wishes", "expected"),
+    [
+        (3, "int2", {}, "int2"),
+        (10, "int2", {}, "int4"),  # 0.4 s more
+        (30, "int2", {}, "int8"),
+        (10, "int4", {}, "int4"),
+        (0, "int4", {}, "int8"),
+        (0, "none", {}, "none"),
+        (0, "int4", {"codec": "int4"}, "int4"),
+        (0, "int4", {"job_codec": "int4"}, "int4"),
+        (0, "int4", {"every": 50}, "int4"),
+    ],
+)
+def test_a_closing_exchange_gets_the_bits_that_fit_into_a_percent_of_the_time(mbit, codec, wishes, expected):
+    link = Measurements(4, 10**6, link_rate=mbit * MBIT)
+    assert policy.choose_closing_codec(policy.Overrides(**wishes), link, codec, seconds=60) == expected

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import replace
 from typing import Any
 
@@ -25,8 +26,17 @@ class Reporter:
     """
 
     def __init__(
-        self, group: Group, base: BaseParameters, history: CycleHistory, journal: Journal, interval: SyncInterval
+        self,
+        group: Group,
+        base: BaseParameters,
+        history: CycleHistory,
+        journal: Journal,
+        interval: SyncInterval,
+        may_refine: bool,
     ):
+        """``may_refine``: all ranks know the field ``fine_codec``."""
+        self._may_refine = may_refine
+        self._closed_at = time.monotonic()
         self._group = group
         self._base = base
         self._history = history
@@ -71,6 +81,16 @@ class Reporter:
             step_seconds=policy.estimate_step(step_seconds, self._process_batches),
         )
         return self._history.version == 0 and self._count_delay(measurements) > 0
+
+    def _count_fine_codecs(self, cycle: Cycle, measurements: Measurements) -> int:
+        """Returns ``fine_codec`` for the sync header of a cycle."""
+        if not cycle.is_closing or not self._may_refine:
+            return 0
+        now = time.monotonic()
+        seconds, self._closed_at = now - self._closed_at, now
+        # The link of another rank may call for the coarsest codec.
+        codec = policy.choose_closing_codec(self._interval.overrides, measurements, "int2", seconds)
+        return ("int2", *policy.FINE_CODECS).index(codec)
 
     def _make_header(self, status: RankStatus, digest: Digest, **fields: Any) -> SyncHeader:
         return SyncHeader(
@@ -132,5 +152,6 @@ class Reporter:
             outer_momentum=outer_momentum,
             rate_share=cycle.rate_share,
             fragments=measurements.fragments,
+            fine_codec=self._count_fine_codecs(cycle, measurements),
             release=RELEASE_0_5,
         )

@@ -13,6 +13,7 @@ from nexus.torch.core.data.duplicates import are_duplicates
 from nexus.torch.core.exchange import BufferLayout, CommonValues, Overrides, count_elements
 from nexus.torch.core.model import ModelTensors
 from nexus.torch.core.rank import RELEASE_0_4, Refusal, log, negotiate
+from nexus.torch.core.rank.hello import FINE_CODEC
 from nexus.torch.core.state import State
 from nexus.torch.fixed.base import BaseParameters, checksum
 from nexus.torch.fixed.exchange import Clock, Cycle, Digest, DigestCheck, Exchange, ReadState
@@ -49,7 +50,8 @@ class StreamingExchange(Exchange):
         if overrides.every is not None and overrides.codec not in ("auto", "none"):
             # A push to the rank's own worker is not encoded, so moving an aggregator would change bits.
             group.pin_aggregators()
-        began_under_0_4 = negotiate(group).release <= RELEASE_0_4
+        common = negotiate(group)
+        began_under_0_4 = common.release <= RELEASE_0_4
         self._header_table = HeaderTable(group, began_under_0_4)
         # With this grain, a fragment has equally many chunks for each aggregator, if each rank has one beside it.
         grain = BASE_BLOCK * group.world_size if overrides.is_cycle_automatic and not began_under_0_4 else 0
@@ -57,7 +59,8 @@ class StreamingExchange(Exchange):
         self._interval = SyncInterval(overrides, self._base.measure)
         self._clock = Clock()
         self._history = CycleHistory(self._base, journal)
-        self._reporter = Reporter(group, self._base, self._history, journal, self._interval)
+        may_refine = FINE_CODEC in common.features
+        self._reporter = Reporter(group, self._base, self._history, journal, self._interval, may_refine)
         self._saver = Saver(group, self._base, self._history, journal, tensors)
         self._sender = StateSender(group.rank, journal.folder.with_suffix(".sent"), self._history, self._interval)
         self._running: RunningExchange | None = None

@@ -97,6 +97,7 @@ class SyncHeader(NamedTuple):
     rate_share: Real = 0.0  # See Cycle.
     cores: Word = 0
     fragments: Byte = 0
+    fine_codec: Byte = 0  # For so many of ``policy.FINE_CODECS``, the rank's link has room in this closing exchange.
 
     def with_final_digest(self, digest: Digest) -> SyncHeader:
         """Returns a copy of this header with the summaries of the frozen and trained weights, sent only at the end."""

@@ -44,6 +44,10 @@ LATENESS_SHARE = 0.08
 START_SHARE = 0.25
 #: A single wait is costly if it takes this share of its epoch, or of the training.
 WAITING_SHARE = 0.03
+#: The further bits of a closing exchange may take this share of the time since the last one.
+FINE_CODEC_SHARE = 0.01
+#: The codecs that a closing exchange may take instead, the coarsest first. They send what earlier exchanges have lost.
+FINE_CODECS = ("int4", "int8")
 #: Later exchanges do not repair what ranks lose by drifting apart early. So a cycle has one step for each GROWTH steps
 #: so far, up to STEADY_STEPS. Only the cost of its exchange makes a cycle longer, up to STEPS_MAX.
 GROWTH = 50
@@ -181,6 +185,21 @@ def _choose_codec(overrides: Overrides, measurements: Measurements) -> str:
         return "int2"
     # A byte costs less to encode than to encrypt, so only a model that travels in a moment stays unencoded.
     return "int4" if measurements.float32_seconds > FIXED_WORK_S else "none"
+
+
+def choose_closing_codec(overrides: Overrides, measurements: Measurements, codec: str, seconds: float) -> str:
+    """Returns the codec of an exchange after which the model becomes the base, so that its rounding error stays.
+
+    That is the finest one for which the link has room, so many ``seconds`` after the last such exchange. ``codec`` is
+    that of other exchanges. A script that names a codec or a cycle gets a result that does not depend on time.
+    """
+    if (overrides.codec, overrides.job_codec) != ("auto", "auto") or not overrides.is_cycle_automatic:
+        return codec
+    for finer in reversed(FINE_CODECS):
+        further_share = CODEC_SHARES[finer] - CODEC_SHARES[codec]
+        if 0 < MODEL_COPIES * further_share * measurements.float32_seconds <= FINE_CODEC_SHARE * seconds:
+            return finer
+    return codec
 
 
 def estimate_step(seconds: float, steps: int) -> float:

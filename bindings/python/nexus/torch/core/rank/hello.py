@@ -51,8 +51,10 @@ class Hello:
 
 #: The ranks of a fixed job compare whether they have trained on the first batch of a stream.
 FIRST_BATCH = "first batch"
+#: The ranks of a fixed job may agree on a finer codec for a closing exchange.
+FINE_CODEC = "fine codec"
 #: What this rank supports. Ranks of 0.5.0 look for the first two features.
-OWN_HELLO = Hello(RELEASE_0_6, frozenset({"named fields", "known blocks", FIRST_BATCH}))
+OWN_HELLO = Hello(RELEASE_0_6, frozenset({"named fields", "known blocks", FIRST_BATCH, FINE_CODEC}))
 
 
 def find_common(hellos: Sequence[Hello]) -> Hello:
