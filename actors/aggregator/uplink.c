@@ -147,6 +147,8 @@ static void send_push (uplink_t *self, context_t *ctx, const address_t *to, tran
     payload_t *payload = NULL;
     if (mode != PUSH_ASK && mode != PUSH_READ && mode != PUSH_HOLD)
         payload = self->events->load (self->owner, ctx, transfer, &push);
+    else if (mode == PUSH_HOLD && push.is_first && self->events->name_offer)
+        payload = self->events->name_offer (self->owner, transfer);
     context_send_payload (ctx, to, &chunk_push_record, &push, &payload);
 }
 

@@ -68,6 +68,8 @@ typedef struct {
     /*  The shard wants what a transfer offers. Returns false to keep it waiting, until it asks again or
         the owner calls uplink_give. NULL: it never waits. */
     bool (*may_give) (void *owner, context_t *ctx, transfer_t *transfer);
+    /*  Returns the payload of an offer of the first parameters, or NULL. May be NULL. */
+    payload_t *(*name_offer) (void *owner, const transfer_t *transfer);
 } uplink_events_t;
 
 typedef struct {

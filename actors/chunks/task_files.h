@@ -4,7 +4,7 @@
       the masters over the worker's connections, and keeps them for other ranks and later jobs. Many
       ranks of one job fetch them once.
     - It sends outputs and checkpoints to the masters, and records them in the ledger.
-    - It sends the parts of a model that the aggregators of this worker have.
+    - It sends the parts of a model that the aggregators of this worker have, and fetches those that they lack.
     - It serves the outputs that do not fit on the masters.
     - It deletes old working directories, and the states of trainings whose job has ended.
 
@@ -21,8 +21,9 @@
     checkpoints are brought up to date (restore.h).
 
     Receives: bundle_unpack, bundle_pack; kept_chunk_get from masters; peer_event from "link";
-    link_load from "lane"; part_save and part_saved from workers; part_holders from "aggregator". The
-    disk can be slow, so the actor has its own thread. Its code is in worker/.
+    link_load from "lane"; part_save and part_saved from workers; part_holders from "aggregator";
+    part_chunk_fetch from "shard". The disk can be slow, so the actor has its own thread.
+    Its code is in worker/.
 */
 #pragma once
 

@@ -347,6 +347,8 @@ static int start_group (nexus_group_t *self, nexus_error_t *error)
                                       .timeout_ms = timeout_ms,
                                       .shared = &self->shared,
                                       .communicator = P2P_ACTOR};
+    const char *former_job = getenv ("NEXUS_RESUMED");
+    self->args.is_resumed = former_job && *former_job;
     self->communicator_args = (communicator_args_t){.p2p = {.job_id = self->task.job_id,
                                                             .rank = self->task.rank,
                                                             .attempt = self->task.attempt,

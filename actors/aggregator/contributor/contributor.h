@@ -97,6 +97,7 @@ typedef struct {
     const char *communicator;
     keyring_t *keyring; /* of the lane; it gets the workers of each view. NULL: none */
     const char *domain; /* in that keyring */
+    bool is_resumed;    /* the masters probably have the first parameters */
 } contributor_args_t;
 
 extern const behaviour_t contributor_behaviour;

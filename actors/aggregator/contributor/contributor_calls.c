@@ -681,6 +681,11 @@ static payload_t *load (void *owner, context_t *ctx, transfer_t *transfer, chunk
     return payload;
 }
 
+static payload_t *name_offer (void *owner, const transfer_t *transfer)
+{
+    return first_name_offer (owner, transfer->context, &transfer->push);
+}
+
 static void dropped (void *owner, transfer_t *transfer)
 {
     exchange_free_flight (owner, transfer->context);
@@ -739,6 +744,7 @@ static bool may_give (void *owner, context_t *ctx, transfer_t *transfer)
 
 const uplink_events_t open_calls_events = {.load = load,
                                            .may_give = may_give,
+                                           .name_offer = name_offer,
                                            .ended = ended,
                                            .dropped = dropped,
                                            .replaced = replaced,

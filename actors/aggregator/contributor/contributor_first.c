@@ -2,6 +2,7 @@
 #include "actors/aggregator/contributor/contributor_first.h"
 
 #include "actors/protocol/messages/release.h"
+#include "storage/chunk_name.h"
 
 #include <string.h>
 
@@ -70,6 +71,35 @@ void first_complete_push (const open_t *open, chunk_push_t *push)
     push->is_first = push->mode != PUSH_READ;
     if (push->mode == PUSH_READ && open->known[push->chunk])
         base_describe (&open->series->base, push);
+}
+
+static bool has_rank_beside (const group_view_t *view, uint64_t part)
+{
+    const group_shard_t *shard = &view->shards.items[level_copy_in_use (view, part)];
+    for (size_t rank = 0; rank < view->members.count; rank++)
+        if (record_key_equal (&view->members.items[rank].node, &shard->node))
+            return true;
+    return false;
+}
+
+payload_t *first_name_offer (const exchange_t *self, const flight_t *flight, const chunk_push_t *push)
+{
+    const group_view_t *view = &self->view;
+    if (!self->args->is_resumed || view->aggregation.chunk_bytes != CHUNK_BYTES_MAX ||
+        !exchange_is_remote (self, push->chunk) ||
+        has_rank_beside (view, push->chunk % view->aggregation.shards))
+        return NULL;
+    payload_t *chunk = base_load_offer (&flight->series->base, push);
+    if (!chunk)
+        return NULL;
+    uint8_t *padded = memory_new (CHUNK_BYTES_MAX), *data; /* as in a checkpoint */
+    memcpy (padded, chunk->data, chunk->size);
+    const record_key_t name = chunk_name (padded, CHUNK_BYTES_MAX);
+    free (padded);
+    payload_release (&chunk);
+    payload_t *payload = payload_alloc (sizeof (name), &data);
+    memcpy (data, &name, sizeof (name));
+    return payload;
 }
 
 void first_take_result (exchange_t *self, context_t *ctx, const flight_t *flight,

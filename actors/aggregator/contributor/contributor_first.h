@@ -14,6 +14,10 @@ void first_begin (const exchange_t *self, open_t *open);
 /*  Returns how the exchange of a chunk begins. */
 push_mode_t first_choose_mode (const open_t *open, uint64_t chunk);
 void first_complete_push (const open_t *open, chunk_push_t *push);
+/*  Returns the name that the masters would have for an offered chunk (shard/first_saved.h), or NULL if the shard
+    should take the chunk from a rank. */
+payload_t *first_name_offer (const exchange_t *self, const flight_t *flight,
+                             const chunk_push_t *push);
 /*  Notes a result that is in the base now, and gives version 0 to a second copy on this worker. */
 void first_take_result (exchange_t *self, context_t *ctx, const flight_t *flight,
                         const chunk_result_t *result);

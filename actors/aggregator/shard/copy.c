@@ -1,6 +1,7 @@
 /*  copy - one of the two copies of a part: it is in use or stands by, as the view says */
 #include "actors/aggregator/shard/carry_over.h"
 #include "actors/aggregator/shard/first_model.h"
+#include "actors/aggregator/shard/first_saved.h"
 #include "actors/aggregator/shard/intake.h"
 #include "actors/aggregator/shard/merge_intake.h"
 #include "actors/aggregator/shard/primary.h"
@@ -230,9 +231,8 @@ static bool refuse_for_copy (part_copy_t *self, context_t *ctx, const message_t 
     return true;
 }
 
-static void copy_receive (void *state, context_t *ctx, const message_t *message)
+static void dispatch (part_copy_t *self, context_t *ctx, const message_t *message)
 {
-    part_copy_t *self = state;
     replica_message_t body;
     const chunk_push_t *push = message_body (message, chunk_push);
     const merge_head_t *about = merge_copy_find_head (message);
@@ -249,6 +249,20 @@ static void copy_receive (void *state, context_t *ctx, const message_t *message)
         merge_intake_push (&self->merges, ctx, message, push);
     else
         continue_intake (self, ctx, intake_push (self->part, ctx, message, push));
+}
+
+static void copy_receive (void *state, context_t *ctx, const message_t *message)
+{
+    part_copy_t *self = state;
+    message_t *push;
+    if (!first_saved_take_reply (self->part, message, &push)) {
+        dispatch (self, ctx, message);
+        return;
+    }
+    if (push)
+        dispatch (self, ctx, push);
+    message_release (&push);
+    first_model_poll (self->part, ctx);
 }
 
 /*  ---- the role ------------------------------------------------------------------------------- */

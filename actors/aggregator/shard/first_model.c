@@ -1,6 +1,7 @@
 /*  first_model - gets version 0 of the parameters from the ranks that offer it */
 #include "actors/aggregator/shard/first_model.h"
 
+#include "actors/aggregator/shard/first_saved.h"
 #include "actors/protocol/messages/release.h"
 
 #include <string.h>
@@ -53,6 +54,8 @@ bool first_model_await (part_t *self, context_t *ctx, const question_t *question
     const givers_verdict_t verdict = givers_add (&self->givers, push, context_now (ctx));
     if (verdict == GIVERS_IGNORED)
         return false;
+    if (verdict == GIVERS_PENDING)
+        first_saved_ask (self, ctx, question->message);
     answer_status (self, ctx, question, verdict == GIVERS_ASKED ? CHUNK_SENT : CHUNK_PENDING,
                    "the first model, which a rank sends to the aggregators");
     send_requests (self, ctx);

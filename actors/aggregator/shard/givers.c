@@ -161,6 +161,15 @@ givers_verdict_t givers_add (givers_t *self, const chunk_push_t *push, int64_t n
     return GIVERS_PENDING;
 }
 
+bool givers_pause (givers_t *self, const chunk_push_t *push, bool is_paused)
+{
+    missing_chunk_t *chunk = find_chunk (self, push);
+    if (!chunk || chunk->is_paused == is_paused)
+        return false;
+    chunk->is_paused = is_paused;
+    return true;
+}
+
 /*  Returns the waiters of the chunk. */
 static waiters_t remove_chunk (givers_t *self, missing_chunk_t *chunk)
 {
@@ -274,7 +283,7 @@ static waiter_t *find_request (const givers_t *self, int64_t now_ns, bool is_sec
         const bool is_due = is_second ? found.asked_ns && now_ns - found.asked_ns >= slow_ns
                                       : !found.asked_ns && !awaits_nearer (self, &found, now_ns);
         waiter_t *offer = is_due ? choose_offer (self, chunk, found.offered, is_second) : NULL;
-        if (offer)
+        if (offer && !chunk->is_paused)
             return offer;
     }
     return NULL;

@@ -45,6 +45,7 @@ typedef struct {
     uint64_t timeline, chunk;
     waiters_t waiters;
     int64_t heard_ns; /* of its last push */
+    bool is_paused;   /* it comes from elsewhere, so no member is asked */
 } missing_chunk_t;
 
 typedef struct {
@@ -70,6 +71,8 @@ void givers_set_member (givers_t *self, size_t member, uint64_t incarnation, dis
 givers_verdict_t givers_add (givers_t *self, const chunk_push_t *push, int64_t now_ns);
 /*  Returns an offer whose member must send its chunk now, or NULL. It is valid until the next call. */
 const waiter_t *givers_next_request (givers_t *self, int64_t now_ns);
+/*  Stops or continues the requests for the chunk of this push. Returns false if that changes nothing. */
+bool givers_pause (givers_t *self, const chunk_push_t *push, bool is_paused);
 /*  Forgets the chunk of this push, because the shard has it. Returns the pushes that have waited for
     it, which the caller frees. */
 waiters_t givers_remove (givers_t *self, const chunk_push_t *push, int64_t now_ns);

@@ -245,6 +245,9 @@ void part_free (part_t *self)
     roster_release (&self->other);
     givers_free (&self->givers);
     roster_release (&self->givers_roster);
+    for (size_t i = 0; i < self->saved_fetches.count; i++)
+        message_release (&self->saved_fetches.items[i].offer);
+    array_free (&self->saved_fetches);
     array_free (&self->summands);
     array_free (&self->buffers);
     profiler_free (&self->profiler);

@@ -16,6 +16,12 @@ typedef struct {
     uint64_t member, incarnation, release;
 } member_release_t;
 
+/*  An open request for the chunk that an offer has named (first_saved.h). */
+typedef struct {
+    uint64_t correlation;
+    message_t *offer;
+} saved_fetch_t;
+
 typedef struct {
     const shard_args_t *args;
     char job_id[64];
@@ -36,6 +42,8 @@ typedef struct {
     leases_t leases;
     givers_t givers;
     const roster_t *givers_roster; /* whose members they have; or NULL */
+    ARRAY (saved_fetch_t) saved_fetches;
+    bool lacks_saved;      /* one of them has failed */
     uplink_t up;           /* of a relay: to the shard; else to the other copy */
     char shortage[200];    /* why that copy has no memory for a transfer; empty: it has */
     record_key_t dialled;  /* the node of that shard, if the lane connects to it */

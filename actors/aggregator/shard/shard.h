@@ -32,7 +32,8 @@
     is refused, and counted in nexus_aggregator_refused_total{reason}.
 
     Sends: chunk_result to "contributor" or "shard"; sum_order to "contributor"; chunk_push and
-           replica_* to "shard"; shard_ready to "aggregator"; exchange_profile to "agent".
+           replica_* to "shard"; shard_ready to "aggregator"; exchange_profile to "agent";
+           part_chunk_fetch to "task_files".
     Takes: chunk_push, chunk_result, replica_*; sum_offer; group_view from the local "aggregator";
            peer_event from "lane".
 
@@ -52,7 +53,7 @@
         standby  intake  replication       the second copy; pushes of members; messages to the other copy
         admission  lates                   whether a contribution counts; gradients that came too late
         momentum  first_model              lets a rank read that of the outer optimizer; version 0 from offers
-        answers  compute
+        answers  compute  first_saved      the last one: version 0 of a resumed job from the masters
         spilling                           arrays that wait in a file
         part                               what all roles have
         store  leases  rendezvous          rounds by name; results that ranks have yet to read; NCCL

@@ -5,7 +5,7 @@
         task_files                         the behaviour
         outputs checkpoints part_sender    the three policies of uploads
         expire group_tidy group_fetch      delete directories, and states; fetch for a rank
-        upload_queue unpack                take the requests in turn
+        upload_queue unpack part_loader    take the requests in turn; fetch for an aggregator
         upload restore                     send a bundle; bring checkpoints up to date
         outgoing merge_saves tree_writer   cut files into chunks; join copies; write files
         choose_saves stage                 choose the next copy; collect the content of files
@@ -20,6 +20,7 @@
 #include "actors/chunks/worker/group_fetch.h"
 #include "actors/chunks/worker/group_tidy.h"
 #include "actors/chunks/worker/outputs.h"
+#include "actors/chunks/worker/part_loader.h"
 #include "actors/chunks/worker/part_sender.h"
 #include "actors/protocol/messages/part_save.h"
 #include "storage/file_error.h"
@@ -40,6 +41,7 @@ typedef struct {
     upload_queue_t uploads;
     group_fetcher_t group;
     part_sender_t parts;
+    part_loader_t loader;
     group_tidy_t tidy;
     expire_t expire;
 } task_files_t;
@@ -89,6 +91,7 @@ static int task_files_start (void *state, context_t *ctx, const void *args, nexu
     self->unpacker.space = &self->space;
     self->group = (group_fetcher_t){.space = &self->space, .uploads = &self->uploads};
     self->parts = (part_sender_t){.space = &self->space, .uploads = &self->uploads};
+    self->loader.space = &self->space;
     self->tidy.space = &self->space;
     self->expire =
         (expire_t){.space = &self->space, .kept = &self->kept, .unpacker = &self->unpacker};
@@ -113,6 +116,7 @@ static void task_files_stop (void *state, context_t *ctx)
     array_free (&self->tidy.dirs);
     upload_queue_stop (&self->uploads, ctx);
     part_sender_stop (&self->parts, ctx);
+    part_loader_stop (&self->loader);
     group_fetch_stop (&self->group);
     kept_files_close (&self->kept);
     fetcher_free (&self->space.fetcher);
@@ -126,6 +130,7 @@ static void take_end (task_files_t *self, context_t *ctx, const fetched_t *end)
 {
     unpack_take_end (&self->unpacker, ctx, end);
     group_fetch_take_end (&self->group, ctx, end);
+    part_loader_take_end (&self->loader, ctx, end);
 }
 
 static void take_pack (task_files_t *self, context_t *ctx, const message_t *message)
@@ -198,6 +203,8 @@ static void task_files_receive (void *state, context_t *ctx, const message_t *me
         serve_kept (self, ctx, message);
     else if (message->role != ROLE_LOCAL)
         return;
+    else if (message_body (message, part_chunk_fetch))
+        part_loader_take_request (&self->loader, ctx, message);
     else if (load)
         self->space.lane_rate = load->bytes_per_s;
     else if (event && event->role == ROLE_MASTER && !address_equal (&message->from, &lane))

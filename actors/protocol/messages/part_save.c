@@ -21,6 +21,9 @@ RECORD_DEFINE (part_saved, 1131, RECORD_DATA_PLANE, "How far a part of the model
 #define RECORD_SELF part_chunk_get_t
 RECORD_DEFINE (part_chunk_get, 0, 0, "Reads a chunk of parameters for a checkpoint.", PART_CHUNK_GET)
 #undef RECORD_SELF
+#define RECORD_SELF part_chunk_fetch_t
+RECORD_DEFINE (part_chunk_fetch, 0, 0, "Fetches a chunk of parameters from the masters.", PART_CHUNK_FETCH)
+#undef RECORD_SELF
 #define RECORD_SELF part_chunk_t
 RECORD_DEFINE (part_chunk, 0, 0, "A chunk of parameters for a checkpoint.", PART_CHUNK)
 #undef RECORD_SELF

@@ -72,6 +72,10 @@ RECORD_DECLARE (part_saved, PART_SAVED)
     F (UINT, chunk, _, .doc = "Which chunk.")
 RECORD_DECLARE (part_chunk_get, PART_CHUNK_GET)
 
+/*  A request of "shard" to "task_files" on the same worker. The reply is a part_chunk or a failure. */
+#define PART_CHUNK_FETCH(F) F (KEY, name, _, .doc = "Of a chunk of a checkpoint on the masters.")
+RECORD_DECLARE (part_chunk_fetch, PART_CHUNK_FETCH)
+
 #define PART_CHUNK(F) \
     F (BYTES, data, _, .max = 262144, .doc = "The parameters.") \
     F (UINT, round, _, .doc = "With a timeline: the last round that was closed; 0: none.")
