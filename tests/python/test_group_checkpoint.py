@@ -129,7 +129,7 @@ class Rank:
 
     def serve(self) -> None:
         for request in self.folder.glob("wanted-*"):
-            lowest, below = map(int, request.name.split("-")[1:])
+            lowest, below = map(int, request.name.split("-")[1:3])
             best = max((progress for progress in self.masters if lowest <= progress < below), default=None)
             self.fetched.append(best)
             if best is not None:

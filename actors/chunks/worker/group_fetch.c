@@ -2,6 +2,7 @@
 #include "actors/chunks/worker/group_fetch.h"
 
 #include "actors/chunks/worker/group_files.h"
+#include "actors/chunks/worker/lean_file.h"
 #include "actors/chunks/worker/listing.h"
 #include "actors/chunks/worker/saves.h"
 #include "actors/chunks/worker/tree_writer.h"
@@ -13,6 +14,7 @@
 #include <inttypes.h>
 #include <limits.h>
 #include <stdio.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum {
@@ -20,6 +22,7 @@ enum {
     LISTEN_MS = 100,  /* each training ends up to so much later */
     WATCH_MS = 60000, /* after the last look for checkpoints, plus the time that it took */
     WARNING_MS = 30000,
+    LEAN_FILE_BYTES = 1 << 20, /* a smaller file travels whole */
     LOSSES_MAX = 3 /* a copy that is missing may just have been replaced by a newer one */
 };
 
@@ -29,7 +32,10 @@ typedef struct {
     message_t *answer; /* its rank_copies */
     gather_t *lists;   /* of these copies; NULL: no master has named them yet */
     size_t count;
-    tree_writer_t writer; /* has an entry when the lists are there */
+    const bundle_file_t *file; /* in a list; NULL: none is chosen */
+    bool awaits_index;         /* the last chunk of the file, which tells what a lean copy has */
+    arena_t arena;             /* of that copy's entry */
+    tree_writer_t writer;      /* has an entry when it is known what travels */
 } try_t;
 
 struct group_fetch {
@@ -37,7 +43,10 @@ struct group_fetch {
     uint64_t rank, attempt;
     char dir[PATH_MAX];
     int64_t looked_ns, watched_ns; /* when it was last copying its checkpoints; until when */
-    char request[NAME_MAX + 1];    /* "LOWEST-BELOW"; empty: the rank wants nothing */
+    struct timespec changed;       /* of its folder, when that was last read */
+    char request[NAME_MAX + 1];    /* after its first word; empty: the rank wants nothing */
+    bool is_lean;                  /* the rank takes a lean copy first */
+    bool completes;                /* it has got one, and the whole file follows */
     int64_t lowest, below;
     unsigned tries, losses;
     int64_t warned_ns;
@@ -53,6 +62,7 @@ static void end_try (group_fetch_t *fetch)
     for (size_t i = 0; i < current->count; i++)
         gather_free (&current->lists[i]);
     free (current->lists);
+    arena_reset (&current->arena);
     message_release (&current->answer);
     free (current);
     fetch->current = NULL;
@@ -72,18 +82,41 @@ static void mark_request (const group_fetch_t *fetch, const char *before, const 
 static void end_request (group_fetch_t *fetch)
 {
     end_try (fetch);
-    mark_request (fetch, "fetching", NULL);
+    mark_request (fetch, fetch->completes ? "completing" : "fetching", NULL);
     mark_request (fetch, "wanted", NULL); /* if a full disk has refused the new name */
     *fetch->request = 0;
 }
 
-/*  Follows what the directory asks for now. */
+static void set_request (group_fetch_t *fetch, const char *request, bool completes)
+{
+    char *end;
+    snprintf (fetch->request, sizeof (fetch->request), "%s", request);
+    fetch->lowest = strtoll (request, &end, 10);
+    fetch->below = *end ? strtoll (end + 1, &end, 10) : 0;
+    fetch->is_lean = strcmp (end, "-lean") == 0;
+    fetch->completes = completes;
+    fetch->losses = 0;
+}
+
+/*  Answers the request with the lean copy, and leaves one for the whole file. */
+static void request_rest (group_fetch_t *fetch, int64_t progress)
+{
+    char from[2 * NAME_MAX], to[NAME_MAX];
+    snprintf (from, sizeof (from), "fetching-%s", fetch->request);
+    snprintf (to, sizeof (to), "completing-%" PRId64 "-%" PRId64, progress, progress + 1);
+    if (group_files_mark (fetch->dir, from, to))
+        set_request (fetch, strchr (to, '-') + 1, true);
+    else /* a full disk has refused a new name, so the rank waits for the whole file */
+        fetch->is_lean = false;
+}
+
+/*  Follows what the directory asks for now. The rank waits for "wanted", so "completing" pauses. */
 static void read_request (group_fetch_t *fetch)
 {
     bundle_entries_t found = {0};
     nexus_error_t ignored;
     arena_t arena;
-    const char *request = "";
+    const char *request = "", *rest = "";
     char folder[sizeof (fetch->dir) + sizeof (GROUP_FOLDER)];
     snprintf (folder, sizeof (folder), "%s/" GROUP_FOLDER, fetch->dir);
     arena_init (&arena, 0, NULL, 0);
@@ -93,16 +126,18 @@ static void read_request (group_fetch_t *fetch)
         const char *name = save_last_name (found.items[i].path);
         if (!strncmp (name, "wanted-", 7) || !strncmp (name, "fetching-", 9))
             request = strchr (name, '-') + 1;
+        else if (!strncmp (name, "completing-", 11))
+            rest = strchr (name, '-') + 1;
     }
-    if (strcmp (request, fetch->request)) {
-        char *end;
+    const bool completes = !*request && *rest;
+    request = completes ? rest : request;
+    if (strcmp (request, fetch->request) != 0 || completes != fetch->completes) {
+        if (fetch->current)
+            fetch->current->writer.stage.keep = fetch->completes && *rest;
         end_try (fetch);
-        snprintf (fetch->request, sizeof (fetch->request), "%s", request);
-        fetch->lowest = strtoll (request, &end, 10);
-        fetch->below = *end ? strtoll (end + 1, NULL, 10) : 0;
-        fetch->losses = 0;
+        set_request (fetch, request, completes);
     }
-    if (*request)
+    if (*request && !completes)
         mark_request (fetch, "wanted", "fetching");
     array_free (&found);
     arena_reset (&arena);
@@ -141,8 +176,21 @@ static void begin_try (group_fetcher_t *self, context_t *ctx, group_fetch_t *fet
     snprintf (stage, sizeof (stage), "%s/partial%s.group", self->space->args->dir,
               strrchr (fetch->dir, '/'));
     fetch->current = memory_new (sizeof (try_t));
+    arena_init (&fetch->current->arena, 0, NULL, 0);
     tree_writer_init (&fetch->current->writer, self->space->args, stage, self->space->tasks);
     fetch->current->question = context_request (ctx, &to, &rank_copies_get_record, &get, ANSWER_MS);
+}
+
+/*  Returns the largest copy of a file. A job may have made a lean copy of the file that it has resumed. */
+static const bundle_file_t *find_whole (const try_t *current, const bundle_file_t *file)
+{
+    for (const gather_t *list = current->lists; list < current->lists + current->count; list++) {
+        const bundle_file_t *other = bundle_find (list->bundle.files.items, list->bundle.files.count,
+                                                  file->path, strlen (file->path));
+        if (other && other->mtime_ms == file->mtime_ms && other->size > file->size)
+            file = other;
+    }
+    return file;
 }
 
 /*  Fetches the lists, and chooses the file. Any file of a job is newer than those of the jobs before it.
@@ -166,6 +214,7 @@ static int choose_file (group_fetcher_t *self, context_t *ctx, group_fetch_t *fe
             const bundle_file_t *file = &list->bundle.files.items[k];
             int64_t progress = group_file_progress (file);
             if (progress < 0 || progress >= fetch->below || copies[i].age > age ||
+                (fetch->completes && progress < fetch->lowest) ||
                 !model_part_has (copies[i].part, file->path))
                 continue;
             if (!best || copies[i].age < age || progress > group_file_progress (best))
@@ -174,8 +223,36 @@ static int choose_file (group_fetcher_t *self, context_t *ctx, group_fetch_t *fe
         }
     }
     if (best && !waiting && group_file_progress (best) >= fetch->lowest)
-        *array_add (&fetch->current->writer.entries) = *best;
+        fetch->current->file = find_whole (fetch->current, best);
     return waiting;
+}
+
+static const record_key_t *name_last_chunk (const bundle_file_t *file)
+{
+    return bundle_file_chunk (file, bundle_file_chunks (file) - 1);
+}
+
+/*  Decides what travels of the chosen file. Returns 1 while it waits for the file's index, or 0. */
+static int choose_entry (group_fetcher_t *self, context_t *ctx, const group_fetch_t *fetch)
+{
+    try_t *current = fetch->current;
+    current->awaits_index = fetch->is_lean && current->file->size > LEAN_FILE_BYTES;
+    if (current->awaits_index)
+        (void)fetcher_want (&self->space->checkpoints, ctx, name_last_chunk (current->file));
+    else
+        *array_add (&current->writer.entries) = *current->file;
+    return current->awaits_index;
+}
+
+/*  Without an index that can be read, the whole file travels. */
+static void take_index (try_t *current, const fetched_t *end)
+{
+    if (!current->awaits_index || !record_key_equal (&end->name, name_last_chunk (current->file)))
+        return;
+    bundle_file_t entry = *current->file;
+    (void)lean_file_make (current->file, end->data, &current->arena, &entry);
+    *array_add (&current->writer.entries) = entry;
+    current->awaits_index = false;
 }
 
 static int place_file (const group_fetch_t *fetch, context_t *ctx, nexus_error_t *error)
@@ -200,7 +277,9 @@ static void advance (group_fetcher_t *self, context_t *ctx, group_fetch_t *fetch
         return;
     tree_writer_t *writer = &fetch->current->writer;
     nexus_error_t error = {.code = NEXUS_OK};
-    int rc = writer->entries.count ? 0 : choose_file (self, ctx, fetch, &error);
+    int rc = fetch->current->file ? 0 : choose_file (self, ctx, fetch, &error);
+    if (fetch->current->file && !writer->entries.count)
+        rc = choose_entry (self, ctx, fetch);
     if (!rc && writer->entries.count) {
         rc = tree_writer_fetch (writer, &self->space->checkpoints, ctx, self->space->data, &error);
         rc = rc ? rc : place_file (fetch, ctx, &error);
@@ -208,7 +287,11 @@ static void advance (group_fetcher_t *self, context_t *ctx, group_fetch_t *fetch
     if (rc == 1 && (writer->stage.busy || writer->stage.wants_room) && !self->timer)
         self->timer = context_after (ctx, 0, TIMER_GROUP);
     writer->stage.wants_room = false; /* the next step says what the disk lacks */
-    if (!rc)
+    if (!rc && writer->entries.count && writer->entries.items->size < fetch->current->file->size) {
+        request_rest (fetch, group_file_progress (fetch->current->file));
+        end_try (fetch);
+        begin_try (self, ctx, fetch);
+    } else if (!rc)
         end_request (fetch);
     if (rc >= 0)
         return;
@@ -259,11 +342,34 @@ void group_fetch_watch (group_fetcher_t *self, context_t *ctx, const bundle_pack
         self->listen_timer = context_after (ctx, MS_TO_NS (LISTEN_MS), TIMER_LISTEN);
 }
 
+static void serve (group_fetcher_t *self, context_t *ctx, group_fetch_t *fetch)
+{
+    read_request (fetch);
+    if (*fetch->request && !fetch->current)
+        begin_try (self, ctx, fetch);
+    advance (self, ctx, fetch);
+}
+
+/*  Returns true once after each change of the names in the rank's folder. */
+static bool has_changed (group_fetch_t *fetch)
+{
+    struct stat status;
+    char folder[sizeof (fetch->dir) + sizeof (GROUP_FOLDER)];
+    snprintf (folder, sizeof (folder), "%s/" GROUP_FOLDER, fetch->dir);
+    if (lstat (folder, &status) || (status.st_mtim.tv_sec == fetch->changed.tv_sec &&
+                                    status.st_mtim.tv_nsec == fetch->changed.tv_nsec))
+        return false;
+    fetch->changed = status.st_mtim;
+    return true;
+}
+
 void group_fetch_listen (group_fetcher_t *self, context_t *ctx)
 {
     address_t executor = address_local ("executor", 0);
     for (size_t i = 0; i < self->fetches.count; i++) {
-        const group_fetch_t *fetch = self->fetches.items[i];
+        group_fetch_t *fetch = self->fetches.items[i];
+        if (has_changed (fetch))
+            serve (self, ctx, fetch);
         if (!group_files_take_request (fetch->dir))
             continue;
         context_send (ctx, &executor, &copy_awaited_record,
@@ -286,14 +392,10 @@ void group_fetch_poll (group_fetcher_t *self, context_t *ctx)
 {
     for (size_t i = self->fetches.count; i-- > 0;) {
         group_fetch_t *fetch = self->fetches.items[i];
-        if (!is_running (self, fetch, context_now (ctx))) {
+        if (is_running (self, fetch, context_now (ctx)))
+            serve (self, ctx, fetch);
+        else
             forget (self, i);
-            continue;
-        }
-        read_request (fetch);
-        if (*fetch->request && !fetch->current)
-            begin_try (self, ctx, fetch);
-        advance (self, ctx, fetch);
     }
 }
 
@@ -313,6 +415,7 @@ void group_fetch_take_end (group_fetcher_t *self, context_t *ctx, const fetched_
         for (size_t k = 0; k < current->count; k++)
             gather_take_end (&current->lists[k], end);
         stage_take_end (&current->writer.stage, end);
+        take_index (current, end);
         advance (self, ctx, self->fetches.items[i]);
     }
 }

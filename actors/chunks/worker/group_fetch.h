@@ -5,6 +5,10 @@
     it, if the masters have one. Then it deletes the request. In a resumed job, the file of the former job counts
     until the job has its own.
 
+    If the request ends with "-lean", the rank first gets the file without its optional region. The worker
+    then renames the request to completing-PROGRESS-BELOW, replaces that copy by the whole file, and deletes
+    the request. Workers of release 0.5.0 ignore the ending.
+
     A failure that may pass never ends a request: the rank would begin the training again.
 */
 #pragma once
@@ -24,7 +28,8 @@ typedef struct {
 void group_fetch_watch (group_fetcher_t *self, context_t *ctx, const bundle_pack_t *request);
 /*  Looks for requests, and tries again after failures. Call it every second. */
 void group_fetch_poll (group_fetcher_t *self, context_t *ctx);
-/*  Tells "executor" of the ranks that have begun to wait for a copy. Call it for TIMER_LISTEN. */
+/*  Begins new requests, and tells "executor" of the ranks that have begun to wait for a copy. Call it for
+    TIMER_LISTEN. */
 void group_fetch_listen (group_fetcher_t *self, context_t *ctx);
 void group_fetch_timer (group_fetcher_t *self, context_t *ctx);
 void group_fetch_take_end (group_fetcher_t *self, context_t *ctx, const fetched_t *end);

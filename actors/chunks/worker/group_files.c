@@ -168,6 +168,18 @@ static const bundle_file_t *find_older (const save_look_t *look, const char *new
                : find_newest (memory->copy.items, memory->copy.count, look->rank, new);
 }
 
+/*  Returns whether the rank has fetched a lean copy of this file, and the rest is on its way (group_fetch.h). */
+static bool is_incomplete (const bundle_entries_t *found, const bundle_file_t *file)
+{
+    char start[64];
+    snprintf (start, sizeof (start), GROUP_FOLDER "/completing-%" PRId64 "-",
+              group_file_progress (file));
+    for (size_t i = 0; i < found->count; i++)
+        if (!strncmp (found->items[i].path, start, strlen (start)))
+            return true;
+    return false;
+}
+
 int group_files_choose (const save_look_t *look, bundle_entries_t *copy, nexus_error_t *error)
 {
     const task_memory_t *memory = look->memory;
@@ -178,7 +190,7 @@ int group_files_choose (const save_look_t *look, bundle_entries_t *copy, nexus_e
     const bundle_file_t *new = rc ? NULL : find_newest (found.items, found.count, look->rank, "");
     const bundle_file_t *copied =
         new ? bundle_find (before, count, new->path, strlen (new->path)) : NULL;
-    if (new && travels (look, new, copied)) {
+    if (new && !is_incomplete (&found, new) && travels (look, new, copied)) {
         const bundle_file_t *older = find_older (look, new->path);
         *array_add (copy) = *new;
         if (older && !memory->frugal)

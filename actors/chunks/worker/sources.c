@@ -1,6 +1,7 @@
 /*  sources - finds a file that a rank needs in the other working directories of this worker */
 #include "actors/chunks/worker/sources.h"
 
+#include "actors/protocol/messages/model.h"
 #include "storage/beneath.h"
 
 #include <dirent.h>
@@ -50,9 +51,11 @@ void sources_close (sources_t *self)
         close (self->dirs[--self->count]);
 }
 
+/*  The lean and the whole copy of a training's checkpoint begin with the same chunks. */
 static bool matches (const struct stat *status, const bundle_file_t *file)
 {
-    return S_ISREG (status->st_mode) && (uint64_t)status->st_size == file->size;
+    return S_ISREG (status->st_mode) &&
+           ((uint64_t)status->st_size == file->size || model_path_order (file->path) >= 0);
 }
 
 static int open_in (int dir, const bundle_file_t *file)

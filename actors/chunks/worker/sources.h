@@ -21,5 +21,5 @@ void sources_open (sources_t *self, const char *tasks);
 void sources_close (sources_t *self);
 
 /*  Opens a regular file with this path and size in the directory *next or a later one, and sets *next
-    to the directory after it. Returns -1 if there is none. */
+    to the directory after it. The checkpoint of a training may have any size. Returns -1 if there is none. */
 int sources_open_file (const sources_t *self, const bundle_file_t *file, size_t *next);

@@ -84,8 +84,8 @@ static int place_file (const tree_writer_t *self, size_t index, int folder, cons
     const bundle_file_t *file = &self->entries.items[index];
     char staged[PATH_MAX];
     int fd = stage_open (&self->stage, index, staged); /* no chunk has created an empty file */
-    /*  An earlier attempt may have staged a longer file under this index. */
-    bool failed = fd < 0 || (self->stage.resumed && ftruncate (fd, (off_t)file->size)) ||
+    /*  An earlier attempt may have staged a longer file under this index, or a clone may be longer. */
+    bool failed = fd < 0 || ftruncate (fd, (off_t)file->size) ||
                   beneath_set_time (AT_FDCWD, staged, file->mtime_ms) ||
                   fchmod (fd, (mode_t)file->mode) || give (self, fd) ||
                   renameat (AT_FDCWD, staged, folder, name);

@@ -107,7 +107,7 @@ class Copier:
             self._job.add_copy(Copy(path.name, bytes(content), index["progress"], index["final"], model, kernel.now))
 
     def _fetch(self, request):
-        lowest, below = map(int, request.split("-")[1:])
+        lowest, below = map(int, request.split("-")[1:3])
         copies = [copy for copy in self._job.copies or self._job.inherited if lowest <= order_of(copy.name) < below]
         if copies and self._transfer():
             (self._folder / "fetched").write_bytes(copies[-1].content)

@@ -9,9 +9,9 @@ from typing import Any
 
 from nexus.elastic import Coordinator, Status
 from nexus.group import Group
-from nexus.torch.core.exchange import Fragments, final_weights, momentum
+from nexus.torch.core.exchange import Fragments, final_weights, momentum, slow_stop
 from nexus.torch.core.model import ModelTensors, TensorsByName
-from nexus.torch.core.rank import is_job_ending
+from nexus.torch.core.rank import is_job_ending, log
 from nexus.torch.core.state import (
     AggregatorParts,
     GroupCheckpoint,
@@ -48,6 +48,7 @@ class ElasticCheckpoint(Record):
         state: What the train state has beside the model.
         local_buffers: The buffers that are not exchanged.
         momentum: The momentum of the outer optimizer. It is saved only if the job ends.
+        has_momentum: Whether the whole file has that momentum, which a lean copy lacks.
         is_changed: Whether the checkpoint has weights that the script has set, which the aggregators lack.
     """
 
@@ -63,6 +64,7 @@ class ElasticCheckpoint(Record):
     state: SavedTrainState | None = None
     local_buffers: TensorsByName = field(default_factory=dict)
     momentum: Any = None
+    has_momentum: bool | None = None
     is_changed: bool | None = None
 
 
@@ -189,17 +191,18 @@ class CheckpointWriter:
             # These tensors do not change until the background thread has copied them.
             steady_tensors = [fragments.base, fragments.buffers.base, *(lot.base for lot in self._late.unfrozen_lots)]
             outer_momentum = None
-            if is_job_ending():
+            is_slow_stop = is_job_ending() and slow_stop.is_needed(self._group, fragments)
+            if is_slow_stop:
+                slow_stop.warn_of_momentum()
+            elif is_job_ending():
                 outer_momentum = momentum.read(self._group, fragments, lambda fragment: fragment.name, status.timeline)
             if outer_momentum is not None:
                 steady_tensors.append(outer_momentum)
             with_optimizers = is_job_ending() and not may_be_in_step  # for a job that resumes this job
-            self.checkpoint.start_write(
-                self.saved_progress,
-                self._make_checkpoint(position, with_optimizers, outer_momentum).to_dict(),
-                steady_tensors,
-                fragments.background,
-            )
+            contents = self._make_checkpoint(position, with_optimizers, outer_momentum)
+            if is_slow_stop and contents.state and contents.state.optimizers:
+                contents.state.optimizers = list(map(slow_stop.shrink_optimizer, contents.state.optimizers))
+            self.checkpoint.start_write(self.saved_progress, contents.to_dict(), steady_tensors, fragments.background)
             self._record_exchange(self._coordinator.status())
         if is_last or is_job_ending():
             self.checkpoint.wait()
@@ -244,6 +247,11 @@ class CheckpointWriter:
 
     def _make_checkpoint(self, position: bytes, with_optimizers: bool, outer_momentum: Any = None) -> ElasticCheckpoint:
         """Collects a checkpoint's content, without copying weights. ``position`` is the group's place in the data."""
+        if with_optimizers and self.checkpoint.awaits_whole:
+            log.warning(
+                "the optimizer of the former job has not arrived, so the checkpoint has the new one of rank %d",
+                self._group.rank,
+            )
         return ElasticCheckpoint(
             model_hash=self._model_hash,
             shapes_hash=self._shapes_hash,
@@ -255,6 +263,7 @@ class CheckpointWriter:
             state=self._state.read_joint(with_optimizers),
             local_buffers=dict(self._tensors.local),
             momentum=outer_momentum,
+            has_momentum=outer_momentum is not None,
         )
 
     def _make_model_index(self, stored: State) -> ModelIndex:

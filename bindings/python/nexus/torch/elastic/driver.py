@@ -408,6 +408,8 @@ class ElasticDriver(driver.JobDriver):
                 self._report_step(self.progress)
         self.loop.on_optimizer_step()
         self._step_context.close()
+        if has_trained and is_last:
+            self._member.late_moments.after_step()
 
     def end_batch(self) -> None:
         self._learner.end_batch()

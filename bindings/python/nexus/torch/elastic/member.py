@@ -13,6 +13,7 @@ from nexus.torch.core.state.revision import Revision
 from nexus.torch.elastic.checkpoints import ElasticCheckpoint
 from nexus.torch.elastic.conversion import CheckpointToConvert
 from nexus.torch.elastic.epoch_record import EpochRecord
+from nexus.torch.elastic.late_moments import LateMoments
 from nexus.torch.elastic.learner import ElasticLearner
 from nexus.torch.elastic.rates import GroupLearningRates
 from nexus.torch.elastic.recorded_rates import RecordedRates
@@ -63,6 +64,7 @@ class GroupMember:
         self._on_caught_up = on_caught_up
         self._revision = revision
         self._has_warned_of_stream = False
+        self.late_moments = LateMoments(rank, learner.connection.timeline, train_state, revision, rates.end_warm_up)
         # The state in the checkpoint is fetched at most once while the rank catches up.
         self._has_fetched_state = False
         self._checkpoint_state: SavedTrainState | None = None
@@ -115,20 +117,21 @@ class GroupMember:
         )
 
     def _may_lack_state(self, record: EpochRecord) -> bool:
-        """Returns whether a joining rank may need the checkpoint, because the small ``record`` lacks some state."""
+        """Returns whether a joining rank may need the newest checkpoint, because the small ``record`` lacks some state."""
         if record.has_large_state:
             return True
         # The record of the first epoch cannot know yet whether the training changes frozen parameters.
-        if record.number == 0 and (self.learner.model.tensors.frozen or self.train_state.untrained.other_modules):
-            return True
-        # The last checkpoint of a former job also has the optimizers.
-        return bool(RESUMED) and self._attempt == 0
+        is_partly_frozen = self.learner.model.tensors.frozen or self.train_state.untrained.other_modules
+        return record.number == 0 and bool(is_partly_frozen)
 
     def _fetch_checkpoint_state(self, record: EpochRecord) -> SavedTrainState | None:
         """Returns the train state in the newest checkpoint, or None if there is none or the record has everything."""
-        if not self._participant.status.progress or not self._may_lack_state(record):
+        needs_newest = self._may_lack_state(record)
+        has_former_optimizers = bool(RESUMED) and self._attempt == 0  # in the checkpoint that it has begun with
+        if not self._participant.status.progress or not (needs_newest or has_former_optimizers):
             return None
-        stored = loading.mark_mapped(self.learner.connection.timeline.read_newest_checkpoint())
+        may_be_lean = self.late_moments.is_possible and not record.unfrozen
+        stored = loading.mark_mapped(self.learner.connection.timeline.read_state_to_join(may_be_lean, needs_newest))
         if not is_fixed_checkpoint(stored):
             return ElasticCheckpoint.from_dict(stored).state
         snapshot = CheckpointToConvert.from_dict(stored).state
@@ -186,6 +189,7 @@ class GroupMember:
             self.rates.end_warm_up()
         if self._participant.status.progress:
             self._log_restored_state(record, state)
+        self.late_moments.begin()
         self._has_fetched_state = False
         self._checkpoint_state = None
 

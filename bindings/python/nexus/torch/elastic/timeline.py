@@ -1,6 +1,7 @@
 """Gives a rank its base: it reads it from the aggregators, or creates a timeline.
 
 The founder begins with the newest checkpoint of the group. If there is none, it begins with the model of its script.
+In a resumed job each rank has that checkpoint, so all offer its model to the aggregators, and none reads it again.
 """
 
 from __future__ import annotations
@@ -11,6 +12,8 @@ from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
+import torch
+
 from nexus._call import Call
 from nexus.elastic import Coordinator, Status
 from nexus.errors import Conflict, NotFound
@@ -18,7 +21,7 @@ from nexus.group import Group
 from nexus.torch.core.exchange import BufferLayout, Fragments, advice, first_model, momentum
 from nexus.torch.core.model import ModelTensors, TensorsByName
 from nexus.torch.core.rank import RESUMED, Refusal, log
-from nexus.torch.core.rank.hello import RELEASE_0_5
+from nexus.torch.core.rank.hello import RELEASE_0_5, RELEASE_0_6
 from nexus.torch.core.state import SavedScript, Snapshot, State, read_model
 from nexus.torch.elastic.checkpoints import CheckpointWriter, ElasticCheckpoint
 from nexus.torch.elastic.conversion import CheckpointToConvert, Conversion
@@ -29,6 +32,9 @@ _FIRST_LOG_S = 15.0
 _POLL_S = 0.1
 #: The name under which the aggregators have the checksums of the first model's blocks.
 _CHECKSUMS_NAME = "checksums"
+#: The name of the cycle in which a timeline has begun from a checkpoint, modulo what a float32 holds exactly.
+_FIRST_CYCLE_NAME = "first cycle"
+_CYCLE_MODULUS = 1 << 24
 #: After so many cycles, the aggregators no longer have the changes that lead from the first model to the newest model.
 _FIRST_CYCLES = 8
 _NO_MODEL_YET = "the lowest rank has not given the model to the aggregators yet"
@@ -87,6 +93,7 @@ class Timeline:
         self._upload = upload
         self._writer = writer
         self._checkpoint = self._writer.checkpoint
+        self._resumed_base: torch.Tensor | None = None  # of the checkpoint that the model has got, until it has a base
 
     def peek_fixed_position(self) -> Snapshot | None:
         """Returns the position in a fixed job's checkpoint, if this rank will start the group from that checkpoint.
@@ -97,7 +104,7 @@ class Timeline:
         status = self._coordinator.status()
         while not status.is_founder and not status.timeline:
             status = wait.poll_coordinator()
-        stored = self.read_newest_checkpoint() if status.is_founder else {}
+        stored = self._read_newest(may_be_lean=True)[1] if status.is_founder else {}
         if not is_fixed_checkpoint(stored):
             return None
         saved = CheckpointToConvert.from_dict(stored).state
@@ -110,6 +117,11 @@ class Timeline:
 
     def enter(self) -> int:
         """Reads the base, or creates it if this rank is the founder, until that succeeds. Returns its timeline."""
+        timeline = self._enter()
+        self._resumed_base = None
+        return timeline
+
+    def _enter(self) -> int:
         coordinator = self._coordinator
         wait = LoggedWait(coordinator, self._group.rank, _NO_MODEL_YET)
         status = coordinator.status()
@@ -143,6 +155,29 @@ class Timeline:
             self._group.release_base(fragment.name)
             self._fragments.read(fragment, fragment.base)
 
+    def _copy_first_model_to_base(self) -> None:
+        """Gives the base the model's weights, or those of its checkpoint, which a model with 16 bits has rounded."""
+        self._copy_model_to_base()
+        if self._resumed_base is not None and len(self._resumed_base) == len(self._fragments.base):
+            self._fragments.base.copy_(self._resumed_base)
+            self._write_trained()
+
+    def _write_trained(self) -> None:
+        """Gives the trained parameters the base. An upload in the background requires that."""
+        for fragment in self._fragments.trained:
+            self._fragments.write(fragment, fragment.base)
+
+    def _count_cycles(self, status: Status) -> int:
+        """Returns at most how many cycles the timeline has had. Cycles count on after a checkpoint."""
+        first_cycle = torch.zeros(1, dtype=torch.float32, device="cpu")
+        if self._resumed_base is None or self._group.oldest_release < RELEASE_0_6:
+            return status.cycle
+        try:
+            self._group.base(first_cycle, name=_FIRST_CYCLE_NAME, timeline=status.timeline, create=False)
+        except NotFound:
+            return status.cycle
+        return (status.cycle - int(first_cycle)) % _CYCLE_MODULUS
+
     def _start_parameter_transfers(
         self, timeline: int, create: bool, known: first_model.KnownBlocks | None
     ) -> list[Call[int]]:
@@ -169,22 +204,24 @@ class Timeline:
     def _download_base(self, status: Status) -> None:
         """Downloads the base from the aggregators.
 
-        Early in the training, the rank skips the blocks of the first model that its script has made too. Before the
-        first exchange, it also helps to upload these blocks.
+        Early in the timeline, the rank skips the blocks of the first model that it has from its script or from a
+        checkpoint. Before the first exchange, it also helps to upload these blocks.
         """
         trained = self._fragments.trained
         known = None
+        cycles = status.cycle
         if self._should_compare_checksums():
             known = first_model.mark_all_blocks(trained, is_known=False)
-        if known and status.cycle <= _FIRST_CYCLES:
-            self._copy_model_to_base()
+            cycles = self._count_cycles(status)
+        if known and cycles <= _FIRST_CYCLES:
+            self._copy_first_model_to_base()
             with suppress(NotFound):
                 known = first_model.find_known_blocks(
                     self._group, trained, _CHECKSUMS_NAME, status.timeline, create=False
                 )
         self._layout.read_in_matching_layout(lambda: self._transfer_buffers(status.timeline, create=False))
         # After the first cycle, aggregators that have lost the model must not get the first model again.
-        helps_upload = bool(known) and status.cycle == 0
+        helps_upload = bool(known) and cycles == 0
         warns_if_slow = helps_upload and self._group.rank == 1  # the founder trains already
         elements = len(self._fragments.base)
         with advice.warn_if_first_model_is_slow(self._group, elements) if warns_if_slow else nullcontext():
@@ -232,7 +269,13 @@ class Timeline:
         """Starts the group from the newest checkpoint, or else the script's model. Returns the timeline's number."""
         for fragment in self._fragments:
             self._group.release_base(fragment.name)
-        saved_progress, stored = self._checkpoint.read_newest() or (0, {})
+        saved_progress, stored = self._read_newest(may_be_lean=True)
+        if self._checkpoint.is_incomplete:
+            has_momentum = ElasticCheckpoint.from_dict(stored).has_momentum
+            if has_momentum:  # the aggregators need it before the first round
+                saved_progress, stored = self._read_newest(may_be_lean=False)
+            elif has_momentum is None:
+                log.info("the outer momentum begins at zero: the training does not wait for all of the checkpoint")
         self._writer.saved_progress = saved_progress
         weights = read_model(self._checkpoint.path, self._tensors) if stored and RESUMED else None
         if is_fixed_checkpoint(stored):
@@ -245,6 +288,13 @@ class Timeline:
         """Sets up the frozen parameters, and lets the other ranks enter the timeline."""
         self._late.enter_timeline(timeline, saved_lots)
         self._coordinator.publish_timeline()
+
+    def _publish_resumed(self, timeline: int, saved_lots: SavedLots) -> None:
+        """Publishes a timeline whose first model the other ranks may have too, and tells them its first cycle."""
+        self._publish(timeline, saved_lots)
+        cycle = self._coordinator.status().cycle % _CYCLE_MODULUS
+        first_cycle = torch.tensor([cycle], dtype=torch.float32, device="cpu")
+        self._group.base(first_cycle, name=_FIRST_CYCLE_NAME, timeline=timeline, create=True)
 
     def _create_from_script_model(self) -> int:
         """Starts the group's training from scratch, with this rank's weights. Returns the new timeline's number."""
@@ -265,8 +315,12 @@ class Timeline:
         self._fragments.buffers.base.copy_(checkpoint.buffers)
         self._check_unexchanged_entries()
         timeline = self._coordinator.begin_timeline(checkpoint.position)
-        self._upload_base(timeline, checkpoint.momentum)
-        self._publish(timeline, checkpoint.late)
+        if self._resumed_base is not None and checkpoint.momentum is None:
+            self._write_trained()
+            self._upload_base(timeline, None, publish=lambda: self._publish_resumed(timeline, checkpoint.late))
+        else:
+            self._upload_base(timeline, checkpoint.momentum)
+            self._publish(timeline, checkpoint.late)
         # The progress comes from the coordinator: the number in the file's name also counts unmerged batches.
         log.warning(
             "the training continues from the checkpoint after batch %d, which is %d s old; the group trains "
@@ -312,11 +366,34 @@ class Timeline:
         )
         return timeline
 
-    def find_newest_checkpoint(self) -> Path | None:
-        """Returns the file of the newest checkpoint, or None if there is no checkpoint."""
-        return self._checkpoint.path if self._checkpoint.read_newest() else None
+    def _read_newest(self, may_be_lean: bool, asks_masters: bool = True) -> tuple[int, State]:
+        """Returns the number and the content of the newest checkpoint, or 0 and an empty dict if there is none."""
+        number, stored = self._checkpoint.read_newest(may_be_lean, asks_masters) or (0, {})
+        if self._checkpoint.is_incomplete and is_fixed_checkpoint(stored):  # only a whole file is converted
+            return self._read_newest(may_be_lean=False, asks_masters=asks_masters)
+        return number, stored
 
-    def read_newest_checkpoint(self) -> dict[str, Any]:
-        """Returns the content of the newest checkpoint, or an empty dict if there is no checkpoint."""
-        _, stored = self._checkpoint.read_newest() or (0, {})
+    def find_newest_checkpoint(self) -> Path | None:
+        """Returns the file from which the model of a resumed job gets its weights, or None if there is none."""
+        _, stored = self._read_newest(may_be_lean=True)
+        if stored and not is_fixed_checkpoint(stored):
+            self._resumed_base = ElasticCheckpoint.from_dict(stored).base
+        return self._checkpoint.path if stored else None
+
+    def read_state_to_join(self, may_be_lean: bool, needs_newest: bool) -> dict[str, Any]:
+        """Returns the content of a checkpoint, or an empty dict.
+
+        Args:
+            may_be_lean: Its optimizers may follow.
+            needs_newest: Otherwise the one on the disk serves. A newer one would travel again, and has no optimizers.
+        """
+        _, stored = self._read_newest(may_be_lean, asks_masters=needs_newest)
+        self._checkpoint.await_whole()
         return stored
+
+    def awaits_optimizers(self) -> bool:
+        return self._checkpoint.awaits_whole
+
+    def poll_optimizers(self) -> dict[str, Any] | None:
+        """Returns None while the optimizers are on their way, and then the content of their checkpoint."""
+        return self._checkpoint.poll_whole()

@@ -7,9 +7,10 @@ from dataclasses import replace
 from enum import Enum, auto
 
 from nexus.group import FLOAT32_BYTES, Group
-from nexus.torch.core.exchange import final_weights
+from nexus.torch.core.exchange import Overrides, final_weights, slow_stop
 from nexus.torch.core.model import ModelTensors
 from nexus.torch.core.rank import is_job_ending
+from nexus.torch.core.state.lean import map_object_states
 from nexus.torch.fixed import checkpoints
 from nexus.torch.fixed.base import BaseParameters
 from nexus.torch.fixed.checkpoints import FixedCheckpoint
@@ -39,8 +40,15 @@ class Saver:
     """Saves the last cycle of ``history``. A replayed cycle is on the disk already."""
 
     def __init__(
-        self, group: Group, base: BaseParameters, history: CycleHistory, journal: Journal, tensors: ModelTensors
+        self,
+        group: Group,
+        base: BaseParameters,
+        history: CycleHistory,
+        journal: Journal,
+        tensors: ModelTensors,
+        overrides: Overrides,
     ):
+        self._keeps_bits = (overrides.codec, overrides.job_codec) != ("auto", "auto")
         self._group = group
         self._base = base
         self._history = history
@@ -102,6 +110,10 @@ class Saver:
         uses_momentum = self._history.has_momentum and headers.is_cycle and headers.leader_header.outer_momentum != 0
         saves_momentum = uses_momentum and is_job_ending()
         state = read_state()
+        if is_job_ending() and not self._keeps_bits and slow_stop.is_needed(self._group, self._base.fragments):
+            if saves_momentum:
+                slow_stop.warn_of_momentum()
+            return FixedCheckpoint(map_object_states(state, slow_stop.shrink_optimizer), self._history.result)
         momentum = self._base.read_momentum() if saves_momentum else None
         return FixedCheckpoint(state, self._history.result, momentum=momentum)
 

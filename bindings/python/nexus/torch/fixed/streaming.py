@@ -61,7 +61,7 @@ class StreamingExchange(Exchange):
         self._history = CycleHistory(self._base, journal)
         may_refine = FINE_CODEC in common.features
         self._reporter = Reporter(group, self._base, self._history, journal, self._interval, may_refine)
-        self._saver = Saver(group, self._base, self._history, journal, tensors)
+        self._saver = Saver(group, self._base, self._history, journal, tensors, overrides)
         self._sender = StateSender(group.rank, journal.folder.with_suffix(".sent"), self._history, self._interval)
         self._running: RunningExchange | None = None
 

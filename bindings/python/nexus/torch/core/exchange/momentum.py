@@ -33,12 +33,17 @@ def allocate_in_file(count: int) -> torch.Tensor:
         return torch.frombuffer(mmap.mmap(file.fileno(), size_bytes), dtype=torch.float32)
 
 
+def patience_s() -> float:
+    """Returns how long a rank that is stopped waits for the momentum."""
+    return _GRACE_SHARE * float(os.environ.get("NEXUS_STOP_GRACE") or _DEFAULT_GRACE_S)
+
+
 def read(group: Group, fragments: Fragments, name: Callable[[Fragment], str], timeline: int = 0) -> torch.Tensor | None:
     """Returns the momentum of all trained parameters, or None with a warning if it cannot be read in time.
 
     ``name`` returns the name of a fragment on the aggregators.
     """
-    deadline = time.monotonic() + _GRACE_SHARE * float(os.environ.get("NEXUS_STOP_GRACE") or _DEFAULT_GRACE_S)
+    deadline = time.monotonic() + patience_s()
     try:
         whole = allocate_in_file(len(fragments.base))
         for fragment in fragments.trained:

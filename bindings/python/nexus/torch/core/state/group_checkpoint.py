@@ -46,6 +46,9 @@ _SHORTEST_PAUSE_FACTOR = 10
 _FIRST_COPY_DELAY_FACTOR = 10
 #: A rank that waits for a checkpoint says so in its log this often.
 _NOTICE_S = 30.0
+#: If a lean copy has arrived within the first time, a rank that could begin with it waits the second for the rest.
+_QUICK_FETCH_S = 3.0
+_WHOLE_FILE_S = 5.0
 _POLL_S = 0.05
 #: After so many polls, the worker has ignored a request. A worker that knows the request answers it within a second.
 _ANSWER_POLLS = 200
@@ -109,10 +112,12 @@ class GroupCheckpoint:
         written_progress: The progress of the last checkpoint that this rank has begun to write.
         path: The file of the last result of :meth:`read_newest`.
         has_newer_base: The aggregators have given that result the parameters of a later exchange.
+        is_incomplete: That result is a lean copy, and the worker is fetching the whole file.
     """
 
     path: Path
     has_newer_base = False
+    is_incomplete = False
 
     def __init__(self, group: Group, describe: DescribeModel | None = None):
         self._group = group
@@ -134,6 +139,8 @@ class GroupCheckpoint:
         self._due = self._began + _FIRST_S  # The time of the next checkpoint.
         self._last_writing_s = 0.0
         self._has_write_succeeded = False
+        self._whole_file_due = 0.0  # Until then, a rank that has fetched a lean copy waits for the whole file.
+        self._awaited: Path | None = None  # See await_whole.
 
         # The ranks of an elastic job can begin late, but never before rank 0.
         self._is_new_training = not may_have_trained_before(group) and (group.rank == 0 or not self._is_elastic)
@@ -361,20 +368,27 @@ class GroupCheckpoint:
         return None
 
     @activity.exchanging
-    def read_newest(self) -> tuple[int, dict[str, Any]] | None:
+    def read_newest(self, may_be_lean: bool = False, asks_masters: bool = True) -> tuple[int, dict[str, Any]] | None:
         """Returns the progress and the state of the newest intact checkpoint of any rank, or None if there is none.
 
         Waits while the worker fetches the file from the masters, so call this only if the state is needed. The tensors
         are a mapping of the file: see :func:`read_state`.
+
+        Args:
+            may_be_lean: The caller can begin without the optimizers. If they travel slowly, ``is_incomplete`` is set.
+            asks_masters: False: only the files on the disk count.
         """
         self.wait()
-        asks_masters = not self._is_shared and not self._is_new_training
+        asks_masters = asks_masters and not self._is_shared and not self._is_new_training
         self._is_new_training = False
-        found = self._find_newest(asks_masters, _NO_LIMIT)
+        self.is_incomplete = False
+        found = self._find_newest(asks_masters, _NO_LIMIT, may_be_lean)
+        if found and found.regions.is_lean:
+            found = self._complete(found, may_be_lean) or self._find_newest(asks_masters, _NO_LIMIT)
         if not found:
             return None
         newest_path = self.path
-        if found.regions.is_lean and not found.regions.lean_suffices:
+        if found.regions.is_lean and not found.regions.lean_suffices and not self.is_incomplete:
             # This copy lacks the optimizers. An older, complete one is better: parameters and optimizers should belong
             # together.
             older = self._find_newest(asks_masters, found.progress)
@@ -386,7 +400,39 @@ class GroupCheckpoint:
         self.has_newer_base = found.regions.has_newer_base
         return found.progress, found.state
 
-    def _find_newest(self, asks_masters: bool, limit: int) -> _LoadedCheckpoint | None:
+    def _name_completion(self, path: Path) -> Path:
+        """Returns the file that exists while the worker replaces a lean copy by the whole checkpoint."""
+        progress = int(path.name.partition("-")[0])
+        return self._folder / f"completing-{progress}-{progress + 1}"
+
+    def _complete(self, lean: _LoadedCheckpoint, may_be_lean: bool) -> _LoadedCheckpoint | None:
+        """Returns the whole file in place of a lean copy, if the worker brings it in time; None if that is damaged."""
+        request = self._name_completion(self.path)
+        self._wait_for_worker([request], until=self._whole_file_due if may_be_lean else math.inf)
+        self.is_incomplete = request.exists()
+        if self.is_incomplete or self.path.stat().st_size < lean.regions.index:
+            return lean
+        return self._read_newest_on_disk({}, lean.progress, lean.progress + 1)
+
+    def await_whole(self) -> None:
+        """Keeps the file of the last result of :meth:`read_newest` for :meth:`poll_whole`, if it is incomplete."""
+        self._awaited = self.path if self.is_incomplete else None
+
+    @property
+    def awaits_whole(self) -> bool:
+        return self._awaited is not None
+
+    def poll_whole(self) -> dict[str, Any] | None:
+        """Returns None while the worker fetches the awaited file, and then its state. That may be lean or empty."""
+        path = self._awaited
+        if path and self._name_completion(path).exists():
+            return None
+        self._awaited = None
+        with suppress(OSError, Corrupt):
+            return read_state(path) if path else {}
+        return {}
+
+    def _find_newest(self, asks_masters: bool, limit: int, may_be_lean: bool = False) -> _LoadedCheckpoint | None:
         """Returns the newest intact checkpoint with a progress below ``limit``.
 
         With ``asks_masters``, it also fetches a newer file than the disk has. If that file is damaged, it asks for the
@@ -399,7 +445,7 @@ class GroupCheckpoint:
             lowest = found.progress + 1 if found else 0
             if lowest >= below:
                 break
-            self._fetch(lowest, below)
+            self._fetch(lowest, below, may_be_lean)
             damaged.clear()
             found = self._read_newest_on_disk(damaged, lowest, limit) or found
             if not damaged or max(damaged.values()) >= below:
@@ -427,7 +473,7 @@ class GroupCheckpoint:
 
     def _delete_own_files_except_newest(self) -> None:
         """Deletes the older checkpoints of this rank, and its unfinished files."""
-        kept = self._list_own_files()[:1]
+        kept = [*self._list_own_files()[:1], self._awaited]
         for path in [*self._list_own_files(), *self._folder.glob(f"*-{self._group.rank}.state.partial")]:
             if path not in kept:
                 path.unlink(missing_ok=True)
@@ -455,22 +501,28 @@ class GroupCheckpoint:
                     path.unlink()
         return None
 
-    def _fetch(self, lowest: int, below: int) -> None:
+    def _fetch(self, lowest: int, below: int, may_be_lean: bool) -> None:
         """Asks the worker for the masters' newest checkpoint with a progress in ``range(lowest, below)``, and waits.
 
         The request is an empty file. The worker renames it when it sees it, and deletes it when it is done, also if the
         masters have no such checkpoint.
         """
-        wanted = self._folder / f"wanted-{lowest}-{below}"
-        fetching = self._folder / f"fetching-{lowest}-{below}"
+        request = f"{lowest}-{below}-lean" if may_be_lean else f"{lowest}-{below}"
+        wanted = self._folder / f"wanted-{request}"
         self._folder.mkdir(exist_ok=True)
         for stale in [*self._folder.glob("wanted-*"), *self._folder.glob("fetching-*")]:
             stale.unlink(missing_ok=True)
         wanted.touch()
         began = time.monotonic()
+        self._wait_for_worker([wanted, self._folder / f"fetching-{request}"])
+        now = time.monotonic()
+        self._whole_file_due = self._whole_file_due or now + (_WHOLE_FILE_S if now - began < _QUICK_FETCH_S else 0)
+
+    def _wait_for_worker(self, requests: list[Path], until: float = math.inf) -> None:
+        """Waits until none of these files exists, or until a monotonic time."""
+        began = time.monotonic()
         logged_at = began
-        while wanted.exists() or fetching.exists():
-            now = time.monotonic()
+        while any(request.exists() for request in requests) and (now := time.monotonic()) < until:
             if self._group.stopping:
                 raise Cancelled("the rank must stop, and does not have its checkpoint yet")
             if now - logged_at > _NOTICE_S:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
+from nexus.torch.core.state.moments import is_optimizer_state
 from nexus.torch.core.state.snapshots import Record, SavedScript, State
 
 
@@ -27,10 +29,17 @@ def _drop_moments(state_dict: Any) -> Any:
     The parameter groups stay, because they have the learning rate. The None in place of the moments tells
     train_state.py that they begin anew.
     """
-    is_optimizer = (
-        isinstance(state_dict, dict) and isinstance(state_dict.get("state"), dict) and "param_groups" in state_dict
-    )
-    return {**state_dict, "state": None} if is_optimizer else state_dict
+    return {**state_dict, "state": None} if is_optimizer_state(state_dict) else state_dict
+
+
+def map_object_states(stored: State, function: Callable[[Any], Any]) -> State:
+    """Returns a stored snapshot with ``function(state_dict)`` for each optimizer and other object of its process."""
+    large = _LargeFields.from_dict(stored)
+    if large.object_states:
+        large.object_states = list(map(function, large.object_states))
+    if large.optimizers:
+        large.optimizers = list(map(function, large.optimizers))
+    return {**stored, **large.to_dict()}
 
 
 def make_lean(stored: State) -> State:
@@ -38,11 +47,7 @@ def make_lean(stored: State) -> State:
 
     The copy lacks the moments of the optimizers, accumulated gradients, and the models of earlier epochs.
     """
-    large = _LargeFields.from_dict(stored)
-    if large.object_states:
-        large.object_states = [_drop_moments(state) for state in large.object_states]
-    if large.optimizers:
-        large.optimizers = [_drop_moments(state) for state in large.optimizers]
+    large = _LargeFields.from_dict(map_object_states(stored, _drop_moments))
     if large.gradients:
         large.gradients = {}
     if large.script:

@@ -17,6 +17,7 @@ from nexus.errors import Invalid
 from nexus.torch.core.rank import log
 from nexus.torch.core.state import differences, export, loading
 from nexus.torch.core.state.averages import read_averages, write_averages
+from nexus.torch.core.state.moments import widen_moments
 from nexus.torch.core.state.named_state import NamedState, flatten, has_only_object_states, is_stateful
 from nexus.torch.core.state.snapshots import SavedTrainState, SavedUnfrozen, Settings
 from nexus.torch.core.state.state_file import map_leaves, restore_left_out, to_plain
@@ -86,7 +87,7 @@ def _write_optimizer(optimizer: Any, state: dict[str, Any]) -> None:
     if _lacks_moments(state):
         loaded = {**loading.load(state), "state": _make_initial_moments(target)}
     else:
-        loaded = loading.load_optimizer(target, state)
+        loaded = loading.load_optimizer(target, widen_moments(state))
     target.load_state_dict(restore_left_out(loaded, target.state_dict()))
     if zero_shard:
         _copy_group_settings(zero_shard, optimizer)
