@@ -4,6 +4,7 @@
 #include "actors/aggregator/shard/first_saved.h"
 #include "actors/protocol/messages/release.h"
 
+#include <math.h>
 #include <string.h>
 
 static distance_t find_distance (const part_t *self, const member_t *member)
@@ -18,6 +19,17 @@ static distance_t find_distance (const part_t *self, const member_t *member)
     return has_sites && !strcmp (own->site, other->site) ? DISTANCE_SITE : DISTANCE_FAR;
 }
 
+/*  Returns how long the uplink of a member needs to give one chunk to each shard; 0: not known. */
+static int64_t time_chunks (const part_t *self, const member_t *member)
+{
+    const aggregation_t *aggregation = &self->view.aggregation;
+    const group_host_t *host = part_find_host (self, &member->node);
+    if (!host || !host->uplink)
+        return 0;
+    const double bytes = (double)aggregation->shards * (double)aggregation->chunk_bytes;
+    return (int64_t)fmin (1 + 1e9 * bytes / (double)host->uplink, 1e15);
+}
+
 static void follow_roster (part_t *self)
 {
     if (self->givers_roster == self->roster)
@@ -27,6 +39,7 @@ static void follow_roster (part_t *self)
     for (size_t i = 0; i < self->roster->ranks; i++) {
         const member_t *member = &self->roster->members[i];
         givers_set_member (&self->givers, i, member->incarnation, find_distance (self, member));
+        givers_set_link (&self->givers, i, time_chunks (self, member));
     }
 }
 

@@ -9,6 +9,8 @@
 /*  So long, an offer waits for a nearer member. The ranks of an elastic job do not start together. */
 #define SITE_PATIENCE_NS (SECOND_NS / 5)
 #define FAR_PATIENCE_NS  (5 * SECOND_NS)
+/*  An offer waits for a faster member as long as its own chunk would travel, but at most so long. */
+#define FASTER_PATIENCE_NS (30 * SECOND_NS)
 /*  If a member has delivered nothing for so long, an idle one is asked for its chunks, too. Its link
     also carries the chunks of other shards, so the time grows with that of the quickest chunk. */
 #define SLOW_NS            (10 * SECOND_NS)
@@ -24,6 +26,18 @@ static int64_t later (int64_t a, int64_t b)
     return a > b ? a : b;
 }
 
+/*  Of two times in which 0 means unknown. */
+static int64_t shorter (int64_t a, int64_t b)
+{
+    return a && (!b || a < b) ? a : b;
+}
+
+/*  Tests of links are not exact, so a smaller difference does not count. */
+static bool is_slower (int64_t chunk_ns, int64_t other_ns)
+{
+    return other_ns && chunk_ns > 2 * other_ns;
+}
+
 /*  ---- members -------------------------------------------------------------------------------- */
 
 static void drop_waiters (missing_chunk_t *chunk, size_t member)
@@ -31,6 +45,22 @@ static void drop_waiters (missing_chunk_t *chunk, size_t member)
     for (size_t i = chunk->waiters.count; i > 0; i--)
         if (chunk->waiters.items[i - 1].member == member)
             array_remove (&chunk->waiters, i - 1);
+}
+
+static void review_members (givers_t *self)
+{
+    bool has_offered = false;
+    self->nearest = DISTANCE_NONE;
+    self->fastest_chunk_ns = 0;
+    for (size_t i = 0; i < self->members.count; i++) {
+        const giver_t *giver = &self->members.items[i];
+        has_offered |= giver->has_offered;
+        if (giver->distance < self->nearest)
+            self->nearest = giver->distance;
+        self->fastest_chunk_ns = shorter (self->fastest_chunk_ns, giver->chunk_ns);
+    }
+    if (!has_offered) /* readers must not wait for a member that is gone */
+        self->offered_ns = 0;
 }
 
 void givers_set_member (givers_t *self, size_t member, uint64_t incarnation, distance_t distance)
@@ -43,15 +73,17 @@ void givers_set_member (givers_t *self, size_t member, uint64_t incarnation, dis
     *giver = (giver_t){.incarnation = incarnation, .distance = distance};
     for (size_t i = 0; i < self->missing.count; i++)
         drop_waiters (&self->missing.items[i], member);
-    bool has_offered = false;
-    self->nearest = DISTANCE_NONE;
-    for (size_t i = 0; i < self->members.count; i++) {
-        has_offered |= self->members.items[i].has_offered;
-        if (self->members.items[i].distance < self->nearest)
-            self->nearest = self->members.items[i].distance;
-    }
-    if (!has_offered) /* readers must not wait for a member that is gone */
-        self->offered_ns = 0;
+    review_members (self);
+}
+
+void givers_set_link (givers_t *self, size_t member, int64_t chunk_ns)
+{
+    assert (member < self->members.count);
+    giver_t *giver = &self->members.items[member];
+    const int64_t before_ns = giver->chunk_ns;
+    giver->chunk_ns = giver->distance == DISTANCE_FAR ? chunk_ns : 0;
+    if (giver->chunk_ns != before_ns)
+        review_members (self);
 }
 
 static void count_delivery (giver_t *giver, int64_t now_ns)
@@ -139,8 +171,11 @@ givers_verdict_t givers_add (givers_t *self, const chunk_push_t *push, int64_t n
     missing_chunk_t *chunk = find_chunk (self, push);
     if (!(chunk && is_offered (chunk)) && !may_be_offered (self, push, now_ns))
         return GIVERS_IGNORED;
+    giver->heard_ns = now_ns;
     if (giver->distance == self->nearest || !has_offers (self, now_ns))
         self->nearest_ns = now_ns;
+    if (!is_slower (giver->chunk_ns, self->fastest_chunk_ns) || !has_offers (self, now_ns))
+        self->fastest_ns = now_ns;
     if (push->mode == PUSH_HOLD) {
         giver->has_offered = true;
         self->timeline = push->terms.timeline;
@@ -231,19 +266,30 @@ void givers_free (givers_t *self)
 typedef struct {
     distance_t offered, lacked; /* the nearest member that does so */
     int64_t asked_ns;           /* the last sign of life of those that were asked; 0: none was */
+    int64_t due_ns;             /* when the first of those will deliver, by its uplink */
+    int64_t asked_chunk_ns;     /* the lowest chunk_ns of those */
+    int64_t offered_chunk_ns;   /* the lowest chunk_ns of the offers whose members are not silent */
+    double speed;               /* chunks in a ns, of these offers together */
 } survey_t;
 
-static survey_t survey (const givers_t *self, const missing_chunk_t *chunk)
+static survey_t survey (const givers_t *self, const missing_chunk_t *chunk, int64_t now_ns)
 {
     survey_t found = {DISTANCE_NONE, DISTANCE_NONE};
     for (size_t i = 0; i < chunk->waiters.count; i++) {
         const waiter_t *waiter = &chunk->waiters.items[i];
         const giver_t *giver = &self->members.items[waiter->member];
         distance_t *nearest = waiter->mode == PUSH_HOLD ? &found.offered : &found.lacked;
-        if (waiter->asked_ns)
+        if (waiter->asked_ns) {
             found.asked_ns = later (found.asked_ns, later (waiter->asked_ns, giver->delivered_ns));
-        else if (giver->distance < *nearest)
+            found.due_ns = shorter (found.due_ns, waiter->asked_ns + giver->chunk_ns);
+            found.asked_chunk_ns = shorter (found.asked_chunk_ns, giver->chunk_ns);
+        } else if (giver->distance < *nearest)
             *nearest = giver->distance;
+        if (waiter->mode == PUSH_HOLD && giver->chunk_ns &&
+            now_ns - later (giver->heard_ns, giver->delivered_ns) < SILENT_NS) {
+            found.offered_chunk_ns = shorter (found.offered_chunk_ns, giver->chunk_ns);
+            found.speed += 1 / (double)giver->chunk_ns;
+        }
     }
     return found;
 }
@@ -255,16 +301,43 @@ static bool awaits_nearer (const givers_t *self, const survey_t *found, int64_t 
            now_ns - self->nearest_ns < patience_ns;
 }
 
-/*  Returns the offer of the least busy member at this distance that has room, or NULL. */
+/*  Returns whether the model would be complete later if this member got the chunk. */
+static bool would_delay (const givers_t *self, const survey_t *found, const giver_t *giver,
+                         int64_t now_ns)
+{
+    if (is_slower (giver->chunk_ns, found->offered_chunk_ns))
+        return (double)(giver->asked + 1) * (double)giver->chunk_ns * found->speed >
+               (double)self->missing.count;
+    /*  If one member lacks the chunk, the others have probably made their own, too. */
+    return is_slower (giver->chunk_ns, self->fastest_chunk_ns) && found->lacked == DISTANCE_NONE &&
+           now_ns - self->fastest_ns < shorter (giver->chunk_ns, FASTER_PATIENCE_NS);
+}
+
+/*  Returns whether this member should get a chunk for which another one was asked. */
+static bool should_take_over (const givers_t *self, const survey_t *found, const giver_t *giver,
+                              int64_t now_ns)
+{
+    const int64_t chunk_ns = self->quickest_ns ? self->quickest_ns : UNKNOWN_CHUNK_NS;
+    const bool is_faster =
+        giver->distance < DISTANCE_FAR || is_slower (found->asked_chunk_ns, giver->chunk_ns);
+    return !giver->asked &&
+           (now_ns - found->asked_ns >= SLOW_NS + CHUNKS_OF_PATIENCE * chunk_ns ||
+            (is_faster && found->due_ns - now_ns > later (2 * giver->chunk_ns, SECOND_NS)));
+}
+
+/*  Returns the offer of the least busy one of the nearest members that may be asked, or NULL. */
 static waiter_t *choose_offer (const givers_t *self, const missing_chunk_t *chunk,
-                               distance_t distance, bool is_second)
+                               const survey_t *found, int64_t now_ns)
 {
     waiter_t *best = NULL;
     for (size_t i = 0; i < chunk->waiters.count; i++) {
         waiter_t *waiter = &chunk->waiters.items[i];
         const giver_t *giver = &self->members.items[waiter->member];
-        if (waiter->mode != PUSH_HOLD || waiter->asked_ns || giver->distance != distance ||
-            giver->asked >= (is_second ? 1 : find_window (giver)))
+        if (waiter->mode != PUSH_HOLD || waiter->asked_ns || giver->distance != found->offered)
+            continue;
+        if (found->asked_ns ? !should_take_over (self, found, giver, now_ns)
+                            : giver->asked >= find_window (giver) ||
+                                  would_delay (self, found, giver, now_ns))
             continue;
         if (!best || giver->asked < self->members.items[best->member].asked)
             best = waiter;
@@ -275,14 +348,12 @@ static waiter_t *choose_offer (const givers_t *self, const missing_chunk_t *chun
 /*  is_second: looks at the chunks of slow members, instead of those for which nobody was asked. */
 static waiter_t *find_request (const givers_t *self, int64_t now_ns, bool is_second)
 {
-    const int64_t chunk_ns = self->quickest_ns ? self->quickest_ns : UNKNOWN_CHUNK_NS;
-    const int64_t slow_ns = SLOW_NS + CHUNKS_OF_PATIENCE * chunk_ns;
     for (size_t i = 0; i < self->missing.count; i++) {
         const missing_chunk_t *chunk = &self->missing.items[i];
-        const survey_t found = survey (self, chunk);
-        const bool is_due = is_second ? found.asked_ns && now_ns - found.asked_ns >= slow_ns
+        const survey_t found = survey (self, chunk, now_ns);
+        const bool is_due = is_second ? found.asked_ns != 0
                                       : !found.asked_ns && !awaits_nearer (self, &found, now_ns);
-        waiter_t *offer = is_due ? choose_offer (self, chunk, found.offered, is_second) : NULL;
+        waiter_t *offer = is_due ? choose_offer (self, chunk, &found, now_ns) : NULL;
         if (offer && !chunk->is_paused)
             return offer;
     }

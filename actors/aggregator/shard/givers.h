@@ -7,6 +7,9 @@
     - It waits a moment for a nearer member that has said nothing yet.
     - Members at the same distance share the chunks. Each one is asked for about a second of data, so
       a fast link gives more than a slow one.
+    - A member with a slower uplink is not asked for a chunk that it would deliver after the others have
+      delivered all. It also waits for faster members that have said nothing yet. If it was asked all the
+      same, an idle faster member is asked, too.
 
         givers_add            a member waits for a chunk       -> givers_verdict_t
         givers_next_request   time has passed, or one of these -> the next offer to accept
@@ -24,11 +27,13 @@ typedef enum { DISTANCE_WORKER, DISTANCE_SITE, DISTANCE_FAR, DISTANCE_NONE } dis
 typedef struct {
     uint64_t incarnation;
     distance_t distance;  /* DISTANCE_NONE: it does not run */
+    int64_t chunk_ns;     /* see givers_set_link */
     bool has_offered;
     size_t asked;         /* chunks that it must still send */
     size_t delivered[2];  /* chunks: in the second from counted_ns on, and in the one before */
     int64_t counted_ns;
     int64_t delivered_ns; /* of its last chunk */
+    int64_t heard_ns;     /* of its last push */
 } giver_t;
 
 /*  A push that waits for a chunk. */
@@ -54,6 +59,8 @@ typedef struct {
     distance_t nearest;              /* of all members */
     /*  When the offers began, or when a member at that distance has pushed last. */
     int64_t nearest_ns;
+    int64_t fastest_chunk_ns; /* the lowest chunk_ns of the far members; 0: none is known */
+    int64_t fastest_ns;       /* as nearest_ns, of the members that are about so fast */
     int64_t quickest_ns; /* from a request to its chunk; 0: none has come */
     uint64_t timeline;  /* of the last offer ... */
     int64_t offered_ns; /* ... and its time; 0: there was none */
@@ -67,6 +74,9 @@ typedef enum {
 
 /*  Describes a member. If it is another process now, its pushes are forgotten. */
 void givers_set_member (givers_t *self, size_t member, uint64_t incarnation, distance_t distance);
+/*  Says how long the uplink of a far member needs to give one chunk to each shard; 0: not known. Call it after
+    givers_set_member. */
+void givers_set_link (givers_t *self, size_t member, int64_t chunk_ns);
 /*  Notes an offer, a read or a contribution for a chunk that the shard lacks. The member must be set. */
 givers_verdict_t givers_add (givers_t *self, const chunk_push_t *push, int64_t now_ns);
 /*  Returns an offer whose member must send its chunk now, or NULL. It is valid until the next call. */

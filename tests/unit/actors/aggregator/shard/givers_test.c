@@ -115,12 +115,103 @@ static void test_reads_wait_only_while_a_member_offers (void **state)
     givers_free (&self);
 }
 
+/*  Member 0 has an uplink of 1 Mbit/s, and the others 10. Each gives to eight shards. */
+static void add_homes (givers_t *self, size_t count)
+{
+    for (size_t member = 0; member < count; member++) {
+        givers_set_member (self, member, 1, DISTANCE_FAR);
+        givers_set_link (self, member, (member ? 17 : 170) * SECOND_NS / 10);
+    }
+}
+
+static void offer (givers_t *self, size_t member, uint64_t chunks, int64_t now_s)
+{
+    for (uint64_t chunk = 0; chunk < chunks; chunk++)
+        add (self, member, chunk, PUSH_HOLD, now_s);
+}
+
+static void test_a_slow_founder_gives_nothing_that_others_have (void **state)
+{
+    (void)state;
+    givers_t self = {0};
+    add_homes (&self, 3);
+    offer (&self, 0, 3, 1);
+    assert_int_equal (ask (&self, 9), NOBODY);
+    offer (&self, 1, 3, 10);
+    offer (&self, 2, 3, 10);
+    assert_int_equal (ask (&self, 10), 1);
+    assert_int_equal (ask (&self, 10), 2);
+    assert_int_equal (ask (&self, 30), NOBODY);
+    deliver (&self, 1, 0, 30);
+    assert_int_equal (ask (&self, 30), 1);
+    givers_free (&self);
+}
+
+static void test_a_slow_member_helps_only_while_much_is_missing (void **state)
+{
+    (void)state;
+    for (uint64_t chunks = 10; chunks <= 12; chunks += 2) {
+        givers_t self = {0};
+        add_homes (&self, 2);
+        offer (&self, 0, chunks, 1);
+        offer (&self, 1, chunks, 1);
+        assert_int_equal (ask (&self, 1), chunks == 12 ? 0 : 1);
+        assert_int_equal (ask (&self, 1), chunks == 12 ? 1 : NOBODY);
+        givers_free (&self);
+    }
+}
+
+static void test_a_slow_founder_gives_at_once_what_others_lack (void **state)
+{
+    (void)state;
+    givers_t self = {0};
+    add_homes (&self, 3);
+    offer (&self, 0, 1, 1);
+    add (&self, 1, 0, PUSH_READ, 1);
+    assert_int_equal (ask (&self, 1), 0);
+    givers_free (&self);
+}
+
+static void test_a_late_fast_member_overtakes_a_slow_one (void **state)
+{
+    (void)state;
+    givers_t self = {0};
+    add_homes (&self, 3);
+    offer (&self, 0, 1, 1);
+    assert_int_equal (ask (&self, 17), NOBODY);
+    assert_int_equal (ask (&self, 18), 0);
+    offer (&self, 1, 1, 20);
+    offer (&self, 2, 1, 20);
+    assert_int_equal (ask (&self, 20), 1);
+    assert_int_equal (ask (&self, 20), NOBODY);
+    givers_free (&self);
+}
+
+static void test_a_slow_member_steps_in_for_a_silent_one (void **state)
+{
+    (void)state;
+    givers_t self = {0};
+    add_homes (&self, 2);
+    offer (&self, 0, 2, 1);
+    offer (&self, 1, 2, 1);
+    assert_int_equal (ask (&self, 1), 1);
+    offer (&self, 0, 2, 30);
+    assert_int_equal (ask (&self, 30), NOBODY);
+    assert_int_equal (ask (&self, 36), 0);
+    givers_free (&self);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_a_far_member_waits_for_the_one_beside),
         cmocka_unit_test (test_a_slow_member_holds_back_one_chunk_for_a_while),
         cmocka_unit_test (test_equally_slow_members_send_no_chunk_twice),
+        cmocka_unit_test (test_a_slow_founder_gives_nothing_that_others_have),
+        cmocka_unit_test (test_a_slow_member_helps_only_while_much_is_missing),
+        cmocka_unit_test (test_a_slow_founder_gives_at_once_what_others_lack),
+        cmocka_unit_test (test_a_late_fast_member_overtakes_a_slow_one),
+        cmocka_unit_test (test_a_slow_member_steps_in_for_a_silent_one),
         cmocka_unit_test (test_reads_wait_only_while_a_member_offers)};
     return cmocka_run_group_tests (tests, NULL, NULL);
 }
