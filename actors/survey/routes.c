@@ -61,6 +61,19 @@ const route_t *routes_find_to_master (const routes_t *self, const char *site, co
     return search (self, site, true, master, &i) ? &self->list.items[i] : NULL;
 }
 
+void routes_limit_rates (routes_t *self, const survey_nodes_t *nodes, const char *site,
+                         uint64_t bytes_per_s)
+{
+    for (size_t i = 0; i < self->list.count; i++) {
+        route_t *route = &self->list.items[i];
+        if (route->to_master || strcmp (route->from, site) != 0 || strcmp (route->to, site) == 0)
+            continue;
+        const site_path_t *row = site_map_find_path (&nodes->map, site, route->to);
+        if (route->bytes_per_s > bytes_per_s || (row && row->bytes_per_s > bytes_per_s))
+            route->bytes_per_s = bytes_per_s;
+    }
+}
+
 void routes_clear (routes_t *self)
 {
     array_free (&self->list);

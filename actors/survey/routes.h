@@ -55,6 +55,10 @@ route_t *routes_upsert (routes_t *self, const char *from, const char *to);
 /*  Returns the route from a site to a master, or NULL. */
 const route_t *routes_find_to_master (const routes_t *self, const char *site, const char *master);
 
+/*  Lowers the rates from a site to all others to at most this one. */
+void routes_limit_rates (routes_t *self, const survey_nodes_t *nodes, const char *site,
+                         uint64_t bytes_per_s);
+
 /*  Removes the routes of sites and masters that are gone. Adds one from each site to each master, within
     each site, between the large sites, and for each path in the ledger. */
 void routes_follow (routes_t *self, const survey_nodes_t *nodes);

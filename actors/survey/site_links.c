@@ -25,6 +25,21 @@ void site_links_follow (site_links_t *self, const survey_nodes_t *nodes, int64_t
     self->sites.count = at;
 }
 
+static tested_site_t *find_site (const site_links_t *self, const char *name)
+{
+    for (size_t i = 0; i < self->sites.count; i++)
+        if (strcmp (self->sites.items[i].name, name) == 0)
+            return &self->sites.items[i];
+    return NULL;
+}
+
+void site_links_take_traffic (site_links_t *self, const site_traffic_t *traffic, int64_t now_ns)
+{
+    tested_site_t *site = find_site (self, traffic->site);
+    if (site)
+        link_watch_take (&site->watch, traffic, now_ns);
+}
+
 /*  ---- when tests begin ------------------------------------------------------------------------ */
 
 /*  A look at all sites, and what it has found. */
@@ -36,7 +51,8 @@ typedef struct {
     int64_t now_ns;
     link_member_t helpers[LINK_SERIES_SITES_MAX]; /* sites that are not due */
     size_t helper_count;
-    bool awaits_leader; /* a site near the leader has no rates */
+    link_member_t check; /* of one site, if is_due */
+    bool awaits_leader;  /* a site near the leader has no rates */
     bool has_news;
 } review_t;
 
@@ -75,7 +91,12 @@ static void add_member (site_links_t *self, const tested_site_t *site, link_memb
                         review_t *review)
 {
     link_series_t *series = &self->series;
+    const uint64_t uplink = site_map_find (&review->nodes->map, site->name)->uplink;
     (void)snprintf (member.site, sizeof (member.site), "%s", site->name);
+    if (uplink && link_watch_is_due (&site->watch, uplink, review->now_ns)) {
+        review->check = member;
+        review->check.is_due = true;
+    }
     if (member.is_due && series->count < LINK_SERIES_SITES_MAX)
         series->members[series->count++] = member;
     else if (!site->failures && review->helper_count < LINK_SERIES_SITES_MAX)
@@ -145,6 +166,9 @@ bool site_links_test (site_links_t *self, context_t *ctx, tables_txn_t *txn,
         review_site (self, i, &review);
     add_helpers (self, &review);
     self->is_pending |= review.awaits_leader && self->series.count;
+    self->is_check = !self->series.count && review.check.is_due;
+    if (self->is_check)
+        self->series.members[self->series.count++] = review.check;
     if (self->series.count)
         link_series_start (&self->series, ctx);
     return review.has_news;
@@ -163,6 +187,7 @@ static void take_result (tested_site_t *site, const link_member_t *member, int64
         site->uplink = member->uplink;
         site->downlink = member->downlink;
         site->failures = 0;
+        site->watch = (link_watch_t){.rate = 0};
     }
     site->due_ns = now_ns + MS_TO_NS (pause_ms);
 }
@@ -174,9 +199,9 @@ static void end_series (site_links_t *self, int64_t now_ns)
     for (const link_member_t *member = series->members; member < series->members + series->count;
          member++) {
         width += member->downlink > 0;
-        for (size_t i = 0; member->is_due && i < self->sites.count; i++)
-            if (strcmp (self->sites.items[i].name, member->site) == 0)
-                take_result (&self->sites.items[i], member, now_ns);
+        tested_site_t *site = member->is_due ? find_site (self, member->site) : NULL;
+        if (site)
+            take_result (site, member, now_ns);
     }
     if (!self->width)
         self->leader.due_ns = now_ns + MS_TO_NS (width ? SITE_LINKS_PERIOD_MS : SITE_LINKS_RETRY_MS);
@@ -185,15 +210,40 @@ static void end_series (site_links_t *self, int64_t now_ns)
         self->leader.downlink = series->downlink;
     }
     self->width = width > self->width ? width : self->width;
-    link_series_clear (series);
 }
 
-bool site_links_take_reply (site_links_t *self, context_t *ctx, const message_t *reply)
+/*  One site says nothing about the leader's link. */
+static void end_check (site_links_t *self, const survey_nodes_t *nodes, routes_t *routes,
+                       int64_t now_ns)
+{
+    const link_member_t *member = &self->series.members[0];
+    const uint64_t before = site_map_find (&nodes->map, member->site)->uplink;
+    tested_site_t *site = find_site (self, member->site);
+    if (!site)
+        return;
+    const uint64_t found = member->has_failed ? 0 : member->uplink;
+    const uint64_t uplink = link_watch_end_check (&site->watch, before, found, now_ns);
+    if (uplink == before)
+        return;
+    site->uplink = uplink;
+    site->downlink = member->downlink;
+    site->due_ns = now_ns + MS_TO_NS (SITE_LINKS_RETRY_MS);
+    if (uplink < before)
+        routes_limit_rates (routes, nodes, site->name, uplink);
+}
+
+bool site_links_take_reply (site_links_t *self, context_t *ctx, const message_t *reply,
+                            const survey_nodes_t *nodes, routes_t *routes)
 {
     if (!link_series_take_reply (&self->series, ctx, reply))
         return false;
-    if (self->series.step == SERIES_IDLE)
+    if (self->series.step != SERIES_IDLE)
+        return true;
+    if (self->is_check)
+        end_check (self, nodes, routes, context_now (ctx));
+    else
         end_series (self, context_now (ctx));
+    link_series_clear (&self->series);
     return true;
 }
 

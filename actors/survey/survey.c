@@ -105,7 +105,7 @@ static void take_reply (survey_t *self, context_t *ctx, const message_t *reply)
         self->proposal = 0;
         self->proposed = proposed ? proposed->index : 0;
         self->stale = true;
-    } else if (site_links_take_reply (&self->links, ctx, reply))
+    } else if (site_links_take_reply (&self->links, ctx, reply, &self->nodes, &self->routes))
         self->lacks_links = true;
     else if (!transfers_take_reply (&self->transfers, reply) &&
                !path_poll_take_reply (&self->poll, reply, &self->nodes, &self->routes))
@@ -122,6 +122,7 @@ static void survey_receive (void *state, context_t *ctx, const message_t *messag
         self->stale = true;
     else if (message->role == ROLE_LOCAL && message_body (message, site_traffic)) {
         transfers_take (&self->transfers, message->body, &self->nodes, &self->routes);
+        site_links_take_traffic (&self->links, message->body, context_now (ctx));
         self->has_news = true;
     } else if (message->role == ROLE_LOCAL && leadership && leadership->leading != self->leading) {
         self->leading = leadership->leading;

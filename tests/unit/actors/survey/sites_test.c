@@ -484,6 +484,71 @@ static void test_a_leader_at_home_does_not_make_the_others_look_slow (void **sta
     expect_uplink ("home4", 10);
 }
 
+/*  The data of home1 waits for the network all the time, and leaves at this rate. */
+static void send_from_home (uint64_t mbit, int64_t ms)
+{
+    const uint64_t bytes = mbit * 125 * TRAFFIC_PERIOD_MS;
+    traffic_row_t row = {"home2", .job_id = "", .limited_peers = 1,
+                         .counts = {.sent = bytes,
+                                    .limited_bytes = bytes,
+                                    .limited_us = UINT64_C (1000) * TRAFFIC_PERIOD_MS}};
+    for (; ms > 0; ms -= TRAFFIC_PERIOD_MS) {
+        harness_deliver (actor, NULL, &site_traffic_record,
+                         &(site_traffic_t){key_of (1), "home1", {&row, 1}});
+        run_links (TRAFFIC_PERIOD_MS);
+    }
+}
+
+static void test_a_link_is_checked_beside_a_job (void **state)
+{
+    (void)state;
+    begin_links (10000, 10000);
+    add_home (1, 20, 100);
+    add_home (2, 20, 100);
+    add_worker (5, "hub", 100);
+    start_survey (true);
+    run_links (7000);
+    start_job (1);
+    links.bytes = 0;
+    send_from_home (20, 40000);
+    assert_int_equal (links.bytes, 0);
+
+    /*  Only the peer is slow. */
+    send_from_home (1, 20000);
+    assert_int_not_equal (links.bytes, 0);
+    expect_uplink ("home1", 20);
+    links.bytes = 0;
+    send_from_home (20, 40000);
+    assert_int_equal (links.bytes, 0);
+
+    links.rates[1][0] = 2;
+    send_from_home (20, 10000);
+    send_from_home (6, 5000); /* the link has changed within this time */
+    send_from_home (2, 40000);
+    expect_uplink ("home1", 2);
+    expect_uplink ("hub", 200);
+    links.rates[1][0] = 20;
+    run_links (LINK_WATCH_PAUSE_MS);
+    expect_uplink ("home1", 20);
+    links.bytes = 0;
+    run_links (INT64_C (2) * LINK_WATCH_PAUSE_MS);
+    assert_int_equal (links.bytes, 0);
+}
+
+static void test_workers_of_a_site_share_its_uplink (void **state)
+{
+    (void)state;
+    link_watch_t watch = {0};
+    traffic_row_t row = {"b", .limited_peers = 2,
+                         .counts = {.sent = 500000, .limited_us = 10000000}};
+    for (int64_t period = 1; period <= 2; period++)
+        for (unsigned n = 1; n <= 8; n++)
+            link_watch_take (&watch, &(site_traffic_t){key_of (n), "a", {&row, 1}},
+                             MS_TO_NS (period * TRAFFIC_PERIOD_MS));
+    assert_false (link_watch_is_due (&watch, 800000, 0));
+    assert_true (link_watch_is_due (&watch, 8000000, 0));
+}
+
 static void test_a_pause_does_not_spoil_a_test (void **state)
 {
     (void)state;
@@ -738,6 +803,8 @@ int main (void)
         TEST (test_hundreds_of_homes_stay_cheap),
         TEST (test_links_are_known_before_the_first_job),
         TEST (test_a_leader_at_home_does_not_make_the_others_look_slow),
+        TEST (test_a_link_is_checked_beside_a_job),
+        TEST (test_workers_of_a_site_share_its_uplink),
         TEST (test_a_pause_does_not_spoil_a_test),
         TEST (test_tunnels_and_rates_of_a_job),
         TEST (test_bytes_are_charged_once),
