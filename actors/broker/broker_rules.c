@@ -1,9 +1,12 @@
 #include "actors/broker/broker_rules.h"
 
+#include "actors/protocol/rules/slow_link.h"
+#include "actors/protocol/tables/site.h"
 #include "runtime/array.h"
 #include "transport/connect/host_port.h"
 #include "transport/resolve.h"
 
+#include <math.h>
 #include <stdio.h>
 
 static bool get_worker (tables_txn_t *txn, const record_key_t *key, arena_t *arena,
@@ -84,17 +87,31 @@ bool broker_may_host (tables_txn_t *txn, const record_key_t *key, arena_t *arena
            !ret_worker->drain && ret_worker->door;
 }
 
+/*  Returns 0 if the site is not tested. */
+static double read_uplink (tables_txn_t *txn, const worker_t *worker, arena_t *arena)
+{
+    site_t site;
+    const ledger_key_t key = ledger_key_text (worker->site);
+    return key.size && ledger_get (txn, LEDGER_SITES, key, arena, &site, NULL) > 0
+               ? (double)site.uplink
+               : 0;
+}
+
 const broker_host_t *broker_choose_host (tables_txn_t *txn, const broker_host_t *hosts,
                                          size_t count, const broker_pair_t *pair,
                                          const tunnel_ask_t *ask, arena_t *arena,
                                          worker_t *ret_worker)
 {
     ARRAY (candidate_t) candidates = {0};
+    /*  Both ends have reached this rate with a master, so a master is a better host than a slow worker. */
+    const double usual =
+        fmin (read_uplink (txn, &pair->caller, arena), read_uplink (txn, &pair->callee, arena));
     for (const broker_host_t *host = hosts; host < hosts + count; host++) {
         worker_t worker;
         if (record_key_equal (&host->key, &pair->caller.key) ||
             record_key_equal (&host->key, &pair->callee.key) ||
-            !broker_may_host (txn, &host->key, arena, &worker))
+            !broker_may_host (txn, &host->key, arena, &worker) ||
+            slow_link_find_lag (read_uplink (txn, &worker, arena), usual) >= SLOW_LINK_LAG)
             continue;
         *array_add (&candidates) = (candidate_t){
             .host = host,

@@ -32,7 +32,7 @@ bool broker_may_host (tables_txn_t *txn, const record_key_t *key, arena_t *arena
                       worker_t *ret_worker);
 
 /*  Returns the host for ask->choice, and its record; or NULL if there are fewer. It is never one of the
-    two ends.
+    two ends, nor behind an uplink that is slow for them (actors/protocol/rules/slow_link.h).
 
     A master knows only its own round trips, so it guesses: first come open workers, of these the ones
     in the site of an end, then those near to this master. The caller measures the first few. */

@@ -452,15 +452,20 @@ static int compare_distances (const cluster_worker_t *first, const cluster_worke
            (to_b > tolerance_limit (&tolerance_of_round_trips, to_a));
 }
 
-/*  Returns true if worker a is a better choice than b. One that may be broken loses. Else the one that
-    more ranks reach directly wins. Else a second copy goes to the site of the first one; to a worker with
-    ranks of the job, which then need no new connections for it; to the downlink with the most time to spare; and
-    to the nearest site. Apart from that, the worker with the fewest aggregators is the best; of those, the one with the most ranks. */
+/*  Returns true if worker a is a better choice than b. One that may be broken loses, and then one behind a
+    slow uplink. Else the one that more ranks reach directly wins. Else a second copy goes to the site of the first
+    one; to a worker with ranks of the job, which then need no new connections for it; to the downlink with the most
+    time to spare; and to the nearest site. Apart from that, the worker with the fewest aggregators is the best; of
+    those, the one with the most ranks. */
 static bool is_better_host (const cluster_state_t *cluster, const share_t *share, size_t first,
                             size_t a, size_t b)
 {
     if (find_doubt (cluster, share, a) != find_doubt (cluster, share, b))
         return find_doubt (cluster, share, a) < find_doubt (cluster, share, b);
+    const double lag_a = host_sites_get_lag (share->host_sites, cluster->workers[a].site);
+    const double lag_b = host_sites_get_lag (share->host_sites, cluster->workers[b].site);
+    if (slow_link_should_leave (lag_a, lag_b) || slow_link_should_leave (lag_b, lag_a))
+        return lag_a < lag_b;
     if (share->detours[a] != share->detours[b])
         return share->detours[a] < share->detours[b];
     if (first < cluster->worker_count) {

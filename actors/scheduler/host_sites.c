@@ -17,7 +17,7 @@ struct host_sites {
     size_t *shares;         /* host_sites_list_shares */
     shortlist_t candidates; /* those with ranks come first */
     shortlist_t list;
-    double *values, *prices;
+    double *values, *prices, *lags;
     double *distances; /* negative: not known yet */
     bool *is_best;
 };
@@ -46,6 +46,27 @@ static void find_links (host_sites_t *self, const job_t *job, const size_t *rank
             sites[i].downlink = downlink;
         }
     self->spans_sites = members > 1;
+}
+
+static double find_tested_uplink (const host_sites_t *self, size_t site)
+{
+    return (double)site_map_find (&self->cluster->map, self->cluster->sites[site].name)->uplink;
+}
+
+static void find_lags (host_sites_t *self)
+{
+    size_t count = 0;
+    for (size_t site = 0; site < self->plan.site_count && !self->prefers_cheap; site++)
+        if (self->plan.sites[site].sums)
+            self->values[count++] = find_tested_uplink (self, site);
+    const double usual = slow_link_find_usual (self->values, count);
+    for (size_t site = 0; site < self->plan.site_count; site++)
+        self->lags[site] = slow_link_find_lag (find_tested_uplink (self, site), usual);
+}
+
+double host_sites_get_lag (const host_sites_t *self, size_t site)
+{
+    return self->lags[site];
 }
 
 /*  Each sum costs the price of its site, and each result that of the host. */
@@ -95,7 +116,7 @@ static size_t count_hosts (host_sites_t *self, const cluster_job_t *job, size_t 
 
 static bool is_tested (const host_sites_t *self, size_t site)
 {
-    return site_map_find (&self->cluster->map, self->cluster->sites[site].name)->uplink > 0;
+    return find_tested_uplink (self, site) > 0;
 }
 
 /*  Returns how many of the candidates do not depend on a gain. They come first. */
@@ -103,12 +124,16 @@ static size_t list_candidates (host_sites_t *self, const cluster_job_t *job, con
 {
     shortlist_t *nearest = &self->list, *candidates = &self->candidates;
     bool knows_ranks = false;
+    double least_lag = INFINITY;
     for (size_t site = 0; site < self->cluster->site_count; site++) {
         self->values[site] = (double)count_hosts (self, job, site, detours);
-        if (self->hosts[site])
-            nearest->sites[nearest->count++] = site;
+        if (self->hosts[site] && is_tested (self, site))
+            least_lag = fmin (least_lag, self->lags[site]);
         knows_ranks |= self->plan.sites[site].sums && is_tested (self, site);
     }
+    for (size_t site = 0; site < self->cluster->site_count; site++)
+        if (self->hosts[site] && !slow_link_should_leave (self->lags[site], least_lag))
+            nearest->sites[nearest->count++] = site;
     shortlist_narrow (nearest, self->values, &tolerance_of_rounding);
     for (size_t i = 0; i < nearest->count; i++)
         if (self->plan.sites[nearest->sites[i]].sums)
@@ -280,7 +305,7 @@ host_sites_t *host_sites_new (const cluster_state_t *cluster, const cluster_job_
     host_sites_t *self = arena_alloc (arena, sizeof (*self));
     exchange_site_t *links = arena_alloc (arena, 2 * count * sizeof (*links));
     size_t *numbers = arena_alloc (arena, 4 * count * sizeof (*numbers));
-    double *values = arena_alloc (arena, 3 * count * sizeof (*values));
+    double *values = arena_alloc (arena, 4 * count * sizeof (*values));
     bool *is_best = arena_alloc (arena, count);
     if (!self || !links || !numbers || !values || !is_best)
         return NULL;
@@ -296,8 +321,10 @@ host_sites_t *host_sites_new (const cluster_state_t *cluster, const cluster_job_
         .values = values,
         .distances = values + count,
         .prices = values + 2 * count,
+        .lags = values + 3 * count,
         .is_best = is_best};
     find_links (self, &job->job, ranks);
+    find_lags (self);
     find_prices (self);
     self->trial = self->plan;
     self->trial.sites = links + count;

@@ -1,6 +1,8 @@
 /*  host_sites - which sites serve the parts of a job, and which get their second copies
 
-    The *candidates* are the sites that need the fewest tunnels (reach_table.h). One without ranks of the job is
+    A site has a *lag* against the usual uplink of the sites with ranks (actors/protocol/rules/slow_link.h); with
+    prefer: cheap, none has. The *candidates* are the sites that work need not leave for another one, and of these
+    the ones that need the fewest tunnels (reach_table.h). One without ranks of the job is
     *spare*. It stays a candidate only if no candidate has ranks, or if its link is tested and spare sites make
     an exchange HOST_SITES_GAIN times as fast. The candidates compete for one part after another:
 
@@ -17,6 +19,7 @@
 #pragma once
 
 #include "actors/protocol/rules/exchange_time.h"
+#include "actors/protocol/rules/slow_link.h"
 #include "actors/scheduler/cluster_state.h"
 
 /*  Rates are known only so well. A smaller gain uses no spare site, and starts no move. */
@@ -34,6 +37,8 @@ host_sites_t *host_sites_new (const cluster_state_t *cluster, const cluster_job_
 const size_t *host_sites_list_shares (const host_sites_t *self);
 /*  Estimates an exchange in which each site serves so many parts. */
 exchange_time_t host_sites_estimate (const host_sites_t *self, const size_t *parts);
+
+double host_sites_get_lag (const host_sites_t *self, size_t site);
 
 /*  Notes that the site serves a part. */
 void host_sites_add (host_sites_t *self, size_t site);

@@ -120,7 +120,10 @@ static const char *show_value (const preview_t *self, site_rule_t rule, size_t s
         return arena_strdup (
             self->arena,
             figure_price (value * (double)(self->used_sites == 1 ? self->plan->ranks : 1)).text);
-    if (isinf (value))
+    const uint64_t uplink = site_map_find (&self->cluster->map, self->cluster->sites[site].name)->uplink;
+    if (rule == SITE_BY_UPLINK && uplink)
+        return arena_printf (self->arena, "%s/s", figure_bytes (uplink).text);
+    if (rule == SITE_BY_UPLINK || isinf (value))
         return "not measured";
     return arena_printf (self->arena, "%.1f ms", fmax (value / 1000, 0.1));
 }
@@ -133,6 +136,7 @@ static void explain_rule (const preview_t *self, size_t site)
     const char *name = self->cluster->sites[winner].name;
     const char *const texts[SITE_RULES][2] = {
         [SITE_BY_NEAR] = {"Near", arena_printf (self->arena, "farther from %s", spec->near)},
+        [SITE_BY_UPLINK] = {"Uplink", "much slower uplink"},
         [SITE_BY_DISTANCE] = {"Distance", "farther from the job's other sites"},
         [SITE_BY_INSIDE] = {"Inside", "longer round trip between its workers"},
         [SITE_BY_MASTER] = {"Master", "farther from a master"},

@@ -1,6 +1,7 @@
 /*  rank_sites - which sites get the ranks of a job, and in which order */
 #include "actors/scheduler/rank_sites.h"
 
+#include "actors/protocol/rules/slow_link.h"
 #include "actors/scheduler/shortlist.h"
 
 #include <math.h>
@@ -11,10 +12,10 @@ enum { STEPS = SITE_RULES - 1 }; /* all rules but the room */
 
 /* clang-format off */
 static const site_rule_t steps[][STEPS] = {
-    [PREFER_FAST]  = {SITE_BY_HOME, SITE_BY_NEAR, SITE_BY_DISTANCE, SITE_BY_INSIDE, SITE_BY_MASTER,
-                      SITE_BY_COST, SITE_BY_LOAD, SITE_BY_NAME},
-    [PREFER_CHEAP] = {SITE_BY_HOME, SITE_BY_NEAR, SITE_BY_COST, SITE_BY_DISTANCE, SITE_BY_INSIDE,
-                      SITE_BY_MASTER, SITE_BY_LOAD, SITE_BY_NAME},
+    [PREFER_FAST]  = {SITE_BY_HOME, SITE_BY_NEAR, SITE_BY_UPLINK, SITE_BY_DISTANCE, SITE_BY_INSIDE,
+                      SITE_BY_MASTER, SITE_BY_COST, SITE_BY_LOAD, SITE_BY_NAME},
+    [PREFER_CHEAP] = {SITE_BY_HOME, SITE_BY_NEAR, SITE_BY_COST, SITE_BY_UPLINK, SITE_BY_DISTANCE,
+                      SITE_BY_INSIDE, SITE_BY_MASTER, SITE_BY_LOAD, SITE_BY_NAME},
 };
 /* clang-format on */
 
@@ -100,6 +101,23 @@ static void measure_first_distances (const choosing_t *self)
         }
 }
 
+static double find_uplink (const choosing_t *self, size_t site)
+{
+    return (double)site_map_find (&self->cluster->map, self->cluster->sites[site].name)->uplink;
+}
+
+/*  So a slow site gets the highest ranks, or none. Rank 0 gives the first model, and saves the last one. */
+static void measure_lags (const choosing_t *self, bool spans_sites)
+{
+    const shortlist_t *list = &self->list;
+    double fastest = 0;
+    for (size_t i = 0; spans_sites && self->job->shard_count && i < list->count; i++)
+        fastest = fmax (fastest, find_uplink (self, list->sites[i]));
+    for (size_t i = 0; i < list->count; i++)
+        self->result->values[SITE_BY_UPLINK][list->sites[i]] =
+            slow_link_find_lag (find_uplink (self, list->sites[i]), fastest);
+}
+
 /*  ---- choosing -------------------------------------------------------------------------- */
 
 static void take (choosing_t *self, size_t site, size_t order)
@@ -142,18 +160,27 @@ static bool list_large_enough (choosing_t *self)
     return needed > 1;
 }
 
+static const tolerance_t *find_tolerance (site_rule_t rule)
+{
+    static const tolerance_t of_lags = {.relative = SLOW_LINK_LAG - 1};
+    if (rule == SITE_BY_UPLINK)
+        return &of_lags;
+    return rule >= SITE_BY_NEAR && rule <= SITE_BY_MASTER ? &tolerance_of_round_trips
+                                                          : &tolerance_of_rounding;
+}
+
 static void take_best (choosing_t *self)
 {
     shortlist_t *list = &self->list;
-    if (list_large_enough (self) && !self->chosen)
+    const bool needs_several = list_large_enough (self);
+    measure_lags (self, needs_several || self->chosen);
+    if (needs_several && !self->chosen)
         measure_first_distances (self);
     for (size_t step = 0; step < STEPS && list->count > 1; step++) {
         const site_rule_t rule = steps[self->job->job.spec.prefer][step];
-        const bool is_round_trip = rule >= SITE_BY_NEAR && rule <= SITE_BY_MASTER;
         for (size_t i = 0; i < list->count; i++)
             self->result->offers[list->sites[i]].lost_by = rule;
-        shortlist_narrow (list, self->result->values[rule],
-                          is_round_trip ? &tolerance_of_round_trips : &tolerance_of_rounding);
+        shortlist_narrow (list, self->result->values[rule], find_tolerance (rule));
     }
     self->result->last = list->sites[0];
     take (self, list->sites[0], self->chosen);

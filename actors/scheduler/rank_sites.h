@@ -3,8 +3,8 @@
     The job keeps its own sites, and adds as few others as it needs. It takes them one after another.
     Each time, the sites with enough room compete by these rules:
 
-        prefer: fast    near, distance, inside, master, cost, load, name
-        prefer: cheap   near, cost, distance, inside, master, load, name
+        prefer: fast    near, uplink, distance, inside, master, cost, load, name
+        prefer: cheap   near, cost, uplink, distance, inside, master, load, name
 
     Pure. docs/details/placement.md explains the rules to users, who must be able to calculate them.
 */
@@ -21,6 +21,7 @@ typedef enum {
     SITE_BY_INSIDE,   /* round trip between its workers */
     SITE_BY_MASTER,   /* round trip to its nearest master */
     SITE_BY_COST,     /* of one rank for an hour */
+    SITE_BY_UPLINK,   /* its lag (actors/protocol/rules/slow_link.h), if tensors will cross it; else 1 */
     SITE_BY_LOAD,     /* the most room wins; with placement: pack, the least */
     SITE_BY_NAME,
     SITE_RULES

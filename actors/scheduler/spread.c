@@ -28,7 +28,7 @@ typedef struct {
     double gain; /* with the shares */
 } spread_t;
 
-typedef enum { FOR_NOTHING, FOR_BALANCE, FOR_NEARNESS, FOR_SPEED } motive_t;
+typedef enum { FOR_NOTHING, FOR_BALANCE, FOR_NEARNESS, FOR_SPEED, FOR_ESCAPE } motive_t;
 
 typedef struct {
     motive_t motive;
@@ -162,6 +162,18 @@ static bool can_fill (const spread_t *self, size_t source, size_t to)
     return !rate || self->job->job.shard_memory / rate <= SPREAD_COPY_MAX_S;
 }
 
+static double lag_of (const spread_t *self, size_t worker)
+{
+    return host_sites_get_lag (self->sites, site_of (self, worker));
+}
+
+/*  Returns true if a copy may change between these workers by the rules 1 to 3. */
+static bool is_no_worse (const spread_t *self, size_t from, size_t to)
+{
+    return self->detours[to] <= self->detours[from] &&
+           slow_link_may_change (lag_of (self, from), lag_of (self, to));
+}
+
 static bool is_gain (const size_t *load, size_t from, size_t to)
 {
     return load[to] + (PLANTED (MOVE_FOR_NOTHING) ? 1 : 2) <= load[from];
@@ -187,7 +199,7 @@ static move_t plan_serving (const spread_t *self, size_t part, size_t to)
     const size_t used = find_used (self, part), standby = find_standby (self, part);
     const size_t from = self->hosts[used];
     const motive_t motive =
-        self->detours[to] <= self->detours[from] ? judge_serving (self, from, to) : FOR_NOTHING;
+        is_no_worse (self, from, to) ? judge_serving (self, from, to) : FOR_NOTHING;
     /*  A preferred copy that moved itself would come back as the standby. */
     const bool by_standby =
         self->can_take_over &&
@@ -203,7 +215,7 @@ static bool has_slow_uplink (const spread_t *self, size_t worker)
 {
     const char *site = self->cluster->workers[worker].worker.site;
     const uint64_t uplink = site_map_link (&self->cluster->map, site).uplink;
-    return uplink && uplink < SPREAD_FAST_UPLINK;
+    return uplink && uplink < SLOW_LINK_FAST;
 }
 
 /*  Rule 3. */
@@ -221,8 +233,7 @@ static move_t plan_standby (const spread_t *self, size_t part, size_t to)
              (old == new || host_sites_time_copies (self->sites, new, 1) <=
                                 HOST_SITES_GAIN * host_sites_time_copies (self->sites, old, 0)))
         motive = FOR_BALANCE;
-    const bool is_possible =
-        motive && self->detours[to] <= self->detours[from] && can_fill (self, source, to);
+    const bool is_possible = motive && is_no_worse (self, from, to) && can_fill (self, source, to);
     return (move_t){is_possible ? motive : FOR_NOTHING, standby, to};
 }
 
@@ -259,12 +270,62 @@ static move_t choose_move (const spread_t *self, bool of_standby)
     return best;
 }
 
+static bool should_leave (const spread_t *self, size_t from, size_t to)
+{
+    return slow_link_should_leave (lag_of (self, from), lag_of (self, to)) &&
+           site_map_find (&self->cluster->map, self->cluster->workers[to].worker.site)->uplink;
+}
+
+/*  Compares two workers for a standby that leaves a slow link. source has the copy in use. */
+static bool is_better_refuge (const spread_t *self, size_t source, size_t a, size_t b)
+{
+    const size_t site = site_of (self, source);
+    if (should_leave (self, a, b) || should_leave (self, b, a))
+        return should_leave (self, b, a);
+    if (self->detours[a] != self->detours[b])
+        return self->detours[a] < self->detours[b];
+    if ((site_of (self, a) == site) != (site_of (self, b) == site))
+        return site_of (self, a) == site;
+    return self->copies[a] < self->copies[b];
+}
+
+static move_t choose_escape (const spread_t *self)
+{
+    move_t best = {FOR_NOTHING};
+    for (size_t part = self->parts; self->can_take_over && part-- > 0;) {
+        const size_t standby = find_standby (self, part), to = self->hosts[standby];
+        if (should_leave (self, self->hosts[find_used (self, part)], to) &&
+            !self->cluster->workers[to].is_marked &&
+            cluster_worker_can_host (&self->cluster->workers[to], self->job))
+            return (move_t){FOR_ESCAPE, standby, to};
+    }
+    for (size_t part = self->parts; !best.motive && part-- > 0;) {
+        const size_t standby = find_standby (self, part);
+        const size_t source = self->hosts[find_used (self, part)];
+        for (const size_t *to = self->targets; to < self->targets + self->target_count; to++)
+            if (should_leave (self, self->hosts[standby], *to) && can_fill (self, source, *to) &&
+                (!best.motive || is_better_refuge (self, source, *to, best.worker)))
+                best = (move_t){FOR_ESCAPE, standby, *to};
+    }
+    return best;
+}
+
+static const char *explain_escape (const spread_t *self, const move_t *move, arena_t *arena)
+{
+    const size_t part = move->shard % self->parts;
+    const size_t from = self->hosts[takes_over (self, move) ? find_used (self, part) : move->shard];
+    return arena_printf (arena, "the uplink of site %s is %.0f times as slow as that of the others",
+                         self->cluster->workers[from].worker.site, lag_of (self, from));
+}
+
 static const char *explain (const spread_t *self, const move_t *move, arena_t *arena)
 {
     const cluster_site_t *sites = self->cluster->sites;
     const size_t site = site_of (self, move->worker);
     if (self->cluster->version < CLUSTER_VERSION_0_5)
         return "";
+    if (move->motive == FOR_ESCAPE)
+        return explain_escape (self, move, arena);
     if (move->motive == FOR_NEARNESS)
         return "the copy in use is at that site";
     if (move->motive == FOR_BALANCE)
@@ -324,12 +385,14 @@ static move_t find_move (spread_t *self, int64_t clock_ms, int64_t *next_ms, are
         return none;
     list_targets (self, clock_ms, next_ms);
     reach_table_costs (self->cluster->reach, self->cluster, self->ranks, self->detours);
-    if (!self->target_count || !compare_sites (self, scratch))
+    if (!compare_sites (self, scratch))
         return none;
-    move_t move = choose_move (self, false);
+    move_t move = choose_escape (self);
+    if (!move.motive)
+        move = choose_move (self, false);
     if (!move.motive)
         move = choose_move (self, true);
-    const int64_t pause_ms = move.motive == FOR_SPEED ? SPREAD_HASTE_MS : SPREAD_PAUSE_MS;
+    const int64_t pause_ms = move.motive >= FOR_SPEED ? SPREAD_HASTE_MS : SPREAD_PAUSE_MS;
     return move.motive && (takes_over (self, &move) ||
                            is_past (self->job->job.moved_clock_ms + pause_ms, clock_ms, next_ms))
                ? move

@@ -13,7 +13,7 @@
 enum { SEEDS = 15, FAULTS_S = 400, FOR_EVER_S = 1000000000 };
 #define FEATURES (WORKER_FEATURE_MERGE | WORKER_FEATURE_SIZING)
 
-static const model_size_t model = {3000000000, true};
+static const model_size_t model = {3000000000, true}, small_model = {10000000, true};
 static world_t world;
 static uint64_t seed;
 static unsigned moves, restarts;
@@ -428,6 +428,66 @@ static void standbys_do_not_cross_slow_uplinks_for_a_balance (void **state)
     world_clear (&world);
 }
 
+static void add_slow_homes (size_t first, size_t end)
+{
+    add_homes (first, end);
+    for (size_t i = first; i < end; i++)
+        set_link (world.workers[i].site, i ? 10 : 1, 50);
+}
+
+static void copies_leave_a_link_that_has_become_slow (void **state)
+{
+    (void)state;
+    begin ();
+    release = RELEASE;
+    for (size_t i = 0; i < 4; i++) {
+        add_homes (i, i + 1);
+        set_link (world.workers[i].site, 10, 50);
+    }
+    world_job_t *job = world_submit (&world, describe (2, 4, 8, false), FOR_EVER_S);
+    job->model = small_model;
+    run (100);
+    expect_homes_to_serve (job);
+    const size_t copies = count_shards (job, &world.workers[0], SIZE_MAX);
+    set_link ("a", 1, 50);
+    for (int seconds = 0; seconds < 20 && !transfers; seconds++)
+        run (1);
+    assert_int_equal (count_served (job, &world.workers[0]), 0); /* so no state leaves it */
+    run (100);
+    assert_int_equal (count_shards (job, &world.workers[0], SIZE_MAX), 0);
+    assert_in_range (transfers, copies, copies + 2);
+    const unsigned before = moves;
+    for (uint64_t swing = 0; swing < 6; swing++) {
+        set_link ("a", 2 + swing % 2, 50);
+        run (60);
+    }
+    assert_int_equal (moves, before);
+    world_clear (&world);
+}
+
+static void a_job_grows_from_a_slow_home_and_onto_one (void **state)
+{
+    (void)state;
+    begin ();
+    release = RELEASE;
+    add_slow_homes (0, 1);
+    world_job_t *job = world_submit (&world, describe (1, 5, 8, false), FOR_EVER_S);
+    job->model = small_model;
+    run (20);
+    add_slow_homes (1, 2);
+    run (20);
+    assert_int_equal (count_served (job, &world.workers[1]), 8);
+    assert_int_equal (count_ready (job), 16); /* a second copy on a slow link is better than none */
+    add_slow_homes (2, 4);
+    set_link ("e", 1, 500);
+    const machine_t *late = add_worker (1, 1200, "e");
+    run (400);
+    assert_int_equal (count_shards (job, &world.workers[0], SIZE_MAX), 0);
+    assert_int_equal (count_shards (job, late, SIZE_MAX), 0);
+    expect_rest (job);
+    world_clear (&world);
+}
+
 static void a_standby_at_the_fast_worker_only_takes_over (void **state)
 {
     (void)state;
@@ -545,6 +605,38 @@ static void disturb (void)
         world_fail_over (&world);
 }
 
+static void draw_link (const machine_t *machine)
+{
+    const uint64_t up_mbit = draw (1, 5) * draw (1, 6);
+    set_link (machine->site, up_mbit, up_mbit * draw (1, 10));
+}
+
+static void moves_cease_when_unequal_links_stay_as_they_are (void **state)
+{
+    (void)state;
+    static const char *const sites[] = {"a", "b", "c", "d", "e", "f"};
+    const uint64_t count = getenv ("SEEDS") ? strtoull (getenv ("SEEDS"), NULL, 10) : SEEDS;
+    for (seed = 1; seed <= count; seed++) {
+        begin ();
+        random_seed (&dice, seed);
+        release = RELEASE;
+        for (uint64_t left = draw (2, 8); left > 0; left--)
+            draw_link (add_worker (draw (0, 5) || left < 3 ? 1 : 0.5, 1200, sites[draw (0, 5)]));
+        world_job_t *job = world_submit (&world, describe (2, 8, 8, false), FOR_EVER_S);
+        job->model = small_model;
+        for (int change = 0; change < 3; change++) {
+            run (40);
+            draw_link (&world.workers[draw (0, world.worker_count - 1)]);
+        }
+        for (unsigned before = moves + 1; before != moves;) {
+            EXPECT (moves < 6 * job->state.shard_count, job, "aggregators move again and again");
+            before = moves;
+            run (70);
+        }
+        world_clear (&world);
+    }
+}
+
 static void jobs_end_and_moves_cease (void **state)
 {
     (void)state;
@@ -602,9 +694,12 @@ static int run_all (void)
         cmocka_unit_test (aggregators_spread_when_the_job_grows),
         cmocka_unit_test (aggregators_follow_a_fast_worker),
         cmocka_unit_test (standbys_do_not_cross_slow_uplinks_for_a_balance),
+        cmocka_unit_test (copies_leave_a_link_that_has_become_slow),
+        cmocka_unit_test (a_job_grows_from_a_slow_home_and_onto_one),
         cmocka_unit_test (a_standby_at_the_fast_worker_only_takes_over),
         cmocka_unit_test (a_fast_worker_gets_only_what_it_may),
         cmocka_unit_test (a_new_job_waits_a_moment_for_the_tests_of_links),
+        cmocka_unit_test (moves_cease_when_unequal_links_stay_as_they_are),
         cmocka_unit_test (jobs_end_and_moves_cease)};
     return cmocka_run_group_tests (tests, NULL, NULL);
 }

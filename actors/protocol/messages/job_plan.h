@@ -25,7 +25,7 @@ RECORD_DECLARE (job_plan_get, JOB_PLAN_GET)
     F (REAL, inside_ms, _, .unit = "ms", .doc = "Round trip between its workers; 0: unknown.") \
     F (REAL, master_ms, _, .unit = "ms", .doc = "Round trip to its nearest master; 0: unknown.") \
     F (REAL, near_ms, _, .unit = "ms", .doc = "Round trip to the job's site near; 0: unknown, or it is that site.") \
-    F (STRING, reason, _, .max = 64, .doc = "Why it gets no ranks: NotAllowed, NoWorker, TooSmall, Busy, Near, Distance, Inside, Master, Cost, Load or Name. Empty: it gets some, or nothing speaks against it.") \
+    F (STRING, reason, _, .max = 64, .doc = "Why it gets no ranks: NotAllowed, NoWorker, TooSmall, Busy, Near, Uplink, Distance, Inside, Master, Cost, Load or Name. Empty: it gets some, or nothing speaks against it.") \
     F (STRING, message, _, .max = 300, .doc = "The reason with figures, for users.")
 RECORD_DECLARE (planned_site, PLANNED_SITE)
 

@@ -970,8 +970,8 @@ class PlannedSite(Record):
     near_ms: float = 0.0
     """Round trip to the job's site near; 0: unknown, or it is that site. (ms)"""
     reason: str = ""
-    """Why it gets no ranks: NotAllowed, NoWorker, TooSmall, Busy, Near, Distance, Inside,
-    Master, Cost, Load or Name. Empty: it gets some, or nothing speaks against it."""
+    """Why it gets no ranks: NotAllowed, NoWorker, TooSmall, Busy, Near, Uplink, Distance,
+    Inside, Master, Cost, Load or Name. Empty: it gets some, or nothing speaks against it."""
     message: str = ""
     """The reason with figures, for users."""
 

@@ -1,6 +1,7 @@
 /*  broker_test - who gets a tunnel, through which host, and when it ends */
 #include "actors/broker/broker.h"
 #include "actors/protocol/rules/reach.h"
+#include "actors/protocol/tables/site.h"
 #include "runtime/simulator/harness.h"
 #include "tests/unit/ledger_fixture.h"
 #include "transport/paths/tunnel_broker.h"
@@ -259,6 +260,21 @@ static void test_the_choice_of_a_worker (void **state)
     assert_string_equal (list_hosts (0, 0), "");
 }
 
+static void test_a_slow_uplink_hosts_only_for_slow_ends (void **state)
+{
+    (void)state;
+    site_t links[] = {{.name = "east", .uplink = 1000000},
+                      {.name = "west", .uplink = 1000000},
+                      {.name = "village", .uplink = 100000}};
+    add_host (10, "village", true, 1);
+    add_host (11, "cloud", true, 90);
+    assert_int_equal (COMMAND (&fixture, measure_sites, .links = {links, 3}), NEXUS_OK);
+    assert_string_equal (list_hosts (10, 0), "11");
+    links[1].uplink = 200000;
+    assert_int_equal (COMMAND (&fixture, measure_sites, .links = {links, 3}), NEXUS_OK);
+    assert_string_equal (list_hosts (0, 0), "10 11");
+}
+
 static void test_a_failure_reaches_only_a_peer (void **state)
 {
     (void)state;
@@ -355,6 +371,7 @@ int main (void)
         TEST (test_each_end_gets_only_its_ticket),
         TEST (test_a_new_host_is_offered_once),
         TEST (test_the_choice_of_a_worker),
+        TEST (test_a_slow_uplink_hosts_only_for_slow_ends),
         TEST (test_a_failure_reaches_only_a_peer),
         TEST (test_each_worker_has_its_own_rate),
         TEST (test_flows_do_not_use_up_the_rate),

@@ -688,6 +688,49 @@ static void test_homes_serve_what_their_uplinks_carry (void **state)
     assert_string_equal (run_training (training_of (4, 3)), "hb hc hd");
 }
 
+static void test_a_slow_uplink_gets_no_copy_if_another_place_exists (void **state)
+{
+    (void)state;
+    add_workers ("a", 2, 1); /* it could keep both copies, and its downlink is the best */
+    add_workers ("b", 1, 1);
+    set_link ('a', 1, 500);
+    set_link ('b', 10, 50);
+    assert_string_equal (run_training (training_of (3, 2)), "ba ba");
+    add_workers ("h", 1, 0.5);
+    set_link ('h', 10, 50);
+    assert_null (strchr (run_training (training_of (3, 2)), 'a'));
+    job_spec_t spec = training_of (3, 2);
+    spec.prefer = PREFER_CHEAP;
+    set_prices ('h', 0, 0.09);
+    assert_null (strchr (run_training (spec), 'h'));
+}
+
+static void test_second_copies_take_the_better_ones_of_slow_uplinks (void **state)
+{
+    (void)state;
+    const uint64_t uplinks[] = {3, 90, 15, 15};
+    for (size_t i = 0; i < 4; i++) {
+        add_workers (names[i], 1, 1);
+        set_link (*names[i], uplinks[i], 100);
+    }
+    assert_string_equal (run_training (training_of (4, 4)), "bc bd bc bd");
+}
+
+static void test_a_slow_home_gets_the_last_rank_or_none (void **state)
+{
+    (void)state;
+    add_homes_and_hub ();
+    set_link ('a', 2, 10);
+    assert_string_equal (run (training_of (3, 3)), "bcd");
+    assert_string_equal (why_not (training_of (3, 3), "a"),
+                         "Uplink: much slower uplink: 244 KiB/s, against 2.38 MiB/s at d");
+    assert_string_equal (run (training_of (1, 1)), "a"); /* nothing crosses its link */
+    assert_string_equal (run (gang_of (3)), "abc");
+    const task_t last = ledger_fixture_task (&fixture, start (training_of (4, 4)), 3);
+    const record_key_t slow = key_of (1);
+    assert_true (record_key_equal (&last.worker, &slow));
+}
+
 static void test_the_estimate_counts_each_model (void **state)
 {
     (void)state;
@@ -769,6 +812,9 @@ int main (void)
         TEST (test_a_fast_link_serves_and_homes_keep_the_copies),
         TEST (test_a_fast_link_serves_only_if_the_job_may_use_it),
         TEST (test_homes_serve_what_their_uplinks_carry),
+        TEST (test_a_slow_uplink_gets_no_copy_if_another_place_exists),
+        TEST (test_second_copies_take_the_better_ones_of_slow_uplinks),
+        TEST (test_a_slow_home_gets_the_last_rank_or_none),
         TEST (test_the_estimate_counts_each_model),
         TEST (test_thousands_of_jobs_wait_for_hundreds_of_sites),
         TEST (test_a_job_that_is_too_large_learns_how_much_fits),
