@@ -207,9 +207,9 @@ def meet(folder):
         time.sleep(0.05)
 
 
-def train_elastic(inside, form, folder):
+def train_elastic(inside, form, folder, batches_of_ranks=(2, 2)):
     """Steps take time, so each rank trains a part."""
-    model, optimizer, loader = make(inside, batch=2)
+    model, optimizer, loader = make(inside, batch=batches_of_ranks[RANK])
     meet(folder)
     run = (
         nexus.torch.DiLoCo(model, optimizer, every=4)
@@ -235,13 +235,17 @@ def train_elastic(inside, form, folder):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("inside, form", [pytest.param("fsdp", "lines", marks=needs_fsdp), ("ddp", "class")])
-def test_an_elastic_job_trains_each_sample_with_a_killed_follower(cluster, tmp_path, inside, form):
+@pytest.mark.parametrize(
+    "inside, form, other_batch",
+    [pytest.param("fsdp", "lines", 2, marks=needs_fsdp), ("ddp", "class", 2), ("ddp", "class", 3)],
+)
+def test_an_elastic_job_trains_each_sample_with_a_killed_follower(cluster, tmp_path, inside, form, other_batch):
     printed = cluster.run(
         train_elastic,
         inside,
         form,
         str(tmp_path),
+        (2, other_batch),
         processes=2,
         restart=RESTART,
         env={"VICTIM": "0"},
@@ -249,9 +253,10 @@ def test_an_elastic_job_trains_each_sample_with_a_killed_follower(cluster, tmp_p
     )
     samples = Counter(" ".join(path.read_text() for path in tmp_path.glob("samples *")).split())
     assert (tmp_path / "samples 0 1 1").exists() and read_model(printed[0])["loss"] < LOSS_MAX
-    assert set(Counter(sample.split(":")[1] for sample in samples.elements()).values()) <= set(
-        range(2 * EPOCHS, 3 * EPOCHS + 1)
-    )
+    # The order is not shuffled, so the same sample may fill a step in each epoch, and be repeated there too.
+    most = 3 * EPOCHS if other_batch == 2 else 6 * EPOCHS
+    counts = Counter(sample.split(":")[1] for sample in samples.elements())
+    assert set(counts.values()) <= set(range(2 * EPOCHS, most + 1))
     assert len(samples) > 0.95 * 2 * EPOCHS * SAMPLES and sum(samples.values()) < 1.15 * 2 * EPOCHS * SAMPLES
     assert re.findall("end 0 (.*)", printed[0]) == [f"2 {EPOCHS * SAMPLES} {SAMPLES // 2} {EPOCHS * SAMPLES}"] * 2
 

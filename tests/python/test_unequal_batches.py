@@ -7,11 +7,12 @@ from collections import Counter
 from types import SimpleNamespace
 
 import pytest
+import torch
 from test_assumptions import INPUTS, RANK, loss, make, show
 from test_elastic import ATTEMPT, NUMBERED, Coordinator, die, finish, lines, make_rates, mark, submit, wait_for
 from test_simulated_recovery import MEAN, UNIT, Machine, Scenario, checks, runner, start_simulator
 from torch.optim.lr_scheduler import CosineAnnealingLR, OneCycleLR, StepLR
-from torch.utils.data import DataLoader, IterableDataset, Sampler
+from torch.utils.data import BatchSampler, DataLoader, IterableDataset, Sampler
 
 import nexus.torch
 from nexus.elastic import Lease
@@ -82,6 +83,13 @@ def test_two_ranks_train_each_sample_with_whole_batches(unit, options):
     assert len(counts) >= units.samples and sum(counts.values()) < units.samples + 2 * (16 + 6)
     assert {len(batch) for (batch,) in large_steps} == {16}
     assert {len(batch) for (batch,) in small_steps} <= {6, SAMPLES % 6}
+
+
+def test_a_dataset_may_load_whole_batches():
+    data = torch.arange(SAMPLES)
+    loader = DataLoader(data, batch_size=None, sampler=BatchSampler(range(SAMPLES), 6, drop_last=True))
+    steps, _ = train_leases(LeasedBatches(loader, 2), Grid(16, SAMPLES), [(1, 2)])
+    assert steps == [[list(range(start, start + 6))] for start in (16, 22)] + [[[28, 29, 30, 31, 26, 27]]]
 
 
 def test_a_unit_counts_when_its_last_sample_is_trained():

@@ -79,8 +79,8 @@ class LeasedBatches:
         base_loader = loaders.base_loader(self._loader)
         self._share = share.Share(base_loader, 0, 1, share.Division(0))  # the share of a single rank: all the data
         sampler, yields_samples = loaders.find_item_sampler(base_loader)
-        self._batch_size = base_loader.batch_sampler.batch_size if yields_samples else 1
-        self._needs_full_batches = replica.size > 1 or (yields_samples and base_loader.batch_sampler.drop_last)
+        self._batch_size = self._share.batch_size if yields_samples else 1
+        self._needs_full_batches = replica.size > 1 or (yields_samples and self._share.drop_last)
         self.has_order_by_batch = yields_samples and hasattr(sampler, "batch_size")
         batch_count = min(len(self._share), limit or len(self._share))
         self.steps = Grid(size * self._batch_size, min(batch_count * self._batch_size, len(sampler)))

@@ -31,20 +31,25 @@ class LeaseQueue:
         self._step = step
         self._on_skip = on_skip
         self._spans: deque[tuple[Lease, Span]] = deque()
+        self._queued_samples = 0
         self._trained_samples = 0  # at the beginning of the epoch, before they were leased
         self.steps: deque[list[list[Credit]]] = deque()
 
+    def _count_samples(self, span: Span) -> int:
+        """Returns the samples of a span. The last unit of the data counts as a whole one."""
+        stop = self._units.pieces * self._units.size if span.stop == self._units.samples else span.stop
+        return stop - span.start
+
     def _has_steps(self, count: int) -> bool:
-        """Returns whether so many steps are queued. The last unit of the data counts as a whole one."""
-        padding = -self._units.samples % self._units.size
-        queued = sum(stop - start + padding * (stop == self._units.samples) for _, (_, start, stop) in self._spans)
-        return queued >= count * self._step
+        return self._queued_samples >= count * self._step
 
     def fill(self, steps: int = 1) -> bool:
         """Asks the coordinator for the samples of so many steps. Returns whether any sample is queued."""
         while not self._has_steps(steps) and (lease := self._coordinator.next_lease()):
             if lease.number == self._epoch:
-                self._spans.append((lease, self._units.find_span(lease.origin, lease.start, lease.stop - lease.start)))
+                span = self._units.find_span(lease.origin, lease.start, lease.stop - lease.start)
+                self._spans.append((lease, span))
+                self._queued_samples += self._count_samples(span)
         return bool(self._spans)
 
     def _take(self, samples: int) -> tuple[list[Span], list[Credit]]:
@@ -56,6 +61,7 @@ class LeaseQueue:
             span = queued._replace(stop=min(queued.start + samples, queued.stop))
             if span.stop < queued.stop:
                 self._spans.appendleft((lease, queued._replace(start=span.stop)))
+            self._queued_samples -= self._count_samples(span)
             credits.append(self._units.credit(lease, span))
             samples = 0 if span.stop == self._units.samples else samples - (span.stop - span.start)
             if spans and (spans[-1].epoch, spans[-1].stop) == (span.epoch, span.start):
