@@ -8,7 +8,7 @@ homes=(home-1 home-2 home-3) model_bytes=$((6 << 20))
 start_wan hq "${homes[@]}"
 for home in "${homes[@]}"; do
     set_link "$home" up rate_kbit=6000 queue_kib=128 delay_ms=5
-    set_link "$home" down rate_kbit=9000 queue_kib=128 delay_ms=5
+    set_link "$home" down rate_kbit=7000 queue_kib=128 delay_ms=5
 done
 start_masters hq
 start_worker hq hub 1
@@ -29,12 +29,12 @@ for _ in loader:
     model[0].grad = model[0].detach() - target
     time.sleep(0.2)
     optimizer.step()
-    steps += not run.replaying
+    steps += not run.is_void
     if run.version >= 2 and steps:
         (folder / f"trains-{run.rank}").touch()
     while is_resumed and steps and not (folder / "seen").exists():
         time.sleep(0.1)
-    if is_resumed and steps and optimizer.state[model[0]]["step"] > steps + 5:
+    if is_resumed and steps and optimizer.state[model[0]].get("step", 0) > steps + 5:
         (folder / f"has-moments-{run.rank}").touch()
 END
 

@@ -132,9 +132,19 @@ class CheckpointWriter:
     def is_of_same_model(self, checkpoint: ElasticCheckpoint) -> bool:
         return checkpoint.model_hash == self._model_hash or checkpoint.shapes_hash == self._shapes_hash
 
+    def _is_writer(self, status: Status) -> bool:
+        """Returns whether this rank writes the checkpoints.
+
+        At a stop each rank leads in turn, the one with the slowest link last. The job would wait for each upload.
+        """
+        if not status.is_leader:
+            return False
+        has_led = self._recorded_exchange is not None
+        return has_led or not is_job_ending() or not slow_stop.is_needed(self._group, self._fragments)
+
     def _has_progress_to_save(self, status: Status, is_last: bool) -> bool:
         """Returns whether this rank writes the checkpoints, and a new checkpoint would replace the newest one."""
-        return status.is_leader and _choose_file_progress(status, is_last) > self.saved_progress
+        return self._is_writer(status) and _choose_file_progress(status, is_last) > self.saved_progress
 
     def _locate_on_aggregators(self, timeline: int) -> AggregatorParts:
         """Returns, for each flat array of the base, the names and sizes of its fragments on the aggregators."""
@@ -150,9 +160,10 @@ class CheckpointWriter:
     def _record_exchange(self, status: Status) -> None:
         """Tells the worker which model the aggregators have, so that it can save that model if this rank is killed.
 
-        A former leader withdraws its record.
+        A former leader withdraws its record. Its worker would then have to send a file that is not copied yet all by
+        itself, so on a slow link the files go too.
         """
-        if status.is_leader:
+        if self._is_writer(status):
             progress = self._coordinator.base_progress()
             if self._recorded_exchange != (status.timeline, progress):
                 self._recorded_exchange = (status.timeline, progress)
@@ -161,6 +172,8 @@ class CheckpointWriter:
         elif self._recorded_exchange:
             self._recorded_exchange = None
             self.checkpoint.forget_exchange()
+            if not is_job_ending() and slow_stop.is_needed(self._group, self._fragments):
+                self.checkpoint.withdraw()
 
     def is_due(self, status: Status, is_last: bool = False) -> bool:
         """Returns whether this rank must write a checkpoint now.

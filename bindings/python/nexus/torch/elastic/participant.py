@@ -93,8 +93,8 @@ class Participant:
         model = self._model
         model.refresh()
         sample_before = model.sample()
-        self._entry_cycle = self._connection.coordinator.status().cycle
-        self._connection.merger.enter_timeline(self._connection.timeline.enter())
+        timeline, self._entry_cycle = self._connection.timeline.enter()
+        self._connection.merger.enter_timeline(timeline)
         self._phase = _Phase.ENTERED
         self._offered_pass = -1
         self._closed_pass = -1

@@ -115,13 +115,16 @@ class Timeline:
             schedule=saved.schedule,
         )
 
-    def enter(self) -> int:
-        """Reads the base, or creates it if this rank is the founder, until that succeeds. Returns its timeline."""
-        timeline = self._enter()
-        self._resumed_base = None
-        return timeline
+    def enter(self) -> tuple[int, int]:
+        """Reads the base, or creates it if this rank is the founder, until that succeeds.
 
-    def _enter(self) -> int:
+        Returns its timeline, and the oldest cycle that it may be from.
+        """
+        entry = self._enter()
+        self._resumed_base = None
+        return entry
+
+    def _enter(self) -> tuple[int, int]:
         coordinator = self._coordinator
         wait = LoggedWait(coordinator, self._group.rank, _NO_MODEL_YET)
         status = coordinator.status()
@@ -129,13 +132,13 @@ class Timeline:
             self._upload.abandon()
             try:
                 if status.is_founder:
-                    return self._create_timeline()
+                    return self._create_timeline(), coordinator.status().cycle
                 if status.timeline:
                     self._download_base(status)
                     self._check_unexchanged_entries()
                     self._late.enter_timeline(status.timeline)
                     self._writer.saved_progress = status.progress
-                    return status.timeline
+                    return status.timeline, status.cycle
             except NotFound:
                 log.warning("the aggregators have lost the model, and no rank has it")
                 coordinator.report_lost(status.timeline)

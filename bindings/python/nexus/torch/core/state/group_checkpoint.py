@@ -139,6 +139,7 @@ class GroupCheckpoint:
         self._due = self._began + _FIRST_S  # The time of the next checkpoint.
         self._last_writing_s = 0.0
         self._has_write_succeeded = False
+        self._written_paths: list[Path] = []  # The last two. Older ones are deleted.
         self._whole_file_due = 0.0  # Until then, a rank that has fetched a lean copy waits for the whole file.
         self._awaited: Path | None = None  # See await_whole.
 
@@ -199,6 +200,7 @@ class GroupCheckpoint:
         path = self._folder / f"{progress}-{self._group.rank}.state"
         is_user_waiting = self._model_wanted_file.exists()
         self.written_progress = progress
+        self._written_paths = [*self._written_paths[-1:], path]
 
         def finish_file(draft: Draft) -> None:
             """Completes the file, and asks the worker to send it to the masters at once if a user waits for it."""
@@ -302,6 +304,13 @@ class GroupCheckpoint:
         """Deletes the file of :meth:`record_exchange`, because another rank writes the checkpoints from now on."""
         with suppress(OSError):
             (own_folder() / "exchange").unlink()
+
+    def withdraw(self) -> None:
+        """Deletes the files that this process has written, so that its worker sends none. The masters keep theirs."""
+        self.wait()
+        for path in [] if self._is_shared else self._written_paths:
+            with suppress(OSError):
+                path.unlink()
 
     def wait(self) -> None:
         """Waits until the background thread has finished the last checkpoint file."""

@@ -1,4 +1,4 @@
-"""The moments of optimizers at a stop and a resume on a slow link."""
+"""A stop and a resume on a slow link: who writes the checkpoint, and how the moments of optimizers travel."""
 
 import os
 from copy import deepcopy
@@ -15,8 +15,8 @@ from nexus.torch.core.exchange import slow_stop
 from nexus.torch.core.state import SavedTrainState, TrainState, group_checkpoint, moments, write_state
 from nexus.torch.core.state.revision import Revision
 from nexus.torch.core.state.state_file import read_state
-from nexus.torch.elastic import late_moments
-from nexus.torch.elastic.checkpoints import ElasticCheckpoint
+from nexus.torch.elastic import checkpoints, late_moments
+from nexus.torch.elastic.checkpoints import CheckpointWriter, ElasticCheckpoint
 
 KINDS = {
     "Adam": lambda parameters: torch.optim.Adam(parameters, 0.1, betas=(0.8, 0.95)),
@@ -147,3 +147,32 @@ def test_a_rank_begins_with_a_lean_copy_only_if_it_can(tmp_path: Path, monkeypat
         for progress in (8, 9, 10):
             checkpoint.write(progress, {})
         assert "moments" in checkpoint.poll_whole() and not checkpoint.awaits_whole
+
+
+@pytest.mark.parametrize(("link_rate", "is_slow"), [(0, False), (125e3, True)])
+def test_a_stop_does_not_wait_for_a_slow_rank_that_has_led_or_leads_last(
+    tmp_path: Path, monkeypatch: Any, link_rate: float, is_slow: bool
+) -> None:
+    rank = Rank(tmp_path, monkeypatch, measure_link=lambda _: link_rate)
+    coordinator: Any = SimpleNamespace(base_progress=lambda: 5, state=lambda: b"position")
+    fragments: Any = SimpleNamespace(base=range(2_200_000), trained=[], buffers=SimpleNamespace(base=[]))
+    late: Any = SimpleNamespace(unfrozen_lots=[])
+    state: Any = SimpleNamespace(train_state=TrainState())
+    writer = CheckpointWriter(rank.group, coordinator, fragments, late, 0, 0, None, state)
+    writer.checkpoint = rank.checkpoint
+
+    def is_due(is_leader: bool) -> bool:
+        return writer.is_due(SimpleNamespace(is_leader=is_leader, progress=9, timeline=1), is_last=True)
+
+    assert is_due(is_leader=True)
+    writer.checkpoint.write(4, {})
+    writer.checkpoint.write(5, {})
+    assert not is_due(is_leader=False)
+    assert len(list(rank.folder.glob("*.state"))) == (0 if is_slow else 2)
+
+    monkeypatch.setattr(checkpoints, "is_job_ending", lambda: True)
+    assert is_due(is_leader=True) != is_slow
+    monkeypatch.setattr(checkpoints, "is_job_ending", lambda: False)
+    assert is_due(is_leader=True)
+    monkeypatch.setattr(checkpoints, "is_job_ending", lambda: True)
+    assert is_due(is_leader=True)
