@@ -193,7 +193,8 @@ static void add (const merge_arrival_t *in)
                         push->weight);
     free (x);
     profiler_end_work (&in->part->profiler, WORK_SUMMING, begun_ns);
-    in->tensor->terms.codec = push->terms.codec;
+    if (!push->wants_int2) /* a rank on a slow link leaves the others their codec */
+        in->tensor->terms.codec = push->terms.codec;
     chunk->avoids_int2 |= !push->wants_int2;
     merges_advance (in->merges, in->ctx, chunk);
 }

@@ -83,6 +83,7 @@ static void open_round (merge_round_t *self, const chunk_push_t *push, int64_t n
         self->due_ns = due_ns;
     self->number = push->round;
     self->update = push->terms.update;
+    self->has_weight = false;
     self->expected.count = 0;
     for (size_t i = 0; i < push->expected.size; i++)
         *array_add (&self->expected) = push->expected.data[i];
@@ -102,6 +103,11 @@ static const seat_t *add_rank (merge_round_t *self, const chunk_push_t *push, ui
         open_round (self, push, now_ns);
     if (!is_late)
         merge_round_excuse (self, push->member);
+    /*  An empty push overtakes the others, and its rank does not know how long their cycle was. */
+    if (push->round == self->number && push->weight > 0 && !self->has_weight) {
+        self->update = push->terms.update;
+        self->has_weight = true;
+    }
     seat_t *seat = find_seat (self, push->member);
     if (!seat)
         seat = array_add (&self->seats);

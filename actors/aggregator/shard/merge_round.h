@@ -48,6 +48,7 @@ typedef struct {
     uint64_t closed;              /* the last round that was closed, here or on both copies */
     uint64_t number;              /* of the open round; 0: none is open */
     update_terms_t update;        /* of the open round */
+    bool has_weight;              /* a push with a weight has set update */
     int64_t due_ns;               /* when it closes at the latest */
     ARRAY (uint8_t) expected;     /* as in a push, without the ranks that have delivered */
     ARRAY (seat_t) seats;         /* at most one of each rank */

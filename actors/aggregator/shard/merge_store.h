@@ -87,7 +87,7 @@ struct merged_chunk {
 struct merged_tensor {
     char name[TENSOR_NAME_MAX + 1];
     int64_t shape;
-    round_terms_t terms;   /* name, size and timeline; the codec of the last contribution */
+    round_terms_t terms;   /* name, size and timeline; the last codec that is not int2 */
     message_order_t order; /* of the message that has brought this timeline */
     bool is_offered;       /* a rank has offered a chunk that was wanted */
     absences_t absences;

@@ -73,6 +73,20 @@ static void test_weighted_mean (void **state)
     tear_down (&f);
 }
 
+static void test_an_empty_push_does_not_set_the_rule (void **state)
+{
+    (void)state;
+    fixture_t f;
+    set_up_merges (&f);
+    for (unsigned rank = 0; rank < WORLD; rank++) {
+        f.push.terms.update.learning_rate = 1 + rank;
+        merge (&f, rank, 1, rank > 0, 1);
+    }
+    for (unsigned rank = WORLD; rank > 0; rank--)
+        expect_floats (&f, rank - 1, 1, 8);
+    tear_down (&f);
+}
+
 /*  A silent rank costs the grace once, however many chunks the tensor has. */
 static void test_grace (void **state)
 {
@@ -322,6 +336,7 @@ int main (void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test (test_weighted_mean),
+        cmocka_unit_test (test_an_empty_push_does_not_set_the_rule),
         cmocka_unit_test (test_grace),
         cmocka_unit_test (test_refusals),
         cmocka_unit_test (test_memory_is_limited),
