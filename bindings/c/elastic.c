@@ -240,6 +240,62 @@ int nexus_elastic_propose (nexus_elastic_t *elastic, const nexus_pace_t *pace, n
     return unlock (elastic->group, 0);
 }
 
+static bool is_within (double value, double max)
+{
+    return value >= 0 && value <= max;
+}
+
+int nexus_elastic_propose_roles (nexus_elastic_t *elastic, const nexus_link_class_t *own,
+                                 uint64_t prompt_rate, uint64_t late_rate, nexus_error_t *error)
+{
+    if (check_pointer ("own", own, error) < 0 ||
+        check_number ("prompt_rate", prompt_rate, 0, COORDINATION_COUNT_MAX, error) < 0 ||
+        check_number ("late_rate", late_rate, 0, prompt_rate, error) < 0 ||
+        check_number ("period", own->period, 0, COORDINATION_COUNT_MAX, error) < 0 ||
+        check_number ("cores", own->cores, 0, COORDINATION_COUNT_MAX, error) < 0)
+        return -1;
+    if (!is_within (own->speed, COORDINATION_SPEED_MAX) || !is_within (own->step_size, COORDINATION_SPEED_MAX) ||
+        !is_within (own->exchange_s, 1e6) || !is_within (own->step_s, 1e6))
+        return nexus_error_set (error, NEXUS_INVALID,
+                                "expected times from 0 to 10^6 s, and a speed and a step size from 0 to 10^15");
+    participant_t *participant = lock (elastic, error);
+    if (!participant)
+        return -1;
+    const link_class_t class = {.ranks = 1,
+                                .speed = own->speed,
+                                .exchange_ns = (uint64_t)(1e9 * own->exchange_s),
+                                .step_ns = (uint64_t)(1e9 * own->step_s),
+                                .step_size = own->step_size,
+                                .period = own->period,
+                                .cores = own->cores};
+    participant_propose_roles (participant, &class, prompt_rate, late_rate);
+    return unlock (elastic->group, 0);
+}
+
+int nexus_elastic_links (nexus_elastic_t *elastic, nexus_links_t *ret_links, nexus_error_t *error)
+{
+    _Static_assert (sizeof (ret_links->classes) == COORDINATION_CLASSES_MAX * sizeof (nexus_link_class_t),
+                    "all classes fit");
+    participant_t *participant =
+        check_pointer ("ret_links", ret_links, error) < 0 ? NULL : lock (elastic, error);
+    if (!participant)
+        return -1;
+    const link_classes_t *classes = &participant->stint.classes;
+    *ret_links = (nexus_links_t){(int)participant->stint.role, participant->link_rate, .count = classes->count};
+    for (size_t i = 0; i < classes->count; i++) {
+        const link_class_t *class = &classes->items[i];
+        ret_links->classes[i] = (nexus_link_class_t){.rate = class->rate,
+                                                     .ranks = class->ranks,
+                                                     .speed = class->speed,
+                                                     .exchange_s = (double)class->exchange_ns / 1e9,
+                                                     .step_s = (double)class->step_ns / 1e9,
+                                                     .step_size = class->step_size,
+                                                     .period = class->period,
+                                                     .cores = class->cores};
+    }
+    return unlock (elastic->group, 0);
+}
+
 int nexus_elastic_state (nexus_elastic_t *elastic, void *data, size_t size, size_t *ret_size,
                          nexus_error_t *error)
 {

@@ -17,6 +17,9 @@
     nexus_round_next. For each round it calls nexus_round_send, merges that fragment, and calls
     nexus_round_sent.
 
+    Roles. A program that calls nexus_elastic_propose_roles lets the group go on without its rank, if the
+    link of that rank is too slow. Any other rank is prompt.
+
     Only nexus_elastic_wait blocks. Any thread may call. A rank that makes no call, except for status, note
     and state, for three of its steps and at least 2 s counts as stalled until its next call: rounds do
     not expect it, and at the end of a pass others repeat its unmerged batches.
@@ -51,7 +54,7 @@ typedef struct {
     int ranks;              /* that train */
     int is_answered;        /* the coordinator has answered at least once */
     int is_founder;         /* this rank must begin a timeline */
-    int is_leader;          /* it is the lowest rank that trains */
+    int is_leader;          /* it is the lowest prompt rank that trains */
     int is_merged;          /* all that it has trained is merged, it owes no round, and after
                                a pass no healthy rank is late */
     char waits_for[200];    /* why there are no leases; or empty */
@@ -80,6 +83,32 @@ typedef struct {
     const int *expected; /* ranks; valid until the next nexus_round_next */
     size_t expected_count;
 } nexus_round_t;
+
+typedef enum {
+    NEXUS_PROMPT, /* rounds and the end of a pass wait for the rank */
+    NEXUS_LATE,   /* nothing waits for it. It should lower its weight, and drop its change in a closing round */
+    NEXUS_IDLE    /* it should drop each change. It gets hardly any leases, and a stream does not count it */
+} nexus_role_t;
+
+/*  Ranks whose links are similar. 0 is not known. */
+typedef struct {
+    uint64_t rate; /* bytes a second of the slowest of their uplinks; 0: none is slow */
+    uint64_t ranks;
+    double speed;      /* batches that they train in a second */
+    double exchange_s; /* their mean time for an exchange of all fragments */
+    /*  Of the fastest one: */
+    double step_s;
+    double step_size; /* batches of one process in a step */
+    uint64_t period;  /* steps for an update of its model */
+    uint64_t cores;
+} nexus_link_class_t;
+
+typedef struct {
+    int role;      /* of this rank: a nexus_role_t */
+    uint64_t rate; /* of its uplink, as above */
+    size_t count;  /* 0: the coordinator has not told them */
+    nexus_link_class_t classes[32]; /* of the ranks that train, the fastest links first */
+} nexus_links_t;
 
 /*  Begins to report to the coordinator, and does not wait for it. A process has one at a time.
 
@@ -120,6 +149,14 @@ NEXUS_EXPORT int nexus_elastic_set_step (nexus_elastic_t *elastic, uint64_t batc
 /*  Proposes how to merge. The proposal of the leader counts. */
 NEXUS_EXPORT int nexus_elastic_propose (nexus_elastic_t *elastic, const nexus_pace_t *pace,
                                         nexus_error_t *error);
+/*  Describes this rank, and proposes the uplinks that a prompt and a late rank need, in bytes a second; 0
+    proposes nothing. The proposal of the rank with the fastest link counts. Nexus sets rate and ranks of own.
+    A rank drops a change by a merge with the weight 0, which it reports as not accepted. */
+NEXUS_EXPORT int nexus_elastic_propose_roles (nexus_elastic_t *elastic, const nexus_link_class_t *own,
+                                              uint64_t prompt_rate, uint64_t late_rate,
+                                              nexus_error_t *error);
+NEXUS_EXPORT int nexus_elastic_links (nexus_elastic_t *elastic, nexus_links_t *ret_links,
+                                      nexus_error_t *error);
 /*  Copies up to size bytes of the position for a checkpoint; *ret_size gets its whole size, at most 2 MiB.
     The position is a few cycles old, so that this rank's base contains all batches that it calls done.
     Its size is 0 if the rank has joined too recently to know one, or trains a stream on after rank 0 has

@@ -133,7 +133,7 @@ def test_what_no_weight_can_stop_is_not_sent(value, text):
 def test_an_elastic_rank_sends_only_a_plausible_jump(size, attempt, cycle, is_sent):
     """The group and the coordinator are mocks, because a test cannot choose who is in a real round."""
     weights, group, coordinator = torch.ones(4), Mock(rank=3, attempt=attempt), Mock()
-    coordinator.next_round.side_effect = [Mock(grace=0.0, fragment=0, learning_rate=1.0, momentum=0.0), None]
+    coordinator.next_round.side_effect = [Mock(number=1, grace=0.0, fragment=0, learning_rate=1.0, momentum=0.0), None]
     coordinator.send.return_value, coordinator.status.return_value = 5, Mock(cycle=cycle)
     merger = Merger(
         group,

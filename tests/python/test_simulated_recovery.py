@@ -3,20 +3,14 @@
 NEXUS_SEEDS=20 strikes at so many moments in each test that varies them.
 """
 
-import functools
-import multiprocessing
 import os
 import random
 import re
-import sys
-from concurrent.futures import ProcessPoolExecutor
 from dataclasses import replace
-from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-
-sys.path.append(str(Path(__file__).parents[1] / "simulation"))
+from simulated import simulated  # isort: skip (it finds the package training)
 
 from training import checks, runner
 from training.kernel import kernel
@@ -26,21 +20,6 @@ SEEDS = range(int(os.environ.get("NEXUS_SEEDS", "2")))
 MEAN = {"every": 3, "overlap": 2, "outer_lr": 1, "outer_momentum": 0, "codec": "none"}
 MOMENTUM = {**MEAN, "outer_lr": 0.7, "outer_momentum": 0.5}
 AUTOMATIC = {**MEAN, "every": None, "overlap": None}
-
-
-@functools.cache
-def start_simulator():
-    """The simulator replaces the clocks, so it gets its own process."""
-    os.environ["PYTHONHASHSEED"] = "0"
-    return ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), runner.prepare, (6,))
-
-
-def call_test(name, arguments):
-    globals()[name].__wrapped__(**arguments)
-
-
-def simulated(test):
-    return functools.wraps(test)(lambda **named: start_simulator().submit(call_test, test.__name__, named).result())
 
 
 class Outcome(NamedTuple):

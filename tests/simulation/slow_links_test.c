@@ -249,6 +249,26 @@ static void a_reader_without_progress_does_not_stop_the_rounds (void **state)
     finish_job (world);
 }
 
+static void the_others_keep_their_cycle_beside_a_late_rank (void **state)
+{
+    (void)state;
+    const wiring_t wiring = wire (25e6, (double[]){200, 200, 200, 8});
+    const plan_t plan = {1, 3000, 6, 10, 2, .step_ms = {250, 250, 250, 250}, .delay_ms = 15};
+    world_t *world = new_wired_world (1, &plan, &wiring);
+    start_with_one_upload (world);
+    run_checked (world, join_s (world, 3));
+    for (size_t rank = 0; rank < RANKS; rank++) {
+        world->current[rank]->counters.link_rate = (uint64_t)wiring.rates[rank][UP];
+        participant_propose_roles (participant_of (world->current[rank]), &(link_class_t){0},
+                                   (uint64_t)(50 * MBIT), 1);
+    }
+    const uint64_t cycles = world->cycles, batches = participant_of (world->current[3])->batches;
+    run_checked (world, 50);
+    assert_true (world->cycles >= cycles + 19);
+    assert_true (participant_of (world->current[3])->batches > batches);
+    finish_job (world);
+}
+
 /*  ---- seeds ---------------------------------------------------------------------------------- */
 
 /*  Returns a number between the two, each power of ten with the same chance. */
@@ -321,6 +341,7 @@ static const struct CMUnitTest tests[] = {
     cmocka_unit_test (the_others_go_on_exchanging_while_a_newcomer_reads),
     cmocka_unit_test (a_rank_that_returns_from_a_long_test_catches_up),
     cmocka_unit_test (a_reader_without_progress_does_not_stop_the_rounds),
+    cmocka_unit_test (the_others_keep_their_cycle_beside_a_late_rank),
     cmocka_unit_test (each_job_starts_and_ends_and_each_newcomer_trains),
 };
 

@@ -7,6 +7,7 @@
 enum {
     LEASE_BATCHES_MIN = 32, /* more than a loader prefetches at once */
     LEASE_RANGES_MAX = 64,
+    TRIAL_BATCHES = 4, /* an idle rank trains them, so that its speed is known */
     TAKINGS_MAX = 32, /* in one decision, because each one looks at all ranks */
 };
 #define LEASE_NS_MIN 250e6
@@ -23,19 +24,27 @@ static bool is_overdue (const peers_t *peers, const peer_t *peer)
            (double)intervals_size (&peer->unmerged) < peers->speed * (double)state->step_ns;
 }
 
+/*  Returns whether the end of a pass waits for the batches of a rank. Other ranks take those of the others, when
+    nothing else is free. */
+static bool is_awaited (const peer_t *peer)
+{
+    return peer->is_healthy && peer->role == RANK_PROMPT;
+}
+
 void grants_count (grants_t *self, peers_t *peers, const position_t *position)
 {
     intervals_t covered = {0}, leased = {0}, stalled = {0};
     intervals_append (&covered, &position->done);
     for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++)
-        intervals_append (peer->is_healthy ? &covered : &stalled, &peer->unmerged);
+        intervals_append (is_awaited (peer) ? &covered : &stalled, &peer->unmerged);
     if (PLANTED (LOST_STAYS_TRAINED))
         intervals_append (&covered, &position->trained);
     intervals_sort (&covered);
     for (peer_t *peer = peers->items; peer < peers->items + peers->count; peer++) {
         intervals_subtract (&peer->leased, &covered);
         intervals_subtract (&peer->yielded, &covered);
-        peer->keeps_leases = peer->is_healthy && !is_overdue (peers, peer);
+        intervals_subtract (&peer->leased, &peer->unmerged);
+        peer->keeps_leases = is_awaited (peer) && !is_overdue (peers, peer);
         intervals_append (peer->keeps_leases ? &leased : &stalled, &peer->leased);
     }
     intervals_sort (&leased);
@@ -58,7 +67,8 @@ void grants_count (grants_t *self, peers_t *peers, const position_t *position)
 
 static bool wants_lease (const peer_t *peer)
 {
-    return peer->is_in_pass && peer->keeps_leases && peer->state.wants_lease && !peer->lease_serial &&
+    return peer->is_in_pass && (peer->keeps_leases || peer->role != RANK_PROMPT) &&
+           peer->state.wants_lease && !peer->lease_serial &&
            peer->leased.count < COORDINATION_RANK_RANGES_MAX / 2;
 }
 
@@ -84,6 +94,19 @@ static uint64_t choose_size (const peers_t *peers, const peer_t *peer, uint64_t 
     /*  All would wait for a last batch of a slow rank. */
     const double fair = peer->batch_ns <= 2 * peers->batch_ns ? ceil (share) : floor (share);
     return (uint64_t)fmax (0, fmin (usual, fair - (double)peer->held));
+}
+
+/*  A late rank stops so early that its last change arrives before the pass ends. One exchange may be on its way
+    before that change. */
+static uint64_t choose_slow_size (const peers_t *peers, const peer_t *peer, const group_counters_t *counters,
+                                  uint64_t untrained)
+{
+    if (peer->role == RANK_IDLE)
+        return TRIAL_BATCHES - least_of (TRIAL_BATCHES, peer->state.batches + peer->held);
+    const double cycle_ns = (double)counters->pace.every * peers->batch_ns;
+    const double exchange_ns = fmax (cycle_ns, (double)peer->state.own_class.exchange_ns);
+    const double meanwhile = (2 * exchange_ns + cycle_ns) * (peers->speed - 1 / peer->batch_ns);
+    return choose_size (peers, peer, counters->pace.every, (uint64_t)fmax (0, (double)untrained - meanwhile));
 }
 
 static void revoke_stalled (peers_t *peers, interval_t range)
@@ -165,15 +188,21 @@ void grants_make (grants_t *self, peers_t *peers, const position_t *position, in
     const uint64_t untrained = intervals_size (&self->untrained);
     peer_t *const end = peers->items + peers->count;
     for (peer_t *peer = peers->items; peer < end; peer++)
-        if (wants_lease (peer))
-            grant (self, peers, peer,
-                   choose_size (peers, peer, position->counters.pace.every, untrained));
+        if (peer->role == RANK_IDLE && peer->state.batches >= TRIAL_BATCHES && peer->leased.count) {
+            peer->leased.count = 0;
+            peer_change_leases (peer);
+        } else if (wants_lease (peer) && peer->role == RANK_PROMPT) {
+            grant (self, peers, peer, choose_size (peers, peer, position->counters.pace.every, untrained));
+        } else if (wants_lease (peer)) {
+            const uint64_t size = choose_slow_size (peers, peer, &position->counters, untrained);
+            grant (self, peers, peer, least_of (size, intervals_size (&self->free)));
+        }
     if (self->free.count || self->stalled.count)
         return;
     slowest_t slowest = find_slowest (peers, now_ns);
     int takings = 0;
     for (peer_t *peer = peers->items; peer < end && slowest.peer && takings < TAKINGS_MAX; peer++)
-        if (wants_lease (peer) && !peer->held && take_over (&slowest, peer, now_ns)) {
+        if (wants_lease (peer) && peer->keeps_leases && !peer->held && take_over (&slowest, peer, now_ns)) {
             slowest = find_slowest (peers, now_ns);
             takings++;
         }

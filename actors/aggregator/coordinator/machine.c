@@ -169,6 +169,7 @@ static void count (machine_t *self, int64_t now_ns)
     const int leader = self->peers.leader;
     if (leader != PEER_NONE && self->peers.items[leader].state.proposal.every)
         self->position.counters.pace = self->peers.items[leader].state.proposal;
+    self->classes = roles_list_classes (&self->peers);
     grants_count (&self->grants, &self->peers, &self->position);
     rounds_plan (&self->rounds, &self->peers, &self->position);
 }
@@ -343,7 +344,8 @@ static rank_directive_t make_common_directive (const machine_t *self, arena_t *a
                               .waits_for = self->waits_for,
                               .is_closed = self->is_closed,
                               .link_rate = self->rounds.link_rate,
-                              .ended_at = self->ended_at};
+                              .ended_at = self->ended_at,
+                              .classes = {(link_class_t *)self->classes.items, self->classes.count}};
 }
 
 /*  Decides, and returns whether all ranks must learn the result now. */
@@ -387,6 +389,7 @@ void machine_decide (machine_t *self, int64_t now_ns, machine_send_fn *send, voi
             directive.unmerged = self->peers.unmerged - (peer->trains ? peer->state.unmerged : 0);
             directive.is_founder = self->timelines.founder == (int)rank;
             directive.is_leader = self->peers.leader == (int)rank;
+            directive.role = (int)peer->role;
             directive.leased =
                 intervals_encode (&peer->leased, COORDINATION_RANK_RANGES_MAX, &arena);
             trim_position (self, peer, directive.is_leader, now_ns, &directive.position);

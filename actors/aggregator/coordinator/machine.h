@@ -7,6 +7,7 @@
         intervals    sets of batches or ranks
         position     what the group has done
         peers        the ranks
+        roles        which of them the common work waits for
         grants       who trains what
         rounds       the limit, and when a round closes
         timelines    the founder
@@ -16,6 +17,7 @@
 #pragma once
 
 #include "actors/aggregator/coordinator/grants.h"
+#include "actors/aggregator/coordinator/roles.h"
 #include "actors/aggregator/coordinator/rounds.h"
 #include "actors/aggregator/coordinator/timelines.h"
 #include "actors/protocol/messages/cluster.h"
@@ -32,6 +34,7 @@ typedef struct {
     peers_t peers;
     grants_t grants;
     rounds_t rounds;
+    link_classes_t classes;
     timelines_t timelines;
     headline_t headline;
     uint64_t serial; /* before the first directive of the newest peer */

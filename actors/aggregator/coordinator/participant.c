@@ -2,6 +2,7 @@
 
 #include "actors/aggregator/coordinator/rounds.h"
 #include "actors/aggregator/coordinator/timelines.h"
+#include "actors/protocol/rules/kept_changes.h"
 #include "runtime/planted.h"
 
 #include <inttypes.h>
@@ -284,6 +285,16 @@ void participant_propose (participant_t *self, const merge_pace_t *pace)
     self->proposal = *pace;
 }
 
+void participant_propose_roles (participant_t *self, const link_class_t *own, uint64_t prompt_rate,
+                                uint64_t late_rate)
+{
+    self->is_due |= !self->knows_roles || (prompt_rate && !self->prompt_rate);
+    self->knows_roles = true;
+    self->own_class = *own;
+    self->prompt_rate = prompt_rate;
+    self->late_rate = late_rate;
+}
+
 void participant_touch (participant_t *self, int64_t now_ns)
 {
     self->timing.active_ns = now_ns;
@@ -296,9 +307,11 @@ void participant_touch (participant_t *self, int64_t now_ns)
 static merge_pace_t current_pace (const participant_t *self)
 {
     const merge_pace_t *agreed = &self->position.counters.pace;
+    merge_pace_t pace = agreed->every ? *agreed : (merge_pace_t){.learning_rate = 1};
     if (self->proposal.every && (self->stint.is_leader || !agreed->every))
-        return self->proposal;
-    return agreed->every ? *agreed : (merge_pace_t){.learning_rate = 1};
+        pace = self->proposal;
+    pace.waits &= self->stint.role == RANK_PROMPT;
+    return pace;
 }
 
 /*  Returns the batches of a cycle, if this rank is the fastest. */
@@ -463,6 +476,8 @@ int participant_trained (participant_t *self, const participant_lease_t *lease, 
         return 0;
     timing_end_step (&self->timing, batches, now_ns);
     self->is_due |= self->timing.steps.count - 1 < 2; /* the first times */
+    if (!lease && stint->role == RANK_IDLE) /* no rank would repeat them, so they are no progress */
+        return 0;
     self->batches += batches;
     const uint64_t every = cycle_batches (self);
     /*  Rounds that could not open in time are not made up for. */
@@ -488,9 +503,12 @@ int participant_trained (participant_t *self, const participant_lease_t *lease, 
 static duties_t find_duties (const participant_t *self)
 {
     const group_counters_t *counters = &self->position.counters;
+    /*  Each answer would be the whole model, and take the aggregators' links from the other ranks. */
+    const bool is_left_behind =
+        self->stint.role == RANK_IDLE && count_behind (self) > KEPT_CHANGES_MAX * self->fragments;
     return (duties_t){.opened = counters->opened,
                       .closing = counters->closing,
-                      .required = self->stint.is_working
+                      .required = self->stint.is_working && !is_left_behind
                                       ? counters->opened
                                       : most_of (counters->closing, self->stint.wants_round),
                       .batches = self->batches};
@@ -599,7 +617,8 @@ static bool may_open_round (participant_t *self)
     const uint64_t every = cycle_batches (self), next = self->position.counters.opened + 1;
     /*  After its last lease, the next round should belong to the closing cycle. */
     const bool may_be_at_end = stint->pass.batches && is_idle (&stint->holdings);
-    return stint->is_working && !may_be_at_end && every && stint->credit >= every &&
+    return stint->is_working && stint->role == RANK_PROMPT && !may_be_at_end && every &&
+           stint->credit >= every &&
            next <= least_of (stint->round_limit, COORDINATION_COUNT_MAX) &&
            stint->sends.flying < OPEN_ROUNDS_MAX &&
            !sends_is_flying (sends_of_round (&stint->sends, next));
@@ -728,6 +747,8 @@ static const char *explain_wait (const participant_t *self)
 {
     if (!self->answered_sequence || self->is_unanswered)
         return "the coordinator, beside the first aggregator, does not answer";
+    if (self->stint.role == RANK_IDLE && position_has_leases (&self->position))
+        return "the link of this rank is too slow, so the other ranks train all batches";
     return participant_catches_up (self) ? "this rank gets the changes that it has missed"
                                          : self->waits_for;
 }
@@ -821,6 +842,8 @@ static rank_state_t describe (const participant_t *self, int64_t now_ns)
     const uint64_t patience_ns = timing_patience_ns (&self->timing, now_ns);
     const uint64_t silence_ns =
         (uint64_t)participant_period_ns (self) + PERIOD_NS_MIN + timing_silence_ns (&self->timing);
+    link_class_t own_class = self->own_class;
+    own_class.rate = least_of (self->link_rate, COORDINATION_COUNT_MAX);
     return (rank_state_t){.trains = stint->trains && !self->failure.code,
                           .contributes = contributes (self),
                           .has_left = self->has_left,
@@ -845,7 +868,11 @@ static rank_state_t describe (const participant_t *self, int64_t now_ns)
                           .keeps_seal = keeps_seal (self),
                           .unmerged = least_of (count_unmerged (self) + stint->late_batches,
                                                 COORDINATION_COUNT_MAX),
-                          .ended_at = least_of (stint->ended_at, COORDINATION_COUNT_MAX)};
+                          .ended_at = least_of (stint->ended_at, COORDINATION_COUNT_MAX),
+                          .knows_roles = self->knows_roles,
+                          .own_class = own_class,
+                          .prompt_rate = self->prompt_rate,
+                          .late_rate = self->late_rate};
 }
 
 static record_ints_t encode_and_clear (intervals_t *places, arena_t *arena)
@@ -954,6 +981,11 @@ static void take_orders (participant_t *self, const rank_directive_t *directive)
     stint->round_limit = directive->round_limit;
     stint->is_leader = directive->is_leader && stint->trains;
     stint->ranks = directive->ranks;
+    self->changes += stint->role != (rank_role_t)directive->role;
+    stint->role = (rank_role_t)directive->role;
+    stint->classes.count = least_of (directive->classes.count, COORDINATION_CLASSES_MAX);
+    for (size_t i = 0; i < stint->classes.count; i++)
+        stint->classes.items[i] = directive->classes.items[i];
     stint->rank_0_ended_at = directive->ended_at;
     if (directive->is_closed)
         stint->closed = most_of (stint->closed, directive->position.counters.closing);

@@ -17,6 +17,7 @@
 #include "actors/aggregator/coordinator/holdings.h"
 #include "actors/aggregator/coordinator/lap.h"
 #include "actors/aggregator/coordinator/restore_point.h"
+#include "actors/aggregator/coordinator/roles.h"
 #include "actors/aggregator/coordinator/timing.h"
 
 /*  What the group had merged at some moment, and the counters of its position then. */
@@ -46,6 +47,8 @@ typedef struct {
     restore_point_t restore;
     /*  From the last directive. */
     bool is_leader;
+    rank_role_t role;
+    link_classes_t classes;
     uint64_t ranks, dropped, round_limit, others_unmerged, rank_0_ended_at;
     intervals_t expected[2]; /* by "is closing" */
     uint64_t grace_ns[2];
@@ -55,11 +58,15 @@ typedef struct {
     uint64_t rank, world, width;
     uint64_t step_batches;   /* of the group, in a step; 0: the program has the group's batch size */
     uint64_t epoch, running; /* as in the view; the actor sets them */
+    uint64_t link_rate;      /* of its uplink; 0: it is not slow. The actor sets it. */
 
     /*  The program. */
     bool is_open, has_left;
     uint64_t model, seed, fragments;
     merge_pace_t proposal;
+    bool knows_roles;
+    link_class_t own_class;          /* without its rate */
+    uint64_t prompt_rate, late_rate; /* as in its reports */
     nexus_error_t failure; /* this rank does not fit to the group */
     position_t founding;   /* begun and not published */
     uint64_t batches, streamed, fresh;
@@ -140,6 +147,9 @@ void participant_set_width (participant_t *self, uint64_t width);
 /*  Says that the rank cuts its own steps out of its leases. It then accepts any length of a pass. */
 void participant_set_step (participant_t *self, uint64_t batches);
 void participant_propose (participant_t *self, const merge_pace_t *pace);
+/*  Says that the program follows its role, how fast it is, and which rates should divide the roles. */
+void participant_propose_roles (participant_t *self, const link_class_t *own, uint64_t prompt_rate,
+                                uint64_t late_rate);
 
 void participant_begin_pass (participant_t *self, const pass_opening_t *pass, int64_t now_ns);
 void participant_end_pass (participant_t *self, uint64_t number, int64_t now_ns);

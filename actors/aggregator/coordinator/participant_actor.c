@@ -12,13 +12,18 @@ RECORD_DEFINE (participant_wake, 0, 0, "The program has changed its participant.
 /* clang-format on */
 
 enum { COPIES = 2, PAUSE_NS = 1000000 /* between two reports, at least */ };
+/*  An idle rank sends nothing, so only a test shows that its link has become faster. */
+#define LINK_TEST_PERIOD_NS INT64_C (60000000000)
+enum { LINK_TEST_SECONDS = 4 }; /* of a link on which the rank would be prompt */
 
 typedef struct {
     participant_shared_t *shared;
     message_t *view;
     bool is_connected;              /* coordinators is of that view */
     address_t coordinators[COPIES]; /* the one in use first; a zero node: none */
+    uint64_t tested_rate;           /* of the uplink, if the job has several sites; else 0 */
     int64_t reported_ns;
+    int64_t idle_ns; /* since then the rank is idle, and has not tested its link */
     uint64_t timer;
     int64_t timer_ns; /* when it expires; 0: there is none */
 } participant_actor_t;
@@ -84,6 +89,18 @@ static bool dial_host (context_t *ctx, const group_view_t *view, const record_ke
     return false;
 }
 
+static uint64_t find_tested_rate (const group_view_t *view, uint64_t rank)
+{
+    const group_host_t *const hosts = view->hosts.items, *own = NULL;
+    for (size_t i = 0; rank < view->members.count && i < view->hosts.count; i++)
+        if (record_key_equal (&hosts[i].node, &view->members.items[rank].node))
+            own = &hosts[i];
+    for (size_t i = 0; own && own->site && i < view->hosts.count; i++)
+        if (hosts[i].site && strcmp (hosts[i].site, own->site) != 0)
+            return own->uplink;
+    return 0;
+}
+
 static void connect_coordinators (participant_actor_t *self, context_t *ctx)
 {
     const group_view_t *view = self->view->body;
@@ -110,7 +127,22 @@ static void connect_coordinators (participant_actor_t *self, context_t *ctx)
     participant->running = 0;
     for (size_t i = 0; i < view->members.count; i++)
         participant->running += !record_key_is_zero (&view->members.items[i].key);
+    self->tested_rate = find_tested_rate (view, participant->rank);
     self->is_connected = true;
+}
+
+/*  The result comes as a link_load, to the contributor. */
+static void test_idle_link (participant_actor_t *self, context_t *ctx)
+{
+    const participant_t *participant = &self->shared->participant;
+    const address_t lane = address_local ("lane", 0);
+    const bool is_idle = participant->stint.role == RANK_IDLE;
+    if (is_idle && context_now (ctx) - self->idle_ns < LINK_TEST_PERIOD_NS)
+        return;
+    if (is_idle)
+        context_send (ctx, &lane, &link_measure_record,
+                      &(link_measure_t){LINK_TEST_SECONDS * participant->prompt_rate});
+    self->idle_ns = context_now (ctx);
 }
 
 static void send_report (participant_actor_t *self, context_t *ctx)
@@ -127,9 +159,12 @@ static void send_report (participant_actor_t *self, context_t *ctx)
     participant->timing.fragment_bytes = atomic_load (&counters->base_bytes);
     atomic_store (&counters->batches, participant->batches);
     atomic_store (&counters->base_progress, participant_status (participant).base_progress);
+    const uint64_t link_rate = atomic_load (&counters->link_rate);
+    participant->link_rate = link_rate ? link_rate : self->tested_rate;
+    test_idle_link (self, ctx);
     arena_init (&arena, 0, NULL, 0);
     rank_report_t report = participant_report (participant, context_now (ctx), &arena);
-    report.state.link_rate = atomic_load (&counters->link_rate);
+    report.state.link_rate = link_rate;
     for (size_t i = 0; i < COPIES; i++)
         if (!record_key_is_zero (&self->coordinators[i].node))
             context_send (ctx, &self->coordinators[i], &rank_report_record, &report);

@@ -1,9 +1,10 @@
 #include "actors/aggregator/coordinator/peers.h"
 
+#include "actors/aggregator/coordinator/roles.h"
 #include "runtime/planted.h"
 
-/*  A leader that tests its model for a short time stays the leader. */
-#define LEADER_PATIENCE_NS INT64_C (60000000000)
+/*  A rank that tests its model for a short time still leads, and still sets the pace. */
+#define PRESENCE_NS INT64_C (60000000000)
 /*  The first rank in a pass leaves work for those that follow within this time. */
 #define BETWEEN_PASSES_NS INT64_C (1000000000)
 
@@ -37,7 +38,7 @@ static void count_speeds (peers_t *self)
         if (!peer->has_share)
             continue;
         self->speed += 1 / peer->batch_ns;
-        if (self->batch_ns <= 0 || peer->batch_ns < self->batch_ns)
+        if (peer->role == RANK_PROMPT && (self->batch_ns <= 0 || peer->batch_ns < self->batch_ns))
             self->batch_ns = peer->batch_ns;
     }
 }
@@ -48,7 +49,6 @@ void peers_count (peers_t *self, const position_t *position, int64_t now_ns)
     int lowest = PEER_NONE;
     self->now_ns = now_ns;
     self->training = self->left = self->unmerged = 0;
-    self->leader = PEER_NONE;
     for (size_t rank = self->count; rank-- > 0;) {
         peer_t *peer = &self->items[rank];
         const int64_t overdue_ns = now_ns - peer->heard_ns - (int64_t)peer->state.patience_ns;
@@ -60,8 +60,6 @@ void peers_count (peers_t *self, const position_t *position, int64_t now_ns)
             peer->is_healthy && position_is_open (position) && peer->state.begun == passes + 1;
         if (peer->is_healthy && peer->state.contributes)
             peer->contributed_ns = now_ns;
-        peer->has_share = peer->is_in_pass ||
-                          (peer->is_healthy && now_ns - peer->contributed_ns < BETWEEN_PASSES_NS);
         self->training += peer->trains;
         self->unmerged += peer->trains ? peer->state.unmerged : 0;
         self->left += peer->state.has_left;
@@ -69,10 +67,16 @@ void peers_count (peers_t *self, const position_t *position, int64_t now_ns)
             peer->healthy_ns = now_ns;
         if (peer->trains)
             lowest = (int)rank;
-        if (peer->trains && now_ns - peer->healthy_ns < LEADER_PATIENCE_NS)
-            self->leader = (int)rank;
+        peer->is_present = peer->trains && now_ns - peer->healthy_ns < PRESENCE_NS;
     }
-    if (self->leader == PEER_NONE)
-        self->leader = lowest;
+    roles_assign (self, position);
+    self->leader = lowest;
+    for (size_t rank = self->count; rank-- > 0;) {
+        peer_t *peer = &self->items[rank];
+        if (peer->is_present && peer->role == RANK_PROMPT)
+            self->leader = (int)rank;
+        const bool comes_soon = peer->is_healthy && now_ns - peer->contributed_ns < BETWEEN_PASSES_NS;
+        peer->has_share = peer->role != RANK_IDLE && (peer->is_in_pass || comes_soon);
+    }
     count_speeds (self);
 }

@@ -35,8 +35,10 @@ typedef struct {
     bool trains;                        /* in the current timeline */
     bool is_active;                     /* it has that timeline, and is neither stalled nor silent */
     bool is_healthy;                    /* it trains, and is active */
+    bool is_present;                    /* it trains, and was healthy lately */
+    rank_role_t role;                   /* roles.h */
     bool is_in_pass;                    /* it is healthy, and in the open pass */
-    bool has_share;                     /* it is in the open pass, or will be soon */
+    bool has_share;                     /* it takes batches of the open pass, or will soon */
     int64_t healthy_ns, contributed_ns; /* when it was healthy last, and also contributed */
     double batch_ns; /* its time for a batch; the mean of the others if that is not known */
 } peer_t;
@@ -51,7 +53,7 @@ typedef struct {
     uint64_t unmerged;     /* batches of those that train */
     int leader;            /* or PEER_NONE */
     double speed;          /* batches in a ns, of those with a share */
-    double batch_ns;       /* of the fastest of them */
+    double batch_ns;       /* of the fastest of them that is prompt */
 } peers_t;
 
 /*  Forgets a process. */

@@ -19,10 +19,10 @@ enum { STEP_CYCLES_MAX = 16 };
 
 static bool contributes (const peer_t *peer)
 {
-    return peer->is_healthy && peer->state.contributes;
+    return peer->is_healthy && peer->state.contributes && peer->role == RANK_PROMPT;
 }
 
-/*  Of the ranks that contribute; 0: not known. The usual times are those that MAIN_SHARE of the work keeps. */
+/*  Of the prompt ranks that contribute; 0: not known. The usual times are those that MAIN_SHARE of the work keeps. */
 typedef struct {
     double shortest_step_ns, cycle_ns;
     double step_ns, delivery_ns, byte_ns;
@@ -126,7 +126,8 @@ static void set_limits (rounds_t *self, const peers_t *peers, const group_counte
     for (size_t rank = 0; rank < peers->count && !PLANTED (NO_ROUND_LIMIT); rank++) {
         const peer_t *peer = &peers->items[rank];
         const rank_state_t *state = &peer->state;
-        if (!peer->is_active || (double)state->step_ns > STEP_CYCLES_MAX * times->cycle_ns)
+        if (!peer->is_active || peer->role != RANK_PROMPT ||
+            (double)state->step_ns > STEP_CYCLES_MAX * times->cycle_ns)
             continue;
         if (state->round_limit)
             self->limit = least_of (self->limit, state->round_limit);
@@ -230,7 +231,7 @@ bool rounds_close (const rounds_t *self, const peers_t *peers, position_t *posit
     if (!position_is_between_passes (position)) /* the open pass has its own closing cycle */
         return true;
     for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++)
-        if (peer->trains && !(is_sealed && peer->state.keeps_seal))
+        if (peer->trains && peer->role == RANK_PROMPT && !(is_sealed && peer->state.keeps_seal))
             add_to_closing (&closing, peer, position, peers->now_ns);
     if (closing.is_awaited)
         return false;

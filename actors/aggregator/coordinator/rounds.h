@@ -2,8 +2,8 @@
 
     The fastest rank opens the ordinary rounds itself, so their pace does not depend on the way to the
     coordinator. The coordinator sets a limit: no healthy rank may fall so far behind that the shards
-    reject it. A slow link therefore makes cycles longer, while all ranks train on. A rank that reads the
-    model or catches up sets a limit of its own (lap.h).
+    reject it. A rank that reads the model or catches up sets a limit of its own (lap.h). All this holds
+    only for prompt ranks (roles.h).
 
     Pure functions.
 */

@@ -16,6 +16,10 @@ RECORD_DEFINE (group_position, 0, 0, "What the ranks of an elastic job have done
 #define RECORD_SELF saved_position_t
 RECORD_DEFINE (saved_position, 0, 0, "The position of an elastic job in a checkpoint.", SAVED_POSITION)
 #undef RECORD_SELF
+RECORD_ENUM_DEFINE (rank_role, RANK_ROLES)
+#define RECORD_SELF link_class_t
+RECORD_DEFINE (link_class, 0, 0, "Ranks of an elastic job whose links are similar.", LINK_CLASS)
+#undef RECORD_SELF
 #define RECORD_SELF rank_state_t
 RECORD_DEFINE (rank_state, 0, 0, "What a rank of an elastic job does.", RANK_STATE)
 #undef RECORD_SELF

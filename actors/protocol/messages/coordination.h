@@ -24,7 +24,9 @@ enum {
     COORDINATION_NOTE_MAX = 65536,
     COORDINATION_GROUP_RANGES_MAX = 32768, /* intervals in a set of the group */
     COORDINATION_RANK_RANGES_MAX = 1024,   /* in a set of one rank */
+    COORDINATION_CLASSES_MAX = 32,
 };
+#define COORDINATION_SPEED_MAX   1e15
 #define COORDINATION_BATCHES_MAX ((UINT64_C (1) << COORDINATION_PASS_SHIFT) - 1)
 /*  Sums of a few counters or durations do not overflow. */
 #define COORDINATION_COUNT_MAX (UINT64_C (1) << 52)
@@ -78,6 +80,21 @@ RECORD_DECLARE (group_position, GROUP_POSITION)
     F (RECORD, position, group_position, .doc = "With sets and note.")
 RECORD_DECLARE (saved_position, SAVED_POSITION)
 
+/*  What the common work expects of a rank: see coordinator/roles.h. It has the order of nexus_role_t. */
+#define RANK_ROLES(E) E (RANK_PROMPT, "prompt") E (RANK_LATE, "late") E (RANK_IDLE, "idle")
+RECORD_ENUM (rank_role, RANK_ROLES)
+
+#define LINK_CLASS(F) \
+    F (UINT, rate,        _, .since = 6, .max = COORDINATION_COUNT_MAX, .unit = "bytes", .doc = "What the slowest of their uplinks carries each second; 0: none is slow.") \
+    F (UINT, ranks,       _, .since = 6, .max = 4096, .doc = "How many they are.") \
+    F (REAL, speed,       _, .since = 6, .min = 0, .max = COORDINATION_SPEED_MAX, .doc = "The batches that they train in a second; 0: not known.") \
+    F (UINT, exchange_ns, _, .since = 6, .max = COORDINATION_COUNT_MAX, .unit = "ns", .doc = "Their mean time for an exchange of all fragments; 0: not known.") \
+    F (UINT, step_ns,     _, .since = 6, .max = COORDINATION_COUNT_MAX, .unit = "ns", .doc = "Of the fastest one: the time for a step; 0: not known ...") \
+    F (REAL, step_size,   _, .since = 6, .min = 0, .max = COORDINATION_SPEED_MAX, .doc = "... the batches of one process in that step ...") \
+    F (UINT, period,      _, .since = 6, .max = COORDINATION_COUNT_MAX, .doc = "... its steps for an update of its model ...") \
+    F (UINT, cores,       _, .since = 6, .max = COORDINATION_COUNT_MAX, .doc = "... and its processor's cores.")
+RECORD_DECLARE (link_class, LINK_CLASS)
+
 #define RANK_STATE(F) \
     F (BOOL,   trains,      _, .doc = "It has the base of its timeline.") \
     F (BOOL,   contributes, _, .doc = "It is in the open pass, or has unmerged batches.") \
@@ -103,7 +120,11 @@ RECORD_DECLARE (saved_position, SAVED_POSITION)
     F (RECORD, transfer,    model_transfer, .since = 5, .doc = "Of its model.") \
     F (BOOL,   keeps_seal,  _, .since = 6, .doc = "After a sealed closing cycle, it needs no further round until a pass begins.") \
     F (UINT,   unmerged,    _, .since = 6, .max = COORDINATION_COUNT_MAX, .doc = "Its batches that a fragment has yet to merge.") \
-    F (UINT,   ended_at,    _, .since = 6, .max = COORDINATION_COUNT_MAX, .doc = "The progress at which its program has ended its training after a closing cycle; 0: it has not.")
+    F (UINT,   ended_at,    _, .since = 6, .max = COORDINATION_COUNT_MAX, .doc = "The progress at which its program has ended its training after a closing cycle; 0: it has not.") \
+    F (BOOL,   knows_roles, _, .since = 6, .doc = "Its program follows its role.") \
+    F (RECORD, own_class,   link_class, .since = 6, .doc = "This rank alone.") \
+    F (UINT,   prompt_rate, _, .since = 6, .max = COORDINATION_COUNT_MAX, .unit = "bytes", .doc = "It proposes that a prompt rank needs this uplink; 0: no proposal.") \
+    F (UINT,   late_rate,   _, .since = 6, .max = COORDINATION_COUNT_MAX, .unit = "bytes", .doc = "The same for a late rank.")
 RECORD_DECLARE (rank_state, RANK_STATE)
 
 #define RANK_REPORT(F) \
@@ -141,9 +162,11 @@ RECORD_DECLARE (round_plan, ROUND_PLAN)
     F (INTS,   leased,         _, .max = 2 * COORDINATION_RANK_RANGES_MAX, .doc = "Places that the rank must train. It gives up others that it has not handed out.") \
     F (STRING, waits_for,      _, .max = 199, .doc = "Why there are no leases, or which rank delays the rounds.") \
     F (BOOL,   is_closed,      _, .doc = "The newest closing cycle has merged the work of all healthy ranks.") \
-    F (UINT,   link_rate,      _, .since = 4, .unit = "bytes", .doc = "The usual one of the ranks.") \
+    F (UINT,   link_rate,      _, .since = 4, .unit = "bytes", .doc = "The usual one of the prompt ranks.") \
     F (UINT,   unmerged,       _, .since = 6, .doc = "The sum of that field of the other ranks.") \
-    F (UINT,   ended_at,       _, .since = 6, .doc = "That field of rank 0, whose model is the result of the job.")
+    F (UINT,   ended_at,       _, .since = 6, .doc = "That field of rank 0, whose model is the result of the job.") \
+    F (ENUM,   role,           rank_role, .since = 6, .doc = "Of this rank.") \
+    F (RECORDS, classes,       link_class, .since = 6, .max = COORDINATION_CLASSES_MAX, .doc = "The ranks that train, the fastest links first.")
 RECORD_DECLARE (rank_directive, RANK_DIRECTIVE)
 
 /* clang-format on */

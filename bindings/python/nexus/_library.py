@@ -211,6 +211,8 @@ _FAILING: tuple[tuple[Any, ...], ...] = (
     ("nexus_elastic_set_width", c.c_int, _elastic, _u64),
     ("nexus_elastic_set_step", c.c_int, _elastic, _u64),
     ("nexus_elastic_propose", c.c_int, _elastic, _struct),
+    ("nexus_elastic_propose_roles", c.c_int, _elastic, _struct, _u64, _u64),
+    ("nexus_elastic_links", c.c_int, _elastic, _struct),
     ("nexus_elastic_state", c.c_int, _elastic, _data, _count, c.POINTER(c.c_size_t)),
     ("nexus_elastic_base_progress", c.c_int, _elastic, _out_u64),
     ("nexus_timeline_begin", c.c_int, _elastic, _data, _count, _out_u64),

@@ -12,6 +12,7 @@ import math
 import os
 import threading
 import time
+from enum import IntEnum
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from nexus import _library
@@ -34,7 +35,7 @@ class Pace(NamedTuple):
     """How the group merges."""
 
     every: int
-    """Batches of the fastest rank in a cycle. A slow link makes cycles longer."""
+    """Batches of the fastest rank in a cycle. A slow link of a prompt rank makes cycles longer."""
     waits: bool
     """Ranks wait for the result of a round before their next step."""
     learning_rate: float
@@ -76,7 +77,7 @@ class Status(NamedTuple):
     is_founder: bool
     """This rank must begin a timeline: it is the lowest rank, and no running rank knows one."""
     is_leader: bool
-    """This is the lowest training rank: it proposes, logs and writes checkpoints."""
+    """This is the lowest prompt rank that trains: it proposes, logs and writes checkpoints."""
     seed: int
     cycle: int
     """Cycles opened."""
@@ -100,6 +101,56 @@ class Status(NamedTuple):
     """All that this rank has trained is merged, it owes no round, and after a pass no healthy rank is late."""
     waits_for: str
     """Why there are no leases, for example fewer than ``gang.min`` ranks; or empty."""
+
+
+class Role(IntEnum):
+    """What the group expects of a rank, by the rate of its link. See :meth:`Coordinator.propose_roles`."""
+
+    PROMPT = 0
+    """Rounds and the end of a pass wait for it."""
+    LATE = 1
+    """Nothing waits for it. It should lower its weight, and drop its change in a closing round."""
+    IDLE = 2
+    """It should drop each change. It gets hardly any leases, and a stream does not count its batches."""
+
+
+class LinkClass(NamedTuple):
+    """Ranks whose links are similar. The last four fields describe the fastest of these ranks. 0 is not known."""
+
+    rate: int = 0
+    """Bytes a second of the slowest of their uplinks; 0: none is slow."""
+    ranks: int = 1
+    speed: float = 0
+    """Batches that they train in a second."""
+    exchange_seconds: float = 0
+    """Their mean time for an exchange of all fragments."""
+    step_seconds: float = 0
+    step_size: float = 1
+    """Batches of one process in a step."""
+    period: int = 1
+    """Steps for an update of the model."""
+    cores: int = 0
+
+
+class Links(NamedTuple):
+    """The role and the uplink of this rank, and the links of all ranks that train."""
+
+    role: Role
+    rate: int
+    classes: tuple[LinkClass, ...]
+    """The fastest links first. It is empty until the coordinator has told them."""
+
+
+class _LinkClass(c.Structure):
+    """``nexus_link_class_t``."""
+
+    _fields_ = list(zip(LinkClass._fields, [c.c_uint64] * 2 + [c.c_double] * 4 + [c.c_uint64] * 2))
+
+
+class _Links(c.Structure):
+    """``nexus_links_t``."""
+
+    _fields_ = [("role", c.c_int), ("rate", c.c_uint64), ("count", c.c_size_t), ("classes", _LinkClass * 32)]
 
 
 class _Pace(c.Structure):
@@ -311,6 +362,20 @@ class Coordinator:
         """Proposes how to merge from now on. The proposal of the leader counts."""
         raw = _Pace(_unsigned("every", pace.every), bool(pace.waits), pace.learning_rate, pace.momentum)
         self._locked("nexus_elastic_propose", c.byref(raw))
+
+    def propose_roles(self, own: LinkClass, prompt_rate: int, late_rate: int) -> None:
+        """Describes this rank, and proposes the uplinks that a prompt and a late rank need; 0 proposes nothing.
+
+        The proposal of the rank with the fastest link counts. A rank that never makes this call is always prompt.
+        A rank drops a change by a merge with the weight 0, which it reports as not accepted."""
+        rates = _unsigned("prompt_rate", prompt_rate), _unsigned("late_rate", late_rate)
+        self._locked("nexus_elastic_propose_roles", c.byref(_LinkClass(*own)), *rates)
+
+    def links(self) -> Links:
+        raw = _Links()
+        self._locked("nexus_elastic_links", c.byref(raw))
+        classes = (LinkClass(*(getattr(one, name) for name in LinkClass._fields)) for one in raw.classes[: raw.count])
+        return Links(Role(raw.role), raw.rate, tuple(classes))
 
     # ---- passes and leases -----------------------------------------------------------------------------
 

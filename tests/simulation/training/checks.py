@@ -80,7 +80,7 @@ def _count_work(training, model):
 
 
 def _counts_lost_batches(training):
-    """Without leases, no rank repeats the batches of a lost rank or a rejected push. They stay in the progress."""
+    """Without leases, no rank repeats the batches of a lost rank or a lost push. They stay in the progress."""
     return training.scenario.is_elastic and training.scenario.loop in ("steps", "stream")
 
 
@@ -165,7 +165,7 @@ def check_elastic_batches(training):
     has_leases = not _counts_lost_batches(training)
     if scenario.loop == "steps":
         missing = 0 if scenario.counts_own_steps else max(scenario.total - len(counted), 0)
-    if not _list_losses(training):
+    if not (training.strikes if has_leases else _list_losses(training)):
         assert not missing, f"lost batches: {missing} without a fault"
     elif has_leases:
         told = max(_find_numbers(training, r"(\d+) were dropped"), default=0)

@@ -119,10 +119,17 @@ class Job:
     def shard_in_use(self):
         return next((shard for shard in self._shards if shard.is_ready), None)
 
+    def _has_slow_link(self, worker):
+        """Beside a hub, the second copy of an elastic job avoids a link that is much slower than another one."""
+        rates = [machine.bytes_per_s for machine in self.scenario.machines]
+        is_slower = all(rates) and 0 < 4 * worker.machine.bytes_per_s < max(rates)
+        return is_slower and self.scenario.is_elastic and self.scenario.has_hub
+
     def _place_shards(self):
         for shard in self._shards:
             taken = [other.worker for other in self._shards]
             free = [worker for worker in self.workers if worker.is_known and worker not in taken]
+            free = [worker for worker in free if not self._has_slow_link(worker)]
             if free and not (shard.worker and shard.worker.is_known):
                 shard.worker = free[0]
                 shard.generation += 1

@@ -116,6 +116,16 @@ def _draw_batch_sizes(chance, scenario):
         machine.batch_sizes = tuple(chance.choices([1, 2, 3, 4, 6], k=chance.choice([1, 2])))
 
 
+def _draw_unequal_links(chance, scenario):
+    """The ranks get uplinks that differ by up to 30 times. The aggregators have a fast link."""
+    scenario.fragments = max(scenario.fragments, 2)  # a smaller model needs no bandwidth
+    scenario.has_hub = True
+    model_s = min(machine.step_s for machine in scenario.machines) * chance.choice([1, 4, 16])
+    for machine in scenario.machines:
+        exchange_s = min(model_s * chance.choice([1, 1, 3, 10, 30]), 3)  # two of them fit in the grace of a stop
+        machine.bytes_per_s = round(4 * SLOTS * scenario.fragments / exchange_s / (1 if scenario.is_lossless else 4))
+
+
 def draw(engine, seed):
     chance = random.Random(f"{engine} {seed}")
     is_elastic = engine == "elastic"
@@ -147,4 +157,6 @@ def draw(engine, seed):
     scenario.faults = [_draw_fault(chance, scenario) for _ in range(chance.choice([0, 1, 1, 1, 2, 2, 3]))]
     if is_elastic and scenario.loop not in ("steps", "stream") and seed % 3 == 0:
         _draw_batch_sizes(random.Random(f"batches {seed}"), scenario)
+    if is_elastic and seed % 10 in (3, 4):
+        _draw_unequal_links(random.Random(f"links {seed}"), scenario)
     return scenario

@@ -191,7 +191,7 @@ class Training:
         self.scenario, self.prepare, self.is_verbose = scenario, prepare, is_verbose
         self.faults = list(scenario.faults)  # whose moment has not come
         self.jobs, self.processes, self.lines, self.steps, self.strikes = [], [], [], [], []
-        self.rejections = []  # the times at which a push was too old
+        self.rejections = []  # the times at which a push was too old, or its rank has dropped its change
         self._folder = folder
 
     def _start_process(self, job, rank):

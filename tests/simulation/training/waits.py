@@ -59,6 +59,11 @@ def _data_is_slow(training, line, cause):
     return _a_machine_is_down(training, line, cause) or _has_slow_link(training)
 
 
+def _has_slower_link(training, line, cause):
+    own = line.process.worker.machine.bytes_per_s
+    return own and any(not 0 < machine.bytes_per_s <= own for machine in training.scenario.machines)
+
+
 def _has_no_merged_model(training, line, cause):
     own = [step for step in training.steps if step.process is line.process and step.time < line.time]
     has_work_of_others = len(own) > 1 and (own[-1].counts > 0).all(0).sum() > (own[1].counts > 0).all(0).sum() + len(
@@ -73,6 +78,7 @@ _CAUSES = {
     r"does not answer|\(not serving\)|^the group$": _a_machine_is_down,
     r"no send .*state after cycle": _a_lost_rank_has_given_up,
     r"\(no answer\)|second copy|new aggregator|on (its|their) way|changes that it has missed": _data_is_slow,
+    r"link of this rank is too slow": _has_slower_link,
     r"^ranks? \d": _a_named_rank_is_delayed,
     r"gang\.min|other ranks have the last batches": _any_rank_is_delayed,
 }

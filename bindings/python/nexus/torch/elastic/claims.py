@@ -12,7 +12,7 @@ import statistics
 import time
 from collections.abc import Callable
 
-from nexus.elastic import Status
+from nexus.elastic import Role, Status
 from nexus.torch.core.rank import replica
 from nexus.torch.elastic.epoch_record import EpochRecord
 from nexus.torch.elastic.member import GroupMember
@@ -77,6 +77,15 @@ class StreamClaims:
         rounded_size = size // batches_per_update * batches_per_update
         return max(rounded_size, batches_per_update, min_batches)
 
+    def _wait_while_idle(self) -> None:
+        """An idle rank drops its changes, and no other rank would train the batches that it has claimed."""
+
+        def may_go_on(_: Status | None = None) -> bool:
+            return self._is_epoch_over or self._learner.coordinator.links().role is not Role.IDLE
+
+        while not may_go_on():
+            self._learner.wait_until(may_go_on, "the link of this rank is too slow, so other ranks train all batches")
+
     def claim(self, batch_index: int, min_batches: int = 1, trained_unclaimed: int = 0) -> bool:
         """Returns whether this rank may train a batch of the stream. If no rank has the batch, tries to claim it.
 
@@ -85,6 +94,7 @@ class StreamClaims:
             trained_unclaimed: The batches that this rank has trained before it knew that the stream is shared.
         """
         while batch_index >= self._claim_end:
+            self._wait_while_idle()
             if self._is_epoch_over or self._find_first_free_batch(trained_unclaimed) > batch_index:
                 return False
             claim_end = batch_index + self._choose_claim_size(min_batches)

@@ -1,25 +1,32 @@
-"""What an exchange costs a rank of an elastic job, and which codec follows from that."""
+"""What an exchange costs a rank of an elastic job, and which plan, codec and weight follow from that."""
 
 from __future__ import annotations
 
 from collections import deque
 from dataclasses import replace
 
-from nexus.torch.core.exchange import Choice, Measurements, Overrides, policy
+from nexus.elastic import LinkClass, Links, Role
+from nexus.torch.core.exchange import Measurements, Overrides, policy
+from nexus.torch.elastic import roles
+from nexus.torch.elastic.roles import Plan
 
 _TIMED_ROUNDS = 5
 _FIRST_GRACE_MAX_S = 600.0
 
 
 class ExchangeCosts:
-    """Keeps the measured speeds of a rank's link and rounds, and asks the policy with them."""
+    """Keeps the measured speeds of a rank's link and rounds, and the last plan.
+
+    Attributes:
+        needed_rate: The uplink with which this rank would be prompt, or 0 if it is.
+    """
 
     def __init__(self, overrides: Overrides):
         self._overrides = overrides
-        self._link_rate = 0
+        self._link_rate = 0  # it serves until the coordinator has told the links
         self._round_seconds: deque[float] = deque(maxlen=_TIMED_ROUNDS)
-        self._slow_exchange_seconds = 0.0  # the estimated time of an exchange, or 0 if the link is not slow
-        self.codec = overrides.codec
+        self._plan: Plan | None = None
+        self.needed_rate = 0
 
     def reset_rate(self, link_rate: int) -> None:
         self._link_rate = link_rate
@@ -31,24 +38,38 @@ class ExchangeCosts:
     def record_round(self, seconds: float) -> None:
         self._round_seconds.append(seconds)
 
+    def measure_exchange(self, fragments: int) -> float:
+        """Returns the seconds of an exchange, or 0."""
+        # The first round also opens connections. The quickest recent round has waited least for other ranks.
+        return min(self._round_seconds) * fragments if len(self._round_seconds) > 1 else 0.0
+
     @property
     def grace_min_s(self) -> float:
         """How long a round must wait at least. The coordinator knows the time of a push only after the first push."""
-        return 0.0 if self._round_seconds else min(self._slow_exchange_seconds, _FIRST_GRACE_MAX_S)
+        if self._round_seconds or not self._plan or not self._plan.measurements.is_link_slow:
+            return 0.0
+        measurements = self._plan.measurements
+        cost = policy.estimate_cost(replace(self._overrides, codec=self._plan.choice.codec), measurements)
+        return min(cost * measurements.step_seconds, _FIRST_GRACE_MAX_S)
 
-    def add_to(self, measurements: Measurements) -> Measurements:
-        # The first round also opens connections. The quickest recent round has waited least for other ranks.
-        round_seconds = min(self._round_seconds) if len(self._round_seconds) > 1 else 0.0
-        return replace(measurements, link_rate=self._link_rate, exchange_seconds=round_seconds * measurements.fragments)
+    def make_plan(self, links: Links, own: LinkClass, training: Measurements) -> Plan:
+        """Plans the next cycle. Without classes from the coordinator, all ranks are taken to be like this one."""
+        all_alike = LinkClass(self._link_rate, training.ranks)
+        classes = roles.fill_in(links.classes or [all_alike], own)
+        self._plan = roles.make_plan(self._overrides, classes, training, self._plan)
+        self.needed_rate = 0
+        if links.role is not Role.PROMPT and 0 < links.rate < self._plan.prompt_rate:
+            own = own._replace(rate=links.rate)
+            self.needed_rate = roles.find_needed_rate(self._overrides, classes, training, self._plan, own)
+        return self._plan
 
-    def choose(self, measurements: Measurements) -> Choice:
-        """Chooses the sync interval and ``codec``."""
-        # Once chosen, 2 bits stay: at each change of the codec, the aggregators drop the changes that they keep for a
-        # rank that catches up.
-        codec = "int2" if self.codec == "int2" else self._overrides.codec
-        overrides = replace(self._overrides, overlap=None, codec=codec)
-        choice = policy.choose(overrides, measurements)
-        self.codec = choice.codec
-        exchange_seconds = policy.estimate_cost(overrides, measurements) * measurements.step_seconds
-        self._slow_exchange_seconds = exchange_seconds if measurements.is_link_slow else 0
-        return choice
+    def choose_codec(self, role: Role) -> str:
+        if role is not Role.PROMPT:
+            return roles.choose_late_codec(self._overrides)
+        return self._plan.choice.codec if self._plan else self._overrides.codec
+
+    def weigh(self, links: Links, batches: float, cycles: int) -> float:
+        """Returns the weight of a push with these batches, so many cycles after the last push of its fragment."""
+        if links.role is Role.PROMPT or not self._plan:
+            return batches
+        return roles.weigh_late(batches, max(cycles, roles.count_late_cycles(self._plan, links.rate)))

@@ -9,9 +9,10 @@ from dataclasses import replace
 from nexus import elastic
 from nexus.elastic import Coordinator, Status
 from nexus.torch.core.exchange import STEADY_STEPS, ChoiceLog, Measurements, Overrides, advice, policy
-from nexus.torch.core.rank import log, replica
+from nexus.torch.core.rank import log
 from nexus.torch.core.state import TrainState
 from nexus.torch.elastic.merger import Merger
+from nexus.torch.elastic.roles import Plan
 from nexus.torch.elastic.step_counter import StepCounter
 
 #: Until a rank has finished more rounds than this, it corrects its proposal after each batch.
@@ -21,7 +22,7 @@ _UNKNOWN_STEP_S = 0.2
 
 
 class IntervalProposer:
-    """Makes this rank's proposals for the sync interval and the outer optimizer. The leader's proposal counts."""
+    """Makes this rank's proposals for the sync interval and the outer optimizer. All ranks make the same."""
 
     def __init__(
         self,
@@ -74,23 +75,23 @@ class IntervalProposer:
         self._progress_at_last_test = status.progress
         self._send_counts_at_last_test = list(self._merger.send_counts)
 
-    def _collect_measurements(self, status: Status) -> Measurements:
-        """Returns the facts from which the sync interval is chosen. Steps are those of one process, not the group."""
-        ranks = max(status.ranks, 1)
-        processes = ranks * replica.size
-        measurements = Measurements(
-            ranks,
+    def _make_plan(self, status: Status) -> Plan:
+        own = elastic.LinkClass(
+            step_seconds=statistics.median(self._counter.batch_seconds or [_UNKNOWN_STEP_S]),
+            step_size=self._counter.scale.units_per_step,
+            period=self._counter.batches_per_update,
+        )
+        training = Measurements(
+            max(status.ranks, 1),
             0,  # the merger adds the size of the model
             len(self._merger.send_counts),
             is_elastic=True,
-            steps=self._counter.scale.to_own(status.progress) / processes,
-            total=(self._get_total() or 0) / processes,
-            step_seconds=statistics.median(self._counter.batch_seconds or [_UNKNOWN_STEP_S]),
+            steps=status.progress,
+            total=(self._get_total() or 0) * own.step_size,
             rate_share=self._train_state.read_rate_share(),
-            period=self._counter.batches_per_update,
             inner_momentum=self._train_state.momentum,
         )
-        return self._merger.add_costs(measurements)
+        return self._merger.make_plan(own, training)
 
     def propose(self, status: Status) -> None:
         """Proposes the policy's sync interval, outer learning rate and outer momentum to the coordinator.
@@ -105,19 +106,20 @@ class IntervalProposer:
             return
         if self._is_near_end(status):
             return
-        measurements = self._collect_measurements(status)
+        plan = self._make_plan(status)
+        measurements, choice = plan.measurements, plan.choice
+        own_batches_per_step = plan.batches_per_step / self._counter.scale.units_per_step
         self.measurements = measurements
-        choice = self._merger.choose(measurements)
         if is_new_cycle:  # the rate at the last exchange counts
             self._proposed_cycle = status.cycle
-            self._final_batches = choice.last_steps * measurements.ranks * replica.size
-        self._max_lag_batches = choice.lag_steps * measurements.ranks * replica.size
+            self._final_batches = round(choice.last_steps * own_batches_per_step)
+        self._max_lag_batches = round(choice.lag_steps * own_batches_per_step)
         # In longer cycles, a result that is one step late costs less than the wait for a slower rank.
         ranks_wait = self._overrides.every is None and not choice.overlap and choice.every < STEADY_STEPS
-        every = self._counter.scale.to_units(choice.every)
+        every = max(round(choice.every * plan.step_size), 1)
         self._coordinator.propose(elastic.Pace(every, ranks_wait, choice.outer_lr, choice.outer_momentum))
 
-        if status.is_leader and len(self._counter.batch_seconds) >= policy.WARM_UP_STEPS:
+        if status.is_leader and len(self._counter.batch_seconds) > policy.WARM_UP_STEPS:
             effective_choice = replace(choice, overlap=0 if ranks_wait else 1)
             if line := self._choice_log.describe(effective_choice, measurements):
                 log.info("%s", line)

@@ -11,11 +11,10 @@ from itertools import pairwise
 
 import torch
 
-from nexus.elastic import Coordinator, Round
+from nexus.elastic import Coordinator, LinkClass, Role, Round
 from nexus.errors import Error
 from nexus.group import FLOAT32_BYTES, Group
 from nexus.torch.core.exchange import (
-    Choice,
     CommonValues,
     Fragment,
     Fragments,
@@ -27,9 +26,12 @@ from nexus.torch.core.exchange import (
     outliers,
     policy,
 )
+from nexus.torch.core.rank import replica
 from nexus.torch.elastic.costs import ExchangeCosts
 from nexus.torch.elastic.first_upload import FirstModelUpload
 from nexus.torch.elastic.late_parameters import LateParameters
+from nexus.torch.elastic.role_report import RoleReport
+from nexus.torch.elastic.roles import Plan
 
 #: So many fragments travel at the same time. Each needs a buffer.
 _IN_FLIGHT_MAX = 2
@@ -54,6 +56,8 @@ class _RoundInFlight:
     round: Round
     rule: MergeRule
     pushes: list[Push]  # of the fragment, and perhaps of buffers and unfrozen parameters
+    has_data: bool  # otherwise its time says nothing about the link
+    drops_batches: bool
     steps: int = 0  # since the round began
 
 
@@ -82,11 +86,14 @@ class Merger:
         self._upload = upload
         self._in_flight: list[_RoundInFlight] = []
         self._costs = ExchangeCosts(overrides)
+        self._role_report = RoleReport(group.rank)
+        self._last_rounds = [0] * len(fragments.trained)  # by fragment
         self._steps = 0
         # For each fragment, the values of ``_steps`` at its last sends.
         self._steps_at_sends = [deque([0], maxlen=policy.RECENT_CYCLES + 1) for _ in fragments.trained]
         self.timeline = 0  # of the base, or 0 if there is none
         self.send_counts = [0] * len(fragments.trained)  # by fragment
+        coordinator.propose_roles(LinkClass(), 0, 0)  # on a slow link, its first download must not delay the others
 
     @property
     def merged_frozen_names(self) -> set[str]:
@@ -125,19 +132,24 @@ class Merger:
     def rounds_in_flight(self) -> int:
         return len(self._in_flight)
 
-    def add_costs(self, measurements: Measurements) -> Measurements:
-        """Adds the model's size and the measured speeds to the measurements from which the sync interval is chosen."""
+    def make_plan(self, own: LinkClass, training: Measurements) -> Plan:
+        """Plans the next cycle, and proposes its roles. It adds the model's size and its own times to the arguments."""
         self._costs.record_rate(self._group.link_rate)
-        return replace(
-            self._costs.add_to(measurements),
-            elements=sum(len(lot.base) for lot in (self._fragments, *self._late.unfrozen_lots)),
-            step_seconds=policy.estimate_step(measurements.step_seconds, self._steps),
+        step_seconds = policy.estimate_step(own.step_seconds, self._steps)
+        own = own._replace(
+            speed=replica.size * own.step_size / step_seconds,
+            exchange_seconds=self._costs.measure_exchange(len(self.send_counts)),
+            step_seconds=step_seconds,
             cores=len(os.sched_getaffinity(0)),
         )
-
-    def choose(self, measurements: Measurements) -> Choice:
-        """Chooses the sync interval, and the codec of the next rounds."""
-        return self._costs.choose(measurements)
+        elements = sum(len(lot.base) for lot in (self._fragments, *self._late.unfrozen_lots))
+        links = self._coordinator.links()
+        plan = self._costs.make_plan(links, own, replace(training, elements=elements))
+        is_measured = self._steps > policy.WARM_UP_STEPS
+        self._coordinator.propose_roles(own if is_measured else LinkClass(), plan.prompt_rate, plan.late_rate)
+        if any(link.step_seconds for link in links.classes):
+            self._role_report.update(links, plan, self._costs.needed_rate)
+        return plan
 
     def start(self, is_empty: bool = False) -> None:
         """Starts the open rounds, as far as buffers are free. An empty push has the weight 0, and no data."""
@@ -146,7 +158,7 @@ class Merger:
         while len(self._in_flight) < _IN_FLIGHT_MAX and (round := self._coordinator.next_round()):
             self._start_round(round, is_empty)
 
-    def _make_pushes(self, fragment_index: int) -> list[Push]:
+    def _make_pushes(self, fragment_index: int, drops_change: bool) -> list[Push]:
         """Returns the pushes of a fragment's round, not started yet.
 
         The buffers travel with the last fragment, and unfrozen parameters are spread over the rounds of all fragments.
@@ -158,18 +170,23 @@ class Merger:
         for lot in self._late.unfrozen_lots:
             parts.extend((lot, fragment) for fragment in lot.trained[fragment_index::fragment_count])
         # A fragment is empty if there are no buffers, or if all parameters were frozen at the start.
-        return [
-            Push(owner, fragment, partial(self._check_for_outlier, fragment))
-            for owner, fragment in parts
-            if len(fragment.base)
-        ]
+        parts = [(owner, fragment) for owner, fragment in parts if len(fragment.base)]
+        for owner, fragment in parts if drops_change else []:
+            owner.write(fragment, fragment.base)
+        return [Push(owner, fragment, partial(self._check_for_outlier, fragment)) for owner, fragment in parts]
 
     def _start_round(self, round: Round, is_empty: bool) -> None:
         """Starts to merge a fragment. This rank counts by the batches trained since it last sent it."""
-        pushes = self._make_pushes(round.fragment)
-        weight = self._coordinator.send(round)
-        rule = self._make_rule(round)
-        self._in_flight.append(_RoundInFlight(round, rule, pushes))
+        links = self._coordinator.links()
+        # An epoch ends without the batches of a late rank, so the other ranks have trained them too.
+        drops_change = links.role is Role.IDLE or (links.role is Role.LATE and round.closing)
+        pushes = self._make_pushes(round.fragment, drops_change)
+        batches = self._coordinator.send(round)
+        cycles = (round.number - (self._last_rounds[round.fragment] or round.number)) // len(self.send_counts)
+        self._last_rounds[round.fragment] = round.number
+        weight = 0 if is_empty or drops_change else self._costs.weigh(links, batches, cycles)
+        rule = self._make_rule(round, links.role)
+        self._in_flight.append(_RoundInFlight(round, rule, pushes, weight > 0, drops_change and batches > 0))
         send_counts = list(self.send_counts)  # the replica's mirror holds the former list
         send_counts[round.fragment] += 1
         self.send_counts = send_counts
@@ -178,7 +195,7 @@ class Merger:
                 self._group,
                 push.fragment.name,
                 rule,
-                0 if is_empty else weight,
+                weight,
                 timeline=self.timeline,
                 round=round.number,
                 grace=max(round.grace, self._costs.grace_min_s),
@@ -195,10 +212,10 @@ class Merger:
                 raise outlier.make_error()
         return outlier
 
-    def _make_rule(self, round: Round) -> MergeRule:
+    def _make_rule(self, round: Round, role: Role) -> MergeRule:
         """Returns the rule for one merge, fitted to the steps since its fragment was last sent. Records the send.
 
-        The first rank that sends sets the rule for all ranks. A cycle that is short for one rank is short for all.
+        The first rank that sends a change sets the rule. A cycle that is short for one rank is short for all.
         """
         steps_at_sends = self._steps_at_sends[round.fragment]
         cycle_lengths = [later - earlier for earlier, later in pairwise([*steps_at_sends, self._steps])]
@@ -207,7 +224,7 @@ class Merger:
         outer_lr, outer_momentum = policy.fit_to_cycle(
             self._overrides, round.learning_rate, round.momentum, current_length, recent_lengths
         )
-        return MergeRule(outer_lr, outer_momentum, self._costs.codec)
+        return MergeRule(outer_lr, outer_momentum, self._costs.choose_codec(role))
 
     def collect(self) -> None:
         """Gives the model the results that have arrived, without waiting for unfinished merges."""
@@ -223,14 +240,14 @@ class Merger:
         for push in flight.pushes:
             push.check_result(flight.rule)
         self._costs.record_rate(self._group.link_rate)
-        if flight.pushes:
+        if flight.pushes and flight.has_data:
             began, ended = flight.pushes[0].merge_times
             self._costs.record_round(ended - began)
             self._link_watch.record_round_trip(ended - began)
         self._in_flight.remove(flight)
         for push in flight.pushes:
             push.fragments.apply(push.fragment, push.sent)
-        is_accepted = not any(result.rejected for result in results)
+        is_accepted = not flight.drops_batches and not any(result.rejected for result in results)
         is_late = any(result.late for result in results)
         self._coordinator.sent(flight.round, is_accepted, is_late)
 

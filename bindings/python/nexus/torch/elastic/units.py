@@ -104,6 +104,10 @@ class Scale:
         self.stream_weight = 1.0
         self._adopted: tuple[Batching, Batching] | None = None  # this rank's own batching, and that of the group
 
+    @property
+    def units_per_step(self) -> float:
+        return float(1 / self._steps_per_unit)
+
     def to_own(self, units: int) -> int:
         """Returns a progress of the group in steps of this rank."""
         return int(units * self._steps_per_unit)

@@ -440,6 +440,108 @@ static void closing_rounds_come_only_with_the_end_of_their_pass (void **state)
     arena_reset (&arena);
 }
 
+/*  ---- roles ---------------------------------------------------------------------------------- */
+
+enum { PROMPT_RATE = 1000, LATE_RATE = 100 };
+
+/*  Rank n makes n + 1 steps in a second. */
+static job_model_t *new_linked_job (size_t ranks, const uint64_t *rates)
+{
+    job_model_t *job = new_job (ranks);
+    for (size_t rank = 0; rank < ranks; rank++) {
+        const link_class_t own = {
+            .ranks = 1, .speed = (double)rank + 1, .step_ns = 1000000000 / (rank + 1), .step_size = 1};
+        job->ranks[rank].link_rate = rates[rank];
+        participant_propose_roles (&job->ranks[rank], &own, PROMPT_RATE, LATE_RATE);
+    }
+    exchange (job, 1);
+    return job;
+}
+
+static rank_role_t find_role_at (job_model_t *job, size_t rank, uint64_t rate)
+{
+    job->ranks[rank].link_rate = rate;
+    exchange (job, 1);
+    return job->ranks[rank].stint.role;
+}
+
+static void a_role_follows_the_link_and_a_prompt_rank_leads (void **state)
+{
+    (void)state;
+    job_model_t *job = new_linked_job (3, (uint64_t[]){0, 5000, 1});
+    assert_int_equal (find_role_at (job, 0, 0), RANK_PROMPT);
+    assert_int_equal (find_role_at (job, 0, PROMPT_RATE), RANK_PROMPT);
+    assert_true (participant_status (&job->ranks[0]).is_leader);
+    assert_int_equal (find_role_at (job, 0, PROMPT_RATE - 1), RANK_LATE);
+    assert_true (participant_status (&job->ranks[1]).is_leader);
+    assert_int_equal (find_role_at (job, 0, LATE_RATE - 1), RANK_IDLE);
+    assert_int_equal (find_role_at (job, 0, LATE_RATE + 1), RANK_IDLE);
+    assert_int_equal (find_role_at (job, 0, PROMPT_RATE + 1), RANK_LATE);
+
+    participant_close (&job->ranks[1]);
+    assert_int_equal (find_role_at (job, 0, 2), RANK_PROMPT); /* it has the fastest link now */
+    assert_int_equal (job->ranks[2].stint.role, RANK_IDLE);
+    job->ranks[2].knows_roles = false; /* as a rank of release 0.5.0 */
+    assert_int_equal (find_role_at (job, 2, 1), RANK_PROMPT);
+    free_job (job);
+}
+
+static void ranks_with_similar_links_form_a_class (void **state)
+{
+    (void)state;
+    job_model_t *job = new_linked_job (5, (uint64_t[]){110000, 0, 115000, 2000000, 112000});
+    participant_propose_roles (&job->ranks[4], &(link_class_t){0}, 0, 0);
+    exchange (job, 1);
+    const link_classes_t *classes = &job->ranks[0].stint.classes;
+    assert_int_equal (classes->count, 3);
+    assert_true (classes->items[0].rate == 0 && classes->items[1].rate == 2000000);
+    assert_true (classes->items[2].rate == 110000 && classes->items[2].ranks == 3);
+    assert_true (classes->items[2].speed == 1 + 3 + 2.5); /* the last rank has the mean speed */
+    assert_int_equal (classes->items[2].step_ns, 1000000000 / 3);
+    free_job (job);
+}
+
+/*  Returns the batches that a rank trains until it gets no more. */
+static uint64_t train_leases (job_model_t *job, size_t rank)
+{
+    const uint64_t before = job->ranks[rank].batches;
+    for (exchange (job, 2); job->ranks[rank].stint.holdings.queued.count; exchange (job, 2))
+        train (job, rank);
+    return job->ranks[rank].batches - before;
+}
+
+static void a_pass_ends_without_a_late_or_an_idle_rank (void **state)
+{
+    (void)state;
+    job_model_t *job = new_linked_job (3, (uint64_t[]){5000, 500, 50});
+    for (size_t rank = 3; rank-- > 0;)
+        begin (job, rank, 0, 200, "");
+    assert_int_equal (train_leases (job, 2), 4);
+    assert_in_range (train_leases (job, 1), 32, 200 - 3 * 4); /* it stops three cycles before the end */
+    assert_int_equal (train_leases (job, 0), 200); /* also what the others have not merged */
+    assert_int_equal (participant_status (&job->ranks[0]).passes, 1);
+    const participant_round_t round = participant_next_round (&job->ranks[0], job->now_ns);
+    assert_true (round.is_closing && intervals_size (round.expected) == 1);
+    merge (job, 0, true);
+    exchange (job, 2);
+    assert_true (participant_status (&job->ranks[0]).is_merged);
+    assert_int_equal (participant_status (&job->ranks[0]).dropped, 0);
+    free_job (job);
+}
+
+static void a_closing_cycle_waits_for_a_rank_whose_link_has_just_become_slow (void **state)
+{
+    (void)state;
+    job_model_t *job = new_linked_job (2, (uint64_t[]){5000, 5000});
+    begin (job, 1, 0, 10, "");
+    assert_int_equal (train_leases (job, 1), 10);
+    assert_int_equal (find_role_at (job, 1, 1), RANK_PROMPT);
+    assert_int_equal (merge (job, 1, true), 10 * FRAGMENTS);
+    exchange (job, 2);
+    assert_int_equal (job->ranks[1].stint.role, RANK_IDLE);
+    free_job (job);
+}
+
 int main (void)
 {
     const struct CMUnitTest tests[] = {
@@ -453,6 +555,10 @@ int main (void)
         cmocka_unit_test (a_restore_repeats_what_was_not_merged),
         cmocka_unit_test (a_round_waits_for_the_ranks_that_do_most_of_the_work),
         cmocka_unit_test (closing_rounds_come_only_with_the_end_of_their_pass),
+        cmocka_unit_test (a_role_follows_the_link_and_a_prompt_rank_leads),
+        cmocka_unit_test (ranks_with_similar_links_form_a_class),
+        cmocka_unit_test (a_pass_ends_without_a_late_or_an_idle_rank),
+        cmocka_unit_test (a_closing_cycle_waits_for_a_rank_whose_link_has_just_become_slow),
         cmocka_unit_test (timelines_grow_and_differ),
         cmocka_unit_test (only_the_process_in_the_view_is_heard),
         cmocka_unit_test (messages_stay_small_with_1000_ranks_and_a_billion_batches),

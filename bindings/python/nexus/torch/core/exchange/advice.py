@@ -22,16 +22,13 @@ from nexus.torch.core.exchange.policy import (
     Overrides,
     choose,
     estimate_cost,
+    estimate_gain,
     full_momentum,
 )
 from nexus.torch.core.rank import log
 
 _RECENT_FRAGMENTS = 6  # An estimate uses the times of so many fragments.
 _NOTICE_S = 20.0  # The user gets an estimate if the first model travels for longer than this.
-# With many exchanges, N ranks learn as much from a step as one machine from N ** _GAIN_EXPONENT steps. A training with
-# _HALF_GAIN_EXCHANGES gets half of that gain. Both values are fitted to tests/bench/speedup/published.csv.
-_GAIN_EXPONENT = 0.6
-_HALF_GAIN_EXCHANGES = 13
 _ASSUMED_EXCHANGES = 20  # A training of unknown length has time for so many.
 _SLOW_SECONDS = 5  # A shorter exchange may be due to a busy machine, and gets no warning.
 _SIMILAR_INTERVAL_FACTOR = 4  # A smaller change of the sync interval is not logged.
@@ -133,9 +130,7 @@ def estimate_speed_up(overrides: Overrides, measurements: Measurements, served_s
         return 0
 
     total = measurements.total or _ASSUMED_EXCHANGES * cost
-    exchanges = total / cost
-    full_gain: float = measurements.ranks**_GAIN_EXPONENT
-    gain = 1 + (full_gain - 1) * exchanges**2 / (exchanges**2 + _HALF_GAIN_EXCHANGES**2)
+    gain = estimate_gain(measurements.ranks, total / cost)
 
     steady = replace(measurements, steps=cost, total=0, epoch_end=0, link_rate=0, exchange_seconds=seconds)
     choice = choose(overrides, steady)

@@ -63,6 +63,10 @@ OUTER_MOMENTUM = 0.5
 #: ``fit_to_cycle`` compares a cycle with so many cycles before it.
 RECENT_CYCLES = 3
 
+#: With many exchanges, N ranks learn as much from a step as one machine from N ** _GAIN_EXPONENT steps. A training with
+#: _HALF_GAIN_EXCHANGES gets half of that gain. Both values are fitted to tests/bench/speedup/published.csv.
+_GAIN_EXPONENT = 0.6
+_HALF_GAIN_EXCHANGES = 13
 #: The most that the estimate of a step may be during the warm-up.
 _WARM_UP_ESTIMATE_MAX_S = 0.5
 #: A rest of the epoch gets one more cycle if it lacks at most this share of a cycle.
@@ -229,6 +233,12 @@ def estimate_cost(overrides: Overrides, measurements: Measurements) -> float:
         limit = max(limit, measurements.steps)
     measured_cost = measurements.exchange_seconds / measurements.step_seconds
     return min(measured_cost, limit)
+
+
+def estimate_gain(ranks: float, exchanges: float) -> float:
+    """Returns the steps of one machine that a step of so many ranks is worth, if there is time for these exchanges."""
+    full_gain: float = ranks**_GAIN_EXPONENT
+    return 1 + (full_gain - 1) * exchanges**2 / (exchanges**2 + _HALF_GAIN_EXCHANGES**2)
 
 
 def _may_skip_last_exchange(overrides: Overrides, measurements: Measurements, cost: float) -> bool:
