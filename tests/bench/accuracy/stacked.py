@@ -119,11 +119,12 @@ def read_text(folder: Path, pattern: str) -> Tensor:
 class Stack:
     """The ranks of some seeds. values: their trained parameters, by seed and rank. The embeddings come first."""
 
-    def __init__(self, workload: Workload, seeds: list[int], folder: Path):
+    def __init__(self, workload: Workload, seeds: list[int], folder: Path, machine: int = 0):
+        """Each machine draws other samples."""
         self._workload, self._is_text = workload, workload.start != "images"
         self._compute_loss = compute_text_loss if self._is_text else compute_image_loss
         self._batch = workloads.BATCH if self._is_text else 16
-        self._dice = [torch.Generator().manual_seed(seed) for seed in seeds]
+        self._dice = [torch.Generator().manual_seed(seed + 1000 * machine) for seed in seeds]
         self._frozen: dict[str, Tensor] = {}
         firsts = [self._load(seed, folder) for seed in seeds]
         self._shapes = {name: one.shape for name, one in firsts[0].items()}
@@ -174,7 +175,7 @@ class Stack:
         frozen = {name: one.expand(len(samples), *one.shape) for name, one in self._frozen.items()}
         return self._compute_loss(frozen | trained, samples)
 
-    def step(self, number: int, batches: int = 1) -> None:
+    def step(self, number: float, batches: int = 1) -> None:
         """Each rank makes a step on so many batches."""
         shape = self._workload.ranks, batches * self._batch
         drawn = [torch.randint(len(self.samples), shape, generator=one) for one in self._dice]

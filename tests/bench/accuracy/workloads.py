@@ -145,6 +145,6 @@ def load(path: Path) -> Data:
     return Data(*torch.load(path))
 
 
-def rate_factor(step: int, steps: int) -> float:
+def rate_factor(step: float, steps: int) -> float:
     """The schedule of the learning rate: it rises for a twentieth of the steps, and then falls to 0."""
     return min((step + 1) / (steps / 20), (steps - step) / (steps * 0.95))
