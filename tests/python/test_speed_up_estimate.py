@@ -79,8 +79,9 @@ def test_the_log_warns_once_and_the_status_follows_the_link(monkeypatch):
             watch.record_round_trip(seconds)
         return group.note_speed_up.call_args.args[0]
 
-    assert record(15) == 0 and not warn.called  # It has opened connections.
-    assert 0 < record(15) < 1 and warn.call_count == 1
+    watch.update()  # The rate of the link suffices.
+    assert 0 < record() < 1 and warn.call_count == 1
+    assert 0 < record(15, 6) < 1  # A fragment has travelled alone.
     group.served_share = 0  # A fast worker has joined.
     assert record(15) > 1
     group.served_share = 1 / 4
@@ -96,4 +97,11 @@ def test_a_busy_machine_gets_no_warning(monkeypatch):
     watch = LinkWatch(group, Overrides(), lambda: short)
     for _ in range(6):
         watch.record_round_trip(4)
-    assert not warn.called and group.note_speed_up.call_args.args == (0,)
+    assert not warn.called and not group.note_speed_up.called
+
+
+@pytest.mark.parametrize(("ratio", "share"), [(80, 1 / 4), (400, 0), (4000, 1)])
+def test_a_rate_alone_gives_no_warning_if_it_suffices_or_is_that_of_the_fast_worker(monkeypatch, ratio, share):
+    monkeypatch.setattr(advice.log, "warning", warn := Mock())
+    LinkWatch(Mock(link_rate=0, served_share=share), Overrides(), lambda: measure_homes(ratio)).update()
+    assert not warn.called

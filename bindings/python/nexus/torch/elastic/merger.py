@@ -127,6 +127,9 @@ class Merger:
         self._steps += 1
         for flight in self._in_flight:
             flight.steps += 1
+        # Without ``every``, each early step renews the measurements. The first exchange may come minutes later.
+        if self._steps > policy.WARM_UP_STEPS + 1 and not self._overrides.every:
+            self._link_watch.update()
 
     @property
     def rounds_in_flight(self) -> int:

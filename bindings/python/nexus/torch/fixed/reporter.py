@@ -124,6 +124,7 @@ class Reporter:
         )
         if self._group.rank == 0:
             self._reported = replace(measurements, step_seconds=step_seconds)
+            self.link_watch.update()
         if interval.awaits_headers and not cycle.is_closing:
             delay += self._count_delay(measurements)
         if self._history.has_momentum:

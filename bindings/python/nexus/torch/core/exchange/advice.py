@@ -1,6 +1,6 @@
 """Tells the user what the policy has chosen, and if the link is so slow that further machines gain nothing.
 
-On such a link one exchange can take an hour. So the estimate comes from the first fragments.
+On such a link one exchange can take an hour. So the estimate comes from the link's rate, or the first fragments.
 """
 
 from __future__ import annotations
@@ -30,6 +30,9 @@ from nexus.torch.core.rank import log
 _RECENT_FRAGMENTS = 6  # An estimate uses the times of so many fragments.
 _NOTICE_S = 20.0  # The user gets an estimate if the first model travels for longer than this.
 _ASSUMED_EXCHANGES = 20  # A training of unknown length has time for so many.
+# A fragment that travels alone makes an exchange look twice as fast. A still smaller share of the calculated time means
+# that the link has become faster than its last known rate.
+_OUTDATED_RATE_SHARE = 0.25
 _SLOW_SECONDS = 5  # A shorter exchange may be due to a busy machine, and gets no warning.
 _SIMILAR_INTERVAL_FACTOR = 4  # A smaller change of the sync interval is not logged.
 _REMEDIES = (
@@ -110,6 +113,11 @@ def _with_automatic_cycle(overrides: Overrides) -> Overrides:
     return replace(overrides, every=None, overlap=None)
 
 
+def _count_sent_models(overrides: Overrides, measurements: Measurements, served_share: float) -> float:
+    """Returns what a home sends in an exchange, as a multiple of the model in float32."""
+    return CODEC_SHARES[choose(overrides, measurements).codec] * (MODEL_COPIES if 0 < served_share < 1 else 1)
+
+
 def estimate_speed_up(overrides: Overrides, measurements: Measurements, served_share: float) -> float:
     """Returns how many times sooner than one machine the ranks will probably reach a loss, or 0 if that is not known.
 
@@ -121,7 +129,7 @@ def estimate_speed_up(overrides: Overrides, measurements: Measurements, served_s
         return 0
     # If one worker serves the whole model, it has the best link, and the final model crosses no slow uplink.
     home_share = served_share if served_share < 1 else 0
-    sent_models = CODEC_SHARES[choose(overrides, measurements).codec] * (MODEL_COPIES if home_share else 1)
+    sent_models = _count_sent_models(overrides, measurements, served_share)
     seconds = measurements.exchange_seconds
     if measurements.link_rate and served_share < 1:  # The measured time may include the first model, or a late rank.
         seconds = min(seconds, sent_models * measurements.float32_seconds)
@@ -207,28 +215,37 @@ class LinkWatch:
         self._read_measurements = read_measurements
         self._round_trips_s: deque[float] = deque(maxlen=_RECENT_FRAGMENTS)
         self._has_warned = False
+        self._speed_up = 0.0  # As reported last.
 
-    def _measure_slow_exchange(self) -> Measurements | None:
-        """Returns the measurements with the present time of an exchange, or None if that is short or not known."""
-        measurements = self._read_measurements() if len(self._round_trips_s) > 1 else None
-        if not measurements or len(self._round_trips_s) < min(measurements.fragments, _RECENT_FRAGMENTS):
-            return None
-        # Slower fragments have opened connections, were not encoded yet, or have waited for a rank.
-        seconds = min(self._round_trips_s) * max(measurements.fragments / FRAGMENTS_IN_FLIGHT, 1)
-        if seconds < _SLOW_SECONDS:
-            return None
-        link_rate = self._group.link_rate or measurements.link_rate
-        return replace(measurements, exchange_seconds=seconds, link_rate=link_rate)
+    def _time_exchange(self, measurements: Measurements) -> float:
+        """Returns the seconds of an exchange, or 0 if they are not known. The rate of a slow link tells them best."""
+        measured = 0.0
+        if len(self._round_trips_s) >= max(min(measurements.fragments, _RECENT_FRAGMENTS), 2):
+            # Slower fragments have opened connections, were not encoded yet, or have waited for a rank.
+            measured = min(self._round_trips_s) * max(measurements.fragments / FRAGMENTS_IN_FLIGHT, 1)
+        if not measurements.is_link_slow or (served_share := self._group.served_share) == 1:
+            return measured
+        calculated = _count_sent_models(self._overrides, measurements, served_share) * measurements.float32_seconds
+        return measured if 0 < measured < _OUTDATED_RATE_SHARE * calculated else calculated
 
     def record_round_trip(self, seconds: float) -> None:
         """Records how long a fragment took to be merged and return."""
         self._round_trips_s.append(seconds)
-        measurements = self._measure_slow_exchange()
-        if not measurements:
-            self._group.note_speed_up(0)
-            return
-        served_share = self._group.served_share
-        self._group.note_speed_up(estimate_speed_up(_with_automatic_cycle(self._overrides), measurements, served_share))
-        if not self._has_warned and (warning := explain_slow_link(self._overrides, measurements, served_share)):
-            self._has_warned = True
-            log.warning("%s", warning)
+        self.update()
+
+    def update(self) -> None:
+        """Estimates the speed-up anew. The measurements must not have the low estimate of a step of the warm-up."""
+        speed_up = 0.0
+        measurements = self._read_measurements()
+        if measurements and self._round_trips_s:  # The rate may have changed in a long cycle.
+            measurements = replace(measurements, link_rate=self._group.link_rate or measurements.link_rate)
+        if measurements and (seconds := self._time_exchange(measurements)) >= _SLOW_SECONDS:
+            measurements = replace(measurements, exchange_seconds=seconds)
+            served_share = self._group.served_share
+            speed_up = estimate_speed_up(_with_automatic_cycle(self._overrides), measurements, served_share)
+            if not self._has_warned and (warning := explain_slow_link(self._overrides, measurements, served_share)):
+                self._has_warned = True
+                log.warning("%s", warning)
+        if speed_up != self._speed_up:
+            self._speed_up = speed_up
+            self._group.note_speed_up(speed_up)
