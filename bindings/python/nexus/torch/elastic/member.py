@@ -117,7 +117,7 @@ class GroupMember:
         )
 
     def _may_lack_state(self, record: EpochRecord) -> bool:
-        """Returns whether a joining rank may need the newest checkpoint, because the small ``record`` lacks some state."""
+        """Returns whether a joining rank may need the checkpoint, because the small ``record`` lacks some state."""
         if record.has_large_state:
             return True
         # The record of the first epoch cannot know yet whether the training changes frozen parameters.
