@@ -10,7 +10,7 @@ import pytest
 import torch
 from test_assumptions import INPUTS, RANK, loss, make, show
 from test_elastic import ATTEMPT, NUMBERED, Coordinator, die, finish, lines, make_rates, mark, submit, wait_for
-from test_simulated_recovery import MEAN, UNIT, Machine, Scenario, checks, runner, start_simulator
+from test_simulated_recovery import MEAN, UNIT, Machine, Scenario, checks, runner, simulated
 from torch.optim.lr_scheduler import CosineAnnealingLR, OneCycleLR, StepLR
 from torch.utils.data import BatchSampler, DataLoader, IterableDataset, Sampler
 
@@ -154,15 +154,12 @@ def find_shares(training):
     return [own / sum(samples) for own in samples], weights
 
 
-def simulate_one_merge(loop):
+@pytest.mark.parametrize("loop", ["two lines", "explicit", "framework"])
+@simulated
+def test_a_change_counts_by_its_samples(loop):
     machines = [Machine(batch_sizes=(6,)), Machine(batch_sizes=(1,))]
     scenario = Scenario(1, True, machines, loop, epochs=1, batches=240, options={**MEAN, "every": 1000}, min_ranks=2)
-    return runner.run(scenario, inspect=find_shares)
-
-
-@pytest.mark.parametrize("loop", ["two lines", "explicit", "framework"])
-def test_a_change_counts_by_its_samples(loop):
-    shares, weights = start_simulator().submit(simulate_one_merge, loop).result()
+    shares, weights = runner.run(scenario, inspect=find_shares)
     assert 0.05 < shares[1] < 0.3  # with as many steps as the other rank
     for share, own in zip(shares, weights, strict=True):
         assert own == pytest.approx([share] * len(own), abs=0.025)
