@@ -87,8 +87,18 @@ def test_the_log_warns_once_and_the_status_follows_the_link(monkeypatch):
     group.served_share = 1 / 4
     assert record(1) == 0
     assert 0 < record(*[15] * 6) < 1 and warn.call_count == 1
-    homes[0] = None  # Another rank leads.
+    homes[0] = None  # Its link has fallen behind the others.
     assert record(15) == 0
+
+
+def test_a_later_leader_does_not_repeat_the_warning(monkeypatch):
+    monkeypatch.setattr(advice.log, "warning", warn := Mock())
+    group, is_leader = Mock(link_rate=0, served_share=1 / 4), Mock(return_value=False)
+    watch = LinkWatch(group, Overrides(), lambda: measure_homes(400), is_leader)
+    watch.update()
+    is_leader.return_value = True
+    watch.update()
+    assert not warn.called and 0 < group.note_speed_up.call_args.args[0] < 1
 
 
 def test_a_busy_machine_gets_no_warning(monkeypatch):

@@ -102,7 +102,7 @@ class ElasticLearner:
         self.state = StateReader(train_state, before_read=self._update_joined)
         # The watch gets no cycle: with ``every`` the ranks do not wait, and exchange as often as the link permits.
         codecs = Overrides(codec=overrides.codec, job_codec=overrides.job_codec)
-        link_watch = LinkWatch(group, codecs, self._get_leader_measurements)
+        link_watch = LinkWatch(group, codecs, self._get_typical_measurements, lambda: self.participant.status.is_leader)
         connection = connect(group, tensors, self.state, overrides, link_watch, owner.seed, owner.convert_snapshot)
         self.connection = connection
         self.coordinator = connection.coordinator
@@ -115,8 +115,8 @@ class ElasticLearner:
         )
         self._rounds = Rounds(group.rank, connection, self.participant, self._proposer)
 
-    def _get_leader_measurements(self) -> Measurements | None:
-        return self._proposer.measurements if self.participant.status.is_leader else None
+    def _get_typical_measurements(self) -> Measurements | None:
+        return self._proposer.measurements if self.connection.merger.is_typical else None
 
     def _update_joined(self) -> None:
         """Tells the tensors of this process which frozen parameters the merger in process 0 exchanges."""

@@ -91,6 +91,7 @@ class Merger:
         self._steps = 0
         # For each fragment, the values of ``_steps`` at its last sends.
         self._steps_at_sends = [deque([0], maxlen=policy.RECENT_CYCLES + 1) for _ in fragments.trained]
+        self.is_typical = False  # the last plan knew the links of the group, and this rank's link is not behind them
         self.timeline = 0  # of the base, or 0 if there is none
         self.send_counts = [0] * len(fragments.trained)  # by fragment
         coordinator.propose_roles(LinkClass(), 0, 0)  # on a slow link, its first download must not delay the others
@@ -150,7 +151,9 @@ class Merger:
         plan = self._costs.make_plan(links, own, replace(training, elements=elements))
         is_measured = self._steps > policy.WARM_UP_STEPS
         self._coordinator.propose_roles(own if is_measured else LinkClass(), plan.prompt_rate, plan.late_rate)
-        if any(link.step_seconds for link in links.classes):
+        knows_links = any(link.step_seconds for link in links.classes)
+        self.is_typical = knows_links and links.role is Role.PROMPT
+        if knows_links:
             self._role_report.update(links, plan, self._costs.needed_rate)
         return plan
 

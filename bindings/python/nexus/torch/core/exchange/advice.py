@@ -208,8 +208,18 @@ class LinkWatch:
     The log gets one warning. ``nexus job show`` gets each estimate, so its warning ends when the link has recovered.
     """
 
-    def __init__(self, group: Group, overrides: Overrides, read_measurements: Callable[[], Measurements | None]):
-        """``read_measurements`` returns None if another rank gives the warning."""
+    def __init__(
+        self,
+        group: Group,
+        overrides: Overrides,
+        read_measurements: Callable[[], Measurements | None],
+        is_leader: Callable[[], bool] = lambda: True,
+    ):
+        """``read_measurements`` returns None if this rank cannot judge the links of the group.
+
+        Only the leader logs the warning. The other ranks note it, so that a later leader does not repeat it.
+        """
+        self._is_leader = is_leader
         self._group = group
         self._overrides = overrides
         self._read_measurements = read_measurements
@@ -245,7 +255,8 @@ class LinkWatch:
             speed_up = estimate_speed_up(_with_automatic_cycle(self._overrides), measurements, served_share)
             if not self._has_warned and (warning := explain_slow_link(self._overrides, measurements, served_share)):
                 self._has_warned = True
-                log.warning("%s", warning)
+                if self._is_leader():
+                    log.warning("%s", warning)
         if speed_up != self._speed_up:
             self._speed_up = speed_up
             self._group.note_speed_up(speed_up)
