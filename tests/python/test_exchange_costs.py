@@ -135,3 +135,21 @@ def test_a_late_change_moves_the_model_by_half_an_ordinary_one():
 def test_a_late_rank_sends_two_bits_unless_a_codec_is_named():
     named = Overrides(codec="int8"), Overrides(job_codec="none"), Overrides()
     assert [ExchangeCosts(overrides).choose_codec(Role.LATE) for overrides in named] == ["int8", "none", "int2"]
+
+
+@pytest.mark.parametrize(
+    ("ratios", "steps", "seconds", "codec"),
+    [
+        ((10,), 300, 1000, "int8"),
+        ((10,), 300, 200, "int4"),
+        ((10,), 300, 100, "int2"),
+        ((10,), 100, 1000, "int2"),  # later exchanges correct the error
+        ((10, 3000), 300, 1000, "int2"),
+    ],
+)
+def test_the_last_exchange_gets_more_bits_if_all_links_have_room(ratios, steps, seconds, codec):
+    costs = ExchangeCosts(Overrides())
+    classes = (homes(ratios[0], 3), *map(homes, ratios[1:]))
+    links = Links(Role.PROMPT, classes[0].rate, classes)
+    plan = costs.make_plan(links, OWN, replace(JOB, steps=4 * steps, total=1200))
+    assert plan.choice.codec == "int2" and costs.choose_closing_codec(links, seconds) == codec

@@ -11,6 +11,7 @@ import torch
 from test_checkpoint_parts import leave_out_optional, write
 from test_group_checkpoint import Rank
 
+from nexus.elastic import Links, Role
 from nexus.torch.core.exchange import slow_stop
 from nexus.torch.core.state import SavedTrainState, TrainState, group_checkpoint, moments, write_state
 from nexus.torch.core.state.revision import Revision
@@ -149,12 +150,15 @@ def test_a_rank_begins_with_a_lean_copy_only_if_it_can(tmp_path: Path, monkeypat
         assert "moments" in checkpoint.poll_whole() and not checkpoint.awaits_whole
 
 
-@pytest.mark.parametrize(("link_rate", "is_slow"), [(0, False), (125e3, True)])
+@pytest.mark.parametrize(
+    ("link_rate", "role", "is_slow"), [(0, Role.PROMPT, False), (125e3, Role.PROMPT, True), (0, Role.LATE, True)]
+)
 def test_a_stop_does_not_wait_for_a_slow_rank_that_has_led_or_leads_last(
-    tmp_path: Path, monkeypatch: Any, link_rate: float, is_slow: bool
+    tmp_path: Path, monkeypatch: Any, link_rate: float, role: Role, is_slow: bool
 ) -> None:
     rank = Rank(tmp_path, monkeypatch, measure_link=lambda _: link_rate)
     coordinator: Any = SimpleNamespace(base_progress=lambda: 5, state=lambda: b"position")
+    coordinator.links = lambda: Links(role, 0, ())
     fragments: Any = SimpleNamespace(base=range(2_200_000), trained=[], buffers=SimpleNamespace(base=[]))
     late: Any = SimpleNamespace(unfrozen_lots=[])
     state: Any = SimpleNamespace(train_state=TrainState())

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from nexus.elastic import Coordinator, Status
+from nexus.elastic import Coordinator, Role, Status
 from nexus.group import Group
 from nexus.torch.core.exchange import Fragments, final_weights, momentum, slow_stop
 from nexus.torch.core.model import ModelTensors, TensorsByName
@@ -127,10 +127,14 @@ class CheckpointWriter:
         self._state = state
         self.saved_progress = 0  # the number in the name of the newest checkpoint
         self._recorded_exchange: tuple[int, int] | None = None  # the timeline and the progress that the worker knows
+        self._is_passed_over = False  # when another rank led last, this rank's link was too slow for the rounds
         self.checkpoint = GroupCheckpoint(group, self._make_model_index)
 
     def is_of_same_model(self, checkpoint: ElasticCheckpoint) -> bool:
         return checkpoint.model_hash == self._model_hash or checkpoint.shapes_hash == self._shapes_hash
+
+    def _has_slow_link(self) -> bool:
+        return self._is_passed_over or slow_stop.is_needed(self._group, self._fragments)
 
     def _is_writer(self, status: Status) -> bool:
         """Returns whether this rank writes the checkpoints.
@@ -140,7 +144,7 @@ class CheckpointWriter:
         if not status.is_leader:
             return False
         has_led = self._recorded_exchange is not None
-        return has_led or not is_job_ending() or not slow_stop.is_needed(self._group, self._fragments)
+        return has_led or not is_job_ending() or not self._has_slow_link()
 
     def _has_progress_to_save(self, status: Status, is_last: bool) -> bool:
         """Returns whether this rank writes the checkpoints, and a new checkpoint would replace the newest one."""
@@ -163,6 +167,8 @@ class CheckpointWriter:
         A former leader withdraws its record. Its worker would then have to send a file that is not copied yet all by
         itself, so on a slow link the files go too.
         """
+        if not status.is_leader:
+            self._is_passed_over = self._coordinator.links().role is not Role.PROMPT
         if self._is_writer(status):
             progress = self._coordinator.base_progress()
             if self._recorded_exchange != (status.timeline, progress):
@@ -172,7 +178,7 @@ class CheckpointWriter:
         elif self._recorded_exchange:
             self._recorded_exchange = None
             self.checkpoint.forget_exchange()
-            if not is_job_ending() and slow_stop.is_needed(self._group, self._fragments):
+            if not is_job_ending() and self._has_slow_link():
                 self.checkpoint.withdraw()
 
     def is_due(self, status: Status, is_last: bool = False) -> bool:

@@ -11,6 +11,8 @@ from nexus.torch.elastic import roles
 from nexus.torch.elastic.roles import Plan
 
 _TIMED_ROUNDS = 5
+#: The plan of the last cycle is made at most so many cycles before the end of the training.
+_LAST_CYCLES = 3
 _FIRST_GRACE_MAX_S = 600.0
 
 
@@ -67,6 +69,19 @@ class ExchangeCosts:
         if role is not Role.PROMPT:
             return roles.choose_late_codec(self._overrides)
         return self._plan.choice.codec if self._plan else self._overrides.codec
+
+    def choose_closing_codec(self, links: Links, seconds: float) -> str:
+        """Returns the codec of a round that ends an epoch, so many seconds after the last such round.
+
+        At a change of the codec, the aggregators drop the changes that they keep, and a rank that is behind gets
+        the whole model. So the codec stays beside a slow link, and if the training is known to go on.
+        """
+        codec = self.choose_codec(links.role)
+        plan = self._plan
+        if not plan or links.role is not Role.PROMPT or any(0 < link.rate < plan.prompt_rate for link in links.classes):
+            return codec
+        goes_on = plan.measurements.steps + _LAST_CYCLES * plan.choice.every < plan.measurements.total
+        return codec if goes_on else policy.choose_closing_codec(self._overrides, plan.measurements, codec, seconds)
 
     def weigh(self, links: Links, batches: float, cycles: int) -> float:
         """Returns the weight of a push with these batches, so many cycles after the last push of its fragment."""

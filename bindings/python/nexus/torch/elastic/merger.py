@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -88,6 +89,7 @@ class Merger:
         self._costs = ExchangeCosts(overrides)
         self._role_report = RoleReport(group.rank)
         self._last_rounds = [0] * len(fragments.trained)  # by fragment
+        self._closed_at = [time.monotonic()] * len(fragments.trained)  # the last closing round of each fragment
         self._steps = 0
         # For each fragment, the values of ``_steps`` at its last sends.
         self._steps_at_sends = [deque([0], maxlen=policy.RECENT_CYCLES + 1) for _ in fragments.trained]
@@ -192,6 +194,10 @@ class Merger:
         self._last_rounds[round.fragment] = round.number
         weight = 0 if is_empty or drops_change else self._costs.weigh(links, batches, cycles)
         rule = self._make_rule(round, links.role)
+        if round.closing:
+            now = time.monotonic()
+            rule = rule._replace(codec=self._costs.choose_closing_codec(links, now - self._closed_at[round.fragment]))
+            self._closed_at[round.fragment] = now
         self._in_flight.append(_RoundInFlight(round, rule, pushes, weight > 0, drops_change and batches > 0))
         send_counts = list(self.send_counts)  # the replica's mirror holds the former list
         send_counts[round.fragment] += 1
