@@ -70,11 +70,10 @@ void peers_count (peers_t *self, const position_t *position, int64_t now_ns)
         peer->is_present = peer->trains && now_ns - peer->healthy_ns < PRESENCE_NS;
     }
     roles_assign (self, position);
-    self->leader = lowest;
+    const int leader = roles_choose_leader (self);
+    self->leader = leader == PEER_NONE ? lowest : leader;
     for (size_t rank = self->count; rank-- > 0;) {
         peer_t *peer = &self->items[rank];
-        if (peer->is_present && peer->role == RANK_PROMPT)
-            self->leader = (int)rank;
         const bool comes_soon = peer->is_healthy && now_ns - peer->contributed_ns < BETWEEN_PASSES_NS;
         peer->has_share = peer->role != RANK_IDLE && (peer->is_in_pass || comes_soon);
     }

@@ -11,6 +11,9 @@
 enum { CLASSES_PER_OCTAVE = 2 };
 /*  A link that is not slow counts as one with this rate. No slow link is faster (pace_load.h). */
 #define FAST_RATE 125e6
+/*  A leader needs this share of the fastest uplink, or else this rate. */
+#define LEADER_SHARE 0.25
+#define LEADER_RATE  1e6
 
 static double find_rate (const peer_t *peer)
 {
@@ -53,6 +56,21 @@ void roles_assign (peers_t *peers, const position_t *position)
         if (!(closes && peer->role == RANK_PROMPT && peer->state.contributes))
             peer->role = choose_role (peer, judge);
     assert (!judge || judge->role == RANK_PROMPT);
+}
+
+int roles_choose_leader (const peers_t *peers)
+{
+    double needed = 0;
+    for (const peer_t *peer = peers->items; peer < peers->items + peers->count; peer++)
+        if (peer->is_present && peer->role == RANK_PROMPT)
+            needed = fmax (needed, fmin (LEADER_SHARE * find_rate (peer), LEADER_RATE));
+    for (size_t rank = 0; rank < peers->count; rank++) {
+        const peer_t *peer = &peers->items[rank];
+        if (peer->is_present && peer->role == RANK_PROMPT &&
+            find_rate (peer) >= needed * ((int)rank == peers->leader ? 1 : HYSTERESIS))
+            return (int)rank;
+    }
+    return PEER_NONE;
 }
 
 /*  ---- classes -------------------------------------------------------------------------------- */

@@ -21,5 +21,8 @@ typedef struct {
 
 /*  Sets the role of each peer. Needs their health from peers_count. */
 void roles_assign (peers_t *peers, const position_t *position);
+/*  Returns the lowest present and prompt rank whose uplink is not much slower than that of another such rank; or
+    PEER_NONE. At a stop, that uplink carries the optimizers. Needs the roles, and the former leader. */
+int roles_choose_leader (const peers_t *peers);
 /*  Sums up the ranks that train. Those with similar links form a class. */
 link_classes_t roles_list_classes (const peers_t *peers);

@@ -77,7 +77,7 @@ class Status(NamedTuple):
     is_founder: bool
     """This rank must begin a timeline: it is the lowest rank, and no running rank knows one."""
     is_leader: bool
-    """This is the lowest prompt rank that trains: it proposes, logs and writes checkpoints."""
+    """This is the lowest prompt rank with a good uplink: it proposes, logs and writes checkpoints."""
     seed: int
     cycle: int
     """Cycles opened."""

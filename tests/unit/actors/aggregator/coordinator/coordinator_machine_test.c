@@ -470,8 +470,9 @@ static void a_role_follows_the_link_and_a_prompt_rank_leads (void **state)
     (void)state;
     job_model_t *job = new_linked_job (3, (uint64_t[]){0, 5000, 1});
     assert_int_equal (find_role_at (job, 0, 0), RANK_PROMPT);
-    assert_int_equal (find_role_at (job, 0, PROMPT_RATE), RANK_PROMPT);
     assert_true (participant_status (&job->ranks[0]).is_leader);
+    assert_int_equal (find_role_at (job, 0, PROMPT_RATE), RANK_PROMPT);
+    assert_true (participant_status (&job->ranks[1]).is_leader); /* its uplink is much faster */
     assert_int_equal (find_role_at (job, 0, PROMPT_RATE - 1), RANK_LATE);
     assert_true (participant_status (&job->ranks[1]).is_leader);
     assert_int_equal (find_role_at (job, 0, LATE_RATE - 1), RANK_IDLE);
