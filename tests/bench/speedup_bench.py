@@ -16,10 +16,10 @@ from accuracy.cluster import BUILD, PYTHON
 from accuracy.trainings import DOCUMENTATION
 from speedup import picture, tables
 from speedup.results import Results, Run
-from speedup.rows import MORE_ROWS, SPEED_UP_ROWS, STEPS, WHOLE_JOB_ROWS, Row
+from speedup.rows import MORE_ROWS, SLOW_HOME_ROWS, SPEED_UP_ROWS, STEPS, WHOLE_JOB_ROWS, Row
 from speedup.runner import Runner
 
-TABLES = {"speed-up": SPEED_UP_ROWS, "more": MORE_ROWS, "homes": WHOLE_JOB_ROWS}
+TABLES = {"speed-up": SPEED_UP_ROWS, "more": MORE_ROWS, "slow-home": SLOW_HOME_ROWS, "homes": WHOLE_JOB_ROWS}
 ROWS = {row.name: row for rows in TABLES.values() for row in rows}
 QUICK_SHARE = 0.2
 
@@ -38,7 +38,7 @@ def parse_options() -> argparse.Namespace:
     )
     add = parser.add_argument
     add("names", nargs="*", metavar="NAME", help=f"a table ({', '.join(TABLES)}) or a row ({', '.join(ROWS)})")
-    add("--seeds", type=positive, metavar="N", help="runs of each row of speed-up and more; default: 3")
+    add("--seeds", type=positive, metavar="N", help="runs of each row, except those of homes; default: 3")
     add("--parallel", type=positive, default=1, metavar="N", help="run so many rows side by side; default: 1")
     add("--workload", default="all weights", help="one of accuracy/workloads.py; default: %(default)s")
     size = parser.add_mutually_exclusive_group().add_argument
@@ -107,7 +107,7 @@ def main() -> None:
     results = Results(options.results / f"{options.workload.replace(',', '').replace(' ', '-')}-{size}")
     python = os.path.abspath(shutil.which(PYTHON) or PYTHON)
     runner = Runner(BUILD, python, options.results / "pythia.pt", options.workload, results)
-    compared = select_rows(options, "speed-up") + select_rows(options, "more")
+    compared = [row for table in TABLES if table != "homes" for row in select_rows(options, table)]
     # All rows get their first seed first, so that an interrupted benchmark has whole tables.
     wanted = [(row, 1) for row in (*compared, *select_rows(options, "homes"))]
     wanted += [(row, seed) for seed in range(2, options.seeds + 1) for row in compared]

@@ -67,7 +67,7 @@ class Rank:
         self.machine, self.stack = machine, stack
         blocks = torch.arange(stack.values.shape[2] // BLOCK).tensor_split(fragments)
         self.copies = [Copy(part) for part in stack.values[:, 0].split([BLOCK * len(some) for some in blocks], 1)]
-        self.role = Role.PROMPT
+        self.role = Role.IDLE
         self.steps = self.credit = 0
         self.uplink_free = self.downlink_free = 0.0
         self.is_waiting = False
@@ -119,7 +119,11 @@ class Job:
         self._opened = self._closing = 0
         self._outer_steps: dict[int, tuple[float, float]] = {}  # by round
         self._plan: roles.Plan | None = None
-        self._replan()
+        # The batches of the training depend on the prompt ranks, and those on the batches.
+        self._ranks[0].role = Role.PROMPT
+        for _ in ranks:
+            self._plan = None
+            self._replan()
 
     def run(self) -> None:
         for rank in self._ranks:
@@ -138,9 +142,13 @@ class Job:
         assert self._plan
         return self._plan
 
+    def _count_delivery(self, machine: Machine) -> float:
+        """Returns the time of a merge. Its fragment shares the link with another one."""
+        share = policy.CODEC_SHARES[self.plan.choice.codec] * (1 + 1 / DOWNLINK_FACTOR)
+        return OVERHEAD_STEPS + share * machine.ratio * min(policy.FRAGMENTS_IN_FLIGHT / len(self.shards), 1)
+
     def _describe(self, machine: Machine) -> LinkClass:
-        share = policy.CODEC_SHARES[self._plan.choice.codec] * (1 + 1 / DOWNLINK_FACTOR) if self._plan else 0
-        exchange = share and (OVERHEAD_STEPS + share * machine.ratio) * min(len(self.shards), 2)
+        exchange = len(self.shards) * self._count_delivery(machine) if self._plan else 0
         seconds = machine.step_time * STEP_SECONDS
         return LinkClass(
             machine.link_rate, 1, machine.batch / seconds, exchange * STEP_SECONDS, seconds, machine.batch, cores=8
@@ -248,20 +256,29 @@ class Job:
     # ---- the aggregators ----
 
     def _receive(self, rank: Rank, fragment: int, change: Tensor, weight: float) -> None:
-        shard, copy, choice = self.shards[fragment], rank.copies[fragment], self.plan.choice
+        shard, copy = self.shards[fragment], rank.copies[fragment]
         if shard.version - copy.version <= AGE_MAX:
             shard.add(change, weight)
         if copy.round <= shard.closed:
             self._answer(rank, fragment)
             return
+        expected = self._list_expected()
+        if not shard.seats:
+            grace = max(3 * self._count_delivery(other.machine) + 2 * other.machine.step_time for other in expected)
+            self._at(self.now + grace, partial(self._close, fragment, shard.closed))
         shard.seats[rank] = copy.round
-        for number, one in enumerate(self.shards):  # a new plan may expect fewer ranks
-            seats = dict(one.seats)
-            if seats and all(expected in seats for expected in self._list_expected()):
-                outer_step = self._outer_steps.get(max(seats.values()), (choice.outer_lr, choice.outer_momentum))
-                one.close(choice.codec, *outer_step)
-                for seated in seats:
-                    self._answer(seated, number)
+        if all(other in shard.seats for other in expected):
+            self._close(fragment, shard.closed)
+
+    def _close(self, fragment: int, closed: int) -> None:
+        """Closes the round that follows the round ``closed``, unless that is done."""
+        shard, choice = self.shards[fragment], self.plan.choice
+        if shard.closed != closed:
+            return
+        seats = shard.seats
+        shard.close(choice.codec, *self._outer_steps.get(max(seats.values()), (choice.outer_lr, choice.outer_momentum)))
+        for rank in seats:
+            self._answer(rank, fragment)
 
     def _answer(self, rank: Rank, fragment: int) -> None:
         shard, copy = self.shards[fragment], rank.copies[fragment]

@@ -1,4 +1,4 @@
-"""The rows of the two tables: which job runs on which homes."""
+"""The rows of the tables: which job runs on which homes."""
 
 from __future__ import annotations
 
@@ -35,6 +35,7 @@ class Row:
     speeds: tuple[float, ...] = EQUAL  # of each home, as a share of that of the one machine
     uplink_factors: tuple[float, ...] = EQUAL
     downlink_factor: float = 5  # a multiple of the home's uplink
+    has_rank_0_last: bool = False  # otherwise the scheduler chooses its home
     join_seconds: float | None = None  # after the first call of diloco
     kill_seconds: float | None = None
     millions: int | None = None  # of the parameters of blocks_rank.py. None: the job fine-tunes the language model.
@@ -93,6 +94,11 @@ MORE_ROWS = (
     Row("fixed-80-epochs", is_elastic=False, ratio=80, epochs=5, aim=3),
     Row("elastic-80-epochs", is_elastic=True, ratio=80, epochs=5, aim=3),
 )
+
+_THREE = Row("three", is_elastic=True, ratio=80, speeds=EQUAL[:3], uplink_factors=EQUAL[:3])
+_SLOW = Row("slow", is_elastic=True, ratio=80, uplink_factors=(1, 1, 1, 0.1))
+_WITHOUT_HUB = (_THREE, _SLOW, replace(_SLOW, name="slow-first", has_rank_0_last=True))
+SLOW_HOME_ROWS = (*(replace(row, name=f"{row.name}-hub", has_fast_worker=True) for row in _WITHOUT_HUB), *_WITHOUT_HUB)
 
 _PROMPT = Bounds(first_step=15, after_last_step=30, total=180)
 _LARGE = Row("homes-1", is_elastic=False, ratio=80, step_seconds=0.5, millions=25, bounds=_PROMPT)

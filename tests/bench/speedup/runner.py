@@ -96,6 +96,7 @@ class Runner:
         variables = ENVIRONMENT | {"PATH": f"{Path(self.python).parent}:/usr/bin:/bin"}
         options = [word for name, value in variables.items() for word in ("--env", f"{name}={value}")]
         options += ["--ranks", f"2:{HOMES}" if row.is_elastic else str(HOMES)]
+        options += ["--near", f"home-{HOMES - 1}"] if row.has_rank_0_last else []
         if row.millions:
             script = "blocks_rank.py"
             arguments = [f"--millions={row.millions}"]
