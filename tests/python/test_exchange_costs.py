@@ -87,6 +87,8 @@ def test_a_slow_link_sets_the_cycle_if_that_is_quicker():
 def test_equal_links_are_all_prompt(ratio, batches):
     four = homes(ratio, ranks=4)
     assert find_role(plan_for(four, batches=batches), four._replace(rate=0.6 * four.rate)) is Role.PROMPT
+    measured = [homes(ratio * noise) for noise in (0.8, 1, 1.2, 1.5)]
+    assert {find_role(plan_for(*measured, batches=batches), home) for home in measured} == {Role.PROMPT}
 
 
 def test_no_link_is_too_slow_for_a_tiny_model():

@@ -22,6 +22,7 @@ typedef struct {
     bool is_connected;              /* coordinators is of that view */
     address_t coordinators[COPIES]; /* the one in use first; a zero node: none */
     uint64_t tested_rate;           /* of the uplink, if the job has several sites; else 0 */
+    peak_rate_t peak;
     int64_t reported_ns;
     int64_t idle_ns; /* since then the rank is idle, and has not tested its link */
     uint64_t timer;
@@ -160,7 +161,8 @@ static void send_report (participant_actor_t *self, context_t *ctx)
     atomic_store (&counters->batches, participant->batches);
     atomic_store (&counters->base_progress, participant_status (participant).base_progress);
     const uint64_t link_rate = atomic_load (&counters->link_rate);
-    participant->link_rate = link_rate ? link_rate : self->tested_rate;
+    participant->link_rate =
+        peak_rate_add (&self->peak, link_rate ? link_rate : self->tested_rate, context_now (ctx));
     test_idle_link (self, ctx);
     arena_init (&arena, 0, NULL, 0);
     rank_report_t report = participant_report (participant, context_now (ctx), &arena);

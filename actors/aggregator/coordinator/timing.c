@@ -5,6 +5,7 @@
 #define DAY_NS              UINT64_C (86400000000000)
 #define STALL_NS_MIN        UINT64_C (2000000000)
 #define UNKNOWN_DELIVERY_NS UINT64_C (10000000000)
+#define PEAK_PERIOD_NS      INT64_C (10000000000)
 #define UNKNOWN_BYTE_NS     2000    /* 4 Mbit/s */
 #define SAMPLE_NS_MIN       1000000 /* the batches of one step may be reported one by one */
 
@@ -32,6 +33,14 @@ static void add_sample (samples_t *self, int64_t ns, uint64_t units)
         }
     self->mean_ns = sum_ns / (count > 1 ? count - 1 : 1);
     self->unit_ns = most_of (1, sum_ns / most_of (1, sum_units));
+}
+
+uint64_t peak_rate_add (peak_rate_t *self, uint64_t rate, int64_t now_ns)
+{
+    if (now_ns - self->since_ns >= PEAK_PERIOD_NS)
+        *self = (peak_rate_t){{0, self->rates[0]}, now_ns};
+    self->rates[0] = most_of (self->rates[0], rate);
+    return most_of (self->rates[0], self->rates[1]);
 }
 
 void timing_begin_wait (timing_t *self, int64_t now_ns)

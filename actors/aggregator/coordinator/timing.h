@@ -16,6 +16,15 @@ typedef struct {
     uint64_t mean_ns, unit_ns, high_ns;
 } samples_t;
 
+/*  The highest recent rate of a link. A busy machine, or a slow link at the other end, lowers single ones. */
+typedef struct {
+    uint64_t rates[2]; /* of the current period, and of the one before */
+    int64_t since_ns;
+} peak_rate_t;
+
+/*  Takes a rate in bytes a second, or 0. Returns the highest one of the last 10 to 20 s. */
+uint64_t peak_rate_add (peak_rate_t *self, uint64_t rate, int64_t now_ns);
+
 typedef struct {
     samples_t steps; /* their units are batches */
     samples_t deliveries, trips;

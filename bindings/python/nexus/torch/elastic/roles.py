@@ -12,6 +12,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from itertools import accumulate
 
 from nexus.elastic import LinkClass
 from nexus.group import FLOAT32_BYTES
@@ -28,7 +29,7 @@ _DOWNLINK_FACTOR = 5
 _ASSUMED_STEPS = 300
 #: Measurements vary. So other ranks become the prompt ones only if that promises so much more speed.
 _SWITCHING_GAIN = 1.04
-#: A prompt rank stays so until the next plan, unless its link falls below the slowest one by this factor.
+#: Equal links measure unequal rates. So a link is slower than others only if it falls below them by this factor.
 _RATE_TOLERANCE = 2
 #: 2 bits stay until the link is so many times as fast as a slow one. At each change of the codec, the aggregators drop
 #: the changes that they keep for a rank that catches up.
@@ -57,6 +58,12 @@ class Plan:
 
 def _find_rate(link: LinkClass) -> float:
     return link.rate or policy.FAST_LINK
+
+
+def _find_median_rate(classes: Sequence[LinkClass]) -> float:
+    """Returns the rate that the ranks with more than half of the batches have at least."""
+    speeds = list(accumulate(link.speed for link in classes))
+    return next(_find_rate(link) for link, speed in zip(classes, speeds) if 2 * speed > speeds[-1])
 
 
 def _find_fastest(classes: Sequence[LinkClass]) -> LinkClass:
@@ -127,7 +134,12 @@ def _count_prompt(overrides: Overrides, classes: Sequence[LinkClass], training: 
         speed = _estimate_speed(overrides, classes[:count], training)
         return speed * _SWITCHING_GAIN if prompt_rate and count == present_count else speed
 
-    return max(range(len(classes), 0, -1), key=judge)
+    counts = [
+        count
+        for count in range(len(classes) - 1, 0, -1)
+        if _RATE_TOLERANCE * _find_rate(classes[count]) <= _find_median_rate(classes[:count])
+    ]
+    return max([len(classes), *counts], key=judge)
 
 
 def choose_late_codec(overrides: Overrides) -> str:
@@ -179,15 +191,16 @@ def find_needed_rate(
     overrides: Overrides, classes: Sequence[LinkClass], training: Measurements, plan: Plan, own: LinkClass
 ) -> int:
     """Returns an uplink with which a rank that is not prompt would be so. It is at most 1.4 times the least one."""
-    prompt = [link for link in classes if _find_rate(link) >= plan.prompt_rate]
+    prompt = [link for link in classes if _find_rate(link) >= plan.prompt_rate] or classes[:1]
     training = _with_length(classes, training)
     speed_to_beat = _SWITCHING_GAIN * _estimate_speed(overrides, prompt, training)
     rate = math.sqrt(2) * _find_rate(own)
-    while rate < _find_rate(prompt[-1]):
+    enough = min(_find_rate(prompt[-1]), math.sqrt(2) * _find_median_rate(prompt) / _RATE_TOLERANCE)
+    while rate < enough:
         if _estimate_speed(overrides, [*prompt, own._replace(rate=round(rate))], training) > speed_to_beat:
             return round(rate)
         rate *= math.sqrt(2)
-    return round(_find_rate(prompt[-1]))
+    return round(enough)
 
 
 def count_late_cycles(plan: Plan, link_rate: int) -> float:

@@ -487,6 +487,16 @@ static void a_role_follows_the_link_and_a_prompt_rank_leads (void **state)
     free_job (job);
 }
 
+static void a_link_is_slower_only_after_some_seconds (void **state)
+{
+    (void)state;
+    const int64_t second_ns = 1000000000;
+    peak_rate_t peak = {0};
+    for (int64_t s = 100; s < 140; s++)
+        assert_int_equal (peak_rate_add (&peak, s <= 105 ? 900 : 50, s * second_ns), s < 120 ? 900 : 50);
+    assert_int_equal (peak_rate_add (&peak, 700, 140 * second_ns), 700);
+}
+
 static void ranks_with_similar_links_form_a_class (void **state)
 {
     (void)state;
@@ -557,6 +567,7 @@ int main (void)
         cmocka_unit_test (a_round_waits_for_the_ranks_that_do_most_of_the_work),
         cmocka_unit_test (closing_rounds_come_only_with_the_end_of_their_pass),
         cmocka_unit_test (a_role_follows_the_link_and_a_prompt_rank_leads),
+        cmocka_unit_test (a_link_is_slower_only_after_some_seconds),
         cmocka_unit_test (ranks_with_similar_links_form_a_class),
         cmocka_unit_test (a_pass_ends_without_a_late_or_an_idle_rank),
         cmocka_unit_test (a_closing_cycle_waits_for_a_rank_whose_link_has_just_become_slow),
