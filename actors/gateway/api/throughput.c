@@ -147,14 +147,30 @@ typedef enum {
 } cause_t;
 
 typedef struct {
-    double percent[CAUSES];          /* the means of the ranks */
+    double percent[CAUSES];          /* the means of the ranks that are awaited */
     const rank_throughput_t *slower; /* with CAUSE_RANK */
+    const char *slow_link;           /* the worker, with CAUSE_NETWORK; or NULL */
 } causes_t;
 
 static double find_stepping_percent (const rank_throughput_t *rank)
 {
     return 100 - rank->waiting_percent - rank->transfer_percent - rank->work_percent -
            rank->between_percent;
+}
+
+/*  The link of any other rank is too slow. That rank loses time of its own, and gets its own sentence. */
+static bool is_awaited (const rank_throughput_t *rank)
+{
+    return rank->unmerged_percent <= 0;
+}
+
+static const char *find_awaited_link (const job_throughput_t *all, const job_profile_t *profile)
+{
+    const char *slow = diagnosis_find_slow_link (profile);
+    for (size_t i = 0; slow && i < all->ranks.count; i++)
+        if (!is_awaited (&all->ranks.items[i]) && !strcmp (all->ranks.items[i].worker, slow))
+            return NULL;
+    return slow;
 }
 
 /*  A rank that waits for others does not know why. It waits for the slowest rank as far as that is
@@ -164,17 +180,21 @@ static causes_t find_causes (const job_throughput_t *all, const job_profile_t *p
     /*  Paths appear only after some rounds. The workers include those of the aggregators. */
     const bool has_network = profile->workers.count > 1;
     const rank_throughput_t *ranks = all->ranks.items;
-    const double count = (double)all->ranks.count;
-    causes_t out = {.slower = ranks};
-    double fastest = 0, longest_transfer = 0;
+    causes_t out = {.slower = ranks, .slow_link = find_awaited_link (all, profile)};
+    double count = 0, fastest = 0, longest_transfer = 0;
     for (const rank_throughput_t *rank = ranks; rank < ranks + all->ranks.count; rank++) {
-        if (find_stepping_percent (rank) > find_stepping_percent (out.slower))
+        if (!is_awaited (rank))
+            continue;
+        count++;
+        if (!is_awaited (out.slower) || find_stepping_percent (rank) > find_stepping_percent (out.slower))
             out.slower = rank;
         fastest = fmax (fastest, rank->alone_steps_per_s);
         longest_transfer = fmax (longest_transfer, rank->transfer_percent);
     }
     const bool has_slower = out.slower->alone_steps_per_s <= SLOWER_MAX * fastest;
     for (const rank_throughput_t *rank = ranks; rank < ranks + all->ranks.count; rank++) {
+        if (!is_awaited (rank))
+            continue;
         const double lead = find_stepping_percent (out.slower) - find_stepping_percent (rank);
         const double for_rank = has_slower ? fmin (rank->waiting_percent, lead) : 0;
         const double rest = rank->waiting_percent - for_rank;
@@ -190,9 +210,8 @@ static causes_t find_causes (const job_throughput_t *all, const job_profile_t *p
     return out;
 }
 
-static void append_network (const job_profile_t *profile, char *text)
+static void append_network (const job_profile_t *profile, const char *slow, char *text)
 {
-    const char *slow = diagnosis_find_slow_link (profile);
     if (slow)
         append (text, STATEMENT_MAX, "waiting for the uplink of %s", slow);
     else if (profile->paths.count == 1)
@@ -214,7 +233,7 @@ static void append_cause (const causes_t *causes, cause_t cause, const job_profi
         append (text, STATEMENT_MAX, "waiting for the slower rank %llu on %s",
                 (unsigned long long)causes->slower->rank, causes->slower->worker);
     else if (cause == CAUSE_NETWORK)
-        append_network (profile, text);
+        append_network (profile, causes->slow_link, text);
     else
         append (text, STATEMENT_MAX, "%s", names[cause]);
 }

@@ -145,6 +145,18 @@ static void test_only_steps_that_reach_the_model_count (void **state)
     assert_float_equal (out.steps_per_s, 38, 1e-6);
 }
 
+static void test_the_waits_of_a_rank_that_adds_nothing_are_no_cause (void **state)
+{
+    (void)state;
+    begin (4);
+    job.spec.gang.elastic = true;
+    for (size_t i = 0; i < 4; i++)
+        spend (i, i == 1 ? 60 : 0, i == 1 ? 39 : 5, 0);
+    paths[1].transfer_ms = 50;
+    steps[1].figures.unmerged_percent = 100;
+    assert_non_null (strstr (say (), "; 5 % of their time goes to waiting for the network. The machine home-2 adds"));
+}
+
 static void test_links_on_which_one_machine_is_sooner_get_advice (void **state)
 {
     (void)state;
@@ -330,6 +342,7 @@ int main (void)
         cmocka_unit_test (test_a_fixed_job_waits_for_its_slowest_rank),
         cmocka_unit_test (test_a_slow_rank_of_an_elastic_job_only_adds_less),
         cmocka_unit_test (test_only_steps_that_reach_the_model_count),
+        cmocka_unit_test (test_the_waits_of_a_rank_that_adds_nothing_are_no_cause),
         cmocka_unit_test (test_links_on_which_one_machine_is_sooner_get_advice),
         cmocka_unit_test (test_a_fixed_job_with_unequal_ranks_is_pointed_to_a_range),
         cmocka_unit_test (test_tests_between_epochs_are_no_gain),
