@@ -132,7 +132,10 @@ class Timeline:
             self._upload.abandon()
             try:
                 if status.is_founder:
-                    return self._create_timeline(), coordinator.status().cycle
+                    timeline = self._create_timeline()
+                    if RESUMED:  # the other ranks wait for that number, also if they cannot offer the model
+                        self._tell_first_cycle(timeline, 0)
+                    return timeline, coordinator.status().cycle
                 if status.timeline:
                     self._download_base(status)
                     self._check_unexchanged_entries()
@@ -295,8 +298,11 @@ class Timeline:
     def _publish_resumed(self, timeline: int, saved_lots: SavedLots) -> None:
         """Publishes a timeline whose first model the other ranks may have too, and tells them its first cycle."""
         self._publish(timeline, saved_lots)
-        cycle = self._coordinator.status().cycle % _CYCLE_MODULUS
-        first_cycle = torch.tensor([cycle], dtype=torch.float32, device="cpu")
+        self._tell_first_cycle(timeline, self._coordinator.status().cycle)
+
+    def _tell_first_cycle(self, timeline: int, cycle: int) -> None:
+        """Gives the aggregators the number for :meth:`_count_cycles`, unless they have one."""
+        first_cycle = torch.tensor([cycle % _CYCLE_MODULUS], dtype=torch.float32, device="cpu")
         self._group.base(first_cycle, name=_FIRST_CYCLE_NAME, timeline=timeline, create=True)
 
     def _create_from_script_model(self) -> int:
