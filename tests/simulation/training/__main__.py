@@ -27,7 +27,7 @@ def passes(engine, seed, is_verbose):
 
 
 def finds(name, plant, seeds):
-    for seed in seeds:
+    for seed in sorted(seeds, key=lambda seed: seed < plant.first_seed):
         failure = runner.run(scenario.draw(plant.engine, seed), plant.apply)
         if isinstance(failure, AssertionError) and re.search(plant.finding, str(failure)):
             print(f"{name} is found with seed {seed}: {failure}", flush=True)

@@ -10,6 +10,7 @@ class Plant(NamedTuple):
     finding: str  # a pattern for the check that must fail
     place: str  # of a function, below nexus
     change: Callable  # gets that function, and returns the wrong one
+    first_seed: int = 0  # of the search, for a fault that few seeds show
 
     def apply(self, modules):
         path, _, name = self.place.rpartition(".")
@@ -41,7 +42,7 @@ PLANTS = {
     ),
     # repaired by 97f9aeed
     "repeats-move-the-scheduler": Plant(
-        "elastic", "the scheduler", "torch.elastic.rates.GroupLearningRates.step", _takes_repeats_for_new
+        "elastic", "the scheduler", "torch.elastic.rates.GroupLearningRates.step", _takes_repeats_for_new, 505
     ),
     # repaired by a3f88ebe
     "resume-loses-optimizers": Plant(
