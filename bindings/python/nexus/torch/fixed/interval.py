@@ -233,7 +233,8 @@ class SyncInterval:
         step_seconds = max(header.step_seconds for header in headers.training.values())
         measurements = replace(self._measure_group(headers), step_seconds=step_seconds)
         affordable = policy.FINE_CODECS[: min(header.fine_codec for header in headers.training.values())]
-        return max([self._ask_policy(measurements, headers).codec, *affordable], key=policy.CODEC_SHARES.__getitem__)
+        codec = self._ask_policy(measurements, headers).codec  # it is "auto" in a job that has begun under 0.4.0
+        return codec if codec == "auto" else max([codec, *affordable], key=policy.CODEC_SHARES.__getitem__)
 
     def find_timing(self, headers: SyncHeaders) -> Timing:
         """Returns the timing of an exchange that has waited for the sync headers."""
