@@ -52,7 +52,7 @@ def train_three():
     return train([FAST] * 3)
 
 
-@pytest.mark.parametrize("rank", [0, 3])
+@pytest.mark.parametrize("rank", [0, pytest.param(3, marks=pytest.mark.nightly)])
 @simulated
 def test_a_rank_that_cannot_help_does_no_harm(rank):
     alone = train_three()
@@ -65,7 +65,7 @@ def test_a_rank_that_cannot_help_does_no_harm(rank):
     assert re.fullmatch(rf"rank {rank} adds nothing .* too slow. Its uplink carries .* would need .*", warnings[0])
 
 
-@pytest.mark.parametrize("rank", [0, 3])
+@pytest.mark.parametrize("rank", [pytest.param(0, marks=pytest.mark.nightly), 3])
 @simulated
 def test_a_late_rank_trains_and_nothing_waits_for_it(rank):
     alone = train_three()
@@ -87,6 +87,7 @@ def test_each_kind_of_loop_goes_on_without_a_rank_that_cannot_help(loop):
     assert sum(together.steps[:3]) > 240 - 15
 
 
+@pytest.mark.nightly
 @simulated
 def test_a_rank_on_a_slow_link_trains_while_it_is_alone():
     outcome = train([IDLE, replace(FAST, joins_at_s=25)], batches=250)
@@ -95,6 +96,7 @@ def test_a_rank_on_a_slow_link_trains_while_it_is_alone():
     assert "rank 0 adds nothing" in outcome.log
 
 
+@pytest.mark.nightly
 @simulated
 def test_equal_slow_links_all_count():
     outcome = train([LATE] * 4)
