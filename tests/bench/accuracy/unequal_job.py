@@ -67,7 +67,7 @@ class Rank:
         self.machine, self.stack = machine, stack
         blocks = torch.arange(stack.values.shape[2] // BLOCK).tensor_split(fragments)
         self.copies = [Copy(part) for part in stack.values[:, 0].split([BLOCK * len(some) for some in blocks], 1)]
-        self.role = Role.IDLE
+        self.role = Role.PROMPT
         self.steps = self.credit = 0
         self.uplink_free = self.downlink_free = 0.0
         self.is_waiting = False
@@ -119,8 +119,7 @@ class Job:
         self._opened = self._closing = 0
         self._outer_steps: dict[int, tuple[float, float]] = {}  # by round
         self._plan: roles.Plan | None = None
-        # The batches of the training depend on the prompt ranks, and those on the batches.
-        self._ranks[0].role = Role.PROMPT
+        # The training has as many batches as its prompt ranks can train. Fewer batches may have fewer prompt ranks.
         for _ in ranks:
             self._plan = None
             self._replan()
