@@ -24,7 +24,7 @@ KEYS = {
     journal.Mark: "number, named notes",
     checkpoints.FixedCheckpoint: "state, result, named end, at exit, momentum, model, batches, is changed",
     elastic_checkpoints.ElasticCheckpoint: "model, shapes, position, base, buffers, late, momentum, time, state, own, "
-    "is changed",
+    "is changed, has momentum",
     epoch_record.EpochRecord: "number, progress, steps, rates, variables, data, order, given, ended, rank, refusal, named, has_more, unsaved, "
     "fingerprint, thawed, claims, settings, batching",
 }
