@@ -233,7 +233,7 @@ class SyncInterval:
         step_seconds = max(header.step_seconds for header in headers.training.values())
         measurements = replace(self._measure_group(headers), step_seconds=step_seconds)
         affordable = policy.FINE_CODECS[: min(header.fine_codec for header in headers.training.values())]
-        codec = self._ask_policy(measurements, headers).codec  # it is "auto" in a job that has begun under 0.4.0
+        codec = self._ask_policy(measurements, headers).codec  # it may be "auto" in a replay of release 0.4.0
         return codec if codec == "auto" else max([codec, *affordable], key=policy.CODEC_SHARES.__getitem__)
 
     def find_timing(self, headers: SyncHeaders) -> Timing:
