@@ -117,6 +117,7 @@ function (nexus_assign_tiers)
     nexus_label_tests (covered_by_asan "(unit|simulation|fuzz)\\..*" "${also_plain}")
     nexus_label_tests (seeded "simulation\\..*;unit.queue_index_test" "") # these get all their seeds in the nightly tier
     nexus_set_for_tests ("${alone}" RUN_SERIAL ON)
+    nexus_set_for_tests ("python\\.test_simulated_.*" TIMEOUT 3600) # one process, which shares its core with many
     if (NEXUS_SANITIZE STREQUAL thread)
         nexus_set_for_tests ("unit\\..*" ENVIRONMENT TSAN_OPTIONS=suppressions=${CMAKE_CURRENT_SOURCE_DIR}/tsan.supp)
     else ()
