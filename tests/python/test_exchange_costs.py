@@ -82,6 +82,17 @@ def test_a_slow_link_sets_the_cycle_if_that_is_quicker():
     assert find_role(plan_for(fast, strong, batches=4000), strong) is Role.PROMPT
 
 
+def test_a_slower_link_needs_more_than_the_least_estimated_gain(monkeypatch):
+    three = homes(40, ranks=3)
+
+    def find_border():
+        return next(ratio for ratio in range(40, 400) if plan_for(three, homes(ratio)).measurements.ranks == 3)
+
+    border = find_border()
+    monkeypatch.setattr(roles, "_EXCHANGES_MARGIN", 1)
+    assert 80 < border < 0.95 * find_border()
+
+
 @pytest.mark.parametrize("batches", [0, 20, 1200])
 @pytest.mark.parametrize("ratio", [1, 80, 4000])
 def test_equal_links_are_all_prompt(ratio, batches):
@@ -123,7 +134,8 @@ def test_the_uplink_that_a_rank_is_told_makes_it_prompt():
     plan = costs.make_plan(Links(Role.IDLE, slow.rate, (three, slow)), slow, training)
     for factor, ranks in (1, 4), (1 / 1.5, 3):
         better = slow._replace(rate=round(factor * costs.needed_rate))
-        assert plan_for(three, better, previous=plan).measurements.ranks == ranks
+        left_out = replace(plan, prompt_rate=better.rate + 1)  # as after a gradual rise of its rate
+        assert plan_for(three, better, previous=left_out).measurements.ranks == ranks
 
 
 def test_a_late_change_moves_the_model_by_half_an_ordinary_one():

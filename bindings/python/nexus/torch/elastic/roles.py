@@ -27,6 +27,8 @@ _LATE_SHARE = 0.5
 _DOWNLINK_FACTOR = 5
 #: A training of unknown length is assumed to have so many steps, or twice its steps so far.
 _ASSUMED_STEPS = 300
+#: Some trainings need so many times the exchanges of a usual one. A slower link must not harm them either.
+_EXCHANGES_MARGIN = 1.25
 #: Measurements vary. So other ranks become the prompt ones only if that promises so much more speed.
 _SWITCHING_GAIN = 1.04
 #: Equal links measure unequal rates. So a link is slower than others only if it falls below them by this factor.
@@ -117,7 +119,8 @@ def _estimate_speed(overrides: Overrides, classes: Sequence[LinkClass], training
     speed = sum(link.speed for link in classes)
     single_speed = _find_fastest(classes).step_size / measurements.step_seconds
     exchanges = measurements.total / cost
-    return single_speed * policy.estimate_gain(max(speed / single_speed, 1), exchanges) * exchanges / (exchanges + 1)
+    gain = policy.estimate_gain(max(speed / single_speed, 1), exchanges / _EXCHANGES_MARGIN)
+    return single_speed * gain * exchanges / (exchanges + 1)
 
 
 def _with_length(classes: Sequence[LinkClass], training: Measurements) -> Measurements:
