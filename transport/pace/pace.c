@@ -18,6 +18,9 @@ enum {
     START_STEPS = 5       /* after these, the rate of a full socket shows what it can use */
 };
 #define BULK_PART 0.2
+/*  Tensors keep room for so many times their highest rate, which fades to a half in a second. */
+#define TENSOR_ROOM 1.5
+#define TENSOR_FADE 0.93
 
 typedef struct {
     record_key_t owner;
@@ -374,10 +377,27 @@ uint64_t pace_bulk_rate (const pace_t *self, int64_t now_ms)
     return (uint64_t)(training ? bulk_part (self) : self->uplink.limit);
 }
 
+static double capacity_of (const pace_limit_t *limit)
+{
+    return limit->limit > 0 ? limit->limit : limit->best;
+}
+
+/*  Tensors that begin to wait may need all of the uplink. */
+static void note_waiting (pace_t *self, const sockets_t *tensors, int64_t now_ms)
+{
+    double rate = 0;
+    for (size_t i = 0; i < tensors->count; i++)
+        rate += tensors->items[i]->rate;
+    const bool begins = !self->tensors_ms || now_ms - self->tensors_ms > GAP_MS;
+    self->tensor_rate = fmax (rate, begins ? capacity_of (&self->uplink) : TENSOR_FADE * self->tensor_rate);
+    self->tensors_ms = now_ms;
+}
+
 static void divide_uplink (const pace_t *self, sockets_t *tensors, sockets_t *bulk, bool waiting)
 {
     double total = total_of (&self->uplink), part = bulk_part (self);
-    divide (bulk, waiting ? part : total);
+    const double unused = capacity_of (&self->uplink) - TENSOR_ROOM * self->tensor_rate;
+    divide (bulk, waiting ? fmax (part, unused) : total);
     divide (tensors, total - fmin (part, sum_up_to (bulk, part)));
     array_free (tensors);
     array_free (bulk);
@@ -418,6 +438,7 @@ bool pace_is_slow (const pace_t *self, const record_key_t *peer)
 void pace_decide (pace_t *self, int64_t now_ms)
 {
     sockets_t tensors = {0}, bulk = {0};
+    bool tensors_wait = false;
     forget (self, now_ms);
     for (size_t i = 0; i < self->paths.count; i++)
         observe (self->paths.items[i].value, now_ms);
@@ -432,9 +453,10 @@ void pace_decide (pace_t *self, int64_t now_ms)
         path->step.queue.of_bursts = uplink.queue.of_bursts;
         pace_limit_step (&path->limit, &path->step, now_ms);
         divide_path (path, &tensors, &bulk);
-        if (path->tensors)
-            self->tensors_ms = now_ms;
+        tensors_wait |= path->tensors;
     }
+    if (tensors_wait)
+        note_waiting (self, &tensors, now_ms);
     divide_uplink (self, &tensors, &bulk, self->tensors_ms && now_ms - self->tensors_ms <= WAIT_MS);
     count_load (self);
 }

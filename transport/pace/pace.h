@@ -7,7 +7,8 @@
     A queue that all busy paths see is in front of the uplink, and one limit applies to all of them
     together. A queue that only one path sees limits only that path. Paths within a site are not
     limited, until they show a queue. A limit is divided equally; what one connection does not use
-    goes to the others. While tensors wait, files and logs get a fifth of the uplink together.
+    goes to the others. While tensors wait, files and logs get a fifth of the uplink together. They get
+    more if the tensors leave it unused, because they wait for a slower peer.
 
         pace_note (&pace, &owner, &sample, now_ms);     for each socket
         pace_decide (&pace, now_ms);                    every PACE_STEP_MS
@@ -30,6 +31,7 @@ typedef struct {
     size_t socket_count;
     pace_limit_t uplink;
     int64_t tensors_ms; /* when tensors last waited on a far path */
+    double tensor_rate; /* their highest rate lately, while they waited */
     pace_load_t load;
     double
         sent[PACE_CONTROL]; /* bytes by kind, since the start; tensors only on slow connections */

@@ -400,6 +400,31 @@ static void files_get_a_fifth_while_tensors_wait (void **state)
     tell (tensors_and_files_without_a_queue, 20, 20);
 }
 
+static void files_beside_a_slow_peer (network_t *self)
+{
+    sender_t *fast = add_sender (self, PACE_TENSORS, 0), *slow = add_sender (self, PACE_TENSORS, 1);
+    sender_t *files = add_sender (self, PACE_FILES, 2);
+    self->peers[1].rate = self->uplink.rate / 6;
+    self->peers[1].size = self->peers[1].rate / 3;
+    run (self, 15);
+    fast->off = true;
+    run (self, 3);
+    run (self, 10);
+    assert_between (100 * files->total / self->uplink.rate, 55, 85);
+    assert_between (100 * slow->total / self->peers[1].rate, 80, 105);
+    fast->off = false;
+    run (self, 3);
+    run (self, 20);
+    assert_between (100 * files->total / self->uplink.rate, 16, 24);
+}
+
+static void files_get_what_tensors_for_a_slow_peer_leave (void **state)
+{
+    (void)state;
+    tell (files_beside_a_slow_peer, 5, 20);
+    tell (files_beside_a_slow_peer, 20, 20);
+}
+
 static void fast_link (network_t *self)
 {
     sender_t *sender = add_sender (self, PACE_TENSORS, 0);
@@ -628,6 +653,7 @@ int main (void)
         cmocka_unit_test (it_takes_what_others_leave),
         cmocka_unit_test (a_slow_peer_does_not_hold_the_others_back),
         cmocka_unit_test (files_get_a_fifth_while_tensors_wait),
+        cmocka_unit_test (files_get_what_tensors_for_a_slow_peer_leave),
         cmocka_unit_test (only_slow_links_have_a_limit_and_keep_it),
         cmocka_unit_test (a_low_limit_rises_although_segments_are_rare),
         cmocka_unit_test (a_burst_is_not_the_rate_of_the_link),
