@@ -127,7 +127,8 @@ class CheckpointWriter:
         self._state = state
         self.saved_progress = 0  # the number in the name of the newest checkpoint
         self._recorded_exchange: tuple[int, int] | None = None  # the timeline and the progress that the worker knows
-        self._is_passed_over = False  # when another rank led last, this rank's link was too slow for the rounds
+        self._is_passed_over = False  # its link was too slow for the rounds, and it has led no training since
+        self._first_led_progress: int | None = None  # when this rank has become the leader
         self.checkpoint = GroupCheckpoint(group, self._make_model_index)
 
     def is_of_same_model(self, checkpoint: ElasticCheckpoint) -> bool:
@@ -139,9 +140,9 @@ class CheckpointWriter:
     def _is_writer(self, status: Status) -> bool:
         """Returns whether this rank writes the checkpoints.
 
-        At a stop each rank leads in turn, the one with the slowest link last. The job would wait for each upload.
+        At the end each rank leads in turn, the one with the slowest link last. The job would wait for each upload.
         """
-        if not status.is_leader:
+        if not status.is_leader or self._is_passed_over:
             return False
         has_led = self._recorded_exchange is not None
         return has_led or not is_job_ending() or not self._has_slow_link()
@@ -161,14 +162,22 @@ class CheckpointWriter:
                 located.append((array, sizes))
         return AggregatorParts(located, timeline)
 
+    def _follow_lead(self, status: Status) -> None:
+        if not status.is_leader:
+            self._is_passed_over = self._coordinator.links().role is not Role.PROMPT
+            self._first_led_progress = None
+        elif self._first_led_progress is None:
+            self._first_led_progress = status.progress
+        elif status.progress != self._first_led_progress:
+            self._is_passed_over = False
+
     def _record_exchange(self, status: Status) -> None:
         """Tells the worker which model the aggregators have, so that it can save that model if this rank is killed.
 
         A former leader withdraws its record. Its worker would then have to send a file that is not copied yet all by
         itself, so on a slow link the files go too.
         """
-        if not status.is_leader:
-            self._is_passed_over = self._coordinator.links().role is not Role.PROMPT
+        self._follow_lead(status)
         if self._is_writer(status):
             progress = self._coordinator.base_progress()
             if self._recorded_exchange != (status.timeline, progress):
@@ -237,7 +246,7 @@ class CheckpointWriter:
         rank = self._group.rank
         self._coordinator.train(on=False)
         time.sleep(_REPORT_S)  # ranks that train on must learn that rank 0 has the final model
-        is_writer = rank < _FINAL_WRITERS or status.is_leader
+        is_writer = rank == 0 or ((rank < _FINAL_WRITERS or status.is_leader) and not self._is_passed_over)
         if not is_writer or not status.progress:
             return
         position = self._coordinator.state()
