@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import math
 import time
 
 from nexus.elastic import Links, Role
 from nexus.torch.core.rank import activity, log
 from nexus.torch.elastic import roles
 
+#: The first plans lack the reports of some ranks, and would name too low an uplink.
+_FIRST_QUIET_S = 2.0
 #: A link at the border between two roles gets at most one line in this time, which then doubles.
 _FIRST_PAUSE_S = 30.0
 
@@ -24,10 +25,12 @@ class RoleReport:
     def __init__(self, rank: int):
         self._rank = rank
         self._logged_role = Role.PROMPT
-        self._quiet_until = -math.inf
+        self._quiet_until: float | None = None
         self._pause_s = _FIRST_PAUSE_S
 
     def update(self, links: Links, plan: roles.Plan, needed_rate: int) -> None:
+        if self._quiet_until is None:
+            self._quiet_until = time.monotonic() + _FIRST_QUIET_S
         if links.role is not Role.PROMPT and not needed_rate:
             return  # by this rank's own plan, it is about to become prompt
         late_share = roles.find_late_share(roles.count_late_cycles(plan, links.rate))
