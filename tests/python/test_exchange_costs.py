@@ -93,6 +93,15 @@ def test_a_slower_link_needs_more_than_the_least_estimated_gain(monkeypatch):
     assert 80 < border < 0.95 * find_border()
 
 
+@pytest.mark.parametrize(("served_share", "is_prompt"), [(0, False), (0.75, True)])
+def test_a_link_that_fits_into_the_cycle_of_serving_homes_is_prompt(served_share, is_prompt):
+    faster, half = (homes(20), homes(40, step_seconds=2), homes(80, step_seconds=1.33)), homes(160)
+    plan = plan_for(*faster, half)
+    prompt_rate, late_rate = roles.propose_rates(plan, served_share)
+    assert plan.choice == plan_for(*faster).choice
+    assert (half.rate >= prompt_rate) == is_prompt and homes(800).rate < late_rate <= prompt_rate
+
+
 @pytest.mark.parametrize("batches", [0, 20, 1200])
 @pytest.mark.parametrize("ratio", [1, 80, 4000])
 def test_equal_links_are_all_prompt(ratio, batches):

@@ -32,7 +32,7 @@ from nexus.torch.elastic.costs import ExchangeCosts
 from nexus.torch.elastic.first_upload import FirstModelUpload
 from nexus.torch.elastic.late_parameters import LateParameters
 from nexus.torch.elastic.role_report import RoleReport
-from nexus.torch.elastic.roles import Plan
+from nexus.torch.elastic.roles import Plan, propose_rates
 
 #: So many fragments travel at the same time. Each needs a buffer.
 _IN_FLIGHT_MAX = 2
@@ -152,7 +152,8 @@ class Merger:
         links = self._coordinator.links()
         plan = self._costs.make_plan(links, own, replace(training, elements=elements))
         is_measured = self._steps > policy.WARM_UP_STEPS
-        self._coordinator.propose_roles(own if is_measured else LinkClass(), plan.prompt_rate, plan.late_rate)
+        rates = propose_rates(plan, self._group.served_share)
+        self._coordinator.propose_roles(own if is_measured else LinkClass(), *rates)
         knows_links = any(link.step_seconds for link in links.classes)
         self.is_typical = knows_links and links.role is Role.PROMPT
         if knows_links:

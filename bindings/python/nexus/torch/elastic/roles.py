@@ -190,6 +190,15 @@ def make_plan(
     return replace(plan, prompt_rate=prompt_rate, late_rate=late_rate, cycle_rate=cycle_rate)
 
 
+def propose_rates(plan: Plan, served_share: float) -> tuple[int, int]:
+    """Returns the uplinks that a prompt and a late rank need, if this rank's worker serves that share of the model.
+
+    Where homes serve the model, their second job sets the cycle. A slower link serves nothing, and may fit into it.
+    """
+    prompt_rate = min(plan.prompt_rate, math.ceil(plan.cycle_rate)) if 0 < served_share < 1 else plan.prompt_rate
+    return prompt_rate, min(plan.late_rate, prompt_rate)
+
+
 def find_needed_rate(
     overrides: Overrides, classes: Sequence[LinkClass], training: Measurements, plan: Plan, own: LinkClass
 ) -> int:
