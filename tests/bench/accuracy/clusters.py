@@ -31,6 +31,8 @@ WEIGHTS: dict[str, Weigh] = {
     "none": lambda batches, cycles: 0,
 }
 BATCH_MAX = 4
+#: The policy was tuned on cluster 9.
+JUDGED_CLUSTERS = [seed for seed in range(1, 14) if seed != 9]
 
 
 class Cluster(NamedTuple):
@@ -130,7 +132,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path, metavar="FOLDER")
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=["fine-tuning", "SGD on images"])
-    parser.add_argument("--clusters", nargs="+", type=int, default=range(1, 13), metavar="SEED")
+    parser.add_argument("--clusters", nargs="+", type=int, default=JUDGED_CLUSTERS, metavar="SEED")
     parser.add_argument("--length", type=int, default=300, help="in steps of a fast machine with the largest batch")
     parser.add_argument("--weights", action="store_true", help="compare other weights of a late change instead")
     options = parser.parse_args()
