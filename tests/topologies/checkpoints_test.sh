@@ -52,14 +52,17 @@ kill -STOP "$pid" # it must not see its files disappear
 mv "$dir/$lost" "$work/lost"
 kill -9 "$pid"
 # logs JOB TEXT COUNT: that many ranks have printed this in their latest attempt.
-logs() { [ "$("$nexus" job logs "$1" | grep -c "$2")" = "$3" ]; }
-until_true 90 "both ranks of $shared continue" logs "$shared" "begins at 2" 2
-until_true 90 "a rank of $own continues on another worker" logs "$own" "begins at 5 b'data'" 1
-logs "$own" "begins at 0" 2 || fail "other ranks were restarted: $("$nexus" job logs "$own")"
+has_lines() { # JOB TEXT COUNT
+    matches=$3 until_logged 90 "$2" "$1"
+    [ "$("$nexus" job logs "$1" | grep -c "$2")" = "$3" ] || fail "too many lines with \"$2\": $("$nexus" job logs "$1")"
+}
+has_lines "$shared" "begins at 2" 2
+has_lines "$own" "begins at 5 b'data'" 1
+has_lines "$own" "begins at 0" 2 # no other rank was restarted
 
 # A drained worker stops its ranks. What they save then is copied before they start elsewhere.
 "$nexus" worker drain "$(worker)" >/dev/null
-until_true 90 "both ranks of $shared continue from the last checkpoint" logs "$shared" "begins at 99" 2
+has_lines "$shared" "begins at 99" 2
 
 # Ranks with aggregators restart one by one, and write one folder together. Rank 1 moves, and finds all of it.
 "$nexus" job stop "$shared" >/dev/null
@@ -90,4 +93,4 @@ until_true 90 "$parts names what is not copied" \
     expect 0 "^Not copied rank 0: checkpoints/pipe \(not a regular file\)" "$nexus" job show "$parts"
 second=$("$nexus" job show "$parts" | awk '/^Ranks/ { getline; getline; getline; print }' | grep -oE '\bw[0-9]\b')
 "$nexus" worker drain "$second" --force >/dev/null
-until_true 90 "rank 1 of $parts finds the folder" logs "$parts" "found latest step-10 step-9 / empty part-0 part-1$" 1
+has_lines "$parts" "found latest step-10 step-9 / empty part-0 part-1$" 1

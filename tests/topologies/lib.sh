@@ -71,7 +71,7 @@ until_ended() {
 }
 until_succeeded() { until_ended "$1" "$2" succeeded; }
 
-# until_logged SECONDS TEXT JOB [OPTION...]: a line of the job's output matches the text.
+# until_logged SECONDS TEXT JOB [OPTION...]: a line of the job's output matches the text. With `matches=N`, N lines do.
 until_logged() { until_followed "$1" "$2" job logs "${@:3}"; }
 # until_event SECONDS TEXT: one of the last 20 events, or a later one, matches the text.
 until_event() { until_followed "$1" "$2" events; }
@@ -79,18 +79,19 @@ until_event() { until_followed "$1" "$2" events; }
 # until_followed SECONDS TEXT ARGUMENT...: runs nexus with these arguments and --follow, until a line matches the text.
 # If nexus ends before, as it may during an election, it starts again. The subshell keeps the test's $!.
 until_followed() (
-    local end=$((SECONDS + $1)) left=$1 lines follower found=no
+    local end=$((SECONDS + $1)) left=$1 wanted=${matches:-1} lines follower found output
     while [ "$left" -gt 0 ]; do
         exec {lines}< <("${nexus_as:-$nexus}" "${@:3}" --follow 2>/dev/null </dev/null || true)
         follower=$!
-        if timeout --foreground "$left" grep -qaE -- "$2" <&"$lines"; then found=yes; fi
+        found=$(timeout --foreground "$left" grep -caE -m "$wanted" -- "$2" <&"$lines" || true)
         kill_tree "$follower"
         exec {lines}<&-
-        [ $found = no ] || return 0
+        [ "$found" != "$wanted" ] || return 0
         sleep 0.4
         left=$((end - SECONDS))
     done
-    expect 0 "$2" "${nexus_as:-$nexus}" "${@:3}" # The last try shows its output.
+    output=$("${nexus_as:-$nexus}" "${@:3}" 2>&1) || fail "${*:3}: $output"
+    [ "$(grep -caE -- "$2" <<<"$output")" -ge "$wanted" ] || fail "${*:3}: expected \"$2\" in $wanted lines, got: $output"
 )
 # kill_tree PID: a function in the background is a shell, and its programs would outlive it.
 kill_tree() {

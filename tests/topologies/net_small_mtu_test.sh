@@ -25,5 +25,4 @@ admin job stop "$job" >/dev/null
 text=$(head -c 3000 /dev/zero | tr '\0' x)
 echo "{name: large, command: [echo, $text], gang: {min: 2}, resources: {cpu: 1}}" >"$work/large.yaml"
 job=$(admin job submit "$work/large.yaml" --json | field id)
-has_both_lines() { [ "$(admin job logs "$job" | grep -c "$text")" = 2 ]; }
-until_true 60 "the output of both ranks" has_both_lines
+matches=2 nexus_as="admin" until_logged 60 "$text" "$job"

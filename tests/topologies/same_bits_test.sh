@@ -17,7 +17,6 @@ aggregation: {shards: 4, chunk_size: 4KiB, optimizer: nesterov, learning_rate: 0
 YAML
 is() { [ "$(phase "$1")" = "$2" ]; }
 hashes() { "$nexus" job logs "$1" 2>/dev/null | grep -oE 'hash [0-9a-f]{16}'; }
-has_hashes() { [ "$(hashes "$1" | wc -l)" = 3 ]; }
 
 # hosts Ranks|Aggregators: the worker of each one that runs.
 hosts() {
@@ -51,7 +50,7 @@ fault() {
 touch "$work/fast"
 job=$("$nexus" job submit "$work/job.yaml")
 until_succeeded 240 "$job"
-until_true 30 "a hash of each rank of $job" has_hashes "$job"
+matches=3 until_logged 30 'hash [0-9a-f]{16}' "$job"
 expected=$(hashes "$job" | sort -u)
 [ "$(wc -l <<<"$expected")" = 1 ] || fail "the ranks of $job differ: $expected"
 
@@ -74,6 +73,6 @@ fault "a restart of the cluster" restart_cluster
 touch "$work/fast"
 
 until_succeeded 240 "$job"
-until_true 30 "a hash of each rank of $job" has_hashes "$job"
+matches=3 until_logged 30 'hash [0-9a-f]{16}' "$job"
 found=$(hashes "$job" | sort -u)
 [ "$found" = "$expected" ] || fail "expected $expected, found $found"

@@ -13,7 +13,7 @@ runs() { [ "$("$nexus" worker show "$1" --json | field tasks)" = "$2" ]; }
 
 until_true 60 "two idle workers" expect 0 "w2 .* active" "$nexus" scaling
 expect 0 "No job waits for workers" "$nexus" scaling
-until_true 60 "the first event" expect 0 "0 jobs wait for workers; 2 workers are idle" "$nexus" events --topic scaling
+until_followed 60 "0 jobs wait for workers; 2 workers are idle" events --topic scaling
 # The second worker may become idle in an event of its own, so the job need not be the next change.
 follow() {
     local _

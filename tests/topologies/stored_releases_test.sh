@@ -57,7 +57,7 @@ check_ledger() {
     for i in $(seq 20); do expect 0 "^value $i\$" "$nexus" kv get "key/$i"; done
     "$nexus" job show hello-1 --json | contains said/hello.json
     "$nexus" job metrics whole-2 --json | contains said/metrics.json
-    until_true 30 "$release: the output" expect 0 '^hello world$' "$nexus" job logs hello-1
+    until_logged 30 '^hello world$' hello-1
     [ -e said/alice.token ] || return 0
     expect 0 hello-1 "$nexus" job list --token "$(cat said/alice.token)"
     expect 77 '' "$nexus" job list --token "$(cat said/bob.token)"

@@ -18,7 +18,6 @@ aggregation: {shards: 2, chunk_size: 4KiB, codec: none, optimizer: nesterov, lea
 YAML
 printf 'a secret word' | "$nexus" secret set WORD >/dev/null
 hashes() { "$nexus" job logs "$job" | grep -oE 'hash [0-9a-f]{16}'; }
-has_hashes() { [ "$(hashes | wc -l)" = 6 ]; }
 version() { "$nexus" job metrics "$job" --name version --json | field value | cut -d. -f1; }
 reached() { [ "$(version)" -ge "$1" ]; }
 # during COMMAND...: the training goes on after it.
@@ -46,12 +45,12 @@ grep -qE "Restarted ranks +0$" printed || fail "the drill reports: $(cat printed
 
 touch fast
 "$nexus" job watch "$job" >/dev/null
-until_true 30 "a hash of each rank" has_hashes
+matches=6 until_logged 30 'hash [0-9a-f]{16}' "$job"
 found=$(hashes | sort -u)
 "$nexus" job show "$job" --json | (! grep -E '"attempt": ?[1-9]') || fail "a rank was restarted"
 expect 0 '"anomalies": ?\[\]' "$nexus" api list-anomalies
 
 job=$("$nexus" job submit job.yaml)
 "$nexus" job watch "$job" >/dev/null
-until_true 30 "a hash of each rank without faults" has_hashes
+matches=6 until_logged 30 'hash [0-9a-f]{16}' "$job"
 [ "$(wc -l <<<"$found")" = 1 ] && [ "$found" = "$(hashes | sort -u)" ] || fail "expected $(hashes), found $found"

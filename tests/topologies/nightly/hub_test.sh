@@ -49,7 +49,7 @@ restart: {attempts: 1, delay: 100ms}
 YAML
     )
     until_true 120 "30 steps of both ranks" test -e "$work/trains-0" -a -e "$work/trains-1"
-    until_true 60 "the model is still on its way" expect 0 "this rank gives the model" "$nexus" job logs "$job"
+    until_logged 60 "this rank gives the model" "$job" # it is still on its way
     touch "$work/seen"
     until_true 60 "the restart" expect 0 "^ +1 +running +1 " "$nexus" job show "$job"
     set_uplinks 200000

@@ -36,7 +36,7 @@ cut
 wait $upload || fail "the files could not be sent: $(cat "$work/cut")"
 sleep 5 # the worker fetches them now
 cut
-until_true 120 "cut-2 has written its result" eval '[ "$("$nexus" job logs cut-2 | wc -l)" = 2 ]'
+matches=2 until_logged 120 . cut-2 # it has written its result
 cut
 until_succeeded 120 cut-2
 [ "$(runs)" = 2 ] || fail "a rank was started again"

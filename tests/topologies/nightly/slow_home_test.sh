@@ -20,7 +20,6 @@ has_links() { [ "$("$nexus" site list | grep -cE '^[a-z]+ +[0-9.]+ .iB/s +[0-9.]
 until_true 120 "the tests of the links" has_links
 
 shows() { "$nexus" job show "$job" | grep -E "$1"; }
-has_logged() { "$nexus" job logs "$job" | grep -E "$1"; }
 count_sent() { at "$1" cat /proc/net/dev | awk '$1 == "wan:" {print $10}'; }
 lacks_aggregators() { shows '^Aggregators: 8/8 ready, each' && ! shows "^ +[0-9]+ +[a-z]+ +[0-9]+ +$1 "; }
 end_job() {
@@ -42,7 +41,7 @@ echo "the slow home has sent $sent bytes for a first model of 8 MB"
 
 rm "$work/end"
 job=$("$nexus" job submit "$rank" --ranks 2:4 --cpu 2 --site slow --site b --site c --site d -- 500000 "$work/end")
-until_true 120 "the first merges" has_logged 'version 3$'
+until_logged 120 'version 3$' "$job"
 lacks_aggregators wslow >/dev/null || fail "the slow home has aggregators: $("$nexus" job show "$job")"
 shows '^ +3 +running .* wslow ' >/dev/null || fail "the slow home does not have the last rank"
 if lacks_aggregators wb >/dev/null; then fail "home b has no aggregator to lose"; fi
@@ -51,8 +50,8 @@ slowed=$SECONDS
 until_true 300 "the aggregators leave home b" lacks_aggregators wb
 echo "they have left after $((SECONDS - slowed)) s"
 expect 0 'on worker w[cd]: the uplink of site b is [0-9]+ times as slow' "$nexus" events
-version=$(has_logged ' version [0-9]+$' | awk '$NF > n {n = $NF} END {print n}')
-until_true 120 "further merges" has_logged "version $((version + 5))$"
+version=$("$nexus" job logs "$job" | grep -E ' version [0-9]+$' | awk '$NF > n {n = $NF} END {print n}')
+until_logged 120 "version $((version + 5))$" "$job"
 "$nexus" events | grep aggregator
 if "$nexus" events | grep 'aggregator.* worker wslow'; then fail "aggregators have moved to the slow home"; fi
 end_job

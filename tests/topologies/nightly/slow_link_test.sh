@@ -27,7 +27,6 @@ for step, batch in enumerate(loader):
     optimizer.step()
     scheduler.step()
 END
-have_joined() { [ "$("$nexus" job logs "$job" | grep -c "step $first$")" = 2 ]; }
 
 first=0 # the step from which the link is slow. An elastic job gets its common model in step 0.
 for gang in "min: 2" "min: 2, max: 2, elastic: true"; do
@@ -42,7 +41,7 @@ resources: {cpu: 2}
 aggregation: {shards: 2}
 YAML
     )
-    until_true 120 "both ranks" have_joined
+    matches=2 until_logged 120 "step $first$" "$job"
     for way in up down; do set_link home $way rate_kbit=1000 queue_kib=16 delay_ms=10; done
     touch "$work/slow"
     until_logged 120 "link is too slow to gain from further machines: .* has 100\. What helps: .*train fewer" "$job"
