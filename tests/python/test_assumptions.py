@@ -209,10 +209,10 @@ def test_a_restart_without_a_loader(cluster):
 
 
 def follow_averages(kill):
-    """Tests three moving averages after each pass. A fourth one is not named."""
+    """Tests four moving averages after each pass."""
     model, optimizer, loader = make(shuffle=True)
     teacher, twin = copy.deepcopy(model).requires_grad_(False), copy.deepcopy(model)
-    named, lost = ({name: one.clone() for name, one in model.state_dict().items()} for _ in range(2))
+    named, unnamed = ({name: one.clone() for name, one in model.state_dict().items()} for _ in range(2))
     nexus.torch.diloco([model, teacher], optimizer, loader, every=6, state={"average": named})
     seen = []
     for epoch in range(5):
@@ -220,21 +220,22 @@ def follow_averages(kill):
         for number, batch in enumerate(loader):
             step(model, optimizer, batch)
             total += float(batch[0].sum())
-            for average in (named, lost, twin.state_dict(), *[teacher.state_dict()] * bool(epoch)):
+            for average in (named, unnamed, twin.state_dict(), *[teacher.state_dict()] * bool(epoch)):
                 for name, value in model.state_dict().items():
                     average[name].lerp_(value, 0.1)
             die(kill and (epoch, number) == (3, 9))
-        seen.append([total, *(one["3.bias"].item() for one in (named, twin.state_dict(), teacher.state_dict()))])
+        seen.append(
+            [total, *(one["3.bias"].item() for one in (named, unnamed, twin.state_dict(), teacher.state_dict()))]
+        )
     print("own", seen)
     show(model)
 
 
 @pytest.mark.nightly
-def test_a_restarted_script_sees_the_state_of_each_pass_and_is_told_what_it_has_lost(cluster):
+def test_a_restarted_script_sees_the_state_of_each_pass(cluster):
     printed = check_restart(cluster, follow_averages)
-    assert "has not restored: lost. " in printed and re.search(
-        "variables of the script are restored: .*total, twin", printed
-    )
+    assert "has not restored" not in printed
+    assert re.search("variables of the script are restored: .*total, twin, unnamed", printed)
 
 
 class Textbook:

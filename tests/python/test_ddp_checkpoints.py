@@ -3,6 +3,7 @@
 import hashlib
 import json
 import os
+import re
 import shutil
 import signal
 import sys
@@ -67,10 +68,10 @@ def train(faults, dropout=0.1):
     )
     state, (moment, fault) = net.nexus_state, faults.get((RANK, ATTEMPT), (0, ""))
     checkpoint_when(lambda: state["steps"] == CHECKPOINT + 1)
-    forgotten = {"batches": 0}
+    counts = {"batches": 0}
     for _ in range(4):
         for x, y in loader:
-            forgotten["batches"] += 1
+            counts["batches"] += 1
             state["steps"] += 1
             state["scale"].mul_(0.99)
             strike(fault if state["steps"] == moment and not net.replaying else "")
@@ -108,7 +109,7 @@ def test_all_ranks_are_killed_and_then_one_after_the_end(cluster, calm):
         "restored: the model, the optimizer, state['scheduler'], state['steps'], state['scale'], the"
         in cluster.logs(job, 1)
     )
-    assert "has not restored: forgotten." in cluster.logs(job, 1)
+    assert re.search("variables of the script are restored: .*counts", cluster.logs(job, 1))
     assert f"rank 0 continues at step {STEPS}\n" in cluster.logs(job, 0)
 
 

@@ -35,6 +35,7 @@ from nexus.torch.core.state import SavedVariables
 from nexus.torch.elastic.rates import GroupLearningRates
 from nexus.torch.elastic.step_counter import StepCounter
 from nexus.torch.auto.replay import ReplayGuard
+from nexus.torch.auto.variables import ScriptVariables
 from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.core.data.share import find_divider
 from nexus.torch.trainers.common import MetricReporter
@@ -251,13 +252,15 @@ def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_pat
     path, best, bad = tmp_path / "best.pt", float("inf"), 0
     if has_files:
         torch.save("better", path)
-    replay = ReplayGuard([], tmp_path / "marker")
-    replay.record_initial()
+    replay = ReplayGuard(ScriptVariables([]), [], tmp_path / "marker")
+    replay.variables.record_initial()
     scope = f"{__name__}.{test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model.__name__}"
-    saved = SavedVariables({f"{scope}:best": 0.2, f"{scope}:bad": 1})
+    numbers = {f"{scope}:best": 0.2, f"{scope}:bad": 1}
+    saved = SavedVariables(numbers, changed=list(numbers))
     replay.files.protect()
     try:
         for _ in range(6):
+            replay.rewind.begin_epoch()
             replay.end_replayed_epoch(saved, 6)
             if best > 0.3:
                 best, bad = 0.3, 0
@@ -273,7 +276,7 @@ def test_a_replaying_script_does_not_stop_early_and_keeps_its_best_model(tmp_pat
 
 def test_a_replaying_script_is_warned_of_each_file_that_it_writes(tmp_path, monkeypatch, caplog):
     monkeypatch.chdir(tmp_path)
-    replay, old = ReplayGuard([], tmp_path / "trained"), ("old.pt", "summary.csv", "data.txt")
+    replay, old = ReplayGuard(ScriptVariables([]), [], tmp_path / "trained"), ("old.pt", "summary.csv", "data.txt")
     for name in old:
         Path(name).touch()
     replay.files.protect()
@@ -693,7 +696,7 @@ def draw_rounds(folder, mistakes):
 def test_a_late_rank_says_what_is_wrong_with_a_loop_without_a_loader(cluster, tmp_path, mistakes):
     late = finish(cluster, submit(cluster, draw_rounds, str(tmp_path), mistakes), attempts=1)[1, 0]
     assert ("its loop begins anew" in late) == ("train on the same batches" in late) == mistakes, late
-    assert "has not restored: source, sums. " in late, late
+    assert re.search("variables of the script are restored: .*source, sums", late), late
 
 
 def large(folder):

@@ -1,9 +1,7 @@
 """What the two lines read from the interpreter: loops and variables. test_interpreters.py runs this on other Pythons."""
 
-import copy
 import itertools
 import os
-import random
 import socket
 import subprocess
 import sys
@@ -12,13 +10,11 @@ from contextlib import suppress
 from dataclasses import replace
 from types import SimpleNamespace
 
-import numpy
 import pytest
 import torch
 
 from nexus.torch.auto import frames
 from nexus.torch.auto.files import FileGuard
-from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.variables import ScriptVariables
 from nexus.torch.core.state import SavedVariables
 from nexus.torch.core.state.packing import pack, unpack
@@ -147,10 +143,10 @@ def test_what_belongs_to_the_process_stays(tmp_path, caplog, monkeypatch, small_
         lazy = None if attempt else other.fileno()
         began, tick, deadline, nanoseconds = time.time(), time.perf_counter(), time.time() + 600, time.monotonic_ns()
         count = server.fileno() if attempt else file.fileno()  # by chance
-        before = descriptor, listener, port, pid, lazy, began, tick, deadline, nanoseconds
+        before = iter([(descriptor, listener, port, pid, lazy, began, tick, deadline, nanoseconds)])  # is not restored
         there()
         child.communicate()
-        assert (descriptor, listener, port, pid, lazy, began, tick, deadline, nanoseconds) == before
+        assert (descriptor, listener, port, pid, lazy, began, tick, deadline, nanoseconds) == next(before)
         return count
 
     (tmp_path / "logs").mkdir()
@@ -195,71 +191,6 @@ def test_only_files_of_an_earlier_attempt_are_spared(tmp_path):
     finally:
         files.release()
     assert list(map(torch.load, paths)) == [0, 2]
-
-
-# ---- what is not restored ------------------------------------------------------------------------------------
-
-
-class Meter:
-    total = 0.0
-
-
-def test_the_variables_that_hold_unsaved_state_are_named():
-    torch.manual_seed(0)
-    model = torch.nn.Sequential(torch.nn.Linear(8, 8), torch.nn.BatchNorm1d(8))
-    optimizer = torch.optim.Adam(model.parameters())
-    scheduler, twin = torch.optim.lr_scheduler.StepLR(optimizer, 1), copy.deepcopy(model)
-    in_place, rebound, named = (
-        {name: one.detach().clone() for name, one in model.named_parameters()} for _ in range(3)
-    )
-    alias, context, constant = twin.state_dict(), {"model": model, "size": 8}, torch.randn(8)
-    center, losses, meter, counter, best = torch.ones(8), [], Meter(), itertools.count(), None
-    of_torch, of_numpy, of_python, array = (
-        torch.Generator(),
-        numpy.random.default_rng(0),
-        random.Random(0),
-        numpy.zeros(3),
-    )
-    norm, lazy, sparse = torch.nn.BatchNorm1d(8, affine=False), torch.nn.LazyLinear(1), torch.eye(2).to_sparse()
-    holders = DiscoveredState([optimizer], state={"named": named})
-    holders.untrained.models = [model]
-    for number in range(4):
-        batch = {"x": torch.randn(8, 8, generator=of_torch)}
-        batch = {name: one + constant for name, one in batch.items()}
-        output = context["model"](norm(batch["x"]))
-        loss, scores = output.square().mean(), output.detach().softmax(1)
-        gradients = list(torch.autograd.grad(loss * number, model.parameters(), retain_graph=True))
-        optimizer.zero_grad()
-        loss.backward()
-        optimizer.step()
-        scheduler.step()
-        for name, value in model.named_parameters():
-            for average in (named, alias):
-                average[name].data.lerp_(value.data, 0.1)
-            in_place[name].data.lerp_(value.data, 0.1)
-        rebound = {name: rebound[name].lerp(one.detach(), 0.1) for name, one in model.named_parameters()}
-        center = center.lerp(scores[0], 0.01)
-        losses.append(loss.item())
-        meter.total += next(counter) + of_numpy.random() + of_python.random()
-        array[number % 3] += 1
-        best = copy.deepcopy(model.state_dict()) if number == 3 else best
-        holders.change_detector.step()
-    holders.change_detector.end_round()
-    assert holders.find_unsaved() == [
-        "array",
-        "best",
-        "center",
-        "counter",
-        "in_place",
-        "losses",
-        "meter",
-        "norm",
-        "of_numpy",
-        "of_python",
-        "of_torch",
-        "rebound",
-    ]
-    assert gradients and lazy and sparse.is_sparse
 
 
 def test_the_variables_of_loops_are_told_from_other_variables():

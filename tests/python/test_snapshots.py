@@ -4,20 +4,21 @@ from dataclasses import fields
 
 import pytest
 
-from nexus.torch.core.state import SavedStep, SavedScript, SavedVariables, Snapshot, SynchronousSnapshot
+from nexus.torch.core.state import SavedObjects, SavedStep, SavedScript, SavedVariables, Snapshot, SynchronousSnapshot
 from nexus.torch.elastic import checkpoints as elastic_checkpoints
 from nexus.torch.elastic import epoch_record
 from nexus.torch.fixed import checkpoints, journal
 from nexus.torch.fixed.sync_header import SyncHeaders
 
-HELD = "optimizers, schedulers, kinds, also, named, model rest, unsaved, thawed, libraries, settings, averages"
+HELD = "optimizers, schedulers, kinds, also, named, model rest, unsaved, thawed, libraries, settings, averages, large variables"
 DATA = "division, fingerprints, by batch, deals, trained"
 KEYS = {
     Snapshot: f"{HELD}, {DATA}, holders, generators, own, rest, batches, since, total, pace, same rates, release, sums, given, steps, "
     "position, gradients, over, script, early, at step, ended, framework, trainer, callbacks, loop, objects, schedule",
     SynchronousSnapshot: f"{HELD}, {DATA}, model, frozen, gradients, steps, seed, agreed, position, details, script, epochs, checkpoint, "
     "schedule",
-    SavedVariables: "numbers, changed, in place, first, roles, opened, devices, modules, copies, rates",
+    SavedVariables: "numbers, changed, in place, first, roles, opened, devices, modules, copies, rates, objects, sums, program",
+    SavedObjects: "rank, values, copies, origins",
     SavedScript: "variables, idle, history, spare",
     SavedStep: "variables, generators",
     journal.CycleResult: "base, buffers, named notes, seconds, momentum",

@@ -43,7 +43,10 @@ TRICKS = {
 HOMES = {
     "dividing data": (r"share\.(agree|divide|check_again|find_divider)|streams\.deal", "core/data/"),
     "the start": (r"generators\.seed|shards\.register_models|replica\.connect|show_log", "core/start.py core/rank/"),
-    "restoring": (r".*\.load_into|.*\.load_optimizer|.*\.add_param_group", "core/state/ auto/variables.py"),
+    "restoring": (
+        r".*\.load_into|.*\.load_optimizer|.*\.add_param_group",
+        "core/state/ auto/variables.py auto/encoding.py",
+    ),
     "the end": (r"atexit\.register|os\._exit|SavedModelCheck|ScheduleWatch", "core/rank/ core/driver.py"),
     "merging": (r".*group\.merge", "core/exchange/push.py core/rank/table.py"),
     "the lag": (r"_OwnWeights|advice\.log_lagging_\w+", "core/exchange/lag.py"),

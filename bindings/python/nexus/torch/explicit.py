@@ -174,7 +174,10 @@ class DiLoCo(Run):
     def _require_epoch_loop(self) -> EpochLoop:
         """Returns the loop behind ``epochs`` and ``batches``. Refuses a run that was made without a model."""
         if not self._epoch_loop:
-            raise Refusal("run.epochs and run.batches need a run that has got its model: call DiLoCo(model, optimizer)")
+            raise Refusal(
+                "run.epochs and run.batches need a run that has got its model: call DiLoCo(model, optimizer). "
+                "run.epochs also works after diloco(model, optimizer, loader)"
+            )
         return self._epoch_loop
 
     def _require_framework(self, method: str, needs_model: bool = True) -> None:
@@ -256,9 +259,12 @@ class DiLoCo(Run):
     def epochs(self, count: int) -> Iterator[int]:
         """Yields the numbers of the epochs below ``count``, except those that have ended before this rank started.
 
-        Each epoch must have exactly one loop over ``batches``.
+        Each epoch must have exactly one loop over ``batches``; with the function ``diloco``, over its loader.
         """
         self.start()
+        if (first := self._driver.loop.skip_epochs(count)) is not None:
+            yield from self._yield_inferred_epochs(first, count)
+            return
         self._epoch_count = count
         self._driver.record_length(0, count)  # Only the epochs are known, not the steps.
         loop = self._require_epoch_loop()
@@ -276,6 +282,16 @@ class DiLoCo(Run):
                     )
         finally:
             self._yielded_epoch = None
+
+    def _yield_inferred_epochs(self, first: int, count: int) -> Iterator[int]:
+        for number in range(first, count):
+            before = self._driver.loop.count_epochs()
+            yield number
+            if self._driver.loop.count_epochs() > before + 1:
+                raise Refusal(
+                    f"epoch {number} of run.epochs has trained in two loops over the loader, so a restarted rank could "
+                    "not continue in it: join the data, or write a loop over range"
+                )
 
     def _advance_epoch(self) -> int:
         """Ends the epoch that the script has trained last, if any, and returns the number of the next epoch."""

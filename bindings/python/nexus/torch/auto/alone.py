@@ -41,6 +41,9 @@ class StandaloneLoop(Loop):
         """Returns ``run.progress``: the trained batches, or the steps if there is no loader."""
         return self._trained_batches if self._has_loader else self._run.steps
 
+    def skip_epochs(self, count: int) -> int | None:
+        return 0 if self._has_loader else None
+
     def count_step(self) -> None:
         """Counts a step of the optimizer, and counts the batches since the last step as trained."""
         self._driver.step()

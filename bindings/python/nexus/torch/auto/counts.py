@@ -11,7 +11,8 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from nexus.torch.auto import frames
-from nexus.torch.auto.variables import Values, format_names
+from nexus.torch.auto.scopes import format_names, is_nested
+from nexus.torch.auto.variables import Values
 from nexus.torch.core.rank import Refusal, log
 from nexus.torch.core.state import SavedVariables
 
@@ -60,7 +61,7 @@ class StepVariableCheck:
         """
         self._step_variables: dict[str, RestoredInteger] = {}
         for key, value in saved.numbers.items():
-            if type(value) is int and type(before.get(key)) is int:
+            if type(value) is int and type(before.get(key)) is int and not is_nested(key):
                 growth = value - saved.first.get(key, 0)
                 if any(abs(growth - total) <= _TOLERANCE_STEPS for total in totals):
                     self._step_variables[key] = RestoredInteger(before[key], value)

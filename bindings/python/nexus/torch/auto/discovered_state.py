@@ -6,7 +6,7 @@ import functools
 import gc
 import re
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -15,18 +15,21 @@ import torch
 from nexus._classes import is_class
 from nexus.errors import Invalid
 from nexus.torch.auto import frames
-from nexus.torch.auto.changes import ChangeDetector
-from nexus.torch.auto.variables import is_number
+from nexus.torch.auto.batch_checksum import BatchChecksum
+from nexus.torch.auto.variables import ScriptVariables, is_number
 from nexus.torch.core.model import shards
 from nexus.torch.core.rank import activity, log
-from nexus.torch.core.state import TrainState, to_plain
+from nexus.torch.core.state import SavedVariables, TrainState, to_plain
 from nexus.torch.core.state.differences import SCHEDULER_PROGRESS_KEYS
 from nexus.torch.core.state.export import is_processor
 from nexus.torch.core.state.scheduler_length import guess_scheduler_length
+from nexus.torch.core.state.train_state import is_scheduler
 
 #: Moving averages and scalers have a state, but no reference to the optimizer. Their class names identify them.
 _AVERAGE_NAME = re.compile(r"AveragedModel|ExponentialMovingAverage|EMA(Model)?$|Ema(V\d)?$")
 _SCALER_OR_AVERAGE_NAME = re.compile(f"GradScaler|{_AVERAGE_NAME.pattern}")
+#: mypy takes no class for hashable.
+_cache_by_class: Callable[[Callable[[type], bool]], Callable[[type], bool]] = functools.cache
 
 
 def _unwrap_optimizer(optimizer: Any) -> Any:
@@ -34,11 +37,13 @@ def _unwrap_optimizer(optimizer: Any) -> Any:
     return getattr(optimizer, "optimizer", optimizer)
 
 
+@_cache_by_class
 def _has_state_dict(cls: type) -> bool:
     """Returns whether a class or its bases define both ``state_dict`` and ``load_state_dict``."""
     return all(any(name in vars(base) for base in cls.__mro__) for name in ("state_dict", "load_state_dict"))
 
 
+@_cache_by_class
 def _is_average_class(cls: type) -> bool:
     """Returns whether the name of a class suggests a moving average of a model."""
     # A progress bar of tqdm smooths its speed with a class EMA.
@@ -131,15 +136,36 @@ class DiscoveredState(TrainState):
     _found: list[Any] | None = None  # None until the next search.
     _averages: list[Any]  # From the same search.
 
+    #: An elastic job sets these two. Its checkpoints have moving averages only as variables.
+    saves_averages = True
+    read_large_variables: Callable[[], SavedVariables | None] = staticmethod(lambda: None)
+
     @functools.cached_property
-    def change_detector(self) -> ChangeDetector:
-        """The detector of variables that the training changes, and that nothing restores."""
-        return ChangeDetector(self)
+    def variables(self) -> ScriptVariables:
+        """The script's variables, without what this state has."""
+        return ScriptVariables(self.models, self._list_saved_for_variables, self._is_found)
+
+    @functools.cached_property
+    def early_batch(self) -> BatchChecksum:
+        return BatchChecksum(self.variables.objects)
+
+    def _list_saved_for_variables(self) -> list[Any]:
+        saved = [self.named.values, *self.also, *self.libraries.values()]
+        for optimizer in self.optimizers:
+            saved += [optimizer, _unwrap_optimizer(optimizer), optimizer.param_groups, getattr(optimizer, "state", 0)]
+        return saved
+
+    def _is_found(self, value: Any) -> bool:
+        """Returns whether a search of the heap would find an object."""
+        cls = type(value)
+        if _is_average_class(cls):
+            return self.saves_averages
+        return _has_state_dict(cls) and ("GradScaler" in cls.__name__ or is_scheduler(value))
 
     @property
     def batch_checksum(self) -> int:
         """A checksum of an early batch, as far as the variables of the script show it, or 0 if it is not known."""
-        return self.change_detector.batch_checksum
+        return self.early_batch.value
 
     def read_loss(self) -> float | None:
         """Returns the last loss that the script has reported.
@@ -222,7 +248,7 @@ class DiscoveredState(TrainState):
 
     def find_unsaved(self) -> list[str]:
         """Returns the names of the script's variables that the training changes, and that no snapshot contains."""
-        return self.change_detector.find_unsaved()
+        return self.variables.list_unsaved() if "variables" in vars(self) else []
 
     def match_found(self, count: int, class_names: list[str] | None) -> list[Any]:
         """Searches the heap again, and returns the object for each saved state, or raises :class:`Invalid`."""

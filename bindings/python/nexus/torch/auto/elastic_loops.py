@@ -17,6 +17,7 @@ from nexus.torch.auto import frames
 from nexus.torch.auto.counts import WHILE_ADVICE, RestoredInteger, StepVariableCheck
 from nexus.torch.auto.discovered_state import DiscoveredState, warn_of_schedulers
 from nexus.torch.auto.replay import ReplayGuard
+from nexus.torch.auto.scopes import format_names
 from nexus.torch.auto.steps import (
     CAPTURED_STEP_MESSAGE,
     STEPS_OUTSIDE_MAX,
@@ -25,7 +26,7 @@ from nexus.torch.auto.steps import (
     is_capturing,
     replace_iteration,
 )
-from nexus.torch.auto.variables import find_model_copies, format_names
+from nexus.torch.auto.variables import find_model_copies
 from nexus.torch.core.data import division, loaders
 from nexus.torch.core.model import drop_gradients, shards
 from nexus.torch.core.rank import Refusal, activity, log, replica, task_path
@@ -81,7 +82,10 @@ class ReplayLoop(ElasticLoop):
 
     def join(self) -> None:
         """Prepares for epochs that the other ranks have finished: the script must not overwrite its files in them."""
-        self._replay = ReplayGuard(self._driver.train_state.models, task_path(self._driver.group, "trained"))
+        train_state = cast(DiscoveredState, self._driver.train_state)
+        self._replay = ReplayGuard(train_state.variables, train_state.models, task_path(self._driver.group, "trained"))
+        train_state.saves_averages = False
+        train_state.read_large_variables = self._replay.read_large
         if self._driver.is_catching_up:
             self._replay.files.protect()
 
@@ -93,8 +97,11 @@ class ReplayLoop(ElasticLoop):
             return not replica.lead("run.save", lambda: is_blocked)
         return not is_blocked
 
+    def refuse_early_end(self) -> None:
+        self._replay.rewind.refuse_early_end()
+
     def on_caught_up(self, record: EpochRecord | None) -> None:
-        """Lets a script that has caught up train. It gets the record's variables, and its moving averages restart."""
+        """Lets a script that has caught up train. It gets the record's variables."""
         self._replay.end()
         if not record:
             return
@@ -121,6 +128,7 @@ class _ElasticScriptLoop(ReplayLoop):
         super().__init__(driver)
         self._run = run
         self._train_state = cast(DiscoveredState, driver.train_state)
+        self._skipped_epochs = 0  # By ``run.epochs``.
 
     def start(self) -> None:
         """Hooks into the steps of all optimizers."""
@@ -143,6 +151,14 @@ class _ElasticScriptLoop(ReplayLoop):
     def read_progress(self) -> int:
         """Returns ``run.progress``: the batches of all ranks, or on a late rank, those of the repeated epochs."""
         return self._driver.script_progress
+
+    def skip_epochs(self, count: int) -> int | None:
+        if not self._driver.is_catching_up or self.count_epochs() > self._skipped_epochs:
+            return 0
+        record = self._driver.enter_timeline().newest_record
+        skipped = min(record.number - self._skipped_epochs, count) if record else 0
+        self._skipped_epochs += skipped
+        return skipped
 
     def count_step(self) -> None:
         """Counts an update that the script has made without an optimizer object, and reports with ``run.step()``."""
@@ -192,7 +208,7 @@ class _ElasticScriptLoop(ReplayLoop):
         self._driver.rates.restore_after_step(has_stepped=True)
         self._driver.step(is_last)
         if is_last and not self._run.replaying:
-            self._train_state.change_detector.step()
+            self._train_state.early_batch.step()
 
 
 class ElasticLoaderLoop(_ElasticScriptLoop):
@@ -229,6 +245,9 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
                 advice=WHILE_ADVICE,
             )
         super().on_caught_up(record)
+
+    def count_epochs(self) -> int:
+        return self._latest_epoch.number + 1 if self._latest_epoch else self._skipped_epochs
 
     def _prepare_step(self) -> None:
         """Checks the script's restored step counters. At a loop's first step, joins the epoch of the other ranks."""
@@ -277,6 +296,7 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         skipped = 0
         if record and record.variables:
             skipped = self._replay.variables.count_skipped_epochs(record.variables, record.number)
+        skipped = self._skipped_epochs or skipped
         if newest_epoch < skipped:
             log.warning(
                 "the script of rank %d skips %d epochs, but the group has trained only %d, so the model lacks the "
@@ -320,8 +340,9 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
         driver.raise_postponed_error()
         driver.on_loop_start()
         if not self._latest_epoch:
-            self._replay.record_initial()
-        self._replay.begin_epoch()
+            self._replay.variables.record_initial()
+        if driver.is_catching_up:
+            self._replay.rewind.begin_epoch()
         variables = self._replay.read_changed()
         start_counts = _EpochStartCounts(
             self._replay.variables.read_step_counts(), driver.counter.batches, driver.steps, driver.progress
@@ -341,8 +362,7 @@ class ElasticLoaderLoop(_ElasticScriptLoop):
             if site in self._training_sites and not driver.is_finished:
                 epoch, _ = self._begin_epoch(variables)
             else:
-                next_number = self._latest_epoch.number + 1 if self._latest_epoch else 0
-                with closing(driver.preview(self._batches, next_number)) as steps:
+                with closing(driver.preview(self._batches, self.count_epochs())) as steps:
                     for (batch,) in steps:
                         self._on_step = turn_preview_into_epoch
                         previewed_batches += 1
@@ -408,10 +428,18 @@ class UnleasedLoop(_ElasticScriptLoop):
         self.read_steps()  # Enters the group if necessary.
         return super().read_progress()
 
+    def skip_epochs(self, count: int) -> int | None:
+        skipped = super().skip_epochs(count) if self._has_loader else None
+        self._epochs.number += skipped or 0
+        return skipped
+
+    def count_epochs(self) -> int:
+        return self._epochs.number
+
     def read_steps(self) -> int:
         """Returns ``run.steps``. A loop without a loader begins at that step, so its first call enters the group."""
         if not self._has_loader and not self._driver.has_entered:
-            self._replay.record_initial()
+            self._replay.variables.record_initial()
             self._may_begin_anew = False
             self._epochs.enter()
             # If the group has no position yet, the rank gets its position only with its first step.
@@ -472,7 +500,7 @@ class UnleasedLoop(_ElasticScriptLoop):
     def _prepare_step(self) -> None:
         """Joins the group's epoch at the first step of an iteration. At later steps, checks the restored variables."""
         if not self._has_loader and not self._driver.has_entered:
-            self._replay.record_initial()
+            self._replay.variables.record_initial(is_in_step=True)
         if not self._epochs.is_in_epoch:
             self._driver.stop_signal.install()
         elif self._raised_integers:
@@ -499,8 +527,9 @@ class UnleasedLoop(_ElasticScriptLoop):
             return
         epochs.end_epoch()
         if not epochs.has_begun:
-            self._replay.record_initial()
-        self._replay.begin_epoch()
+            self._replay.variables.record_initial()
+        if driver.is_catching_up:
+            self._replay.rewind.begin_epoch()
         if hasattr(stream, "iteration"):
             # Accelerate passes this number on to data that shuffles itself. Each rank and attempt gets its own order.
             stream.set_epoch(hash((epochs.number, driver.rank, driver.attempt)) % 2**31)

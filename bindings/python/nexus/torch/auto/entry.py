@@ -72,8 +72,7 @@ def diloco(
             each rank keep its buffers.
         also: Objects with ``state_dict`` and ``load_state_dict`` that a restarted rank needs, without names.
         state: What a restarted rank needs, by name, as for :class:`DiLoCo`. Schedulers of the learning rate, a
-            ``GradScaler``, the usual moving averages and the numbers in the variables of the loop are found without
-            this argument.
+            ``GradScaler``, and the variables that the training changes are found without this argument.
 
     Raises:
         Invalid: On all ranks, if their models differ. At the end of the script the ranks compare their models again,

@@ -111,7 +111,7 @@ class ScriptEpochs(EpochIterator):
         target = self.target if self.listener.is_catching_up else None
         if not target and not self.position.batches_given and not self.position.trains:
             self._script.record_empty_epoch(self.position.epoch)
-        self._script.begin_epoch(number, self.position.trains)
+        self._script.begin_epoch(number, self.position.trains, is_catching_up=bool(target))
 
         if self._before_skip and target:
             self._before_skip()
@@ -237,7 +237,7 @@ class ScriptEpochs(EpochIterator):
                 self._script.check_step_variables()  # Before a snapshot can get a wrong count.
                 if position.trains or torch.is_grad_enabled():  # Otherwise the script tests the model.
                     self.end_batch(position)
-                    self._script.change_detector.step()
+                    self._script.early_batch.step()
                     self.listener.after_batch()
         except GeneratorExit:
             # The loop has dropped its iterator. That ends the epoch, unless the cause may be an exception.
@@ -268,6 +268,9 @@ class SynchronousScript(ScriptState):
     def read_variables(self) -> Values:
         """Returns the script's variables that hold a number or a module."""
         return self.variables.read()
+
+    def refuse_early_end(self) -> None:
+        self.rewind.refuse_early_end()
 
     def find_epoch_variables(self) -> dict[str, int]:
         """Returns the script's variables that may count epochs. They show whether the script resumes by itself."""

@@ -11,6 +11,20 @@ import torch
 from nexus.torch.core.outcome import File, list_files
 from nexus.torch.core.rank import RESUMED, log
 
+#: A warning lists at most so many files.
+_LISTED_FILES_MAX = 10
+
+
+def _warn_of_written(paths: list[str]) -> None:
+    if paths:
+        log.warning(
+            "on its way to where the training is, the script has written %s%s. What stands there for earlier epochs "
+            'comes from the newest model: write "for epoch in run.epochs(count)", which repeats no epoch, or guard '
+            'that code with "if not run.replaying"',
+            ", ".join(paths[:_LISTED_FILES_MAX]),
+            " and more" if len(paths) > _LISTED_FILES_MAX else "",
+        )
+
 
 class FileGuard:
     """A guard that keeps a script from replacing the files of an earlier attempt while the script catches up.
@@ -66,11 +80,16 @@ class FileGuard:
             self._files_before = list_files()
 
     def release(self) -> list[str]:
-        """Lets the script replace files again. Returns the files that it has written while the guard was active."""
+        """Lets the script replace files again. Warns of those that it has written since ``track_writes``.
+
+        Returns:
+            The files that it has written while the guard was active.
+        """
         if self._guarded_save is torch.save:  # Otherwise somebody else has patched it since.
             torch.save = self._original_save
         if self._files_before is not None:
             self._written_paths.update(file.path for file in list_files() - self._files_before)
+            _warn_of_written(sorted(map(os.path.relpath, self._written_paths)))
         written = self._written_paths
         self._written_paths = set()
         self._original_save = None

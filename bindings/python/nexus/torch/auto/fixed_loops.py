@@ -12,16 +12,15 @@ from typing import Any, cast
 import torch
 
 from nexus.errors import Invalid
-from nexus.torch.auto.changes import ValueProbe
 from nexus.torch.auto.counts import RANGE_ADVICE, StepVariableCheck
 from nexus.torch.auto.discovered_state import DiscoveredState, warn_of_schedulers
 from nexus.torch.auto.engines import RestoredEngines
 from nexus.torch.auto.epochs import ScriptEpochs
 from nexus.torch.auto.last_batch import EvaluationDetector
 from nexus.torch.auto.last_epoch import LastEpoch
+from nexus.torch.auto.probe import ValueProbe
 from nexus.torch.auto.script import ScriptState
 from nexus.torch.auto.steps import call_after_skipped_step, call_after_step
-from nexus.torch.auto.variables import ScriptVariables
 from nexus.torch.core import start
 from nexus.torch.core.data import Position, can_divide
 from nexus.torch.core.model import TensorsByName, read_gradients
@@ -144,6 +143,16 @@ class FixedLoaderLoop(FixedLoop):
         """Whether an epoch has ended and no training has followed, so that a save gets the state from that end."""
         return self._last_epoch.is_captured
 
+    def skip_epochs(self, count: int) -> int:
+        target = self._epochs.target
+        return self._script.skip_epochs(count, target.epoch) if target and self.is_catching_up else 0
+
+    def count_epochs(self) -> int:
+        return self._script.count_epochs(self._epochs.position)
+
+    def refuse_early_end(self) -> None:
+        self._script.rewind.refuse_early_end()
+
     def begin_epoch(self) -> None:
         """Tells the driver that the script begins to iterate over its loader."""
         self._is_batch_counted = False
@@ -201,13 +210,9 @@ class FixedLoaderLoop(FixedLoop):
 
     def fill_snapshot(self, snapshot: Snapshot, for_others: bool) -> None:
         """Adds the position in the data, the script's variables and any accumulated gradients to a snapshot."""
-        if epoch_end := self._last_epoch.rewind(snapshot):
-            position, values = epoch_end
-        else:
-            position = self._epochs.position
-            values = None
+        position, values, objects = self._last_epoch.rewind(snapshot) or (self._epochs.position, None, None)
         snapshot.position = position.encode()
-        snapshot.script = self._script.describe(values, for_others)
+        snapshot.script = self._script.describe(values, for_others, objects)
         snapshot.gradients = read_gradients(self._driver.train_state.optimizers) if position.pending_batches else {}
 
     def restore(self) -> None:
@@ -282,7 +287,7 @@ class FixedStepLoop(FixedLoop):
         """Hooks into the steps of the optimizers. A restarted rank also gets what it needs to draw its next batch."""
         train_state = self._train_state
         saved = self._driver.saved
-        self._variables = ScriptVariables(train_state.models)
+        self._variables = train_state.variables
         self._saved = saved
         # The values in ``state=`` that change before a step, such as the generator of the batches.
         self._early_names = list(saved.early) if saved and saved.early else []
@@ -372,7 +377,7 @@ class FixedStepLoop(FixedLoop):
         self._has_reached_first_step = True
         self._saved = None
         self._initial_probes = {}
-        self._variables.record_initial()
+        self._variables.record_initial(is_in_step=True)
         if saved and saved.at_step:
             self._step_variable_check = StepVariableCheck(
                 self._variables.initial_numbers,
@@ -403,7 +408,7 @@ class FixedStepLoop(FixedLoop):
         """Runs after each ``optimizer.step``, and tells the driver. The step of the last optimizer ends the batch."""
         self.restore_early()
         if is_last:
-            self._train_state.change_detector.step()
+            self._train_state.early_batch.step()
         self._driver.step(is_last)
 
     def _count_skipped_step(self) -> None:

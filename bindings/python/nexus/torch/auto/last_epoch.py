@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from nexus.torch.auto.variables import ScriptVariables, Values
 from nexus.torch.core.data import Position
-from nexus.torch.core.state import SavedRates, Snapshot, State, TrainState, to_plain
+from nexus.torch.core.state import SavedObjects, SavedRates, Snapshot, State, TrainState, to_plain
 from nexus.torch.core.state.schedules import read_groups
 
 
@@ -22,6 +22,7 @@ class _EpochEnd(NamedTuple):
 
     position: Position
     variables: Values
+    objects: SavedObjects
     named: State
     param_groups: list[State]
     scheduler_states: list[tuple[weakref.ref[Any], State]]
@@ -51,6 +52,7 @@ class LastEpoch:
         self._captured = _EpochEnd(
             position=replace(position),
             variables=self._variables.read(),
+            objects=self._variables.objects.read(),
             named=train_state.named.read(),
             param_groups=read_groups(train_state),
             scheduler_states=scheduler_states,
@@ -65,7 +67,7 @@ class LastEpoch:
         """Drops the captured state, because the training goes on."""
         self._captured = None
 
-    def rewind(self, snapshot: Snapshot) -> tuple[Position, Values] | None:
+    def rewind(self, snapshot: Snapshot) -> tuple[Position, Values, SavedObjects] | None:
         """Sets ``state=``, the learning rates and the schedulers in a state to be saved back to the last epoch's end.
 
         Returns:
@@ -84,4 +86,4 @@ class LastEpoch:
         ]
         snapshot.schedule.rates = SavedRates(groups, present.scheduler_classes, states)
         snapshot.named = captured.named
-        return captured.position, captured.variables
+        return captured.position, captured.variables, captured.objects

@@ -102,7 +102,7 @@ def _find_program_roles(pid: int) -> list[str]:
     return []
 
 
-def _find_clock_roles(value: float) -> list[str]:
+def find_clock_roles(value: float) -> list[str]:
     """Returns a label "CLOCK UNIT" for each clock of which the value may be a reading. Readings are not restored."""
     roles = []
     for clock, read in _CLOCKS.items():
@@ -122,12 +122,18 @@ def _find_clock_roles(value: float) -> list[str]:
     return roles
 
 
+def is_foreign_path(saved: Any, present: Any) -> bool:
+    """Returns whether both values are paths, and only the folder of the present one exists here."""
+    folders = [os.path.dirname(value) for value in (saved, present) if type(value) is str]
+    return len(folders) == 2 and all(folders) and os.path.isdir(folders[1]) and not os.path.isdir(folders[0])
+
+
 def find_roles(values: dict[str, Any]) -> dict[str, list[str]]:
     """Returns, by variable, what its value may stand for in this process: a time, a descriptor, a port or a process.
 
     Variables without such a role are left out.
     """
-    roles = {name: _find_clock_roles(value) for name, value in values.items() if type(value) in (int, float)}
+    roles = {name: find_clock_roles(value) for name, value in values.items() if type(value) in (int, float)}
     integers = {name: value for name, value in values.items() if type(value) is int and 0 < value <= _ID_MAX}
     with suppress(OSError):  # The working directory is gone, or another thread has closed a pipe.
         roles_by_number = _find_descriptor_and_port_roles() if integers else {}

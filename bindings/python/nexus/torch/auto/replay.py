@@ -1,11 +1,13 @@
-"""Keeps a script from doing harm while it catches up with the group of an elastic job.
+"""Brings the variables of a script to where the group of an elastic job is.
 
-A rank that comes late runs its script from the beginning. The script tests the same, newest model after each finished
-epoch. It must neither stop because that model does not improve, nor replace the file of a better model.
+A rank that comes late runs its script from the beginning. It gets small variables from the epoch record, and large ones
+from the newest checkpoint.
 """
 
 from __future__ import annotations
 
+import os
+import zlib
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -14,118 +16,129 @@ from typing import Any
 import torch
 
 from nexus.torch.auto.files import FileGuard
-from nexus.torch.auto.variables import ScriptVariables, Values, format_names, keep_changed
+from nexus.torch.auto.probe import sample_tensors
+from nexus.torch.auto.rewind import Rewind
+from nexus.torch.auto.scopes import format_names
+from nexus.torch.auto.variables import ScriptVariables, keep_changed
 from nexus.torch.core.rank import RESUMED, activity, log, replica
-from nexus.torch.core.state import SavedVariables
+from nexus.torch.core.state import SavedObjects, SavedVariables, count_bytes, flatten
 
-#: A warning lists at most so many files.
-_LISTED_FILES_MAX = 10
+#: An epoch record has values up to this size in all.
+_RECORDED_BYTES_MAX = 32 << 10
+#: Of a variable that the training has made. The last batch differs between the ranks, so it must not count as large.
+_NEW_BYTES_MAX = 1 << 10
+
+
+def _checksum(value: Any) -> int:
+    return zlib.crc32(sample_tensors(leaf for leaf in flatten(value) if isinstance(leaf, torch.Tensor)))
+
+
+def _list_large(saved: SavedVariables) -> dict[str, Any]:
+    return {**saved.modules, **(saved.objects.values if saved.objects else {})}
+
+
+def split_by_size(saved: SavedVariables) -> tuple[SavedVariables, SavedVariables]:
+    """Returns the variables for an epoch record, and the rest for a checkpoint. Both have checksums of that rest."""
+    objects = saved.objects or SavedObjects()
+    sizes = {key: count_bytes(value) for key, value in objects.values.items()}
+    small, rest = {}, dict(objects.values)
+    room = _RECORDED_BYTES_MAX
+    for key in sorted(sizes, key=sizes.__getitem__):
+        room -= sizes[key]
+        if room >= 0:
+            small[key] = rest.pop(key)
+    large = SavedVariables(modules=saved.modules, objects=replace(objects, values=rest))
+    large.sums = {key: _checksum(value) for key, value in _list_large(large).items()}
+    recorded = replace(saved, modules={}, copies=list(saved.modules), objects=replace(objects, values=small))
+    return replace(recorded, sums=large.sums), large
 
 
 class ReplayGuard:
     """The guard of a script's variables and files while a late rank of an elastic job replays the finished epochs."""
 
-    def __init__(self, models: Sequence[torch.nn.Module], marker: Path):
+    def __init__(self, variables: ScriptVariables, models: Sequence[torch.nn.Module], marker: Path):
         """The file ``marker`` exists if this rank has trained on this worker before a restart."""
         self._models = models
         self._marker = marker
-        self.variables = ScriptVariables(models)
-        self._initial_numbers: Values = {}
-        self._integers_before_epoch: Values = {}
+        self.variables = variables
+        self.rewind = Rewind(variables)
         self.files = FileGuard()
         self._has_trained_here = marker.exists()
+        self._has_saved_model = False  # On its way to the group.
+        self._large = SavedVariables()
 
     def _has_earlier_files(self) -> bool:
         """Returns whether the script's files from before a restart are here, such as the model with the best loss."""
         return replica.lead("the files", lambda: self._has_trained_here or self.files.has_blocked_save)
 
-    def record_initial(self) -> None:
-        """Records the script's variables before the training has changed any."""
-        self.variables.record_initial()
-        self._initial_numbers = self.variables.describe().numbers
-
-    @activity.exchanging
-    def begin_epoch(self) -> None:
-        """Records the script's integers, to tell later which of them the epoch itself has changed."""
-        self._integers_before_epoch = {key: value for key, value in self.variables.read().items() if type(value) is int}
-
     @activity.exchanging
     def read_changed(self) -> SavedVariables:
-        """Returns the variables to publish for ranks that join later: changed numbers, and names of model copies."""
-        saved = keep_changed(self.variables.describe())
-        return replace(saved, modules={}, copies=list(saved.modules))
+        """Returns the variables to publish for ranks that join later, and keeps the large ones for a checkpoint."""
+        objects = self.variables.objects.read(_NEW_BYTES_MAX)
+        recorded, self._large = split_by_size(keep_changed(self.variables.describe(objects=objects)))
+        return recorded
 
-    def _assign_numbers(self, saved: SavedVariables, numbers: Values) -> None:
-        """Assigns ``numbers`` to the script's variables, in place of the numbers in ``saved``."""
-        self.variables.write(replace(saved, numbers=numbers, changed=list(numbers)))
+    def read_large(self) -> SavedVariables | None:
+        """Returns the large variables. One that changes in each step has no checksum: any recent value serves."""
+        values, sums = _list_large(self._large), self._large.sums or {}
+        steady = {key: checksum for key, checksum in sums.items() if checksum == _checksum(values[key])}
+        return replace(self._large, sums=steady) if values else None
 
     def end_replayed_epoch(self, saved: SavedVariables | None, epochs: int) -> None:
-        """Keeps a late script from stopping early or losing its best model, after an epoch that others had finished.
-
-        Integers that grow by less than 1 per epoch are reset: they count the epochs without improvement. A script that
-        has its earlier files gets the group's best loss. Any other script forgets the best loss, and saves the model.
-        """
+        """A script that has its earlier files gets the group's best loss. Any other one saves the newest model."""
         self.files.track_writes()
         has_files = self._has_earlier_files()
-        if not saved:
-            return
-        # An integer that the group has not changed gets its initial value.
-        numbers = {
-            key: initial
-            for key, initial in self._initial_numbers.items()
-            if type(initial) is int and key not in saved.numbers
-        }
-        for key, value in saved.numbers.items():
-            initial = self._initial_numbers.get(key)
-            if not isinstance(value, int):
-                numbers[key] = value if has_files or initial is None else initial
-            elif isinstance(initial, int) and 0 <= value - initial < epochs:
-                numbers[key] = initial
-
-        # What the epoch itself has counted stays, because the script may divide by that count.
-        present = self.variables.read()
-        before = self._integers_before_epoch
-        untouched_by_epoch = {
-            key: value for key, value in numbers.items() if key not in before or present.get(key) is before[key]
-        }
-        self._assign_numbers(saved, untouched_by_epoch)
+        if saved:
+            self.rewind.end_epoch(saved, epochs, keeps_best=has_files)
 
     def restore_caught_up(self, saved: SavedVariables, stateful_objects: Sequence[Any]) -> None:
-        """Gives a late script the other ranks' variables when it reaches them, and resets its moving averages."""
-        has_files = self._has_earlier_files()
-        # A float may be the best loss, which is valid only together with the file of the best model.
-        numbers = {key: value for key, value in saved.numbers.items() if isinstance(value, int) or has_files}
-        self._assign_numbers(saved, numbers)
+        """Gives a late script the other ranks' variables when it reaches them.
+
+        Args:
+            saved: Those of the record, and those of the checkpoint that belong to them.
+            stateful_objects: If they are moving averages that are not among these, they begin with the present model.
+        """
+        present = self.variables.read()
+        averages = [*(present[key] for key in saved.copies or () if key in present), *stateful_objects]
+        restarted_classes = {type(one).__name__ for one in averages if self._restart_average(one)}
+        values = _list_large(saved)
+        missing = (saved.sums or {}).keys() - values.keys()
+        copies = {*(saved.copies or ()), *(saved.objects.copies if saved.objects else ())}
+        # A float may be the best loss, which is valid only together with the best model.
+        has_other_file = not self._has_earlier_files() and replica.lead("a model", lambda: self._has_saved_model)
+        lacks_best = bool(saved.objects and missing.intersection(saved.objects.copies))
+        has_best = not lacks_best and (bool(copies) or not has_other_file)
+        numbers = {key: value for key, value in saved.numbers.items() if isinstance(value, int) or has_best}
+        if lacks_best:  # The next test must replace the copy.
+            self.variables.assign(saved, self.variables.list_initial(saved.numbers.keys() - numbers))
+        self.variables.write(replace(saved, numbers=numbers, changed=list(numbers)))
         self.variables.log_restored()
         if unrestored := saved.numbers.keys() - numbers:
             log.info(
-                "these variables are not restored, because they may belong to files on another worker: %s",
+                "these variables are not restored, because they may belong to a model that this rank lacks: %s",
                 ", ".join(format_names(unrestored)),
             )
-
-        present = self.variables.read()
-        model_copies = [present[key] for key in saved.copies or () if key in present]
-        restarted_classes = set()
-        for candidate in [*model_copies, *stateful_objects]:
-            if isinstance(candidate, torch.nn.Module):
-                tensors = list(candidate.parameters())
-            else:
-                tensors = list(getattr(candidate, "shadow_params", ()))
-            if self._restart_average(tensors):
-                restarted_classes.add(type(candidate).__name__)
-        if restarted_classes and RESUMED:
+        if missing:
+            log.warning(
+                "no checkpoint has the present value of %s, so it begins anew on this rank. If it is the best model, "
+                "the script forgets the models before this place",
+                ", ".join(format_names(missing)),
+            )
+        elif restarted_classes and RESUMED and not copies:
             log.warning(
                 "in an elastic job, a copy or moving average of the model begins anew with the present model: "
                 '%s. To keep it, name it, as in state={"ema": ema}',
                 ", ".join(sorted(restarted_classes)),
             )
 
-    def _restart_average(self, average: Sequence[torch.Tensor]) -> bool:
+    def _restart_average(self, holder: Any) -> bool:
         """Copies a model's parameters into the tensors of a moving average, which still has the untrained model.
 
         Returns:
-            Whether the tensors are such an average: they have the shapes of all, or all trainable, parameters.
+            Whether the object is such an average: its tensors have the shapes of all, or all trainable, parameters.
         """
+        is_module = isinstance(holder, torch.nn.Module)
+        average = list(holder.parameters() if is_module else getattr(holder, "shadow_params", ()))
         for model in self._models:
             all_parameters = list(model.parameters())
             trainable_parameters = [parameter for parameter in model.parameters() if parameter.requires_grad]
@@ -137,15 +150,9 @@ class ReplayGuard:
         return False
 
     def end(self) -> None:
-        """Lets a late script replace files again once it has reached the others. Warns of files written on its way."""
-        if written := self.files.release():
-            listing = ", ".join(written[:_LISTED_FILES_MAX])
-            if len(written) > _LISTED_FILES_MAX:
-                listing += " and more"
-            log.warning(
-                "on its way to where the group is, the script has written %s. What stands there for earlier epochs "
-                "comes from the newest model: guard that code with `if not run.replaying`, or use the class "
-                "nexus.torch.DiLoCo, which repeats no epoch",
-                listing,
-            )
+        """Lets a late script replace files again once it has reached the others."""
+        sizes = [os.path.getsize(path) for path in self.files.release() if os.path.isfile(path)]
+        trained = sum(one.numel() for model in self._models for one in model.parameters() if one.requires_grad)
+        self._has_saved_model = any(size >= trained for size in sizes)
+        self.rewind.end()
         self._marker.touch()

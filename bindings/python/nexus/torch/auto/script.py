@@ -10,10 +10,11 @@ from nexus.torch.auto.counts import WHILE_ADVICE, StepVariableCheck
 from nexus.torch.auto.discovered_state import DiscoveredState
 from nexus.torch.auto.files import FileGuard
 from nexus.torch.auto.history import EpochHistory
-from nexus.torch.auto.variables import ScriptVariables, Values
+from nexus.torch.auto.rewind import Rewind
+from nexus.torch.auto.variables import Values
 from nexus.torch.core.data import Position
-from nexus.torch.core.rank import RESUMED, activity, log, task_path
-from nexus.torch.core.state import SavedScript, SavedVariables
+from nexus.torch.core.rank import activity, log, task_path
+from nexus.torch.core.state import SavedObjects, SavedScript, SavedVariables
 
 
 class ScriptState:
@@ -29,8 +30,9 @@ class ScriptState:
     """
 
     def __init__(self, group: Group, train_state: DiscoveredState):
-        self.variables = ScriptVariables(train_state.models)
-        self.change_detector = train_state.change_detector
+        self.variables = train_state.variables
+        self.early_batch = train_state.early_batch
+        self.rewind = Rewind(self.variables)
         self._untrained = train_state.untrained
         self.history = EpochHistory(train_state, self.variables, task_path(group, "history"))
         self._idle_epochs: list[int] = []  # Iterations over the loader that did not train.
@@ -38,22 +40,24 @@ class ScriptState:
         self._saved_variables = SavedVariables()  # What ``restore`` will write.
         self.files = FileGuard()
         self._has_begun_training = False
-        self._has_warned_of_history = False
+        self._has_replayed = False
+        self._skipped_epochs = 0  # By ``run.epochs``.
         self._should_warn_of_test = not group.rank and group.world_size > 1
-        self._integers_before_epoch: Values = {}
         self._integers_before_restore: Values = {}  # As the restarted script has set them itself.
         self._restored_variables = SavedVariables()
         self._step_variable_check: StepVariableCheck | None = None
         self.on_epoch_end: Callable[[], None] = lambda: None
 
-    def describe(self, values: Values | None = None, for_others: bool = False) -> SavedScript:
+    def describe(
+        self, values: Values | None = None, for_others: bool = False, objects: SavedObjects | None = None
+    ) -> SavedScript:
         """Returns what a restart needs of the script itself: its variables, and which epochs did not train.
 
         Args:
             for_others: Whether a rank on another worker may get the result. It also needs the state after each epoch.
         """
         return SavedScript(
-            self.variables.describe(values),
+            self.variables.describe(values, objects),
             self._idle_epochs,
             self.history.read_all() if for_others else {},
             self._empty_epochs or None,
@@ -67,7 +71,7 @@ class ScriptState:
         self.history.add_missing(saved.history)
 
     @activity.exchanging
-    def begin_epoch(self, number: int, previous_has_trained: bool) -> None:
+    def begin_epoch(self, number: int, previous_has_trained: bool, is_catching_up: bool = False) -> None:
         """Records whether the previous epoch has trained. Until one has, also records the script's initial values."""
         if number > 0:
             if previous_has_trained:
@@ -77,8 +81,8 @@ class ScriptState:
         if not self._has_begun_training:
             self.variables.record_initial()
             self._untrained.begin()
-        if RESUMED and self._saved_variables.first:
-            self._integers_before_epoch = self._read_integers()
+        if is_catching_up:
+            self.rewind.begin_epoch()
 
     def _read_integers(self) -> Values:
         """Returns the script's variables of type int."""
@@ -87,6 +91,17 @@ class ScriptState:
     def _count_trained_epochs(self, end: int) -> int:
         """Returns how many of the epochs before ``end`` have trained."""
         return sum(1 for number in range(end) if self.has_trained(number))
+
+    def skip_epochs(self, count: int, target_epoch: int) -> int:
+        """Returns how many of its next ``count`` epochs a restarted script may leave out."""
+        finished = 0 if self._has_replayed else self._count_trained_epochs(target_epoch)
+        skipped = min(finished - self._skipped_epochs, count) if finished else 0
+        self._skipped_epochs += skipped
+        return skipped
+
+    def count_epochs(self, position: Position) -> int:
+        """Returns how many epochs the script has trained or left out."""
+        return max(self._count_trained_epochs(position.epoch) + position.trains, self._skipped_epochs)
 
     def find_first_epoch(self, number: int, target_epoch: int) -> int:
         """Returns the number of the epoch that a restarted script really begins.
@@ -97,13 +112,11 @@ class ScriptState:
             return number
         skipped = self.variables.count_skipped_epochs(self._saved_variables, self._count_trained_epochs(target_epoch))
         training_epochs = filter(self.has_trained, count(number))
-        return next(islice(training_epochs, skipped, None))
+        return next(islice(training_epochs, self._skipped_epochs or skipped, None))
 
     @activity.exchanging
     def end_epoch(self, number: int) -> None:
         """Saves the state after an epoch that has trained, so that a restarted script can see that state again."""
-        # A restarted script repeats the code after the epoch, so the changes of that code are not lost.
-        self.change_detector.end_round()
         self.history.write(number)
         self.on_epoch_end()
 
@@ -134,43 +147,15 @@ class ScriptState:
         The script gets the state that it had after this epoch. If that state was not kept, the script gets the newest
         model instead.
         """
+        self._has_replayed = True
         self.files.protect()
         self._integers_before_restore = self._read_integers()
         if self.history.load(number):
+            self.rewind.count_kept_epoch()
             return
         restore_model()
-        # With its best loss restored, the script keeps its best model. It counts the epochs itself.
-        self.variables.write(self._saved_variables, integers=False)
-        self._reset_patience(self._count_trained_epochs(target_epoch))
-        if not self._has_warned_of_history:
-            self._has_warned_of_history = True
-            log.warning(
-                "the model after epoch %d was not kept, so the script sees a later one there. It may "
-                'stop early or save a wrong checkpoint: guard that code with "if not run.replaying"',
-                number + 1,
-            )
-
-    def _reset_patience(self, trained_epochs: int) -> None:
-        """Resets the script's counters for early stopping to their initial values.
-
-        Without a history, the script tests the same model after each replayed epoch. It must not stop because that
-        model does not improve. An integer counts epochs without improvement if it has grown by less than 1 per epoch.
-        An integer that the epoch itself has set is left alone.
-        """
-        saved = self._saved_variables
-        present = self.variables.read()
-        initial = self.variables.initial_numbers
-        resets = {}
-        for name, before_epoch in self._integers_before_epoch.items():
-            is_integer = type(initial.get(name)) is int and type(saved.numbers.get(name)) is int
-            if not is_integer or name not in saved.first:
-                continue
-            is_untouched_by_epoch = present.get(name) is before_epoch
-            growth = saved.numbers[name] - saved.first[name]
-            if is_untouched_by_epoch and before_epoch != initial[name] and 0 <= growth < trained_epochs:
-                resets[name] = initial[name]
-        if resets:
-            self.variables.write(SavedVariables(resets, changed=list(resets)))
+        self.files.track_writes()
+        self.rewind.end_epoch(self._saved_variables, self._count_trained_epochs(target_epoch), keeps_best=True)
 
     def watch_step_variables(self, position: Position, *totals: int) -> None:
         """After ``restore``, begins to check that the loop keeps its step variables: those near one of ``totals``."""
@@ -194,6 +179,7 @@ class ScriptState:
     def restore(self) -> None:
         """Gives a restarted script its saved variables at its saved position, and lets it replace files again."""
         self.files.release()
+        self.rewind.end()
         self._integers_before_restore = self._integers_before_restore or self._read_integers()
         self._restored_variables = self._saved_variables
         self.variables.write(self._saved_variables)

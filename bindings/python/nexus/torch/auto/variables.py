@@ -1,24 +1,27 @@
 """The state that a script keeps in variables: its count of steps, its best loss, a moving average of its model.
 
-These are the variables of the functions that run the loop, of their modules, and the attributes of their ``self``.
 A restarted rank gets the variables that the training has changed, at the place in the script where they were read.
-The key of a variable is "SCOPE:NAME", such as "__main__.train:best_loss".
+scopes.py finds them. This file has the rules for numbers and modules, and objects.py those for all other values.
 """
 
 from __future__ import annotations
 
+import copy
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
 import torch
 
-from nexus.torch.auto import frames, process
+from nexus.torch.auto import frames, process, program
+from nexus.torch.auto.objects import BYTES_MAX, COPIES_MAX, ScriptObjects, read_rank
+from nexus.torch.auto.probe import count_writes
+from nexus.torch.auto.scopes import Scopes, format_names, is_nested, strip_scope
 from nexus.torch.core.model import sample_weights, shards
 from nexus.torch.core.rank import RESUMED, log
-from nexus.torch.core.state import SavedVariables, loading
+from nexus.torch.core.state import REMEDY, SavedObjects, SavedVariables, loading
 
 #: Variables of the script, by their key.
 Values = dict[str, Any]
@@ -31,11 +34,6 @@ _PRESENT_EPOCH_NAME = re.compile(
 _LEARNING_RATE_NAME = re.compile(r"(?<![a-z])(lr|learning_rate)(?![a-z])", re.IGNORECASE)
 
 
-def _strip_scope(key: str) -> str:
-    """Returns the name in a variable's key "SCOPE:NAME"."""
-    return key.rpartition(":")[2]
-
-
 def is_number(value: Any) -> bool:
     """Returns whether a value is a scalar of Python, NumPy or PyTorch. A trainable scalar tensor does not count."""
     if isinstance(value, torch.Tensor):
@@ -43,13 +41,6 @@ def is_number(value: Any) -> bool:
     if type(value) in _NUMBER_TYPES:
         return True
     return type(value).__module__ == "numpy" and getattr(value, "shape", None) == ()
-
-
-def count_writes(value: Any) -> int:
-    """Returns how often a tensor was changed in place. Other values and inference tensors have no such count: 0."""
-    if isinstance(value, torch.Tensor) and not value.is_inference():
-        return value._version
-    return 0
 
 
 def _is_same(left: Any, right: Any) -> bool:
@@ -80,9 +71,12 @@ def find_model_copies(models: Sequence[torch.nn.Module], values: Values) -> Iter
 def keep_changed(saved: SavedVariables) -> SavedVariables:
     """Returns the saved variables without the numbers that the training has not changed.
 
-    The initial values of epoch variables stay in any case: they show whether a restarted script skips epochs.
+    The initial values of epoch variables stay in any case: they show whether a restarted script skips epochs. So do
+    those that may be a number of epochs.
     """
-    initial_values = {key: value for key, value in saved.first.items() if key in saved.changed}
+    initial_values = {
+        key: value for key, value in saved.first.items() if key in saved.changed or 1 < value <= program.EPOCHS_MAX
+    }
     return replace(
         saved,
         numbers={key: saved.numbers[key] for key in saved.changed},
@@ -90,22 +84,22 @@ def keep_changed(saved: SavedVariables) -> SavedVariables:
     )
 
 
-def format_names(keys: Iterable[str]) -> list[str]:
-    """Returns the sorted names of variables as the script spells them, such as "step" or "self.step"."""
-    names = set()
-    for key in keys:
-        name = _strip_scope(key)
-        names.add(f"self.{name}" if ".self:" in key else name)
-    return sorted(names)
-
-
 class ScriptVariables:
-    """The numbers and modules in the variables of the script. It saves and restores them through stack frames."""
+    """The variables of the script. It saves and restores them through stack frames."""
 
-    def __init__(self, models: Sequence[torch.nn.Module]):
-        """Nexus saves ``models`` anyway, so only other modules in the script's variables are saved here."""
+    def __init__(
+        self,
+        models: Sequence[torch.nn.Module],
+        list_saved: Callable[[], list[Any]] = list,
+        is_found: Callable[[Any], bool] = lambda _: False,
+    ):
+        """Nexus saves anyway: ``models``, the objects from ``list_saved``, and those for which ``is_found`` holds."""
         frames.check_interpreter()
         self._models = models
+        self._scopes = Scopes()
+        self.objects = ScriptObjects(self._scopes, models, list_saved, is_found, self._has_own_rule)
+        self.was_none = self.objects.was_none
+        self._has_warned_of_unsaved = False
 
         # The state before the training.
         self._initial_numbers: Values = {}
@@ -116,6 +110,11 @@ class ScriptVariables:
         # What the last call of ``write`` has restored, and what it has left alone because it belongs to the process.
         self._restored_keys: set[str] = set()
         self._process_keys: set[str] = set()
+        self._lost_keys: set[str] = set()
+
+    def _has_own_rule(self, value: Any) -> bool:
+        """Returns whether a value is a number, or a module with parameters: a copy of the model, or a part of it."""
+        return is_number(value) or (isinstance(value, torch.nn.Module) and next(value.parameters(), None) is not None)
 
     @property
     def initial_numbers(self) -> Values:
@@ -125,8 +124,8 @@ class ScriptVariables:
     def read(self) -> Values:
         """Returns the script's variables that hold a number or a module. That is cheap enough for each step."""
         values = {}
-        for scope, variables in frames.find_scopes():
-            for name, value in variables.items():
+        for scope, variables in self._scopes.walk():
+            for name, value in list(variables.items()):
                 if is_number(value) or isinstance(value, torch.nn.Module):
                     values[f"{scope}:{name}"] = value
         return values
@@ -139,13 +138,15 @@ class ScriptVariables:
         return {
             key: value
             for key, value in self.read().items()
-            if type(value) is int and (value != 0 or re.search("step|iter", _strip_scope(key)))
+            if type(value) is int and not is_nested(key) and (value != 0 or re.search("step|iter", strip_scope(key)))
         }
 
-    def record_initial(self) -> None:
+    def record_initial(self, is_in_step: bool = False) -> None:
         """Records the variables before the training, so that later calls can tell what the training has changed."""
+        self.objects.record_initial(is_in_step)
         values = self.read()
-        self._initial_numbers = {key: value for key, value in values.items() if is_number(value)}
+        with_defaults = {**dict(self._scopes.list_class_attributes()), **values}
+        self._initial_numbers = {key: value for key, value in with_defaults.items() if is_number(value)}
         self._initial_write_counts = {key: count_writes(value) for key, value in self._initial_numbers.items()}
         self._initial_samples = {
             key: sample_weights(module.parameters()) for key, module in find_model_copies(self._models, values)
@@ -169,8 +170,30 @@ class ScriptVariables:
             self._initial_numbers.update(original_starts)
         return skipped
 
-    def describe(self, values: Values | None = None) -> SavedVariables:
-        """Returns a result of ``read``, by default the present one, in the form that ``write`` restores."""
+    def list_unsaved(self) -> list[str]:
+        """Returns the names of the variables that the training has changed, and that cannot be saved."""
+        return format_names(self.objects.unsaved)
+
+    def _warn_of_unsaved(self) -> None:
+        if self.objects.unsaved and not self._has_warned_of_unsaved and read_rank() == 0:
+            self._has_warned_of_unsaved = True
+            log.warning(
+                "a restarted rank would lose what the training has changed in: %s. Nexus keeps plain values and "
+                "tensors, up to %d MiB beside %d copies of the model. If the training needs such a variable, %s",
+                ", ".join(self.list_unsaved()),
+                BYTES_MAX >> 20,
+                COPIES_MAX,
+                REMEDY,
+            )
+
+    def describe(self, values: Values | None = None, objects: SavedObjects | None = None) -> SavedVariables:
+        """Returns the variables in the form that ``write`` restores.
+
+        Args:
+            values, objects: Earlier results of ``read`` and of ``objects.read``. By default, the present ones.
+        """
+        objects = objects or self.objects.read()
+        self._warn_of_unsaved()
         if values is None:
             values = self.read()
         numbers = {}
@@ -201,15 +224,18 @@ class ScriptVariables:
             rates=self._find_initial_learning_rates() or None,
             devices={key: value.device.type for key, value in numbers.items() if isinstance(value, torch.Tensor)},
             modules=self._read_changed_copies(values),
+            objects=objects,
+            program=program.identify(),
         )
 
     def _read_changed_copies(self, values: Values) -> dict[str, Any]:
         """Returns the ``state_dict`` of each copy of the model that the training has made or changed."""
         states = {}
+        states_by_id: dict[int, Any] = {}  # Several variables may have one module.
         for key, module in find_model_copies(self._models, values):
             is_new = key not in self._initial_samples
             if is_new or not torch.equal(sample_weights(module.parameters()), self._initial_samples[key]):
-                states[key] = module.state_dict()
+                states[key] = states_by_id.setdefault(id(module), module.state_dict())
         return states
 
     def _find_initial_learning_rates(self) -> dict[str, float]:
@@ -217,7 +243,7 @@ class ScriptVariables:
         return {
             key: value
             for key, value in self._initial_numbers.items()
-            if type(value) is float and value > 0 and _LEARNING_RATE_NAME.search(_strip_scope(key))
+            if type(value) is float and value > 0 and _LEARNING_RATE_NAME.search(strip_scope(key))
         }
 
     def _restore_number(self, saved: SavedVariables, key: str, present: Any) -> Any:
@@ -235,19 +261,11 @@ class ScriptVariables:
         if not isinstance(number, torch.Tensor):
             return number
         if not isinstance(present, torch.Tensor):
-            return number.to(self._find_device(saved.devices.get(key, "cpu")), copy=True)
+            return number.to(self.objects.find_device(saved.devices.get(key, "cpu")), copy=True)
         if key not in saved.in_place:
             return number.to(present.device, copy=True)
         shards.local(present).copy_(number)  # Other objects may refer to this tensor.
         return present
-
-    def _find_device(self, device_type: str) -> torch.device | str:
-        """Returns the first device of this type that has a parameter of the models, and otherwise the CPU."""
-        for model in self._models:
-            for parameter in model.parameters():
-                if parameter.device.type == device_type:
-                    return parameter.device
-        return "cpu"
 
     def _should_restore_number(self, saved: SavedVariables, key: str, present: Any) -> bool:
         """Returns whether a variable has a saved number, and the training or the restarted script has changed it."""
@@ -257,37 +275,80 @@ class ScriptVariables:
             return False
         return key in saved.changed or not _is_same(present, self._initial_numbers.get(key))
 
-    def write(self, saved: SavedVariables, integers: bool = True) -> None:
+    def _restore_module(self, present: Any, state: dict[str, Any]) -> torch.nn.Module | None:
+        """Loads a copy of the model, and returns it. It makes the copy if the script has not done so yet."""
+        if present is None:
+            original = next((model for model in self._models if model.state_dict().keys() == state.keys()), None)
+            present = copy.deepcopy(original)
+        if not isinstance(present, torch.nn.Module):
+            return None
+        loading.load_into(present, state)
+        return present
+
+    def write(self, saved: SavedVariables) -> None:
         """Assigns saved values to the script's variables that the training or the restarted script has changed.
 
         Unchanged variables may belong to the rank, and stay. So do changed variables that belong to the process, such
         as file descriptors and readings of clocks.
-
-        Args:
-            integers: Whether integers and booleans are restored too.
         """
-        self._restored_keys = set()
+        self._restored_keys, self._lost_keys = self.objects.write(saved.objects) if saved.objects else (set(), set())
         self._process_keys = set()
         present_roles = process.find_roles({key: value for key, value in self.read().items() if key in saved.roles})
-        for scope, variables in frames.find_scopes(write=True):
-            for name, value in list(variables.items()):
-                key = f"{scope}:{name}"
-                if key in saved.modules and isinstance(value, torch.nn.Module):
-                    loading.load_into(value, saved.modules[key])
+        for key, variables in self._scopes.find((*saved.modules, *saved.numbers)):
+            name = strip_scope(key)
+            value = variables.get(name)
+            if key in saved.modules:
+                if (module := self._restore_module(value, saved.modules[key])) is not None:
+                    variables[name] = module
                     self._restored_keys.add(key)
-                elif self._should_restore_number(saved, key, value):
-                    common_roles = set(saved.roles.get(key, ())) & set(present_roles.get(key, ()))
-                    is_unopened_descriptor = value is None and key in saved.opened
-                    if common_roles or is_unopened_descriptor:
-                        self._process_keys.add(key)
-                    elif integers or not isinstance(saved.numbers[key], int):
-                        variables[name] = self._restore_number(saved, key, value)
-                        self._restored_keys.add(key)
+            elif self._should_restore_number(saved, key, value):
+                common_roles = set(saved.roles.get(key, ())) & set(present_roles.get(key, ()))
+                is_unopened_descriptor = value is None and key in saved.opened
+                if (common_roles and not _is_same(value, saved.numbers[key])) or is_unopened_descriptor:
+                    self._process_keys.add(key)
+                else:
+                    variables[name] = self._restore_number(saved, key, value)
+                    self._restored_keys.add(key)
+
+    def assign(self, saved: SavedVariables, numbers: Values) -> None:
+        """Works like ``write``, but assigns only these numbers in place of the saved ones. A number may be None."""
+        self.write(replace(saved, numbers=numbers, changed=list(numbers), modules={}, objects=None))
+
+    def list_initial(self, keys: Iterable[str]) -> Values:
+        """Returns the values before the training of those of these variables that were a number or None."""
+        return {
+            key: self._initial_numbers.get(key) for key in keys if key in self._initial_numbers or self.was_none(key)
+        }
+
+    def measure_lists(self) -> dict[str, int]:
+        """Returns the length of each variable that is a list."""
+        return {
+            f"{scope}:{name}": len(value)
+            for scope, variables in self._scopes.walk()
+            for name, value in list(variables.items())
+            if type(value) is list
+        }
+
+    def write_first_items(self, saved: SavedVariables, lengths: dict[str, int]) -> None:
+        """Gives the lists of numbers that still have these lengths the first items of their saved values."""
+        values = saved.objects.values if saved.objects else {}
+        for key, variables in self._scopes.find(values.keys() & lengths.keys()):
+            present, encoded = variables.get(strip_scope(key)), values[key]
+            if type(present) is list and len(present) == lengths[key] and encoded and encoded[0] == "items":
+                items = encoded[1][: len(present)]
+                if len(items) == len(present) and all(type(item) is float for item in items):
+                    present[:] = items
 
     def log_restored(self) -> None:
         """Logs which variables the last call of ``write`` has restored, and which it has left to the process."""
         if self._restored_keys:
             log.info("these variables of the script are restored: %s", ", ".join(format_names(self._restored_keys)))
+        if self._lost_keys:
+            log.warning(
+                "the training has changed what this rank has not restored: %s. If the training needs it, %s",
+                ", ".join(format_names(self._lost_keys)),
+                REMEDY,
+            )
         if self._process_keys:
             log.info(
                 "these variables belong to the process, and stay as they are: %s",
@@ -298,7 +359,7 @@ class ScriptVariables:
 def find_epoch_variables(variables: Values) -> dict[str, int]:
     """Returns the integers with "epoch" in their names, such as ``start_epoch``. They may count epochs."""
     return {
-        key: value for key, value in variables.items() if type(value) is int and "epoch" in _strip_scope(key).lower()
+        key: value for key, value in variables.items() if type(value) is int and "epoch" in strip_scope(key).lower()
     }
 
 
@@ -312,7 +373,7 @@ def find_present_epoch_variables(variables: Values) -> dict[str, int]:
     return {
         key: value
         for key, value in find_epoch_variables(variables).items()
-        if not RESUMED or _PRESENT_EPOCH_NAME.fullmatch(_strip_scope(key))
+        if not RESUMED or _PRESENT_EPOCH_NAME.fullmatch(strip_scope(key))
     }
 
 

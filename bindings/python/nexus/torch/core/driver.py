@@ -64,6 +64,17 @@ class Loop:
         """Returns the value that the script sees as ``run.progress``."""
         return self._driver.progress
 
+    def skip_epochs(self, count: int) -> int | None:
+        """Returns how many of ``run.epochs(count)`` had ended before this rank started, or None without epochs."""
+        return None
+
+    def count_epochs(self) -> int:
+        """Returns the epochs that the loop has trained or skipped, if a restart depends on that number."""
+        return 0
+
+    def refuse_early_end(self) -> None:
+        """Is called if a resumed script ends before its saved place. Raises an error unless that may be on purpose."""
+
     def may_save(self, path: str | os.PathLike[str]) -> bool:
         """Returns whether ``run.save`` may write the model to this path. A subclass can suppress the save."""
         return True
@@ -337,4 +348,4 @@ class JobDriver(Driver):
         # Weights that the script has loaded come from a file that it has saved earlier on purpose.
         if is_first_process_of_job and not self._has_script_loaded_weights:
             has_rejoined = self.is_elastic and self.group.attempt > 0
-            self._saved_model_check.warn_if_outdated(parameter_count, has_rejoined)
+            self._saved_model_check.log_if_outdated(parameter_count, has_rejoined)

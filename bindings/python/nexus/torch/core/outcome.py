@@ -69,7 +69,7 @@ def list_files() -> set[File]:
 def explain_unsaved_model(
     files: Iterable[File], began: float, changed: float, parameters: int, has_rejoined: bool
 ) -> str:
-    """Returns a warning if the files suggest that the script has not saved the final model, or else an empty string.
+    """Returns a remark if the files suggest that the script has not saved the final model, or else an empty string.
 
     Args:
         began: The time at which the training has begun on this worker.
@@ -108,13 +108,13 @@ class SavedModelCheck:
         """Records that the training has just changed the model, so that files which were saved before are outdated."""
         self._model_change_time = time.time()
 
-    def warn_if_outdated(self, parameters: int, has_rejoined: bool = False) -> None:
-        """Logs a warning if the script, which has ended, seems not to have saved the final model."""
-        warning = explain_unsaved_model(
+    def log_if_outdated(self, parameters: int, has_rejoined: bool = False) -> None:
+        """Logs if the script seems not to have saved the final model. That is no warning: it may keep its best one."""
+        remark = explain_unsaved_model(
             list_files(), self._training_start_time, self._model_change_time, parameters, has_rejoined
         )
-        if warning:
-            log.warning("%s", warning)
+        if remark:
+            log.info("%s", remark)
 
 
 def _is_plain_zero(rate: object) -> bool:

@@ -123,7 +123,11 @@ def join_once() -> Group:
     In a rank with several processes, only the leader connects to the job. A follower gets a stand-in for the group.
     """
     if _joined:
-        raise Invalid("diloco was called before: pass models and optimizers that train together as lists")
+        raise Invalid(
+            "diloco was called before, and a job has one training. Pass models and optimizers that train together as "
+            "lists. For trainings after each other, such as the folds of a cross-validation, submit a job for each: "
+            "with --array 0-4, a script finds its number in NEXUS_ARRAY_INDEX"
+        )
     _tools.note_join()
     ending.report_errors_at_exit()
     if replica.size > 1:

@@ -383,6 +383,7 @@ class DistributedDataParallel(torch.nn.parallel.DistributedDataParallel):
             progress = rounds.progress
             if progress.is_resuming:
                 # The script has ended before it has reached the checkpoint of the former job.
+                progress.script.refuse_early_end()
                 if not progress.skips_all_epochs:
                     progress.restore_model()
                 warn_of_early_end(group.rank, "model")

@@ -46,7 +46,7 @@ class Progress:
         """``folder`` is on the worker, and survives a restart."""
         self._group = group
         self.train_state = train_state
-        self._script = script
+        self.script = script
         self.model = SavedModel(group, train_state)
         self._data = RankData(group, loader)
         self.point = RestartPoint(train_state, script)
@@ -76,14 +76,14 @@ class Progress:
         if saved:
             self._data.adopt(saved)
             self._first_epoch_counters = saved.epochs
-            self._script.set_target(saved.script)
+            self.script.set_target(saved.script)
             self._catch_up.begin(saved)
         share, stream = self._data.divide()
         start.seed_rank(self._group.rank)
         self.model.keep_buffers()
         optimizers = self.train_state.optimizers
         target = self._find_position(self._catch_up.saved) if self.is_catching_up else None
-        self._epoch_iterator = self._script.follow(self._data.loader, optimizers, share, stream, self, target)
+        self._epoch_iterator = self.script.follow(self._data.loader, optimizers, share, stream, self, target)
 
     def _find_position(self, saved: SynchronousSnapshot) -> Position:
         """Returns the position in the snapshot, with this rank's generators from the start of that epoch if known."""
@@ -162,7 +162,7 @@ class Progress:
             seed=data.seed,
             agreed=data.is_agreed,
             position=(position.epoch, position.batches_given),
-            script=self._script.describe(self.point.variables, for_others=True),
+            script=self.script.describe(self.point.variables, for_others=True),
             epochs=self._first_epoch_counters,
             details={key: getattr(position, name) for key, name in POSITION_DETAILS.items()},
             is_checkpoint=is_checkpoint,
@@ -185,12 +185,12 @@ class Progress:
 
     def _begin_loop(self) -> None:
         self._revision.begin_loop()
-        epoch_counters = self._script.find_epoch_variables()
+        epoch_counters = self.script.find_epoch_variables()
         if self._catch_up.state is CatchUpState.BEFORE_LOOP:
             if self._catch_up.is_overtaken(epoch_counters):
                 self.steps = self._catch_up.saved.steps
                 self._catch_up.discard()
-                self._script.set_target(SavedScript())
+                self.script.set_target(SavedScript())
             else:
                 self._catch_up.begin_replay(self.train_state)
         if not self.is_catching_up:
@@ -238,7 +238,7 @@ class Progress:
             return
         saved = self._catch_up.finish()
         position = self._find_position(saved)
-        self._script.watch_step_variables(position, saved.steps)
+        self.script.watch_step_variables(position, saved.steps)
         self._revision.write(saved, counts=self._catch_up.scheduler_steps)
         write_gradients(self.train_state.optimizers, saved.gradients)
         self._epoch_iterator.position = replace(position)

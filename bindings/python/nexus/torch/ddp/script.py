@@ -23,6 +23,9 @@ class ScriptObserver(Protocol):
     def set_target(self, saved: SavedScript) -> None:
         """Sets the saved state of the script with which the restarted script catches up."""
 
+    def refuse_early_end(self) -> None:
+        """Raises an error if the epochs that the script has run again have probably ended it."""
+
     def watch_step_variables(self, position: Position, *totals: int) -> None:
         """Reports that the script has got its variables back at this position, after so many steps."""
 

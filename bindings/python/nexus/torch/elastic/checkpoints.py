@@ -85,6 +85,7 @@ class StateReader:
             named={name: saved for name, saved in named.read().items() if not has_only_schedulers(named.values[name])},
             untrained=self.train_state.untrained.read(),
             settings=self.train_state.settings,
+            large_variables=self.train_state.read_large_variables(),
             optimizers=self.train_state.read_common_optimizers() if with_optimizers else None,
         )
 

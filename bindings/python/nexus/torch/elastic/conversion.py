@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from nexus.torch.core.data import Position
-from nexus.torch.core.state import Record, SavedVariables, Snapshot, TrainState
+from nexus.torch.core.state import Record, SavedObjects, SavedVariables, Snapshot, TrainState
 from nexus.torch.core.state.revision import Revision
 from nexus.torch.core.state.schedules import Resizing
 from nexus.torch.elastic.batches import UNKNOWN_ORDER, LeasedBatches, StreamBatches
@@ -67,16 +67,19 @@ def find_first_epoch(saved: Snapshot, total_steps: float) -> int:
 def _convert_variables(saved: Snapshot) -> SavedVariables:
     """Returns the script's variables from a fixed job's saved state, in the small form that joining ranks get.
 
-    That form has only the numbers that the training has changed, and only the names of copies of the model.
+    That form has only the numbers that the training has changed, and only the names of the other variables.
     """
-    if saved.script:
-        variables = saved.script.variables
-    elif saved.at_step:
-        variables = saved.at_step.variables
-    else:
-        variables = SavedVariables()
+    variables = saved.find_variables()
     changed_numbers = {name: variables.numbers[name] for name in variables.changed}
-    return replace(variables, numbers=changed_numbers, modules={}, copies=list(variables.modules))
+    objects = variables.objects or SavedObjects()
+    return replace(
+        variables,
+        numbers=changed_numbers,
+        modules={},
+        copies=list(variables.modules),
+        objects=replace(objects, values={}),
+        sums=dict.fromkeys((*variables.modules, *objects.values), 0),
+    )
 
 
 def convert(

@@ -465,6 +465,7 @@ class ElasticDriver(driver.JobDriver):
             return
         ends_early = self._ends_before_resumed_position()
         if ends_early:
+            self.loop.refuse_early_end()
             if self.has_entered and self._participant.record:
                 self._member.load_state(self._participant.record)  # for the final checkpoint
                 self._learner.merge_all()

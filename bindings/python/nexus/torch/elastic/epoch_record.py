@@ -6,7 +6,7 @@ import zlib
 from dataclasses import dataclass, field, replace
 
 from nexus.torch.core.rank import Refusal
-from nexus.torch.core.state import Record, SavedRates, SavedUnfrozen, SavedVariables, State, pack, unpack
+from nexus.torch.core.state import Record, SavedObjects, SavedRates, SavedUnfrozen, SavedVariables, State, pack, unpack
 from nexus.torch.core.state.snapshots import Settings
 from nexus.torch.elastic.units import Batching
 
@@ -76,11 +76,27 @@ class EpochRecord(Record):
         """Returns whether the writer of this record has finished the given epoch."""
         return self.number > epoch or (self.number == epoch and self.has_ended)
 
+    def add_large_variables(self, large: SavedVariables | None) -> EpochRecord:
+        """Returns the record with the variables from a checkpoint that have not changed since, as far as is known."""
+        small = self.variables
+        if not small or not large:
+            return self
+        sums, large_sums = small.sums or {}, large.sums or {}
+        keys = {key for key, checksum in sums.items() if large_sums.get(key, checksum) == checksum}
+        objects = small.objects or SavedObjects()
+        values = {key: value for key, value in (large.objects or SavedObjects()).values.items() if key in keys}
+        modules = {key: state for key, state in large.modules.items() if key in keys}
+        whole = replace(small, modules=modules, objects=replace(objects, values={**objects.values, **values}))
+        return replace(self, variables=whole)
+
     def encode(self) -> bytes:
         """Returns the compressed record. If it is too large for the coordinator, optional parts are dropped in turn."""
         data = zlib.compress(pack(self.to_dict()))
         if len(data) <= _BYTES_MAX:
             return data
+        if self.variables and self.variables.objects:
+            lacking = {**dict.fromkeys(self.variables.objects.values, 0), **(self.variables.sums or {})}
+            return replace(self, variables=replace(self.variables, objects=None, sums=lacking)).encode()
         if self.variables:
             return replace(self, variables=None).encode()
         if self.named_state:

@@ -118,7 +118,7 @@ class GroupMember:
 
     def _may_lack_state(self, record: EpochRecord) -> bool:
         """Returns whether a joining rank may need the checkpoint, because the small ``record`` lacks some state."""
-        if record.has_large_state:
+        if record.has_large_state or (record.variables and record.variables.sums):
             return True
         # The record of the first epoch cannot know yet whether the training changes frozen parameters.
         is_partly_frozen = self.learner.model.tensors.frozen or self.train_state.untrained.other_modules
@@ -137,8 +137,18 @@ class GroupMember:
         snapshot = CheckpointToConvert.from_dict(stored).state
         optimizer_states = snapshot.object_states[: len(self.train_state.optimizers)]
         return SavedTrainState(
-            optimizer_states, named=snapshot.named, untrained=snapshot.untrained, settings=snapshot.settings
+            optimizer_states,
+            named=snapshot.named,
+            untrained=snapshot.untrained,
+            settings=snapshot.settings,
+            large_variables=snapshot.find_variables(),
         )
+
+    def _get_checkpoint_state(self, record: EpochRecord) -> SavedTrainState:
+        if not self._has_fetched_state:
+            self._checkpoint_state = self._fetch_checkpoint_state(record)
+            self._has_fetched_state = True
+        return self._checkpoint_state or SavedTrainState()
 
     def load_state(self, record: EpochRecord) -> SavedTrainState:
         """Gives a joining rank the group's step count, ``run.state``, and the model's state beside the trained weights.
@@ -146,10 +156,7 @@ class GroupMember:
         Small values come from the record, which another rank has published, and large values from the newest
         checkpoint. Returns the combined state.
         """
-        if not self._has_fetched_state:
-            self._checkpoint_state = self._fetch_checkpoint_state(record)
-            self._has_fetched_state = True
-        checkpoint_state = self._checkpoint_state or SavedTrainState()
+        checkpoint_state = self._get_checkpoint_state(record)
         state = replace(checkpoint_state, named={**checkpoint_state.named, **record.named_state})
         self.counter.set_steps(record.steps)
         self.train_state.named.write(state.named)
@@ -178,7 +185,7 @@ class GroupMember:
 
     def finish_catching_up(self, record: EpochRecord | None) -> None:
         """Marks the script as being where the group is, and gives it the state of the record, without the rates."""
-        self._on_caught_up(record)
+        self._on_caught_up(record and record.add_large_variables(self._get_checkpoint_state(record).large_variables))
         self.is_catching_up = False
         if not record:
             return

@@ -515,6 +515,7 @@ class FixedDriver(driver.JobDriver):
 
         The script's other objects may be gone, and are not needed.
         """
+        self.loop.refuse_early_end()
         self._learner.load_model(replace(saved, since=0, has_unsent=False))
         self._learner.load_counts(saved)
         self._steps = saved.steps

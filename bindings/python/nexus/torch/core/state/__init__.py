@@ -18,6 +18,7 @@ from nexus.torch.core.state.scheduler_length import last_step
 from nexus.torch.core.state.snapshots import (
     Record,
     SavedData,
+    SavedObjects,
     SavedRates,
     SavedScript,
     SavedStep,
@@ -45,6 +46,7 @@ __all__ = [
     "NamedState",
     "Record",
     "SavedData",
+    "SavedObjects",
     "SavedRates",
     "SavedScript",
     "SavedStep",

@@ -10,12 +10,13 @@ from typing import Any, NamedTuple
 
 import torch
 
+from nexus._classes import is_class
 from nexus.errors import Invalid
 from nexus.torch.core.model import shards
 from nexus.torch.core.state import loading
 from nexus.torch.core.state.state_file import to_plain
 
-_PLAIN_TYPES = (bool, int, float, str, bytes, type(None))
+PLAIN_TYPES = (bool, int, float, str, bytes, type(None))
 #: The classes of containers, by the tag that they have in a saved state.
 _CONTAINERS: dict[str, Any] = {"list": list, "tuple": tuple, "set": set, "deque": deque}
 #: For estimates of a saved value's size.
@@ -56,13 +57,20 @@ def _seed_numpy(generator: Any, seed: int) -> None:
     _set_numpy_state(generator, type(generator.bit_generator)(seed).state)
 
 
-def _find_generator_methods(value: Any) -> _GeneratorMethods | None:
+def _get_legacy_numpy_state(generator: Any) -> Any:
+    name, keys, *rest = generator.get_state()
+    return name, keys.tolist(), *rest
+
+
+def find_generator_methods(value: Any) -> _GeneratorMethods | None:
     """Returns how to save and restore a random generator of torch, ``random`` or numpy, and None for other values."""
     if isinstance(value, torch.Generator):
         return _GeneratorMethods(_get_torch_state, _set_torch_state, torch.Generator.manual_seed)
     if isinstance(value, random.Random):
         return _GeneratorMethods(random.Random.getstate, random.Random.setstate, random.Random.seed)
-    if hasattr(value, "bit_generator"):
+    if is_class(type(value), "numpy.RandomState"):
+        return _GeneratorMethods(_get_legacy_numpy_state, type(value).set_state, type(value).seed)
+    if hasattr(type(value), "bit_generator"):
         return _GeneratorMethods(_get_numpy_state, _set_numpy_state, _seed_numpy)
     return None
 
@@ -145,7 +153,7 @@ class NamedState:
 
     def _encode(self, path: str, value: Any) -> Any:
         """Returns the saved form of a named value: a plain value as it is, or else a tuple that begins with a tag."""
-        if type(value) in _PLAIN_TYPES:
+        if type(value) in PLAIN_TYPES:
             return value
         if isinstance(value, torch.Tensor):
             tensor = value.detach() if shards.is_sharded(value) else shards.local(value)
@@ -153,12 +161,12 @@ class NamedState:
         if is_stateful(value):
             self._record_object(path)
             return "object", to_plain(value.state_dict())
-        if methods := _find_generator_methods(value):
+        if methods := find_generator_methods(value):
             self._record_object(path)
             state = methods.get_state(value)
             initial_checksum = self._initial_checksums.setdefault(path, _checksum(state))
             return "generator", state, initial_checksum
-        if isinstance(value, dict) and all(type(key) in _PLAIN_TYPES for key in value):
+        if isinstance(value, dict) and all(type(key) in PLAIN_TYPES for key in value):
             return "dict", {key: self._encode(f"{path}[{key!r}]", item) for key, item in value.items()}
         if type(value) in _CONTAINERS.values():
             return type(value).__name__, [self._encode(f"{path}[{index}]", item) for index, item in enumerate(value)]
@@ -203,7 +211,7 @@ class NamedState:
         if tag == "object" and is_stateful(present):
             loading.load_into(present, value)
             return present
-        if tag == "generator" and (methods := _find_generator_methods(present)):
+        if tag == "generator" and (methods := find_generator_methods(present)):
             saved_initial_checksum = details[0]
             if saved_initial_checksum == self._initial_checksums[path]:
                 methods.set_state(present, value)

@@ -162,6 +162,7 @@ class SavedTrainState(Record):
         unsaved: Descriptions of what the training changes, and no saved object has.
         libraries: The state of each library that the script uses, by the name of the library.
         averages: For each moving average without ``state_dict``, its class name and its attributes.
+        large_variables: In an elastic job, the variables of the script that an epoch record has no room for.
     """
 
     KEYS = {"untrained": "model rest", "found": "schedulers", "found_classes": "kinds", "unfrozen": "thawed"}
@@ -177,6 +178,7 @@ class SavedTrainState(Record):
     libraries: State | None = None
     settings: Settings | None = None
     averages: list[tuple[str, State]] | None = None
+    large_variables: SavedVariables | None = None
 
 
 @dataclass
@@ -198,6 +200,23 @@ class SavedData(Record):
 
 
 @dataclass
+class SavedObjects(Record):
+    """The variables of a script that hold more than a number, and that the training has changed.
+
+    Attributes:
+        rank: Whose they are.
+        values: In the form of auto/encoding.py.
+        copies: The values that contain a copy of the model.
+        origins: A checksum of each other value before the training, if there was one.
+    """
+
+    rank: int = 0
+    values: State = field(default_factory=dict)
+    copies: list[str] = field(default_factory=list)
+    origins: dict[str, int] = field(default_factory=dict)
+
+
+@dataclass
 class SavedVariables(Record):
     """The variables of a script that uses ``nexus.torch.diloco()``, by scope and name.
 
@@ -211,6 +230,8 @@ class SavedVariables(Record):
         modules: The copies of the model.
         copies: Only the names of these copies, in an epoch record.
         rates: The learning rates before the training.
+        sums: In an elastic job, a checksum of each module and value that only the checkpoints have.
+        program: A checksum of the script's file, and the small numbers in its arguments and its environment.
     """
 
     numbers: State = field(default_factory=dict)
@@ -223,6 +244,9 @@ class SavedVariables(Record):
     modules: State = field(default_factory=dict)
     copies: list[str] | None = None
     rates: dict[str, float] | None = None
+    objects: SavedObjects | None = None
+    sums: dict[str, int] | None = None
+    program: tuple[int, list[int]] | None = None
 
 
 @dataclass
@@ -328,6 +352,10 @@ class Snapshot(SavedTrainState, SavedData):
     callbacks: Any = None
     loop: Any = None
     objects: Any = None
+
+    def find_variables(self) -> SavedVariables:
+        holder = self.script or self.at_step
+        return holder.variables if holder else SavedVariables()
 
     def extract_train_state(self, optimizers: int, also: int) -> SavedTrainState:
         """Splits ``object_states`` into so many optimizers, then the found objects, and last so many of ``also``."""

@@ -19,7 +19,7 @@ from nexus.torch.core.state import differences, export, loading
 from nexus.torch.core.state.averages import read_averages, write_averages
 from nexus.torch.core.state.moments import widen_moments
 from nexus.torch.core.state.named_state import NamedState, flatten, has_only_object_states, is_stateful
-from nexus.torch.core.state.snapshots import SavedTrainState, SavedUnfrozen, Settings
+from nexus.torch.core.state.snapshots import SavedTrainState, SavedUnfrozen, SavedVariables, Settings
 from nexus.torch.core.state.state_file import map_leaves, restore_left_out, to_plain
 from nexus.torch.core.state.untrained import UntrainedState
 
@@ -147,6 +147,10 @@ class TrainState:
     def batch_checksum(self) -> int:
         """A checksum of an early batch, or 0 if it is unknown. Only a subclass finds it, in the script's variables."""
         return 0
+
+    def read_large_variables(self) -> SavedVariables | None:
+        """Returns the script's variables for a checkpoint of an elastic job. Only a subclass knows them."""
+        return None
 
     def record_loss(self, loss: Any) -> None:
         """Records the latest loss. A tensor is copied, because the next run of a CUDA graph overwrites its outputs."""

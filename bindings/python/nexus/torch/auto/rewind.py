@@ -1,0 +1,103 @@
+"""Keeps an epoch that runs again from leaving a trace, if the script does not see the model of that epoch.
+
+The script then tests the same, newest model after each finished epoch. That must neither use up its patience, nor
+replace the file of a better model. All variables are restored later, when the script has reached its saved place.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from nexus.torch.auto import frames, program
+from nexus.torch.auto.scopes import strip_scope
+from nexus.torch.auto.variables import ScriptVariables, Values
+from nexus.torch.core.rank import Refusal, activity
+from nexus.torch.core.state import SavedVariables
+
+_ENDED_EARLY = (
+    "the script has ended after {} of the epochs that it runs again, before it has reached the place of the "
+    "checkpoint, so it has trained nothing. It sees the newest model in each of these epochs, and has probably stopped "
+    'early for that. Write "for epoch in run.epochs(count)", which repeats no epoch, or guard early stopping with '
+    '"if not run.replaying"'
+)
+
+
+class Rewind:
+    """Sets the variables that the code between two epochs reads, before that code runs."""
+
+    def __init__(self, variables: ScriptVariables):
+        self._variables = variables
+        self._before_epoch: Values = {}
+        self._lengths: dict[str, int] = {}  # Of the lists, before the epoch.
+        self._assigned: Values = {}  # The integers of the last call of ``end_epoch``.
+        self._counting: set[str] = set()  # The integers that the script has changed between two epochs.
+        self._epochs = 0
+        self._is_unexplained = False
+
+    @activity.exchanging
+    def begin_epoch(self) -> None:
+        self._before_epoch = self._variables.read()
+        self._lengths = self._variables.measure_lists()
+        self._counting.update(key for key, value in self._assigned.items() if self._has_changed(key, value))
+
+    def _has_changed(self, key: str, assigned: int) -> bool:
+        present = self._before_epoch.get(key, assigned)
+        return type(present) is not int or present != assigned
+
+    def _choose_integer(self, key: str, saved: SavedVariables, epochs: int, keeps_best: bool) -> int | None:
+        """Returns the value of an integer that has moved by less than 1 in each epoch, and None for any other.
+
+        One that the script changes after each test counts the epochs without improvement, and begins anew. Another
+        one may be the epoch of the best model.
+        """
+        initial = self._variables.initial_numbers.get(key, 0)
+        if type(initial) is not int:
+            return None
+        if key not in saved.changed:
+            return initial
+        value: int = saved.numbers[key]
+        if abs(value - saved.first.get(key, initial)) >= epochs:
+            return None
+        return value if keeps_best and key in self._assigned and key not in self._counting else initial
+
+    def end_epoch(self, saved: SavedVariables, epochs: int, keeps_best: bool) -> None:
+        """Sets the variables after an epoch. What the epoch itself has counted stays: the script may divide by it.
+
+        Args:
+            epochs: How many the training had finished when it was saved.
+            keeps_best: The script gets its best loss, so that it keeps the file of its best model. Otherwise it forgets
+                that loss, and saves the newest model.
+        """
+        self._epochs += 1
+        present, initial = self._variables.read(), self._variables.initial_numbers
+        self._is_unexplained = not program.may_have_only(self._epochs, saved, initial)
+        loop_variables = frames.find_loop_variables()
+        numbers: dict[str, Any] = {}
+        for key, value in {**initial, **{key: saved.numbers[key] for key in saved.changed}}.items():
+            if present.get(key) is not self._before_epoch.get(key) or strip_scope(key) in loop_variables:
+                continue
+            if type(value) is int:
+                if (chosen := self._choose_integer(key, saved, epochs, keeps_best)) is not None:
+                    numbers[key] = chosen
+            elif type(value) is not bool and key in saved.changed:
+                numbers[key] = value if keeps_best else self._variables.list_initial([key]).get(key, value)
+        visible = {**initial, **present}  # An object may have an initial value through its class.
+        self._variables.assign(saved, {key: value for key, value in numbers.items() if value is not visible.get(key)})
+        self._assigned = {key: value for key, value in numbers.items() if type(value) is int}
+        if keeps_best:
+            self._variables.write_first_items(saved, self._lengths)
+
+    def count_kept_epoch(self) -> None:
+        """Counts an epoch after which the script sees what it saw the first time. It may well end there."""
+        self._epochs += 1
+        self._is_unexplained = False
+
+    def end(self) -> None:
+        """Records that the script has reached its saved place."""
+        self._before_epoch = {}
+        self._is_unexplained = False
+
+    def refuse_early_end(self) -> None:
+        """Raises an error if the script has ended on its way, although nothing shows that it has fewer epochs now."""
+        if self._is_unexplained:
+            raise Refusal(_ENDED_EARLY.format(self._epochs))
