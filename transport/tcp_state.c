@@ -19,7 +19,8 @@ bool tcp_state_read (int fd, tcp_state_t *ret_state)
                                .acknowledged = info.tcpi_bytes_acked,
                                .segments = info.tcpi_segs_in,
                                .round_trip_us = info.tcpi_rtt,
-                               .base_us = info.tcpi_min_rtt};
+                               .base_us = info.tcpi_min_rtt ? info.tcpi_min_rtt : info.tcpi_rtt,
+                               .is_blind = !info.tcpi_segs_in};
     return true;
 }
 

@@ -8,6 +8,7 @@ typedef struct {
     uint64_t received, acknowledged; /* bytes */
     uint64_t segments;               /* received, also those without data */
     int64_t round_trip_us, base_us;  /* smoothed; the shortest */
+    bool is_blind;                   /* the kernel does not count, as that of gVisor */
 } tcp_state_t;
 
 /*  Returns false if fd is not a TCP socket. */

@@ -12,6 +12,10 @@ enum {
 void stall_step (stall_t *self, const stall_sample_t *sample)
 {
     self->age_ms += STALL_STEP_MS;
+    if (sample->is_blind) {
+        *self = (stall_t){.last = *sample, .age_ms = self->age_ms, .has_carried = true};
+        return;
+    }
     self->silent_ms = sample->received == self->last.received ? self->silent_ms + STALL_STEP_MS : 0;
     self->peer_acknowledges = self->silent_ms > ANSWERED_MS &&
                               (self->peer_acknowledges || sample->segments != self->last.segments);

@@ -18,6 +18,7 @@ typedef struct {
     uint64_t segments;  /* from the peer's TCP, also those without data */
     bool waiting;       /* the peer has not confirmed all that was sent */
     bool gap;           /* bytes from the peer wait for earlier ones */
+    bool is_blind;      /* the counters are not known, so only TCP's own timeout ends the connection */
     int64_t round_trip_us;
 } stall_sample_t;
 

@@ -315,7 +315,7 @@ static void check_advance (bundle_t *bundle, size_t slot, int64_t now_us)
     tcp_state_t state;
     if (!flows_is_quiet (bundle->flows, slot, now_us) ||
         !tcp_state_read (flow->way ? flow->way->socket.fd : flow->fd, &state) ||
-        state.acknowledged == flow->acknowledged)
+        (state.acknowledged == flow->acknowledged && !state.is_blind))
         return;
     flow->acknowledged = state.acknowledged;
     flows_note_advance (bundle->flows, slot, now_us);

@@ -55,6 +55,7 @@ static int take_sample (connection_t *connection, const dial_t *dial)
         .waiting =
             dial && connection->sent != connection->acknowledged && (direct || watch->arrived),
         .gap = dial && watch->stall.silent_ms && tcp_state_has_gap (wire_fd),
+        .is_blind = own.is_blind,
         .round_trip_us =
             direct || wire.round_trip_us > dial->hello_us ? wire.round_trip_us : dial->hello_us};
     stall_step (&watch->stall, &sample);

@@ -56,6 +56,15 @@ static void a_cut_is_a_stall_also_if_we_only_wait (void **state)
     assert_false (stall_suggests_mtu (&stall, 0));
 }
 
+static void a_kernel_without_counters_shows_no_stall (void **state)
+{
+    (void)state;
+    sample = (stall_sample_t){.waiting = true, .is_blind = true};
+    assert_int_equal (run (600, 1, (stall_sample_t){0}), NEVER);
+    assert_false (stall_suggests_mtu (&stall, 0));
+    assert_false (stall_is_unproven (&stall, 1));
+}
+
 static void long_round_trips_get_more_time (void **state)
 {
     (void)state;
@@ -139,6 +148,7 @@ int main (void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup (idle_and_slow_connections_are_healthy, begin),
         cmocka_unit_test_setup (a_cut_is_a_stall_also_if_we_only_wait, begin),
+        cmocka_unit_test_setup (a_kernel_without_counters_shows_no_stall, begin),
         cmocka_unit_test_setup (long_round_trips_get_more_time, begin),
         cmocka_unit_test_setup (large_packets_are_lost_on_the_way_out, begin),
         cmocka_unit_test_setup (large_packets_are_lost_on_the_way_in, begin),
