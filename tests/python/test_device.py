@@ -9,6 +9,7 @@ import runpy
 import shutil
 import signal
 import sys
+import tempfile
 import threading
 from pathlib import Path
 
@@ -22,7 +23,8 @@ from torch.utils.data import DataLoader, TensorDataset
 import nexus.torch
 from nexus import _staging
 from nexus.torch.core.exchange.fragments import Fragments
-from nexus.torch.core.state import generators, reseed
+from nexus.torch.core.state import SavedTrainState, TrainState, generators, loading, reseed
+from nexus.torch.core.state.state_file import write_state
 from nexus.torch.core.model.tensors import ModelTensors
 
 RANK, ATTEMPT = int(os.environ.get("NEXUS_RANK", "0")), int(os.environ.get("NEXUS_ATTEMPT", "0"))
@@ -85,8 +87,50 @@ def check_the_generators():
     assert len(set(map(tuple, drawn))) == 5
 
 
+class Average:
+    """Keeps the tensors that it is given, as most such classes do. It makes one of them in its first step."""
+
+    def __init__(self):
+        self.tensors = {"shadow": [torch.zeros(2, device="cuda")], "count": torch.zeros(1)}
+
+    def state_dict(self):
+        return self.tensors
+
+    def load_state_dict(self, state):
+        self.tensors = state
+
+    def list_devices(self):
+        return [tensor.device.type for tensor in (*self.tensors["shadow"], self.tensors["count"])]
+
+
+class WithExtraState(nn.Linear, Average):
+    get_extra_state, set_extra_state = Average.state_dict, Average.load_state_dict
+
+
+def check_the_devices_of_a_restored_state():
+    def make():
+        model = WithExtraState(1, 1, device="cuda")
+        Average.__init__(model)
+        optimizer = torch.optim.SGD(model.parameters(), torch.tensor(0.1, device="cuda"))
+        objects = [Average(), Average(), model]
+        state = TrainState(also=objects[:1], state={"average": objects[1]})
+        state.set_models_and_optimizers([model], [optimizer])
+        return state, objects, optimizer
+
+    state, objects, _ = make()
+    for one in objects:
+        one.tensors["shadow"].append(torch.ones(2, device="cuda"))
+    with tempfile.TemporaryDirectory() as folder:
+        write_state(Path(folder, "state"), state.read().to_dict())
+        state, objects, optimizer = make()
+        state.write(SavedTrainState.from_dict(loading.read(Path(folder, "state"))))
+    assert [one.list_devices() for one in objects] == [["cuda", "cuda", "cpu"]] * 3
+    assert optimizer.param_groups[0]["lr"].is_cuda
+
+
 def check_alone():
     check_the_standin()
+    check_the_devices_of_a_restored_state()
     check_the_checksum()
     check_the_generators()
 

@@ -10,7 +10,10 @@ from nexus.torch.elastic import epoch_record
 from nexus.torch.fixed import checkpoints, journal
 from nexus.torch.fixed.sync_header import SyncHeaders
 
-HELD = "optimizers, schedulers, kinds, also, named, model rest, unsaved, thawed, libraries, settings, averages, large variables"
+HELD = (
+    "optimizers, schedulers, kinds, also, named, model rest, unsaved, thawed, libraries, settings, averages, "
+    "large variables, on gpus"
+)
 DATA = "division, fingerprints, by batch, deals, trained"
 KEYS = {
     Snapshot: f"{HELD}, {DATA}, holders, generators, own, rest, batches, since, total, pace, same rates, release, sums, given, steps, "

@@ -5,13 +5,14 @@ They are a mapping of the file. Each page that was read would count as memory of
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Any
 
 import torch
 
 from nexus.torch.core.model import TensorsByName, optimized_tensors, shards
+from nexus.torch.core.state import devices
 from nexus.torch.core.state.state_file import (
     Keys,
     StoredState,
@@ -138,14 +139,26 @@ def _shard_like(present: Any, saved: Any) -> Any:
     return saved
 
 
-def load_into(stateful: Any, state: Any) -> None:
+def _list_copied_keys(stateful: Any) -> set[str]:
+    """Returns the keys of the tensors that ``load_state_dict`` copies into place, so that they need no GPU memory."""
+    if getattr(type(stateful), "load_state_dict", None) is not torch.nn.Module.load_state_dict:
+        return set()
+    return {name for name, _ in (*stateful.named_parameters(), *stateful.named_buffers())}
+
+
+def load_into(stateful: Any, state: Any, on_gpus: Collection[Keys] = ()) -> None:
     """Restores an object from its saved state, with ``load_state_dict``.
 
     A file has whole tensors, while the object may have shards, as a copy of the model does. Values that could not be
-    saved stay as the object has them.
+    saved stay as the object has them. ``on_gpus`` is from ``devices.list_on_gpus``.
     """
     present = stateful.state_dict()
     loaded = load(_shard_like(present, state) if shards.is_in_use() else state)
+    if copied := _list_copied_keys(stateful):
+        kept = {key: value for key, value in loaded.items() if key not in copied}
+        loaded = {**loaded, **devices.place(kept, present, on_gpus)}
+    else:
+        loaded = devices.place(loaded, present, on_gpus)
     stateful.load_state_dict(restore_left_out(loaded, present))
 
 

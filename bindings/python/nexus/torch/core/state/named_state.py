@@ -13,7 +13,7 @@ import torch
 from nexus._classes import is_class
 from nexus.errors import Invalid
 from nexus.torch.core.model import shards
-from nexus.torch.core.state import loading
+from nexus.torch.core.state import devices, loading
 from nexus.torch.core.state.state_file import to_plain
 
 PLAIN_TYPES = (bool, int, float, str, bytes, type(None))
@@ -160,7 +160,8 @@ class NamedState:
             return "tensor", tensor, value.device.type
         if is_stateful(value):
             self._record_object(path)
-            return "object", to_plain(value.state_dict())
+            state = to_plain(value.state_dict())
+            return "object", state, devices.list_on_gpus(state)
         if methods := find_generator_methods(value):
             self._record_object(path)
             state = methods.get_state(value)
@@ -209,7 +210,7 @@ class NamedState:
             container = present if type(present) is container_class else container_class()
             return self._decode_items(path, container, value)
         if tag == "object" and is_stateful(present):
-            loading.load_into(present, value)
+            loading.load_into(present, value, *details)
             return present
         if tag == "generator" and (methods := find_generator_methods(present)):
             saved_initial_checksum = details[0]

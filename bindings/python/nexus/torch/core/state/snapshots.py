@@ -163,6 +163,7 @@ class SavedTrainState(Record):
         libraries: The state of each library that the script uses, by the name of the library.
         averages: For each moving average without ``state_dict``, its class name and its attributes.
         large_variables: In an elastic job, the variables of the script that an epoch record has no room for.
+        on_gpus: For the classes of ``found`` and ``also``, by name: the paths of the tensors that were on a GPU.
     """
 
     KEYS = {"untrained": "model rest", "found": "schedulers", "found_classes": "kinds", "unfrozen": "thawed"}
@@ -179,6 +180,7 @@ class SavedTrainState(Record):
     settings: Settings | None = None
     averages: list[tuple[str, State]] | None = None
     large_variables: SavedVariables | None = None
+    on_gpus: State | None = None
 
 
 @dataclass

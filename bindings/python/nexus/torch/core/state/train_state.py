@@ -15,7 +15,7 @@ import torch
 from nexus._classes import derives_from
 from nexus.errors import Invalid
 from nexus.torch.core.rank import log
-from nexus.torch.core.state import differences, export, loading
+from nexus.torch.core.state import devices, differences, export, loading
 from nexus.torch.core.state.averages import read_averages, write_averages
 from nexus.torch.core.state.moments import widen_moments
 from nexus.torch.core.state.named_state import NamedState, flatten, has_only_object_states, is_stateful
@@ -88,7 +88,10 @@ def _write_optimizer(optimizer: Any, state: dict[str, Any]) -> None:
         loaded = {**loading.load(state), "state": _make_initial_moments(target)}
     else:
         loaded = loading.load_optimizer(target, widen_moments(state))
-    target.load_state_dict(restore_left_out(loaded, target.state_dict()))
+    present = target.state_dict()
+    if "param_groups" in loaded:  # A learning rate may be a tensor.
+        loaded["param_groups"] = devices.place(loaded["param_groups"], present.get("param_groups"))
+    target.load_state_dict(restore_left_out(loaded, present))
     if zero_shard:
         _copy_group_settings(zero_shard, optimizer)
 
@@ -276,11 +279,18 @@ class TrainState:
     def read_objects(self) -> SavedTrainState:
         """Returns the states of schedulers, named values and so on for a snapshot, except optimizers and libraries."""
         averages = read_averages(self.averages, self._list_saved_objects()) if self.averages else None
+        found = [to_plain(stateful.state_dict()) for stateful in self.found]
+        also = [stateful.state_dict() for stateful in self.also]
+        on_gpus: dict[str, Any] = {}
+        for stateful, state in zip([*self.found, *self.also], [*found, *also]):
+            if paths := devices.list_on_gpus(state):
+                on_gpus.setdefault(type(stateful).__name__, []).extend(paths)
         return SavedTrainState(
             optimizers=[],
-            found=[to_plain(stateful.state_dict()) for stateful in self.found],
+            found=found,
             found_classes=self.found_classes,
-            also=[stateful.state_dict() for stateful in self.also],
+            also=also,
+            on_gpus=on_gpus or None,
             named=self.named.read(),
             untrained=self.untrained.read(),
             settings=self.settings,
@@ -377,7 +387,7 @@ class TrainState:
         self.write_optimizers(saved.optimizers or (), bool(saved.unfrozen))
         libraries = [(self.libraries[name], state) for name, state in (saved.libraries or {}).items()]
         for stateful, state in [*zip(found_objects, found_states), *zip(self.also, also_states), *libraries]:
-            loading.load_into(stateful, state)
+            loading.load_into(stateful, state, (saved.on_gpus or {}).get(type(stateful).__name__, ()))
         if saved.averages:
             write_averages(self.averages, self._list_saved_objects(), saved.averages)
         self.named.write(saved.named)

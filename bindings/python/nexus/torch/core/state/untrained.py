@@ -13,11 +13,12 @@ import torch
 
 from nexus.torch.core.model import ModelTensors, sample_weights, shards, sum_bytes
 from nexus.torch.core.rank import log
-from nexus.torch.core.state import loading
+from nexus.torch.core.state import devices, loading
 from nexus.torch.core.state.state_file import restore_left_out, to_plain
 
 #: The key under which a result of ``get_extra_state`` is saved.
 _EXTRA_KEY = "extra"
+_ON_GPUS_KEY = "on gpus"
 
 
 class _ChangeMarker(NamedTuple):
@@ -200,7 +201,8 @@ class UntrainedState:
         for name in self._given_names:
             state[f"given {name}"] = self._tensors.frozen[name].detach()
         for name, module in self._find_modules_with_extra_state().items():
-            state[name] = to_plain({_EXTRA_KEY: module.get_extra_state()})
+            extra = module.get_extra_state()
+            state[name] = to_plain({_EXTRA_KEY: extra, _ON_GPUS_KEY: devices.list_on_gpus(extra)})
         return state
 
     def write(self, saved: dict[str, Any]) -> None:
@@ -215,9 +217,9 @@ class UntrainedState:
                 loading.copy(tensor, saved[name])
         for name, module in self._find_modules_with_extra_state().items():
             if isinstance(saved.get(name), dict) and _EXTRA_KEY in saved[name]:
-                module.set_extra_state(
-                    restore_left_out(loading.load(saved[name][_EXTRA_KEY]), module.get_extra_state())
-                )
+                extra = module.get_extra_state()
+                loaded = devices.place(loading.load(saved[name][_EXTRA_KEY]), extra, saved[name].get(_ON_GPUS_KEY, ()))
+                module.set_extra_state(restore_left_out(loaded, extra))
         self._write_extra_entries(saved)
 
     def list_unfrozen(self) -> list[str]:
