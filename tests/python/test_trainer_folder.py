@@ -1,6 +1,8 @@
 """The folder of ``nexus job model`` gives the loss that the script had, with the libraries' own ways to load it."""
 
+import os
 import re
+import signal
 import subprocess
 
 import pytest
@@ -52,6 +54,8 @@ def tune(base, changes, way):
         model.resize_token_embeddings(32, mean_resizing=False)
     model.transformer.h[0].mlp.requires_grad_(False)
     lora = peft.LoraConfig(r=4, target_modules=["c_attn", "c_proj"], fan_in_fan_out=True, task_type="CAUSAL_LM")
+    if "copied" in changes:
+        lora.modules_to_save = ["wte", "lm_head"]
     if "added" in changes:
         model.add_adapter(lora)
     elif "lora" in changes:
@@ -107,6 +111,7 @@ def take(cluster, job, folder, *options):
     [
         ("lora", "trainer", {"min": 2}),
         ("lora tokens", "loop", {"min": 1}),
+        ("lora tokens copied", "trainer", {"min": 1}),
         ("tokens", "ddp", {"min": 2}),
         ("added", "loop", ELASTIC),
         ("lora tokens large", "trainer", ELASTIC),
@@ -136,6 +141,117 @@ def test_the_folder_gives_the_loss_of_the_script(cluster, base, tmp_path, change
         take(cluster, job, tmp_path / "average", "--average")
         model = transformers.AutoModelForCausalLM.from_pretrained(tmp_path / "average")
         assert measure(model) == read_loss(cluster.logs(job, rank), "average")
+
+
+def begin_adapter(base, method):
+    import peft
+    import transformers
+    from peft.tuners.lora import astra, config, corda, loraga
+
+    model, ids = transformers.AutoModelForCausalLM.from_pretrained(base), torch.arange(256).view(8, 32) % 30
+    options = {
+        "astra": {"astra_config": config.AstraConfig()},
+        "corda": {"corda_config": config.CordaConfig()},
+        "eva": {"eva_config": peft.EvaConfig()},
+        "loftq": {"loftq_config": peft.LoftQConfig()},
+        "lora_ga": {"lora_ga_config": peft.LoraGAConfig()},
+    }.get(method, {})
+    layers = ["q_proj", "v_proj", "up_proj"]
+    lora = peft.LoraConfig(r=4, target_modules=layers, task_type="CAUSAL_LM", init_lora_weights=method, **options)
+    prepare = {"astra": astra.preprocess_astra, "corda": corda.preprocess_corda, "lora_ga": loraga.preprocess_loraga}
+    if method == "lora_ga":
+        prepare[method](model, lora, lambda: torch.autograd.backward(model(input_ids=ids, labels=ids).loss))
+    elif method in prepare:
+        prepare[method](model, lora, lambda: [model(input_ids=row[None]) for row in ids])
+    return peft.get_peft_model(model, lora)
+
+
+def tune_adapter(base, method, is_large, plain_folder):
+    from nexus.torch.core.state.export import contents
+
+    if is_large:
+        contents.FROZEN_BYTES_MAX = 1000
+    torch.manual_seed(0)
+    model, ids = begin_adapter(base, method), torch.arange(8)[None]
+    optimizer = torch.optim.AdamW([one for one in model.parameters() if one.requires_grad], 0.02)
+    nexus.torch.diloco(model, optimizer)
+    for _ in range(3):
+        model(input_ids=ids, labels=ids).loss.backward()
+        optimizer.step()
+    model.save_pretrained(plain_folder)
+    print(f"loss={measure(model)}")
+
+
+@pytest.fixture(scope="module")
+def llama(base, tmp_path_factory):
+    import transformers
+
+    folder = tmp_path_factory.mktemp("llama")
+    sizes = {"hidden_size": 64, "intermediate_size": 64, "num_hidden_layers": 1, "num_attention_heads": 2}
+    config = transformers.LlamaConfig(vocab_size=30, initializer_range=0.2, **sizes)
+    transformers.LlamaForCausalLM(config).save_pretrained(folder)
+    transformers.AutoTokenizer.from_pretrained(base).save_pretrained(folder)
+    return str(folder)
+
+
+METHODS = "gaussian eva olora pissa pissa_niter_2 corda astra loftq orthogonal mica nora lora_ga".split()
+
+
+@pytest.mark.parametrize(
+    "method, is_large", [*((one, False) for one in (True, False, *METHODS)), ("pissa", True), ("lora_ga", True)]
+)
+def test_each_beginning_of_an_adapter_gives_the_trained_model(cluster, llama, tmp_path, method, is_large):
+    """Where the base is too large to travel, the folder is as good as that of ``save_pretrained``."""
+    import peft
+    import transformers
+
+    job = cluster.submit(tune_adapter, llama, method, is_large, str(tmp_path / "plain"), ranks=1)
+    assert cluster.wait(job) == "succeeded", cluster.logs(job, 0)
+    is_lost = (method, is_large) == ("lora_ga", True)
+    assert ("warning" in take(cluster, job, tmp_path / "tuned")) == is_lost
+    for reader in (transformers.AutoModelForCausalLM, peft.AutoPeftModelForCausalLM):
+        loss = measure(reader.from_pretrained(tmp_path / "tuned"))
+        assert is_lost or loss == read_loss(cluster.logs(job, 0), "loss")
+        assert not is_large or loss == pytest.approx(measure(reader.from_pretrained(tmp_path / "plain")))
+
+
+def load_quantized(base):
+    import transformers
+
+    config = transformers.BitsAndBytesConfig(load_in_4bit=True, bnb_4bit_quant_type="nf4")
+    return transformers.AutoModelForCausalLM.from_pretrained(base, quantization_config=config, device_map="cpu")
+
+
+def tune_quantized(base, is_killed):
+    import bitsandbytes
+    import peft
+
+    torch.manual_seed(0)
+    lora = peft.LoraConfig(r=64, target_modules="all-linear", task_type="CAUSAL_LM")  # smaller moments keep 32 bits
+    model = peft.get_peft_model(peft.prepare_model_for_kbit_training(load_quantized(base)), lora)
+    optimizer = bitsandbytes.optim.AdamW8bit([one for one in model.parameters() if one.requires_grad], 0.01)
+    loader = torch.utils.data.DataLoader(torch.arange(512).view(64, 8) * 3 % 30, 4)
+    run = nexus.torch.diloco(model, optimizer, loader, every=4, codec="none")
+    for epoch in range(3):
+        for index, batch in enumerate(loader):
+            if is_killed and (run.rank, run.attempt, epoch, index) == (1, 0, 1, 5):
+                os.kill(os.getpid(), signal.SIGKILL)
+            optimizer.zero_grad()
+            model(input_ids=batch, labels=batch).loss.backward()
+            optimizer.step()
+    assert any(state["state1"].dtype == torch.uint8 for state in optimizer.state.values())
+    print(f"loss={measure(model)}")
+
+
+def test_qlora_survives_a_kill_and_its_folder_gets_no_warning(cluster, llama, tmp_path):
+    import peft
+
+    calm = cluster.run(tune_quantized, llama, False)
+    job = cluster.submit(tune_quantized, llama, True, restart={"attempts": 1, "delay": "100ms"})
+    assert cluster.wait(job) == "succeeded" and "rank 1 continues at step" in cluster.logs(job, 1), cluster.logs(job, 1)
+    assert "warning" not in take(cluster, job, tmp_path / "tuned")
+    loss = measure(peft.PeftModel.from_pretrained(load_quantized(llama), tmp_path / "tuned"))
+    assert loss == read_loss(calm[0], "loss")
 
 
 def fit():

@@ -17,7 +17,7 @@ from nexus.torch.core.model.tensors import name_tensors
 from nexus.torch.core.rank import log
 from nexus.torch.core.state.export.average import read_average, select_averages
 from nexus.torch.core.state.export.folder import FolderLayout, PretrainedFolder, find_folder
-from nexus.torch.core.state.export.named_base import PretrainedBase, find_bases, find_embedding_ids, find_unchanged
+from nexus.torch.core.state.export.named_base import PretrainedBase, compare_with_files, find_bases, find_embedding_ids
 
 #: The limit for the frozen parameters of an exported model. They travel only once, but on the uplink of one rank.
 #: Embeddings that differ from those of the pretrained base do not count.
@@ -144,6 +144,7 @@ class Exporter:
         self._has_warned = False
         self._bases: list[PretrainedBase] = []
         self._unchanged: set[str] = set()  # The frozen parameters whose values are in the files of a base.
+        self._converted: set[str] = set()  # Those that have another form there.
         self._frozen_to_export: set[str] = set()
         self._folder: PretrainedFolder | None = None
         self._why_no_folder: list[str] = []
@@ -161,9 +162,11 @@ class Exporter:
         except Exception as error:  # This runs the code of other libraries.
             self._why_no_folder = [f"it has only the tensors, because the rank could not make the other files: {error}"]
 
+        embeddings = {name for name, tensor in frozen.items() if id(tensor) in embedding_ids}
+        if self._folder:
+            self._folder.record_changes(frozen.keys() - self._unchanged - self._converted, embeddings)
         folder_needs_all = self._folder is not None and self._folder.needs_all_tensors(self._unchanged)
         prefers_all = folder_needs_all or not all(base.outlives_job for base in self._bases)
-        embeddings = {name for name, tensor in frozen.items() if id(tensor) in embedding_ids}
         self._frozen_to_export = _choose_frozen_to_export(frozen, self._unchanged, embeddings, prefers_all)
 
     def _compare_with_bases(self, frozen: TensorsByName) -> set[int]:
@@ -176,7 +179,10 @@ class Exporter:
             if not frozen or not base.list_weight_files():
                 continue
             try:
-                self._unchanged |= find_unchanged(base, frozen)
+                results = compare_with_files(base, frozen)
+                self._unchanged |= {name for name, is_equal in results.items() if is_equal}
+                own_ids = set(map(id, base.module.parameters()))
+                self._converted |= {name for name in frozen.keys() - results.keys() if id(frozen[name]) in own_ids}
                 embedding_ids |= find_embedding_ids(base)
             except Exception as error:  # Another library reads the files.
                 log.warning("cannot compare the frozen parameters with those of %s: %r", base.name, error)
@@ -213,7 +219,10 @@ class Exporter:
         frozen = self._collect_frozen(source, tensors, saved)
         exported = {*saved, *frozen}
         layout = self._folder.choose_layout(exported) if self._folder else FolderLayout(notes=self._why_no_folder)
-        left_out = _describe_left_out(tensors, exported, self._unchanged, self._bases)
+        from_base = self._unchanged
+        if self._folder and self._folder.has_adapter:  # Loading it loads the base, as the script has done.
+            from_base = from_base | self._converted | self._folder.list_remade()
+        left_out = _describe_left_out(tensors, exported, from_base, self._bases)
         additions = ExportAdditions(frozen, layout, left_out)
         self._add_average(source, saved, additions)
         return additions

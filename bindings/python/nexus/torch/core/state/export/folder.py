@@ -22,6 +22,9 @@ from nexus.torch.core.state.export.named_base import PretrainedBase
 _SAFE_FILE_NAME = re.compile(r"(?!.*\.safetensors)\w[\w.-]{0,89}\.(json|txt|jinja|model|spm|tiktoken|codes)", re.ASCII)
 _FILES_MAX = 30
 _CONFIG_FILE = "config.json"
+_ADAPTER_CONFIG_FILE = "adapter_config.json"
+#: These values of ``init_lora_weights`` change the base, and PEFT does that again as it loads the adapter.
+_REPEATED_INITIALIZATION = re.compile("pissa.*|olora|loftq", re.IGNORECASE)
 #: A ``ProcessorMixin`` also saves the tokenizer and other processors in it. It comes last, so that its files win.
 _PROCESSOR_CLASSES = (
     "transformers.PreTrainedTokenizerBase",
@@ -137,6 +140,17 @@ def _is_in_original_module(name: str) -> bool:
     return "original_module" in name.split(".")
 
 
+def _to_tensor(content: bytes) -> torch.Tensor:
+    return torch.frombuffer(bytearray(content), dtype=torch.uint8)
+
+
+def _turn_off_initialization(files: TensorsByName) -> TensorsByName:
+    """Returns the files of a folder, with an adapter that leaves its base unchanged as it is loaded."""
+    config = json.loads(bytes(files[_ADAPTER_CONFIG_FILE].tolist()))
+    content = json.dumps({**config, "init_lora_weights": True}, indent=2)
+    return {**files, _ADAPTER_CONFIG_FILE: _to_tensor(content.encode())}
+
+
 class PretrainedFolder:
     """A plan of the folder that ``save_pretrained`` would write: its small files, and the names of its tensors."""
 
@@ -171,6 +185,9 @@ class PretrainedFolder:
         # These two map the public names of the tensors to their names in the files of the model and of the adapter.
         self._names_in_model_file = self._name_model_tensors(model)
         self._names_in_adapter_file: dict[str, str] = {}
+        self._initialization: bool | str = True  # Of the adapter. Some methods, such as PiSSA, change the base.
+        self._rewritten_names: list[str] = []  # The public names of the weights that it has changed.
+        self._has_other_embeddings = False
 
         with tempfile.TemporaryDirectory() as temporary:
             folder = Path(temporary)
@@ -194,6 +211,7 @@ class PretrainedFolder:
         }
         adapter_configs = module.peft_config
         _save_adapter_config(adapter_configs[adapter], model, folder)
+        self._initialization = getattr(adapter_configs[adapter], "init_lora_weights", True)
         if len(adapter_configs) > 1:
             self._notes.append(f"it has only the adapter {adapter}, and the model has {len(adapter_configs)}")
 
@@ -228,7 +246,7 @@ class PretrainedFolder:
             self._notes.append(
                 f"it lacks {abbreviate_names(rejected_names)}, because a folder gets only plain files of data"
             )
-        return {path.name: torch.frombuffer(bytearray(path.read_bytes()), dtype=torch.uint8) for path in accepted}
+        return {path.name: _to_tensor(path.read_bytes()) for path in accepted}
 
     def _select_base_parameters(self, checkpoint_names: Collection[str]) -> list[str]:
         """Returns the public names of those given tensors that are parameters of the base model, and are in use.
@@ -243,9 +261,25 @@ class PretrainedFolder:
                 selected.append(name)
         return selected
 
+    def record_changes(self, changed: Collection[str], embeddings: Collection[str]) -> None:
+        """Takes the frozen parameters that differ from the files of the base, and those that are embeddings."""
+        self._has_other_embeddings = any(name in changed for name in embeddings)
+        if isinstance(self._initialization, str):
+            adapted = (name for name in self._base_names if "base_layer" in name.split("."))
+            self._rewritten_names = [name for name in adapted if self._checkpoint_names[name] in changed]
+
+    @property
+    def has_adapter(self) -> bool:
+        return bool(self._names_in_adapter_file)
+
+    def list_remade(self) -> set[str]:
+        """Returns the frozen parameters that differ from the base, and that loading the adapter makes again."""
+        is_repeated = _REPEATED_INITIALIZATION.fullmatch(str(self._initialization))
+        return {self._checkpoint_names[name] for name in self._rewritten_names if is_repeated}
+
     def needs_all_tensors(self, unchanged: Collection[str]) -> bool:
         """Returns whether the folder needs the whole model: it has no adapter, or the pretrained base has changed."""
-        if not self._names_in_adapter_file:
+        if not self.has_adapter or self._has_other_embeddings:
             return True
         changed = self._parameter_names - set(unchanged)
         return bool(self._select_base_parameters(changed))
@@ -255,30 +289,39 @@ class PretrainedFolder:
 
         That is the whole model, or else its PEFT adapter, or else only the tensors without a configuration.
         """
+        rewritten = self._name_in_adapter(self._rewritten_names, available)
+        # PEFT's reader takes the original base even if the folder has another one. So the adapter has these too.
+        adapter = {**rewritten, **self._names_in_adapter_file}
+        files = _turn_off_initialization(self._files) if rewritten else self._files
         if all(self._checkpoint_names[name] in available for name in self._names_in_model_file):
-            return FolderLayout(self._names_in_model_file, self._names_in_adapter_file, self._files, self._notes)
-        if self._names_in_adapter_file:
-            return self._make_adapter_layout(available)
+            return FolderLayout(self._names_in_model_file, adapter, files, self._notes)
+        if self.has_adapter:
+            return self._make_adapter_layout(available, files)
         note = (
             "it has no configuration, because model.safetensors lacks frozen tensors. Load the base, and then "
             "that file with load_state_dict(..., strict=False)"
         )
         return FolderLayout(notes=[note])
 
-    def _make_adapter_layout(self, available: Collection[str]) -> FolderLayout:
-        """Returns a folder with only the PEFT adapter. Its file also gets the ``available`` base tensors."""
-        base_tensors = {
+    def _name_in_adapter(self, base_names: list[str], available: Collection[str]) -> dict[str, str]:
+        """Maps the public names of the available ones among these tensors to their names in the adapter's file."""
+        return {
             name: self._adapter_prefix + name.removeprefix(self._prefix)
-            for name in self._base_names
+            for name in base_names
             if self._checkpoint_names[name] in available and not _is_in_original_module(name)
         }
+
+    def _make_adapter_layout(self, available: Collection[str], files: TensorsByName) -> FolderLayout:
+        """Returns a folder with only the PEFT adapter. Its file also gets the ``available`` base tensors."""
+        base_tensors = self._name_in_adapter(self._base_names, available)
         notes = list(self._notes)
-        if base_parameters := self._select_base_parameters(available):
-            notes.append(
-                f"the adapter also has {abbreviate_names(base_parameters)} of the base. pipeline cannot load that: use "
-                "PEFT, as in AutoPeftModelForCausalLM.from_pretrained"
-            )
-        files = {name: content for name, content in self._files.items() if name != _CONFIG_FILE}
+        advice = "pipeline cannot load that: use PEFT, as in AutoPeftModelForCausalLM.from_pretrained"
+        parameters = [name for name in self._select_base_parameters(available) if name not in self._rewritten_names]
+        if parameters:
+            notes.append(f"the adapter also has {abbreviate_names(parameters)} of the base. {advice}")
+        elif self._has_other_embeddings:
+            notes.append(f"the adapter has other embeddings than the base. {advice}")
+        files = {name: content for name, content in files.items() if name != _CONFIG_FILE}
         return FolderLayout(
             names_in_model_file={},
             names_in_adapter_file={**base_tensors, **self._names_in_adapter_file},

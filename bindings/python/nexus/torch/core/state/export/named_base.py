@@ -175,9 +175,10 @@ def _index_by_shape(base: PretrainedBase) -> dict[tuple[int, ...], list[_TensorI
     return by_shape
 
 
-def find_unchanged(base: PretrainedBase, frozen: TensorsByName) -> set[str]:
-    """Returns the names of the frozen parameters that still equal the files of the pretrained model ``base``.
+def compare_with_files(base: PretrainedBase, frozen: TensorsByName) -> dict[str, bool]:
+    """Returns for frozen parameters, by name, whether they still equal the files of the pretrained model ``base``.
 
+    It leaves out what a library has converted while loading: quantized weights, or experts that are now one tensor.
     In a large model, the parameters that come last are compared only by samples.
     """
     stored_by_shape = _index_by_shape(base)
@@ -187,7 +188,7 @@ def find_unchanged(base: PretrainedBase, frozen: TensorsByName) -> set[str]:
     # Embeddings come first, because scripts change single rows of them, which samples would miss. Then small tensors.
     names.sort(key=lambda name: (id(frozen[name]) not in embedding_ids, frozen[name].numel()))
 
-    unchanged = set()
+    results = {}
     compared_bytes = 0
     for name in names:
         tensor = frozen[name]
@@ -195,6 +196,8 @@ def find_unchanged(base: PretrainedBase, frozen: TensorsByName) -> set[str]:
         candidates = _select_most_similar_names(name, same_shape)
         samples_only = compared_bytes > _COMPARED_BYTES_MAX
         if any(_equals_stored(tensor, candidate, samples_only) for candidate in candidates):
-            unchanged.add(name)
+            results[name] = True
+        elif (candidates and tensor.is_floating_point()) or id(tensor) in embedding_ids:
+            results[name] = False
         compared_bytes += tensor.numel() * tensor.element_size()
-    return unchanged
+    return results
